@@ -367,10 +367,29 @@ class Scenarios(CapturedDatabase):
         self.sql("DELETE FROM marks")
         self.purge()
         self.alter("RESUME")
-        self.wait_for("stopped", "purged")
-        self.daybook.sql("DROP SOURCE purged_binlog")
-        self.daybook.sql(f"CREATE SOURCE purged_binlog FROM MYSQL (connection = '{self.url()}')")
         self.compare("marks")
+        assert "purged" in self.status()["warnings"]
+
+    def check_restore(self):
+        """The restored server has used the GTID of the lost transaction again when the source connects."""
+        data, backup = self.directory / "data", self.directory / "backup"
+        self.sql("CREATE TABLE t (n INT PRIMARY KEY)")
+        self.kill()
+        shutil.copytree(data, backup)
+        self.start()
+        self.sql("INSERT INTO t VALUES (1)")
+        self.create()
+        self.wait_for("streaming")
+        self.pause()
+
+        self.kill()
+        shutil.rmtree(data)
+        backup.rename(data)
+        self.start()
+        self.sql("INSERT INTO t VALUES (2); INSERT INTO t VALUES (3)")
+        self.alter("RESUME")
+        self.compare("t")
+        assert "was restored" in self.status()["warnings"]
 
     def check_kills(self):
         def transfer():
@@ -421,7 +440,7 @@ class Scenarios(CapturedDatabase):
             self.daybook = Daybook(self.directory / "cluster", {}, 3)
 
         try:
-            replica.start()
+            replica.start("--read-only")
             self.create()
             self.catch_up()
             with self.load(lambda: "INSERT INTO t VALUES (1)", 0.05):
@@ -439,9 +458,9 @@ class Scenarios(CapturedDatabase):
             self.kill()
             self.directory, self.port, self.processes = replica.directory, replica.port, replica.processes
 
-        self.sql("STOP REPLICA; INSERT INTO t VALUES (3)")
+        self.sql("STOP REPLICA; SET GLOBAL read_only = OFF; INSERT INTO t VALUES (3)")
         self.compare("t")
-        assert set(self.operations("t")) == {"c"}
+        assert set(self.operations("t")) == {"c"} and "comparison" not in (self.status()["warnings"] or "")
 
     def check_other_gtids(self):
         """This is last, because a server keeps its tags."""

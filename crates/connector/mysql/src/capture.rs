@@ -27,8 +27,8 @@ use crate::connection::Connection;
 use crate::gtid::GtidSet;
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::server_settings;
 use crate::xa::PreparedTransactions;
+use crate::{history, server_settings};
 
 /// For `heartbeat_interval_ms = 0`. The position must be stored even then, because the binlog expires.
 const HEARTBEAT_DEFAULT: Duration = Duration::from_secs(10);
@@ -80,22 +80,26 @@ impl Capture {
     /// `stored` is empty for a new source.
     pub async fn open(context: &SourceContext, stored: &[u8], output: Output) -> Result<Self, CaptureError> {
         let source = DatabaseSource::of(&context.source)?;
-        let mut connection = Connection::open(&source).await?;
+        let mut progress = if stored.is_empty() { Progress::default() } else { Progress::read(stored)? };
+        let mut connection = Connection::open_preferring(&source, &progress.captured).await?;
         let server_warnings = server_settings::check(&mut connection, &Catalog::default()).await?;
 
-        let progress = if stored.is_empty() {
+        if stored.is_empty() {
             Catalog::read(&mut connection, &source).await?.check_selection(&source, true)?;
-            Progress { captured: connection.executed().await?, ..Progress::default() }
+            progress.captured = connection.executed().await?;
         } else {
-            Progress::read(stored)?
-        };
-        wait_until_executed(&mut connection, &progress.captured).await?;
+            context.status.send_modify(|status| status.position = Some(progress.captured.to_string()));
+        }
+        let (binlog, can_repeat) = history::resume(&mut connection, &source, &mut progress).await?;
+
+        let end = connection.binlog_end().await?;
+        let mut copier = Copier::new(end);
+        copier.outbox_end = can_repeat.then_some(end);
 
         let (reread, now) = (progress.reread_after.clone(), Instant::now());
-        let start = reread.as_ref().unwrap_or(&progress.captured);
         Ok(Self {
-            binlog: Binlog::open(connection.another(&source).await?, &source, start).await?,
-            copier: Copier::new(connection.binlog_end().await?),
+            binlog,
+            copier,
             monitor: Monitor {
                 status: context.status.clone(),
                 server_warnings,
@@ -211,26 +215,23 @@ impl Capture {
     }
 }
 
-/// A server sends a transaction shortly before it makes it visible. If it takes longer, it is probably another server.
 async fn wait_until_executed(connection: &mut Connection, captured: &GtidSet) -> Result<(), CaptureError> {
-    let deadline = Instant::now() + VISIBILITY_WAIT_MAX;
-    loop {
-        let executed = connection.executed().await?;
-        if executed.includes(captured) {
-            return Ok(());
-        }
+    match has_executed(connection, captured).await? {
+        true => Ok(()),
+        false => Err(CaptureError::new(format!("the server does not show all transactions of '{captured}'"))),
+    }
+}
 
+/// A server sends a transaction shortly before it makes it visible, so this waits for a moment.
+pub(crate) async fn has_executed(connection: &mut Connection, captured: &GtidSet) -> Result<bool, CaptureError> {
+    let deadline = Instant::now() + VISIBILITY_WAIT_MAX;
+    while !connection.executed().await?.includes(captured) {
         if Instant::now() >= deadline {
-            let what = format!(
-                "the server lacks transactions that the source has captured: it has '{executed}', and the source has '{captured}'"
-            );
-            return Err(CaptureError::new(what).remedy(
-                "If it is a replica, wait until it has caught up. If the transactions were lost in a failover or a \
-                 restore, run DROP SOURCE and CREATE SOURCE to copy the tables again.",
-            ));
+            return Ok(false);
         }
         sleep(VISIBILITY_PAUSE).await;
     }
+    Ok(true)
 }
 
 fn now_us() -> i64 {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use daybook_bucket::{RdsError, RdsSignIn};
 use daybook_capture::CaptureError;
 use daybook_options::ConnectorOptions;
-use daybook_source::{SourceDefinition, TableName};
+use daybook_source::{ChosenServer, SourceDefinition, TableName};
 use mysql_async::prelude::Queryable;
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, Opts, OptsBuilder, Row, SslOpts, Value};
 use tokio::time::timeout;
@@ -41,13 +42,46 @@ pub(crate) struct Connection {
     pub folds_names: bool,
     /// As `GRANT` names it.
     pub account: String,
-    server: String,
+    server: ChosenServer,
 }
 
 impl Connection {
+    /// Connects to the primary among the hosts of the source. A single host can be a replica.
     pub async fn open(source: &SourceDefinition) -> Result<Self, CaptureError> {
+        Self::open_preferring(source, &GtidSet::default()).await
+    }
+
+    /// A former primary that was started again accepts writes too, so this prefers a server that has `captured`.
+    pub async fn open_preferring(source: &SourceDefinition, captured: &GtidSet) -> Result<Self, CaptureError> {
+        let hosts = urls(&source.resolve()?).len();
+        if hosts == 1 {
+            return Self::open_host(source, 0).await;
+        }
+
+        let (mut writable, mut problems) = (Vec::new(), Vec::new());
+        for host in 0..hosts {
+            let ranked = async {
+                let mut connection = Self::open_host(source, host).await?;
+                if connection.is_read_only().await? {
+                    return Err(CaptureError::new("it is read-only"));
+                }
+                let faults = (!connection.executed().await?.includes(captured), connection.is_replicating().await?);
+                Ok((faults, connection))
+            };
+            match ranked.await {
+                Ok(((false, false), connection)) => return Ok(connection),
+                Ok(candidate) => writable.push(candidate),
+                Err(error) => problems.push(format!("host {}: {error}", host + 1)),
+            }
+        }
+
+        let best = writable.into_iter().min_by_key(|(faults, _)| *faults).map(|(_, connection)| connection);
+        best.ok_or_else(|| CaptureError::new(format!("cannot connect to a primary: {}", problems.join("; "))))
+    }
+
+    async fn open_host(source: &SourceDefinition, host: usize) -> Result<Self, CaptureError> {
         let options = source.resolve()?;
-        let url = options.text_or("connection", "").replacen("mariadb://", "mysql://", 1);
+        let url = urls(&options).into_iter().nth(host).unwrap_or_default();
         let address = Opts::from_url(&url).ok().filter(|_| !url.contains('?')).ok_or_else(|| {
             CaptureError::new("the option connection is not a URL of MySQL").remedy(
                 "Write 'mysql://user@host:3306/database', without parameters. TLS has the options tls and tls_ca.",
@@ -55,13 +89,14 @@ impl Connection {
         })?;
 
         let database = address.db_name().map(str::to_owned);
-        let inner = connect(address, &options).await?;
+        let inner = connect(address, &options, source.may_use_aws_role()).await?;
         let (account, server) = Default::default();
         let mut connection = Self { inner, flavor: Flavor::MySql, database, folds_names: false, account, server };
         connection.execute(SESSION).await?;
 
         let query = "SELECT VERSION(), CURRENT_USER(), CONCAT_WS(':', @@hostname, @@port, @@server_id), @@lower_case_table_names";
-        let [version, account, server, folds_names] = connection.row(query).await?;
+        let [version, account, identity, folds_names] = connection.row(query).await?;
+        let server = ChosenServer { host, identity };
         let (user, host) = account.rsplit_once('@').unwrap_or_default();
         let (flavor, without_time_limit) = match version.contains("MariaDB") {
             true => (Flavor::MariaDb, "SET max_statement_time = 0"),
@@ -79,15 +114,30 @@ impl Connection {
 
     /// Opens a session with the same server. File positions of different servers cannot be compared.
     pub async fn another(&mut self, source: &SourceDefinition) -> Result<Self, CaptureError> {
-        let other = Self::open(source).await?;
+        let other = Self::open_host(source, self.server.host).await?;
         if other.server != self.server {
             return Err(CaptureError::new(format!(
                 "the address leads to two servers: {} and {}",
-                self.server, other.server
+                self.server.identity, other.server.identity
             ))
             .remedy("Connect to one server, not to a load balancer."));
         }
         Ok(other)
+    }
+
+    pub async fn is_read_only(&mut self) -> Result<bool, CaptureError> {
+        let [value] = self.row("SELECT @@read_only").await?;
+        Ok(!matches!(value.as_str(), "0" | "OFF"))
+    }
+
+    /// Whether it applies the transactions of another server.
+    pub async fn is_replicating(&mut self) -> Result<bool, CaptureError> {
+        if self.flavor == Flavor::MariaDb {
+            let query = "SHOW GLOBAL STATUS WHERE Variable_name = 'Slaves_running' AND Value <> '0'";
+            return Ok(!self.rows::<0>(query).await?.is_empty());
+        }
+        // The twelfth column is Replica_SQL_Running.
+        Ok(self.rows::<12>("SHOW REPLICA STATUS").await?.iter().any(|[.., is_running]| is_running == "Yes"))
     }
 
     pub fn version(&self) -> (u16, u16) {
@@ -169,6 +219,8 @@ pub(crate) fn explain(error: Error, account: &str) -> CaptureError {
     let what = format!("the server reports: {}", error.message);
     if error.code == CANNOT_SEND_BINLOG && error.message.contains("purged") {
         purged()
+    } else if error.code == CANNOT_SEND_BINLOG && error.message.contains("not in the master's binlog") {
+        diverged()
     } else if ACCESS_DENIED.contains(&error.code) {
         CaptureError::new(what)
             .remedy(format!("GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {account};"))
@@ -178,33 +230,54 @@ pub(crate) fn explain(error: Error, account: &str) -> CaptureError {
 }
 
 pub(crate) fn purged() -> CaptureError {
-    CaptureError::lost(
-        "the server has purged a part of the binlog that the source has not read",
-        "Connect to a replica that still has it, or run DROP SOURCE and CREATE SOURCE to copy the tables again. \
-         To prevent this, increase binlog_expire_logs_seconds.",
+    CaptureError::new(
+        "the server has purged a part of the binlog that the source has not read (see binlog_expire_logs_seconds)",
     )
+}
+
+/// Only MariaDB reports this.
+pub(crate) fn diverged() -> CaptureError {
+    CaptureError::new("the binlog of the server does not have the position of the source, as after a failover")
+}
+
+/// One URL for each host of `mysql://user@host,host/database`.
+pub(crate) fn urls(options: &ConnectorOptions) -> Vec<String> {
+    let url = options.text_or("connection", "").replacen("mariadb://", "mysql://", 1);
+    let start = url.rfind('@').map(|at| at + 1).or(url.find("//").map(|at| at + 2)).unwrap_or_default();
+    let (credentials, rest) = url.split_at(start);
+    let (hosts, database) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    hosts.split(',').map(|host| format!("{credentials}{host}{database}")).collect()
 }
 
 fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
 
-async fn connect(address: Opts, options: &ConnectorOptions) -> Result<Conn, CaptureError> {
+async fn connect(address: Opts, options: &ConnectorOptions, may_use_aws_role: bool) -> Result<Conn, CaptureError> {
     let host = format!("{}:{}", address.ip_or_hostname(), address.tcp_port());
     let failed = |cause: String| {
         CaptureError::new(format!("cannot connect to {host}: {cause}"))
             .remedy("Check that the server is running, and the options connection, password, tls and tls_ca.")
     };
 
-    let password = options.text("password").or(address.pass()).map(str::to_owned);
+    let token =
+        aws_token(&address, options, may_use_aws_role).await.map_err(|error| CaptureError::new(error.to_string()))?;
+    let needs_verification = token.is_some() || options.text("tls_ca").is_some();
+    let mode = options.text_or("tls", if needs_verification { "verify" } else { "prefer" });
+    if token.is_some() && mode != "verify" {
+        return Err(CaptureError::new("auth = 'aws_iam' sends a token as plain text, so the server must be verified")
+            .remedy("Set the option tls to verify, and give the CAs of RDS in tls_ca_file."));
+    }
+
+    let password = token.as_deref().or(options.text("password")).or(address.pass()).map(str::to_owned);
     let plain = OptsBuilder::from_opts(address)
         .pass(password)
+        .enable_cleartext_plugin(token.is_some())
         .db_name(None::<String>)
         .prefer_socket(false)
         .stmt_cache_size(1)
         .tcp_keepalive(Some(KEEP_ALIVE))
         .max_allowed_packet(Some(PACKET_BYTES_MAX));
-    let mode = options.text_or("tls", if options.text("tls_ca").is_some() { "verify" } else { "prefer" });
     let preferred = plain.clone().ssl_opts(tls(&mode, options)?);
 
     let attempts = async {
@@ -215,6 +288,16 @@ async fn connect(address: Opts, options: &ConnectorOptions) -> Result<Conn, Capt
     };
     let result = timeout(CONNECT_TIME_MAX, attempts).await.map_err(|_| failed("it does not answer".to_owned()))?;
     result.map_err(|error| failed(cause(&error)))
+}
+
+/// A new token, if the option `auth` asks for one.
+async fn aws_token(
+    address: &Opts,
+    options: &ConnectorOptions,
+    may_use_aws_role: bool,
+) -> Result<Option<String>, RdsError> {
+    let Some(sign_in) = RdsSignIn::of_options(options.values(), may_use_aws_role)? else { return Ok(None) };
+    sign_in.token(address.ip_or_hostname(), address.tcp_port(), address.user().unwrap_or_default()).await.map(Some)
 }
 
 fn tls(mode: &str, options: &ConnectorOptions) -> Result<Option<SslOpts>, CaptureError> {

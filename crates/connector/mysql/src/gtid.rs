@@ -9,7 +9,8 @@ use mysql_async::{GnoInterval, Sid};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub(crate) enum Gtid {
     MySql { origin: Origin, number: u64 },
     MariaDb { domain: u32, server: u32, number: u64 },
@@ -33,6 +34,30 @@ pub(crate) struct GtidSet {
 #[error("\"{0}\" is not a set of GTIDs")]
 pub(crate) struct InvalidGtids(String);
 
+impl Gtid {
+    /// MariaDB: whether one server has committed both in one domain.
+    pub fn has_origin_of(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::MariaDb { domain, server, .. }, Self::MariaDb { domain: d, server: s, .. })
+            if (domain, server) == (d, s))
+    }
+
+    /// MariaDB: whether it comes after `other` in every binlog. MySQL's replicas can change the order.
+    pub fn follows(&self, other: &Self) -> bool {
+        self.has_origin_of(other) && self.number() > other.number()
+    }
+
+    /// MariaDB: the transaction before it in its domain, if the same server has committed that one.
+    pub fn predecessor(&self) -> Option<Self> {
+        let Self::MariaDb { domain, server, number: number @ 2.. } = *self else { return None };
+        Some(Self::MariaDb { domain, server, number: number - 1 })
+    }
+
+    fn number(&self) -> u64 {
+        let (Self::MySql { number, .. } | Self::MariaDb { number, .. }) = self;
+        *number
+    }
+}
+
 impl GtidSet {
     pub fn insert(&mut self, gtid: &Gtid) {
         match gtid {
@@ -51,6 +76,73 @@ impl GtidSet {
     pub fn includes(&self, other: &Self) -> bool {
         other.ranges.iter().all(|(origin, ranges)| ranges.iter().all(|range| self.has_range(origin, range)))
             && other.domains.iter().all(|(domain, (_, number))| self.has_reached(*domain, *number))
+    }
+
+    /// The newest transaction of one of its origins or domains.
+    pub fn last(&self) -> Option<Gtid> {
+        if let Some((domain, (server, number))) = self.domains.first_key_value() {
+            return Some(Gtid::MariaDb { domain: *domain, server: *server, number: *number });
+        }
+        let (origin, ranges) = self.ranges.first_key_value()?;
+        Some(Gtid::MySql { origin: origin.clone(), number: ranges.last()?.end - 1 })
+    }
+
+    pub fn last_in_domain_of(&self, gtid: &Gtid) -> Option<Gtid> {
+        let Gtid::MariaDb { domain, .. } = *gtid else { return None };
+        self.domains.get(&domain).map(|&(server, number)| Gtid::MariaDb { domain, server, number })
+    }
+
+    pub fn has_domains_of(&self, other: &Self) -> bool {
+        other.domains.keys().all(|domain| self.domains.contains_key(domain))
+    }
+
+    /// The position from which a server sends `gtid` again. MariaDB needs the transaction before it in its domain.
+    pub fn before(&self, gtid: &Gtid, previous: Option<&Gtid>) -> Self {
+        let mut before = self.clone();
+        match gtid {
+            Gtid::MariaDb { domain, .. } => drop(before.domains.remove(domain)),
+            Gtid::MySql { origin, number } => {
+                let ranges = before.ranges.remove(origin).unwrap_or_default();
+                let parts = ranges.iter().flat_map(|range| {
+                    [range.start..range.end.min(*number), range.start.max(number.saturating_add(1))..range.end]
+                });
+                parts.filter(|part| !part.is_empty()).for_each(|part| before.insert_range(origin, part));
+            }
+        }
+        previous.into_iter().for_each(|previous| before.insert(previous));
+        before
+    }
+
+    /// MySQL: the transactions that are in both sets.
+    pub fn intersection(&self, other: &Self) -> Self {
+        let mut both = Self::default();
+        for (origin, ranges) in &self.ranges {
+            for theirs in other.ranges.get(origin).into_iter().flatten() {
+                let parts = ranges.iter().map(|ours| ours.start.max(theirs.start)..ours.end.min(theirs.end));
+                parts.filter(|part| !part.is_empty()).for_each(|part| both.insert_range(origin, part));
+            }
+        }
+        both
+    }
+
+    /// MariaDB: as much of this position as a server has whose `gtid_binlog_state` is `newest`.
+    pub fn limited_to(&self, newest: &[Gtid]) -> Self {
+        let mut limited = Self::default();
+        for (&domain, &(server, number)) in &self.domains {
+            let ours = Gtid::MariaDb { domain, server, number };
+            if let Some(theirs) = newest.iter().find(|theirs| theirs.has_origin_of(&ours)) {
+                limited.insert(if ours.follows(theirs) { theirs } else { &ours });
+            }
+        }
+        limited
+    }
+
+    /// The part that the server with this UUID or id has committed.
+    pub fn of_server(&self, id: &str) -> Self {
+        let mut own = self.clone();
+        own.ranges.retain(|Origin(server, _), _| server.to_string() == id);
+        own.domains.retain(|_, (server, _)| server.to_string() == id);
+        own
     }
 
     /// The form for a request of MySQL's binlog. `None` if a GTID has a tag, which the client library cannot send.
@@ -129,6 +221,21 @@ impl TryFrom<String> for GtidSet {
 impl From<GtidSet> for String {
     fn from(set: GtidSet) -> Self {
         set.to_string()
+    }
+}
+
+impl TryFrom<String> for Gtid {
+    type Error = InvalidGtids;
+
+    fn try_from(text: String) -> Result<Self, InvalidGtids> {
+        let last = text.parse::<GtidSet>()?.last();
+        last.ok_or(InvalidGtids(text))
+    }
+}
+
+impl From<Gtid> for String {
+    fn from(gtid: Gtid) -> Self {
+        gtid.to_string()
     }
 }
 

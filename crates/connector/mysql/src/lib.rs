@@ -9,6 +9,7 @@ mod catalog;
 mod charset;
 mod connection;
 mod gtid;
+mod history;
 mod input;
 mod kind;
 mod output;

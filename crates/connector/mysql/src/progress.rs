@@ -9,12 +9,15 @@ use daybook_source::{ComparisonReason, TableName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::gtid::GtidSet;
+use crate::history::History;
 
 type Tables = TrackedTables<TableName, TableProgress>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     pub captured: GtidSet,
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub history: History,
     /// The position before the oldest XA transaction that is prepared and has not ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reread_after: Option<GtidSet>,

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::binlog::event::Content;
 use crate::binlog::table_map::TableMap;
 use crate::charset::{ByteOrder, Charset, Widths};
-use crate::connection::Flavor;
+use crate::connection::{Flavor, urls};
 use crate::gtid::{Gtid, GtidSet, Origin};
 use crate::input::Input;
 use crate::progress::Progress;
@@ -71,6 +71,27 @@ fn gtids_are_enabled_in_the_order_that_the_server_requires() {
 fn progress_keeps_its_stored_form() {
     let stored = r#"{"captured":"0-1-9,2-7-1","reread_after":"0-1-4","tables":[["d","t",{"k":1,"o":2,"a":0,"c":{"replaces":false,"after":["5"],"rows":5}}]]}"#;
     assert_eq!(Progress::read(stored.as_bytes()).unwrap().write(false), stored);
+}
+
+#[test]
+fn a_url_can_have_several_hosts() {
+    let urls = |url: &str| urls(&[("connection", url)].into_iter().collect());
+    assert_eq!(urls("mariadb://u:p,q@a:1,[::1]/d,e"), ["mysql://u:p,q@a:1/d,e", "mysql://u:p,q@[::1]/d,e"]);
+    assert_eq!(urls("mysql://a,b"), ["mysql://a", "mysql://b"]);
+}
+
+#[test]
+fn sets_show_the_history_that_two_servers_have_in_common() {
+    let set = |text: &str| text.replace('A', &Uuid::max().to_string()).parse::<GtidSet>().unwrap();
+    let gtid = |text: &str| set(text).last().unwrap();
+
+    assert_eq!(set("A:1-9:20-30").intersection(&set("A:5-25")), set("A:5-9:20-25"));
+    assert_eq!(set("A:1-9").before(&gtid("A:5"), None), set("A:1-4:6-9"));
+    assert_eq!(set("A:1").before(&gtid("A:1"), None), GtidSet::default());
+
+    assert_eq!(set("0-1-9,1-1-3,2-1-1").limited_to(&["0-1-5", "0-2-20", "1-1-4"].map(gtid)), set("0-1-5,1-1-3"));
+    assert_eq!(set("0-2-20,1-1-4").before(&gtid("0-2-6"), Some(&gtid("0-1-5"))), set("0-1-5,1-1-4"));
+    assert_eq!(set("0-2-20,1-1-4").of_server("1"), set("1-1-4"));
 }
 
 #[test]

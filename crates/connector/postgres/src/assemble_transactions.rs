@@ -181,6 +181,7 @@ impl Assembly {
     }
 
     fn step(&mut self, gathered: Gathered, is_open: bool) -> Step {
+        let may_repeat = self.progress.history.repeats_before.is_some_and(|end| self.last.lsn < end);
         self.last = Mark { number: self.last.number + 1, lsn: if is_open { self.last.lsn } else { self.progress.lsn } };
         let Gathered { records, events, .. } = gathered;
         if !is_open {
@@ -189,7 +190,7 @@ impl Assembly {
         Step {
             records,
             events,
-            may_repeat: false,
+            may_repeat,
             is_open,
             progress: if is_open {
                 Bytes::new()
@@ -256,6 +257,7 @@ impl Assembly {
             Message::Change { lsn, change } => (lsn, change),
         };
         let described = if let M::Relation { relation_id, .. } = *change { Some(relation_id) } else { None };
+        let end = self.progress.history.note(&change);
         match *change {
             M::Begin { final_lsn, timestamp, xid } => {
                 self.open = Some(Transaction {
@@ -292,6 +294,7 @@ impl Assembly {
             // Types are looked up in the catalogue, origins make no difference.
             _ => {}
         }
+        end.into_iter().for_each(|end| self.moved_to(end));
         self.last_described = described;
         if self.part.bytes < STEP_BYTES {
             return Ok(None);
@@ -480,8 +483,9 @@ impl Assembly {
         if self.source.outbox_messages.as_deref() != Some(prefix) {
             return Ok(());
         }
-        let id =
-            || Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{}/{lsn}", self.progress.system).as_bytes()).to_string();
+        // After a restore, another message can have the same position.
+        let place = format!("{}/{lsn}/", self.progress.system);
+        let id = || Uuid::new_v5(&Uuid::NAMESPACE_OID, &[place.as_bytes(), content].concat()).to_string();
         match outbox_message(content, id) {
             Ok(event) if self.is_between() => self.whole.push_event(event),
             Ok(event) => self.part.push_event(event),

@@ -29,7 +29,7 @@ use crate::recopy::Recopy;
 use crate::replication_stream::Feed;
 use crate::setup_and_cleanup::check_masks;
 use crate::transaction_visibility::Snapshot;
-use crate::{CaptureError, catalog, publication, slot};
+use crate::{CaptureError, catalog, history, publication, slot};
 
 /// The minimum time between two steps of changes. Each step costs a write to a disk that the database may share, so
 /// changes in quick succession are combined.
@@ -74,22 +74,11 @@ impl Capture {
         status: watch::Sender<SourceStatus>,
     ) -> Result<Self, CaptureError> {
         let mut progress = Progress::read(progress)?;
-        let source = Arc::new(source.clone());
-        let mut queries = Connection::open(&source, Purpose::Queries)?;
-        let mut replication = Connection::open(&source, Purpose::Replication)?;
-        let identified = replication.inner.identify_system().map_err(from_server)?;
-        let system = identified.get_value(0, 0).unwrap_or_default();
         let is_new = progress.system.is_empty();
-        if !is_new && progress.system != system {
-            return Err(CaptureError::lost(
-                format!(
-                    "connected to another database cluster than before: its system identifier is {system}, expected {}",
-                    progress.system
-                ),
-                "Correct the connection, or run DROP SOURCE and CREATE SOURCE to copy everything from the new cluster.",
-            ));
-        }
-        progress.system = system;
+        let (source, mut queries, mut replication) = history::connect(source, &progress)?;
+        history::resume(&source, &mut progress, &mut queries, &mut replication)?;
+
+        let source = Arc::new(source);
         let database = queries.value("SELECT current_database()")?.unwrap_or_default();
         let envelope = Envelope::new(&DIALECT, source.first_name(), &database);
         let mut capture = Self {
@@ -108,10 +97,8 @@ impl Capture {
             status,
             source,
         };
+        capture.assembly.resume()?;
         if capture.assembly.progress.has_slot {
-            let (slot, server_lsn) = slot::look(&mut capture.assembly.connection, &capture.source.slot)?;
-            slot::check(slot.as_ref(), server_lsn, &capture.source, &capture.assembly.progress)?;
-            capture.assembly.resume()?;
             capture.stream(replication)?;
         } else if is_new {
             // The intent to create a slot is stored first, so that a slot left by a crash is known to belong to this
@@ -262,6 +249,7 @@ impl Capture {
         let lsn = slot::create(connection, &self.source)?;
         self.assembly.progress.lsn = lsn;
         self.assembly.progress.has_slot = true;
+        self.assembly.progress.history.begin(lsn);
         let made = self.assembly.copied(Vec::new(), Vec::new(), false);
         let Assembly { tables, source, .. } = &self.assembly;
         let is_copied = |table: &&CatalogTable| source.takes(&table.name) && !self.assembly.is_stopped(table.oid);
@@ -299,6 +287,7 @@ impl Capture {
         let slot = slot.unwrap_or_default();
         let retained = slot.retained_bytes;
         warnings.extend(slot.warnings(&self.source));
+        warnings.extend(self.assembly.progress.history.warning());
         let has_refusals = self.assembly.refusals_handled > refusals_handled;
         if self.assembly.has_column_change || self.assembly.has_unreported_tables() || has_refusals {
             let step = self.assembly.copied(Vec::new(), Vec::new(), false);

@@ -2,18 +2,24 @@
 //!
 //! Both kinds have the same settings, so that a value has the same text whether it is copied or comes as a change.
 
+mod relay;
+
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use daybook_bucket::{RdsError, RdsSignIn};
 use daybook_net::{Pem, system_certificates};
 use daybook_options::PostgresConnection;
-use daybook_source::{ConnectorOptions, DatabaseSource};
+use daybook_source::{ChosenServer, ConnectorOptions, DatabaseSource};
 use pg_walstream::{PgReplicationConnection, PgResult};
 use rustix::fs::{MemfdFlags, memfd_create};
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 
+use self::relay::Relay;
 use crate::CaptureError;
 use crate::error::from_server;
 
@@ -41,6 +47,9 @@ pub(crate) enum Purpose {
 /// Calls block the thread and notify the runtime, which must therefore be multi-threaded.
 pub(crate) struct Connection {
     pub inner: PgReplicationConnection,
+    pub server: ChosenServer,
+    pub is_standby: bool,
+    _relay: Option<Relay>,
 }
 
 impl std::fmt::Debug for Connection {
@@ -50,12 +59,48 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
+    /// Connects to the server that the source has chosen, or else to the primary among its hosts.
     pub fn open(source: &DatabaseSource, purpose: Purpose) -> Result<Self, CaptureError> {
-        let options = source.resolve()?;
-        let inner = connect(&options, purpose);
-        let inner = inner.map_err(|error| CaptureError { what: options.redact(&error.what), ..error })?;
+        let Some(chosen) = &source.server else { return Self::open_preferring(source, purpose, |_| Ok(true)) };
+        let connection = Self::open_host(source, chosen.host, purpose)?;
+        if connection.server != *chosen {
+            return Err(CaptureError::new("the server has restarted, or its address leads to another server now")
+                .remedy("If this repeats, connect to one server, not to a load balancer."));
+        }
+        Ok(connection)
+    }
 
-        let mut connection = Self { inner };
+    /// Connects to the first primary that `is_preferred`, or else to the first primary. A single host can be a standby.
+    pub fn open_preferring(
+        source: &DatabaseSource,
+        purpose: Purpose,
+        is_preferred: impl Fn(&mut Self) -> Result<bool, CaptureError>,
+    ) -> Result<Self, CaptureError> {
+        let hosts = host_count(&PostgresConnection::of_options(source.resolve()?.values())?)?;
+        if hosts == 1 {
+            return Self::open_host(source, 0, purpose);
+        }
+
+        let (mut fallback, mut problems) = (None, Vec::new());
+        for host in 0..hosts {
+            match Self::open_host(source, host, purpose) {
+                Ok(connection) if connection.is_standby => problems.push(format!("host {} is a standby", host + 1)),
+                Ok(mut connection) => match is_preferred(&mut connection)? {
+                    true => return Ok(connection),
+                    false => fallback = fallback.or(Some(connection)),
+                },
+                Err(error) => problems.push(format!("host {}: {error}", host + 1)),
+            }
+        }
+        fallback.ok_or_else(|| CaptureError::new(format!("cannot connect to a primary: {}", problems.join("; "))))
+    }
+
+    fn open_host(source: &DatabaseSource, host: usize, purpose: Purpose) -> Result<Self, CaptureError> {
+        let options = source.resolve()?;
+        let connected = connect(source, &options, host, purpose);
+        let (inner, relay) = connected.map_err(|error| CaptureError { what: options.redact(&error.what), ..error })?;
+
+        let mut connection = Self { inner, server: ChosenServer::default(), is_standby: false, _relay: relay };
         for setting in SETTINGS {
             connection.query(&format!("SET {setting}"))?;
         }
@@ -64,6 +109,10 @@ impl Connection {
         if purpose == Purpose::Replication {
             connection.query(SHORTEN_SENDER_TIMEOUT)?;
         }
+
+        let server = connection.query("SELECT pg_postmaster_start_time(), pg_is_in_recovery()")?;
+        connection.server = ChosenServer { host, identity: server.get_value(0, 0).unwrap_or_default() };
+        connection.is_standby = server.get_value(0, 1).as_deref() == Some("t");
         Ok(connection)
     }
 
@@ -90,13 +139,23 @@ impl Connection {
     }
 }
 
-fn connect(options: &ConnectorOptions, purpose: Purpose) -> Result<PgReplicationConnection, CaptureError> {
+fn connect(
+    source: &DatabaseSource,
+    options: &ConnectorOptions,
+    host: usize,
+    purpose: Purpose,
+) -> Result<(PgReplicationConnection, Option<Relay>), CaptureError> {
     let mut connection = PostgresConnection::of_options(options.values())?;
-    refuse_unsupported(options, &connection)?;
+    select_host(&mut connection, host);
+    use_aws_token(source, options, &mut connection)?;
+    refuse_unsupported(&connection)?;
     connection.set_default("tcp_user_timeout", "60000");
     if purpose == Purpose::Replication {
         connection.set("replication", "database");
     }
+
+    let has_certificate = options.contains("tls_certificate") || options.contains("tls_key");
+    let mut relay = has_certificate.then(|| wait(Relay::start(options, &mut connection))).transpose()?;
 
     // The library takes CAs only from a file. It must stay open until the connection is made.
     let verifies = matches!(connection.get("sslmode"), Some("verify-ca" | "verify-full"));
@@ -104,18 +163,65 @@ fn connect(options: &ConnectorOptions, purpose: Purpose) -> Result<PgReplication
     if let Some(roots) = &roots {
         connection.set("sslrootcert", &format!("/proc/self/fd/{}", roots.as_raw_fd()));
     }
-    PgReplicationConnection::connect(&connection.text(|value| value.replace('\'', "''"))).map_err(from_server)
+    match PgReplicationConnection::connect(&connection.text(|value| value.replace('\'', "''"))) {
+        Ok(inner) => Ok((inner, relay)),
+        Err(error) => Err(relay.as_mut().and_then(|relay| wait(relay.failure())).unwrap_or_else(|| from_server(error))),
+    }
+}
+
+/// As in libpq, the lists have one entry for each host, but one port can apply to all.
+fn host_count(connection: &PostgresConnection) -> Result<usize, CaptureError> {
+    let [names, addresses, ports] =
+        ["host", "hostaddr", "port"].map(|name| connection.get(name).map(|list| list.split(',').count()));
+    let hosts = names.or(addresses).unwrap_or(1);
+    if addresses.is_some_and(|count| count != hosts) || ports.is_some_and(|count| count != hosts && count != 1) {
+        return Err(CaptureError::new("host, hostaddr and port in the option connection have different lengths")
+            .remedy("Give one value for each host, or one port for all."));
+    }
+    Ok(hosts)
+}
+
+/// Keeps only one entry of each list. The result has a port.
+fn select_host(connection: &mut PostgresConnection, host: usize) {
+    for name in ["host", "hostaddr", "port"] {
+        let list = connection.remove(name).unwrap_or_default();
+        if let Some(value) = list.split(',').cycle().nth(host).filter(|value| !value.is_empty()) {
+            connection.set(name, value);
+        }
+    }
+    connection.set_default("port", "5432");
+}
+
+/// With `auth = 'aws_iam'`, makes a new token the password. It is sent as plain text, so the server must be verified.
+fn use_aws_token(
+    source: &DatabaseSource,
+    options: &ConnectorOptions,
+    connection: &mut PostgresConnection,
+) -> Result<(), CaptureError> {
+    let failed = |error: RdsError| CaptureError::new(error.to_string());
+    let sign_in = RdsSignIn::of_options(options.values(), source.may_use_aws_role()).map_err(failed)?;
+    let Some(sign_in) = sign_in else { return Ok(()) };
+
+    let (host, port, user) = connection.only_endpoint()?;
+    let token = wait(sign_in.token(host, port, user)).map_err(failed)?;
+    connection.set("password", &token);
+    if connection.get("sslmode") != Some("verify-ca") {
+        connection.set("sslmode", "verify-full");
+    }
+    Ok(())
+}
+
+/// Blocks the thread, as the library does.
+fn wait<T>(work: impl Future<Output = T>) -> T {
+    block_in_place(|| Handle::current().block_on(work))
 }
 
 /// Refuses what a sink accepts but the replication library cannot do.
-fn refuse_unsupported(options: &ConnectorOptions, connection: &PostgresConnection) -> Result<(), CaptureError> {
+fn refuse_unsupported(connection: &PostgresConnection) -> Result<(), CaptureError> {
     let refused = |what: &str, remedy: &str| {
         Err(CaptureError::new(format!("a PostgreSQL source does not support {what}")).remedy(remedy))
     };
 
-    if options.contains("tls_certificate") || options.contains("tls_key") {
-        return refused("client certificates", "Remove sslcert and sslkey, and sign in with a password.");
-    }
     if connection.get("channel_binding") == Some("require") {
         return refused("channel_binding=require", "Remove it, and use sslmode=verify-full.");
     }

@@ -19,6 +19,7 @@ mod copy_workers;
 mod dialect;
 mod error;
 mod extent;
+mod history;
 mod identity;
 mod kind;
 mod layout;

@@ -11,6 +11,7 @@ use crate::CaptureError;
 use crate::catalog::CatalogTable;
 use crate::copy_with_changes::Copying;
 use crate::extent::Extent;
+use crate::history::History;
 use crate::layout::Layout;
 use crate::recopy::Recopy;
 use crate::transaction_visibility::Snapshot;
@@ -24,6 +25,8 @@ pub(crate) struct Progress {
     pub has_slot: bool,
     /// All transactions committed before this upstream WAL position are captured.
     pub lsn: u64,
+    #[serde(default)]
+    pub history: History,
     /// Keyed by oid, so that a table that is dropped and recreated counts as a new table.
     pub tables: TrackedTables<u32, TableProgress>,
     /// Partitions whose attachment is visible in this snapshot are already handled.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_database::Mark;
-use daybook_text::sqlstate;
 use pg_walstream::{CancellationToken, LogicalReplicationMessage, LogicalReplicationParser, parse_keepalive_message};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -12,8 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::CaptureError;
 use crate::connection::Connection;
-use crate::error::{ServerError, from_server};
-use crate::slot::RECREATE_HINT;
+use crate::error::from_server;
 
 /// Messages that wait to be made into records.
 const MESSAGES_WAITING_MAX: usize = 8192;
@@ -47,17 +45,9 @@ impl Feed {
         let task = tokio::spawn(async move {
             let Err(error) = pump.run(&sender).await else { return };
             // An error means that the receiver was dropped.
-            let _ = sender.send(Err(classify_error(error))).await;
+            let _ = sender.send(Err(error)).await;
         });
         Self { messages, task }
-    }
-}
-
-/// The database can neither decode nor skip changes made while the publication did not exist.
-fn classify_error(error: CaptureError) -> CaptureError {
-    match error.is(sqlstate::UNDEFINED_OBJECT) && error.what.contains("publication") {
-        true => CaptureError::lost(format!("{}: the publication was dropped", error.what), RECREATE_HINT),
-        false => error,
     }
 }
 

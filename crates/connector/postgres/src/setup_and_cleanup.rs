@@ -131,7 +131,7 @@ fn check_server(connection: &mut Connection, source: &DatabaseSource) -> Result<
     Ok(())
 }
 
-fn check_slot(connection: &mut Connection, source: &DatabaseSource) -> Result<(), CaptureError> {
+pub(crate) fn check_slot(connection: &mut Connection, source: &DatabaseSource) -> Result<(), CaptureError> {
     if slot::look(connection, &source.slot)?.0.is_none() {
         return Ok(());
     }

@@ -1,16 +1,14 @@
 //! The replication slot, which makes the database retain changes that are not yet captured.
 //!
-//! The slot is created once. If it is dropped or advanced by another client, changes are lost, and the user must decide
-//! how to proceed.
+//! If it is dropped, invalidated or advanced by another client, changes are lost; `history` decides what happens then.
 
 use daybook_source::DatabaseSource;
 use daybook_text::sqlstate;
-use pg_walstream::{format_lsn, parse_lsn};
+use pg_walstream::parse_lsn;
 
 use crate::CaptureError;
 use crate::connection::{Connection, literal};
 use crate::error::ServerError;
-use crate::progress::Progress;
 
 /// The first version whose slots can follow a failover.
 pub(crate) const FAILOVER_SINCE: i32 = 17;
@@ -24,6 +22,8 @@ pub(crate) struct Slot {
     pub reader: Option<String>,
     /// Why the slot was invalidated.
     pub invalidated: Option<String>,
+    /// Whether it is synchronized to standbys; `None` before PostgreSQL 17.
+    pub failover: Option<bool>,
 }
 
 impl Slot {
@@ -34,13 +34,17 @@ impl Slot {
             .invalidated
             .iter()
             .map(|reason| format!("the database has invalidated the replication slot: {reason}"));
-        retained.into_iter().chain(invalidated).collect()
+        let outdated = self.lacks_options(source).then(|| {
+            "the option failover reaches the replication slot only when the source runs: RESUME it".to_owned()
+        });
+        retained.into_iter().chain(invalidated).chain(outdated).collect()
+    }
+
+    /// Without the option `failover`, an administrator of the database may decide it.
+    fn lacks_options(&self, source: &DatabaseSource) -> bool {
+        source.options().contains("failover") && self.failover.is_some_and(|failover| failover != source.failover)
     }
 }
-
-/// The hint for lost changes.
-pub(crate) const RECREATE_HINT: &str =
-    "DROP SOURCE and CREATE SOURCE copy everything again; the topics keep their existing records.";
 
 /// Where the database's log ends, for a primary and for a standby.
 const CURRENT: &str = "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END";
@@ -52,7 +56,7 @@ pub(crate) fn look(connection: &mut Connection, name: &str) -> Result<(Option<Sl
     let rows = connection.rows(&format!(
         "SELECT confirmed_flush_lsn, greatest(pg_wal_lsn_diff({CURRENT}, restart_lsn), 0)::bigint, active_pid,
                 coalesce(to_jsonb(s) ->> 'invalidation_reason', CASE WHEN wal_status = 'lost' THEN 'wal_removed' END),
-                safe_wal_size
+                safe_wal_size, to_jsonb(s) ->> 'failover'
          FROM pg_replication_slots s WHERE slot_name = {}",
         literal(name)
     ))?;
@@ -64,6 +68,7 @@ pub(crate) fn look(connection: &mut Connection, name: &str) -> Result<(Option<Sl
             reader: text(2),
             invalidated: text(3),
             spare_bytes: text(4).map(|bytes| bytes.parse().unwrap_or(0)),
+            failover: text(5).map(|failover| failover == "true"),
         }
     });
     Ok((slot, parse_lsn(&server_lsn).map_err(crate::error::from_server)?))
@@ -82,13 +87,22 @@ pub(crate) fn create(connection: &mut Connection, source: &DatabaseSource) -> Re
     parse_lsn(&lsn).map_err(crate::error::from_server)
 }
 
+/// Gives the existing slot the options of the source. Needs a connection for replication.
+pub(crate) fn apply_options(replication: &mut Connection, source: &DatabaseSource) -> Result<(), CaptureError> {
+    if !look(replication, &source.slot)?.0.is_some_and(|slot| slot.lacks_options(source)) {
+        return Ok(());
+    }
+    let command = format!("ALTER_REPLICATION_SLOT \"{}\" (FAILOVER {})", source.slot, source.failover);
+    once_free(|| replication.query(&command).map(|_| ()))
+}
+
 pub(crate) fn drop(connection: &mut Connection, name: &str) -> Result<(), CaptureError> {
     let sql = format!("SELECT pg_drop_replication_slot({})", literal(name));
     once_free(|| connection.query(&sql).map(|_| ()))
 }
 
 /// Retries briefly if the slot is in use, because its previous reader needs a moment to disconnect.
-pub(crate) fn once_free(mut attempt: impl FnMut() -> Result<(), CaptureError>) -> Result<(), CaptureError> {
+pub(crate) fn once_free<T>(mut attempt: impl FnMut() -> Result<T, CaptureError>) -> Result<T, CaptureError> {
     const TRIES: u32 = 100;
     const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
     for _ in 1..TRIES {
@@ -98,45 +112,4 @@ pub(crate) fn once_free(mut attempt: impl FnMut() -> Result<(), CaptureError>) -
         }
     }
     attempt()
-}
-
-/// Checks that all changes after the stored progress are still available.
-pub(crate) fn check(
-    slot: Option<&Slot>,
-    server_lsn: u64,
-    source: &DatabaseSource,
-    progress: &Progress,
-) -> Result<(), CaptureError> {
-    let (name, lsn) = (&source.slot, format_lsn(progress.lsn));
-    let Some(slot) = slot else {
-        return Err(CaptureError::lost(
-            format!("the replication slot {name} no longer exists; changes after {lsn} are lost"),
-            RECREATE_HINT,
-        ));
-    };
-    if let Some(reason) = &slot.invalidated {
-        let what = format!(
-            "the database has invalidated the replication slot {name} ({reason}); changes after {lsn} are lost"
-        );
-        return Err(CaptureError::lost(what, format!("{RECREATE_HINT} Check max_slot_wal_keep_size first.")));
-    }
-    if slot.confirmed_lsn > progress.lsn {
-        let confirmed = format_lsn(slot.confirmed_lsn);
-        return Err(CaptureError::lost(
-            format!(
-                "the replication slot {name} was read by another client up to {confirmed}; this source has only reached {lsn}"
-            ),
-            RECREATE_HINT,
-        ));
-    }
-    if server_lsn < progress.lsn {
-        let server = format_lsn(server_lsn);
-        return Err(CaptureError::lost(
-            format!(
-                "the database's WAL ends at {server}, but this source has already reached {lsn}: the database was restored or failed over"
-            ),
-            RECREATE_HINT,
-        ));
-    }
-    Ok(())
 }

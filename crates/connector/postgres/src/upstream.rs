@@ -10,7 +10,7 @@ use crate::connection::{Connection, Purpose};
 use crate::dialect::lsn_text;
 use crate::error::ServerError;
 use crate::progress::Progress;
-use crate::{Capture, catalog, drop_upstream, examine, slot, upstream_tables};
+use crate::{Capture, catalog, drop_upstream, examine, history, slot, upstream_tables};
 
 /// `CREATE SOURCE … FROM POSTGRES`
 #[derive(Debug)]
@@ -32,8 +32,9 @@ impl Upstream for PostgresUpstream {
 
         let capture = Capture::open(&source, &writer.progress(), context.status.clone());
         let capture = capture.map(|capture| capture.answering(context.catch_ups.clone()));
-        let capture = capture.map_err(ServerError::classified)?.appending(writer.may_append());
-        writer.follow(self, capture).await.map_err(ServerError::classified)
+        let capture = capture.map(|capture| capture.appending(writer.may_append()));
+        let ended = async { writer.follow(self, capture?).await }.await;
+        ended.map_err(|error| history::after_error(&source, error).classified())
     }
 
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {

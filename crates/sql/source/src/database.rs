@@ -54,6 +54,17 @@ pub struct DatabaseSource {
     pub skip: SkippedOperations,
     /// Tables to copy again, with one entry per request.
     pub copied_again: Vec<TableName>,
+    /// The server that a run has chosen. All its connections must reach that one.
+    pub server: Option<ChosenServer>,
+}
+
+/// One of the servers that the option `connection` can lead to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChosenServer {
+    /// The index in the list of hosts.
+    pub host: usize,
+    /// Distinguishes it from other servers behind the same address.
+    pub identity: String,
 }
 
 /// An outbox table and its columns.
@@ -172,6 +183,7 @@ impl DatabaseSource {
             format,
             skip: skipped(&options.text_or("skip", ""))?,
             copied_again: copied_again.map_err(|error| option_error("copied_again", error))?,
+            server: None,
         })
     }
 

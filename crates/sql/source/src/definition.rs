@@ -6,6 +6,7 @@ use daybook_options::{
 };
 use daybook_text::quoted;
 
+use crate::kind::NEW_OPTIONS;
 use crate::{DatabaseSource, SourceKind, SqlError};
 
 /// Another system whose data is written to the log.
@@ -142,6 +143,18 @@ impl SourceDefinition {
         let mut options = connection.options_with(&self.kind.connection_kind(), self.options.values())?;
         options.remove(USING_OPTION);
         options.resolve(&self.policy)
+    }
+
+    /// Whether it has an option that a member with rules version 5 cannot read.
+    pub fn needs_current_release(&self) -> bool {
+        let is_new =
+            |name: &str| NEW_OPTIONS.contains(&name) || (name == "tls_certificate" && self.kind.name() == "postgres");
+        self.options.all().any(|(name, _)| is_new(SecretReference::plain_name(name)))
+    }
+
+    /// Whether the configuration lets it sign in with the AWS credentials of this server.
+    pub fn may_use_aws_role(&self) -> bool {
+        self.policy.may_use_aws_role
     }
 
     /// Whether an option contains a secret, instead of naming one.

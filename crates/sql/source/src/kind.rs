@@ -10,6 +10,11 @@ use crate::SqlError;
 pub const DATABASE_OPTIONS: &[&str] = &[
     "connection",
     "password",
+    "auth",
+    "region",
+    "access_key_id",
+    "secret_access_key",
+    "session_token",
     "tables",
     "exclude_tables",
     "mask",
@@ -31,18 +36,33 @@ pub const DATABASE_OPTIONS: &[&str] = &[
     "skip",
     "paused",
     "copied_again",
+    "abandon_position",
 ];
 /// The options of every mirror.
 pub const MIRROR_OPTIONS: &[&str] = &["paused", "promotion"];
 pub const TLS_OPTIONS: &[&str] = &["tls_ca", "tls_certificate", "tls_key"];
 
 /// Options whose names contain one of these can also be given as `X_env` or `X_file`.
-const SECRET_WORDS: &[&str] = &["connection", "brokers", "user", "password", "token", "secret", "registry", "tls_"];
+const SECRET_WORDS: &[&str] =
+    &["connection", "brokers", "user", "password", "token", "secret", "access_key", "registry", "tls_"];
 /// The options of any source that decide who receives its secrets, or who can read them on the way.
-pub(crate) const ADDRESS_OPTIONS: &[&str] =
-    &["brokers", "connection", "registry_url", "registry_user", "sasl_mechanism", "tls", "tls_ca", "user"];
+pub(crate) const ADDRESS_OPTIONS: &[&str] = &[
+    "auth",
+    "brokers",
+    "connection",
+    "region",
+    "registry_url",
+    "registry_user",
+    "sasl_mechanism",
+    "tls",
+    "tls_ca",
+    "user",
+];
 /// Options that `ALTER SOURCE … SET` cannot change.
 pub(crate) const FIXED: &[&str] = &["slot", "outbox_messages", "snapshot", "format", "promotion", FIRST_NAME_OPTION];
+/// The options of databases that a member with rules version 5 does not know.
+pub(crate) const NEW_OPTIONS: &[&str] =
+    &["abandon_position", "access_key_id", "auth", "exclude_tables", "region", "secret_access_key", "session_token"];
 
 /// A kind of source, as in `CREATE SOURCE … FROM POSTGRES (…)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -21,7 +21,7 @@ pub use comparison::{ComparisonReason, RowDifference, TableDifference};
 pub use control::{
     CaughtUp, Polled, SourceColumn, SourceControl, UpstreamTable, Verified, VerifiedTable, VerifyRequest,
 };
-pub use database::{DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
+pub use database::{ChosenServer, DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
 pub use daybook_options::{
     ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, shown_option, unknown_connection,
 };

@@ -27,16 +27,7 @@ pub struct Postgres {
 impl Postgres {
     /// With `settings` as `name=value`, on top of logical replication.
     pub fn start(settings: &[&str]) -> Self {
-        let programs = programs().expect("PostgreSQL is installed (apt-get install postgresql)");
-        let directory =
-            tempfile::Builder::new().prefix("daybook-postgres-").tempdir().expect("a directory can be made");
-        if is_root() {
-            run(Command::new("chown").arg(USER).arg(directory.path()));
-        }
-
-        let port = daybook_test_server::reserved_port();
-        let settings = settings.iter().map(|setting| (*setting).to_owned()).collect();
-        let postgres = Self { programs, directory, port, settings };
+        let postgres = Self::without_data(settings.iter().map(|setting| (*setting).to_owned()).collect());
 
         let initdb =
             ["--auth=trust", "--no-sync", "--encoding=UTF8", "--locale=C.UTF-8", "--username=postgres", "--pgdata"];
@@ -76,9 +67,48 @@ impl Postgres {
         self.launch();
     }
 
+    /// Shuts the cluster down cleanly, so that its standbys receive everything.
+    pub fn stop(&self) {
+        run(self.command("pg_ctl").args(["stop", "--mode=fast", "--silent", "--pgdata"]).arg(self.data()));
+    }
+
+    /// Starts a second cluster from a copy of the disk, with the replication slots. This one restarts for that.
+    pub fn copy(&self) -> Self {
+        let copy = self.copy_disk();
+        copy.launch();
+        copy
+    }
+
+    /// Like [`Self::copy`], but the second cluster follows this one until it is promoted.
+    pub fn standby(&self) -> Self {
+        let mut standby = self.copy_disk();
+        run(self.command("/usr/bin/touch").arg(standby.data().join("standby.signal")));
+        standby.settings.push(format!("primary_conninfo={}", self.connection()));
+        standby.launch();
+        standby
+    }
+
     /// The server's self-signed certificate for 127.0.0.1, used with `ssl=on`.
     pub fn certificate(&self) -> PathBuf {
         self.data().join("server.crt")
+    }
+
+    fn without_data(settings: Vec<String>) -> Self {
+        let programs = programs().expect("PostgreSQL is installed (apt-get install postgresql)");
+        let directory =
+            tempfile::Builder::new().prefix("daybook-postgres-").tempdir().expect("a directory can be made");
+        if is_root() {
+            run(Command::new("chown").arg(USER).arg(directory.path()));
+        }
+        Self { programs, directory, port: daybook_test_server::reserved_port(), settings }
+    }
+
+    fn copy_disk(&self) -> Self {
+        let copy = Self::without_data(self.settings.clone());
+        self.stop();
+        run(Command::new("cp").arg("--archive").arg(self.data()).arg(copy.data()));
+        self.launch();
+        copy
     }
 
     fn make_certificate(&self) {

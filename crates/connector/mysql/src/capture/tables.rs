@@ -157,6 +157,7 @@ impl Capture {
             status.state = if self.copier.has_work { SourceState::Copying } else { SourceState::Streaming };
             status.tables = tables.chain(unsupported).collect();
             status.warnings = warnings.cloned().chain(self.catalog.table_warnings()).collect();
+            status.warnings.extend(self.progress.history.warning());
         });
     }
 }

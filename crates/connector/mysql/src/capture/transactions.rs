@@ -12,6 +12,7 @@ use crate::binlog::table_map::TableMap;
 use crate::catalog::selects;
 use crate::connection::Flavor;
 use crate::gtid::Gtid;
+use crate::history::Digest;
 use crate::input::Malformed;
 use crate::output::Batch;
 use crate::records::Provenance;
@@ -23,6 +24,7 @@ const MAPPED_TABLES_MAX: usize = 10_000;
 pub(super) struct Transaction {
     pub gtid: Gtid,
     pub provenance: Provenance,
+    digest: Digest,
     /// Whether it has more than one statement.
     has_begun: bool,
     /// An earlier run has captured it.
@@ -62,8 +64,8 @@ impl Capture {
                 let can_repeat = self.reread.is_some() || self.connection.flavor == Flavor::MySql;
                 let (is_reread, held) =
                     (can_repeat && self.progress.captured.contains(&gtid), is_xa.then(HeldEvents::default));
-                self.open =
-                    Some(Transaction { gtid, provenance, has_begun, is_reread, held, changes: Default::default() });
+                let (digest, changes) = (Digest::new(&gtid, committed_us), TransactionChanges::default());
+                self.open = Some(Transaction { gtid, provenance, digest, has_begun, is_reread, held, changes });
             }
             // A crash of MariaDB can leave the beginning of a transaction at the end of a file.
             (Content::NewFile, Some(mut open)) => {
@@ -94,6 +96,7 @@ impl Capture {
         content: Content<'_>,
         event: &Event,
     ) -> Result<bool, CaptureError> {
+        open.digest.add(&content, event);
         let statement = self.statement(&content).await?;
         let ends = matches!(statement, Statement::Commit | Statement::Rollback(None));
         let ends = ends || matches!(content, Content::Commit | Content::Prepare { .. });
@@ -174,6 +177,7 @@ impl Capture {
             reread.insert(&open.gtid);
         }
         if !open.is_reread {
+            self.progress.history.last = Some(open.digest.finish(&open.gtid, &self.progress.captured));
             self.progress.captured.insert(&open.gtid);
         }
         self.reread.take_if(|reread| reread.includes(&self.progress.captured));

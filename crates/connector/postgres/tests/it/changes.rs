@@ -317,11 +317,11 @@ fn name(table: &str) -> TableName {
 
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_changes_stop_the_source_and_are_said() {
+async fn lost_changes_stop_a_source_that_may_not_compare() {
     let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
-    let mut consumer = CaptureConsumer::new(&postgres, &[]);
+    let mut consumer = CaptureConsumer::new(&postgres, &[("snapshot", "never")]);
     consumer.catch_up(&client).await;
     // The state changes once the capture sees that the last copied row is stored.
     while consumer.status.borrow().state != SourceState::Streaming {
@@ -340,11 +340,12 @@ async fn lost_changes_stop_the_source_and_are_said() {
 
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
-async fn removed_upstream_wal_stops_the_source() {
+async fn removed_upstream_wal_stops_a_source_of_events() {
     let postgres = Postgres::start(&["max_slot_wal_keep_size=1MB", "max_wal_size=32MB"]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
-    let mut consumer = CaptureConsumer::new(&postgres, &[("wal_retained_warning_bytes", "1")]);
+    let options = [("wal_retained_warning_bytes", "1"), ("tables", "t"), ("outbox_messages", "outbox")];
+    let mut consumer = CaptureConsumer::new(&postgres, &options);
     consumer.catch_up(&client).await;
     while !consumer.status.borrow().warnings.iter().any(|warning| warning.contains("of WAL for this source")) {
         client.batch_execute("INSERT INTO t SELECT coalesce(max(id), 0) + 1 FROM t").await.unwrap();
@@ -360,5 +361,5 @@ async fn removed_upstream_wal_stops_the_source() {
     }
     let error = consumer.step().await.unwrap_err();
     assert!(error.stops && error.what.contains("invalidated"), "{error:?}");
-    assert!(error.remedy.unwrap().contains("max_slot_wal_keep_size"));
+    assert!(error.remedy.unwrap().contains("abandon_position"));
 }

@@ -159,7 +159,7 @@ async fn a_publication_that_is_gone_is_noticed() {
         }
         if reports_its_end {
             let error = consumer.failure().await;
-            assert!(error.stops && error.what.contains("dropped"), "{error:?}");
+            assert!(error.what.contains("does not exist"), "{error:?}");
             continue;
         }
         while consumer.rows("shop.public.t") != rows_of(&client, "t", &["id"]).await {

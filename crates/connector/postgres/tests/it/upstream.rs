@@ -59,6 +59,45 @@ async fn a_slot_follows_a_failover_if_it_is_asked_to() {
     consumer.catch_up(&client).await;
     let slots = client.query("SELECT failover FROM pg_replication_slots", &[]).await.unwrap();
     assert!(matches!(&slots[..], [slot] if slot.get(0)));
+
+    consumer.alter(source(&postgres, &[("failover", "false")]));
+    consumer.step().await.unwrap();
+    assert!(client.query("SELECT 1 FROM pg_replication_slots WHERE failover", &[]).await.unwrap().is_empty());
+}
+
+#[requires(postgres)]
+#[tokio::test(flavor = "multi_thread")]
+async fn all_connections_present_the_client_certificate() {
+    // The client uses the certificate of the server, which is also its own CA.
+    let postgres = Postgres::start(&["ssl=on", "ssl_ca_file=server.crt"]);
+    let file = |name: &str| postgres.certificate().with_file_name(name);
+    let rules = "hostssl all holder all scram-sha-256 clientcert=verify-ca\nhost all postgres all trust\n";
+    std::fs::write(file("pg_hba.conf"), rules).unwrap();
+    postgres.crash();
+    let client = connect(&postgres).await;
+    let setup = "CREATE ROLE holder LOGIN SUPERUSER PASSWORD 'word'; CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
+    client.batch_execute(setup).await.unwrap();
+
+    let [certificate, key] = ["server.crt", "server.key"].map(|name| std::fs::read_to_string(file(name)).unwrap());
+    let address = |more: &str| format!("{} user=holder password=word {more}", postgres.connection());
+    let (by_address, by_name) = (address(""), address("host=localhost"));
+    let secure = [("tls_ca", &*certificate), ("tls_certificate", &*certificate), ("tls_key", &*key)];
+    let look = |address: &str, tls: &[(&str, &str)]| {
+        examine(&source(&postgres, &[&[("connection", address)], tls].concat()), true)
+    };
+
+    assert!(look(&by_address, &secure[..1]).unwrap_err().what.contains("client certificate"));
+    assert!(look(&by_address, &secure[..2]).unwrap_err().what.contains("together"));
+    assert!(look(&by_address, &secure[1..]).unwrap_err().what.contains("invalid peer certificate"));
+    assert!(look(&by_name, &secure).unwrap_err().what.contains("not valid for name"));
+    look(&address("host=localhost sslmode=verify-ca"), &secure).unwrap();
+
+    let mut consumer = CaptureConsumer::new(&postgres, &[&[("connection", &*by_address)], &secure[..]].concat());
+    consumer.catch_up(&client).await;
+    client.batch_execute("INSERT INTO t VALUES (2)").await.unwrap();
+    consumer.catch_up(&client).await;
+    assert_eq!(consumer.rows("shop.public.t").len(), 2);
+    assert!(!consumer.source().shown().contains("PRIVATE KEY"));
 }
 
 #[requires(postgres)]

@@ -201,7 +201,7 @@ impl Session {
 
     /// A member with the earlier release could not read the definition.
     fn check_release_of_options(&self, source: &SourceDefinition) -> Result<(), SqlError> {
-        if source.options().contains("exclude_tables") && self.shared.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+        if source.needs_current_release() && self.shared.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
             return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
         }
         Ok(())

@@ -51,7 +51,7 @@ async fn a_copy_is_reported_and_does_not_empty_the_target_of_a_sink() {
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_does_not_run_is_reported() {
-    let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY)", "").await;
+    let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY)", ", snapshot = 'never'").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     rows(&pair.here, "ALTER SOURCE shop PAUSE").await;
     pair.expect_notices("SELECT * FROM t", &["\"t\" can be out of date: its source is paused"]).await;

@@ -5,6 +5,7 @@ mod alterations;
 mod comparisons;
 mod completeness;
 mod connections;
+mod failovers;
 mod harness;
 mod kills;
 mod own_writes;

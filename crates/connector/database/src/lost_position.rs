@@ -1,0 +1,125 @@
+//! Decides what a source does if its database cannot continue after the stored position (decision 194).
+//!
+//! Invariant: a source continues by itself only if a comparison repairs everything that it has missed, and if the server
+//! is known to hold the same database. Otherwise an operator must name the position in the option `abandon_position`.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use daybook_capture::CaptureError;
+use daybook_source::{ComparisonReason, DatabaseSource, SnapshotMode, quote_identifier};
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+/// Long enough that an operator sees in the morning what has happened at night.
+const WARNING_SECONDS: u64 = 86_400;
+
+/// What a check of the stored position has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostPosition {
+    /// What has happened, as a clause with its values.
+    pub cause: String,
+    pub loss: Loss,
+    /// Whether the server is a replica that can still receive what it lacks, or is about to be promoted.
+    pub may_catch_up: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// The database has discarded changes that the source has not read.
+    Changes,
+    /// The database has lost transactions that the source has captured. The source can read all that it has committed
+    /// instead of them.
+    Transactions,
+    /// The same, but the source cannot read what was committed instead.
+    TransactionsAndChanges,
+    /// The server has no history in common with the source.
+    Database,
+}
+
+/// The warning about the last lost position. It is stored in the progress, so that a restart does not remove it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovery {
+    warning: String,
+    /// Seconds since 1970.
+    until: u64,
+}
+
+impl LostPosition {
+    pub fn new(loss: Loss, cause: impl Into<String>) -> Self {
+        Self { cause: cause.into(), loss, may_catch_up: false }
+    }
+
+    /// Fails unless the source may give up `position`. If it may, the caller compares the tables.
+    pub fn accept(&self, source: &DatabaseSource, position: &str) -> Result<Recovery, CaptureError> {
+        let cause = &self.cause;
+        if source.options().values().get("abandon_position").is_none_or(|abandoned| abandoned != position) {
+            let statement =
+                format!("ALTER SOURCE {} SET (abandon_position = '{position}')", quote_identifier(&source.name));
+            if self.may_catch_up {
+                return Err(CaptureError::new(cause).remedy(format!(
+                    "The server is a replica, so the source waits until it has caught up or is promoted. To continue \
+                     with its present rows, run {statement}"
+                )));
+            }
+            if let Some(risk) = self.loss.risk(source) {
+                let remedy = format!("Check the option connection. To continue with this server, run {statement}");
+                return Err(CaptureError::lost(format!("{cause}; {risk}"), remedy));
+            }
+        }
+
+        let tables = match source.snapshot {
+            SnapshotMode::Initial => "the source has started a comparison that corrects its tables",
+            SnapshotMode::Never => "snapshot = 'never' prevents a comparison, so the tables can differ",
+        };
+        let events = match (has_outbox(source), self.loss) {
+            (false, _) => "",
+            (true, Loss::Transactions) => "; the events of the lost transactions remain in their streams",
+            (true, _) => "; events that are no longer in the outbox can be missing",
+        };
+        let warning = format!("{cause}: {tables}{events}");
+        warn!(source = source.name, position, "{warning}");
+        Ok(Recovery { warning, until: now_seconds() + WARNING_SECONDS })
+    }
+}
+
+impl Loss {
+    /// Whether the source continues after changes that it has not read.
+    pub fn skips_changes(self) -> bool {
+        self != Self::Transactions
+    }
+
+    pub fn reason(self) -> ComparisonReason {
+        if self == Self::Changes { ComparisonReason::MissedChanges } else { ComparisonReason::OtherHistory }
+    }
+
+    /// Why the source must not continue without an operator.
+    pub fn risk(self, source: &DatabaseSource) -> Option<&'static str> {
+        if self == Self::Database {
+            Some("continuing would replace the rows of all tables")
+        } else if self.skips_changes() && has_outbox(source) {
+            Some("continuing would lose the events that are no longer in the outbox")
+        } else if source.snapshot == SnapshotMode::Never && !source.tables.is_empty() {
+            Some("snapshot = 'never' prevents the comparison that would correct the tables")
+        } else {
+            None
+        }
+    }
+}
+
+impl Recovery {
+    /// `None` once it is old.
+    pub fn warning(&self) -> Option<String> {
+        (now_seconds() < self.until).then(|| self.warning.clone())
+    }
+}
+
+fn has_outbox(source: &DatabaseSource) -> bool {
+    source.outbox.is_some() || source.outbox_messages.is_some()
+}
+
+fn now_seconds() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+#[cfg(test)]
+mod tests;
