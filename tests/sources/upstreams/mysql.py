@@ -187,6 +187,34 @@ class Scenarios(CapturedDatabase):
         self.catch_up()
         compare()
 
+    def check_stopped_tables(self):
+        def stopped():
+            rows = self.daybook.sql(f"SELECT * FROM daybook.source_tables WHERE source = '{self.database}' AND reason IS NOT NULL")
+            return sorted(row["table"] for row in rows)
+
+        def refuse_records(refuses):
+            self.daybook.command("topic", "alter", f"{self.database}.{self.database}.t", "--config", f"daybook.key.schema.validation={refuses}")
+
+        self.sql("""CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 1), (2, 2); CREATE TABLE typed (id INT PRIMARY KEY, n INT);
+            INSERT INTO typed VALUES (1, 1); CREATE TABLE plain (n INT) ENGINE MyISAM""")
+        self.create(format="avro")
+        self.compare("t", "typed")
+        assert stopped() == ["plain"], stopped()
+
+        refuse_records("true")
+        self.pause()
+        self.alter("SET (exclude_tables = '*.pl*')")
+        self.alter("RESUME")
+        self.sql("DELETE FROM t WHERE id = 1; UPDATE t SET n = 7; ALTER TABLE typed MODIFY n DECIMAL(9, 2); UPDATE typed SET n = 1.5")
+        wait_until(stopped, lambda: stopped() == ["t"])
+        self.compare("typed")
+        assert 'daybook_source_stopped_tables{source="stopped_tables"} 1' in self.daybook.member.get("/metrics")
+        assert "daybook.key.schema.validation" in self.status()["warnings"], self.status()
+
+        refuse_records("false")
+        wait_until(stopped, lambda: not stopped())
+        self.compare("t")
+
     def check_kinds_of_keys(self):
         texts = "ELT(n + 1, 'a', 'B', 'ä1', '''', 'Z', '', 'c')"
         keys = [("VARCHAR(9) CHARSET latin1 COLLATE latin1_german1_ci", texts), ("CHAR(9) CHARSET utf16", texts), ("BINARY(4)", texts),

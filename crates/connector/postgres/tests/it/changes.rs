@@ -286,8 +286,8 @@ async fn rows_and_columns_are_chosen_and_masked() {
     let tables = "t (region, secret, pin) WHERE (region = 'eu')";
     let mut consumer = CaptureConsumer::new(&postgres, &[("tables", tables), ("mask", "t.secret, t.pin")]);
     if version(&client).await < 15 {
-        let refused = consumer.failure().await;
-        assert!(refused.what.contains("15") && refused.remedy.is_some(), "{refused:?}");
+        let stop = consumer.stop().await;
+        assert!(stop.reason.contains("15") && stop.remedy.contains("WHERE"), "{stop:?}");
         return;
     }
     consumer.catch_up(&client).await;
@@ -300,11 +300,8 @@ async fn rows_and_columns_are_chosen_and_masked() {
     let added = TableSelection { filter: Some("region = 'eu'".into()), ..TableSelection::of(name("u")) };
     let altered = consumer.source().altered(&Alteration::AddTable(added)).unwrap();
     consumer.alter(altered);
-    let refused = consumer.failure().await;
-    assert!(
-        refused.what.contains("region") && refused.remedy.as_ref().unwrap().contains("REPLICA IDENTITY"),
-        "{refused:?}"
-    );
+    let stop = consumer.stop().await;
+    assert!(stop.reason.contains("region") && stop.remedy.contains("REPLICA IDENTITY"), "{stop:?}");
     client
         .batch_execute("INSERT INTO u VALUES (1, 'eu'); UPDATE u SET region = 'us'")
         .await

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_database::{Changes, Mark, OutboxEvent, Record};
 use daybook_postgres::{Capture, CaptureError};
-use daybook_source::{DatabaseSource, SourceStatus};
+use daybook_source::{DatabaseSource, SourceStatus, TableStop};
 use daybook_test_postgres::Postgres;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -93,6 +93,16 @@ impl CaptureConsumer {
         loop {
             if let Err(error) = self.step().await {
                 return error;
+            }
+        }
+    }
+
+    /// Runs until a table has stopped, and returns why.
+    pub async fn stop(&mut self) -> TableStop {
+        loop {
+            self.step().await.unwrap();
+            if let Some((_, stop)) = self.status.borrow().stopped_tables().next() {
+                return stop.clone();
             }
         }
     }

@@ -13,6 +13,7 @@ mod refusals;
 mod removal;
 mod renames;
 mod statements;
+mod stopped_tables;
 mod values;
 mod verification;
 mod writers;
