@@ -10,7 +10,7 @@ use daybook_definition::Progress;
 use daybook_event_store::EventStore;
 use daybook_persistent_subscription::Subscriptions;
 use daybook_shards::{ServiceHandle, ShardHandle};
-use daybook_source::{DatabaseSource, SourceDefinition, SourceKind, SourceStatus, UpstreamTable};
+use daybook_source::{DatabaseSource, Lineage, SourceDefinition, SourceKind, SourceStatus, UpstreamTable};
 use daybook_types::{TopicId, TopicName};
 use metrics::counter;
 use tokio::sync::watch;
@@ -83,6 +83,12 @@ pub struct SourceContext {
 impl SourceContext {
     pub fn shard(&self) -> &ShardHandle {
         self.store.shard()
+    }
+
+    /// The options of a source that reads a database, with the lineage of its stored progress.
+    pub fn database(&self) -> Result<DatabaseSource, CaptureError> {
+        let lineage = Lineage::of_progress(&self.shard().source_progress(&self.source.name).body);
+        Ok(DatabaseSource::of(&self.source)?.with_lineage(lineage))
     }
 
     /// The stored progress, after all steps that an earlier connection has proposed.

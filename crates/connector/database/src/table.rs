@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use daybook_capture::CaptureError;
 use daybook_format::NamedShape;
-use daybook_source::{ColumnName, DatabaseSource, TableName};
+use daybook_source::{DatabaseSource, TableName, Treatment};
 use daybook_types::SchemaType;
 
 use crate::schema::{self, Field};
@@ -45,6 +46,8 @@ pub struct Table {
     pub key_schema: Option<Vec<u8>>,
     pub value_schema: Option<Vec<u8>>,
     pub event_fields: Arc<[NamedShape]>,
+    /// Its changes must not be published: it waits for a decision, or a column that it needs is withheld.
+    pub is_withheld: bool,
     pub(crate) dialect: &'static Dialect,
     pub(crate) has_key: bool,
     /// Whether the format cannot omit a field.
@@ -71,17 +74,41 @@ impl Table {
         name: TableName,
         columns: Vec<ColumnOf>,
     ) -> Self {
-        let listed = source.selection(&name).map(|selection| selection.columns.clone()).unwrap_or_default();
+        Self::treated(source, dialect, oid, name, columns, &[])
+    }
+
+    /// `least` is empty, or has for each column what the database requires in addition to the options and the lineage.
+    pub fn treated(
+        source: &DatabaseSource,
+        dialect: &'static Dialect,
+        oid: u32,
+        name: TableName,
+        columns: Vec<ColumnOf>,
+        least: &[Treatment],
+    ) -> Self {
+        assert!(least.is_empty() || least.len() == columns.len(), "each column has a treatment");
+        let outline = Vec::from_iter(columns.iter().map(|column| (column.name.as_str(), column.is_key)));
+        let mut treatments = source.treatments(oid, &name, &outline);
+        treatments.iter_mut().zip(least).for_each(|(treatment, least)| *treatment = (*least).max(*treatment));
+
+        let withholds_key =
+            outline.iter().zip(&treatments).any(|((_, is_key), how)| *is_key && *how != Treatment::Publish);
+        let mut required = outline.iter().zip(least).filter(|((column, _), _)| source.has_event_field(&name, column));
+        let is_withheld = withholds_key
+            || required.any(|(_, how)| *how != Treatment::Publish)
+            || (!least.is_empty() && least.iter().all(|how| *how == Treatment::Omit))
+            || source.lineage.waits(oid, &name);
+
         let columns: Vec<Column> = columns
             .into_iter()
-            .map(|ColumnOf { name: column, type_oid, shape, is_key }| {
+            .zip(treatments)
+            .map(|(ColumnOf { name: column, type_oid, shape, is_key }, treatment)| {
                 let mut label = Vec::new();
                 json_string(column.as_bytes(), &mut label);
                 label.push(b':');
-                let masked = ColumnName { table: name.clone(), column: column.clone() };
                 Column {
-                    is_taken: is_key || listed.is_empty() || listed.contains(&column),
-                    is_masked: !is_key && source.mask.contains(&masked),
+                    is_taken: is_key || treatment != Treatment::Omit,
+                    is_masked: treatment != Treatment::Publish,
                     shape,
                     name: column,
                     is_key,
@@ -116,10 +143,24 @@ impl Table {
             key_schema,
             value_schema,
             event_fields,
+            is_withheld,
             dialect,
             has_key,
             uses_placeholders,
         }
+    }
+
+    /// Why a change of a table that [`is_withheld`](Self::is_withheld) is not published.
+    pub fn withheld_error(&self) -> CaptureError {
+        let needed = self.columns.iter().filter(|column| column.is_masked && column.is_key);
+        let what = match Vec::from_iter(needed.map(|column| column.name.as_str())).join(", ") {
+            key if key.is_empty() => format!("a change of {} has columns that must not be published", self.name),
+            key => format!("the key of a change of {} has columns that must not be published: {key}", self.name),
+        };
+        CaptureError::new(what).remedy(
+            "Grant SELECT on these columns to the user of the source, or change the option mask or tables, or add the table to \
+             the option exclude_tables.",
+        )
     }
 
     /// The record's key. Rows without one, and truncations, have none.

@@ -5,6 +5,7 @@ mod rows;
 mod stop_tables;
 mod tables;
 mod transactions;
+mod withholding;
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -65,6 +66,9 @@ struct Monitor {
     status: watch::Sender<SourceStatus>,
     server_warnings: Vec<String>,
     table_warnings: BTreeMap<TableName, String>,
+    withholding_warnings: Vec<String>,
+    /// Whether a mask that was removed applies until the backlog is read.
+    awaits_release: bool,
     /// The commit time of the last transaction that was read.
     committed_us: Option<i64>,
     has_moved: bool,
@@ -79,8 +83,8 @@ struct Monitor {
 impl Capture {
     /// `stored` is empty for a new source.
     pub async fn open(context: &SourceContext, stored: &[u8], output: Output) -> Result<Self, CaptureError> {
-        let source = DatabaseSource::of(&context.source)?;
         let mut progress = if stored.is_empty() { Progress::default() } else { Progress::read(stored)? };
+        let source = DatabaseSource::of(&context.source)?.with_lineage(progress.lineage.clone());
         let mut connection = Connection::open_preferring(&source, &progress.captured).await?;
         let server_warnings = server_settings::check(&mut connection, &Catalog::default()).await?;
 
@@ -104,6 +108,8 @@ impl Capture {
                 status: context.status.clone(),
                 server_warnings,
                 table_warnings: BTreeMap::new(),
+                withholding_warnings: Vec::new(),
+                awaits_release: false,
                 committed_us: None,
                 has_moved: false,
                 has_unannounced_stop: false,
@@ -191,6 +197,9 @@ impl Capture {
             self.monitor.has_moved = false;
         }
 
+        if self.monitor.awaits_release && self.has_read_backlog() {
+            self.monitor.catalog_due = now;
+        }
         let checks_lag = now >= self.monitor.lag_due;
         if now >= self.monitor.catalog_due || (checks_lag && self.stopped.due().is_some_and(|due| now >= due)) {
             self.read_catalog(&[]).await?;

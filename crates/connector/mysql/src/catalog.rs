@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use daybook_capture::CaptureError;
 use daybook_database::{Shape, fingerprint};
-use daybook_source::{DatabaseSource, SourceColumn, TableName, TableOutline, UpstreamTable, check_selection};
+use daybook_source::{
+    ColumnFacts, DatabaseSource, SourceColumn, TableFacts, TableName, TableOutline, UpstreamTable, check_selection,
+};
 
 use crate::charset::Charset;
 use crate::connection::{Connection, quote_table};
 use crate::input::hex;
+use crate::progress::Progress;
 use crate::records::{RowFormat, is_outbox};
 use crate::value::ColumnType;
 
@@ -31,6 +34,10 @@ pub(crate) struct CatalogTable {
     /// The columns by which the table can be read in chunks, in the order of their index. Can be empty.
     pub order: Vec<usize>,
     pub rows_about: u64,
+    /// The table can have columns that the user may not select. `columns` omits them.
+    pub has_only_column_grants: bool,
+    /// Such a column is part of the primary key.
+    pub has_denied_key: bool,
     warning: Option<String>,
     obstacle: Option<String>,
 }
@@ -50,6 +57,7 @@ impl Catalog {
         let mut query = CatalogQuery { databases: databases(connection, source), connection, tables: BTreeMap::new() };
         query.read_tables().await?;
         query.read_columns().await?;
+        query.read_grants(source).await?;
         query.read_key_orders().await?;
         query.read_cascades(source).await?;
 
@@ -110,36 +118,31 @@ impl Catalog {
         self.check_captured(source)
     }
 
+    /// The tables as the lineage needs them.
+    pub fn facts(&self, source: &DatabaseSource, progress: &Progress) -> Vec<TableFacts> {
+        let facts = |TableOutline { name, columns, key }: &TableOutline| {
+            let column = |name: &String| ColumnFacts {
+                name: name.clone(),
+                is_key: key.contains(name),
+                ..ColumnFacts::default()
+            };
+            TableFacts {
+                id: 0,
+                name: name.clone(),
+                columns: columns.iter().map(column).collect(),
+                parents: Vec::new(),
+                is_selected: self.tables.contains_key(name) && source.takes(name),
+                is_known: progress.tables.contains_key(name),
+            }
+        };
+        self.outlines.iter().map(facts).collect()
+    }
+
     /// The checks that must also hold after every change of a table or of the source.
     pub fn check_captured(&self, source: &DatabaseSource) -> Result<(), CaptureError> {
         if let Some(selection) = source.tables.iter().find(|selection| selection.filter.is_some()) {
             return Err(CaptureError::new(format!("{selection}: the binlog cannot be filtered by a condition"))
                 .remedy("Capture the whole table, and put the condition into a view."));
-        }
-
-        for mask in source.mask.iter().filter(|mask| source.takes(&mask.table)) {
-            if self
-                .tables
-                .get(&mask.table)
-                .and_then(|table| table.column(&mask.column))
-                .is_none_or(|column| column.is_key)
-            {
-                return Err(CaptureError::new(format!(
-                    "the masked column {mask} was renamed, dropped or added to the key"
-                ))
-                .remedy(format!("Correct the list with ALTER SOURCE {} SET (mask = '…').", source.name)));
-            }
-        }
-
-        let mut topics = BTreeMap::new();
-        for name in self.tables.keys() {
-            if let Some(other) = topics.insert(source.topic_of(name), name) {
-                return Err(CaptureError::new(format!(
-                    "{name} and {other} have the same topic, {}",
-                    source.topic_of(name)
-                ))
-                .remedy("Change the option topic, or capture one of them with another source."));
-            }
         }
         Ok(())
     }
@@ -195,7 +198,7 @@ pub(crate) fn selects(source: &DatabaseSource, connection: &Connection, name: &T
     };
     is_outbox(source, name)
         || source.names(name)
-        || (!source.excludes(name)
+        || (source.selection(name).is_some()
             && source.tables.iter().any(|tables| tables.takes(name) && (tables.schema.is_some() || is_in_default)))
 }
 
@@ -237,9 +240,21 @@ impl CatalogQuery<'_> {
                 _ => Some("it has system versioning".to_owned()),
             };
 
-            let (columns, order, warning) = Default::default();
+            let (columns, order, warning, has_only_column_grants, has_denied_key) = Default::default();
             let rows_about = rows.parse().unwrap_or_default();
-            self.tables.insert(name.clone(), CatalogTable { name, columns, order, rows_about, warning, obstacle });
+            self.tables.insert(
+                name.clone(),
+                CatalogTable {
+                    name,
+                    columns,
+                    order,
+                    rows_about,
+                    has_only_column_grants,
+                    has_denied_key,
+                    warning,
+                    obstacle,
+                },
+            );
         }
         Ok(())
     }
@@ -247,7 +262,8 @@ impl CatalogQuery<'_> {
     async fn read_columns(&mut self) -> Result<(), CaptureError> {
         let query = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_KEY, COLUMN_TYPE, CHARACTER_SET_NAME
-             FROM information_schema.COLUMNS WHERE TABLE_SCHEMA {} ORDER BY ORDINAL_POSITION",
+             FROM information_schema.COLUMNS WHERE TABLE_SCHEMA {} AND PRIVILEGES LIKE '%select%'
+             ORDER BY ORDINAL_POSITION",
             self.databases
         );
         for [schema, table, name, key, declared, charset] in self.connection.rows(&query).await? {
@@ -259,6 +275,28 @@ impl CatalogQuery<'_> {
 
             let column_type = selected_type(&declared, &charset);
             table.columns.push(CatalogColumn { name, is_key: key == "PRI", column_type, charset, declared });
+        }
+        Ok(())
+    }
+
+    async fn read_grants(&mut self, source: &DatabaseSource) -> Result<(), CaptureError> {
+        let mut granted = BTreeMap::<String, bool>::new();
+        for (name, table) in self.tables.iter_mut().filter(|(_, table)| !table.columns.is_empty()) {
+            let is_granted = match granted.get(&name.schema) {
+                Some(is_granted) => *is_granted,
+                None => self.connection.has_database_grant(&name.schema).await?,
+            };
+            granted.insert(name.schema.clone(), is_granted);
+            if is_granted || !selects(source, self.connection, name) {
+                continue;
+            }
+
+            table.has_only_column_grants = !self.connection.has_table_grant(name).await?;
+            if table.has_only_column_grants
+                && let Some(key) = self.connection.visible_primary_key(name).await?
+            {
+                table.has_denied_key = key.is_empty() || key.iter().any(|column| table.column(column).is_none());
+            }
         }
         Ok(())
     }
@@ -292,8 +330,10 @@ impl CatalogQuery<'_> {
             self.databases
         );
         for [schema, table] in self.connection.rows(&query).await? {
-            let Some(table) =
-                self.tables.get_mut(&TableName { schema, table }).filter(|table| source.takes(&table.name))
+            let Some(table) = self
+                .tables
+                .get_mut(&TableName { schema, table })
+                .filter(|table| source.takes(&table.name) && !table.has_only_column_grants)
             else {
                 continue;
             };

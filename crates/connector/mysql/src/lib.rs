@@ -8,6 +8,7 @@ mod capture;
 mod catalog;
 mod charset;
 mod connection;
+mod grants;
 mod gtid;
 mod history;
 mod input;
@@ -32,6 +33,7 @@ use crate::capture::Capture;
 use crate::catalog::Catalog;
 use crate::connection::Connection;
 pub use crate::kind::KIND;
+use crate::progress::Progress;
 
 const COLLATION_NOTICE: &str =
     "queries compare text and enums by their characters, not by MySQL's collations: use lower() to ignore case";
@@ -43,7 +45,7 @@ struct MySqlUpstream;
 #[async_trait]
 impl Upstream for MySqlUpstream {
     async fn examine(&self, context: &SourceContext, is_new: bool) -> Result<Vec<String>, CaptureError> {
-        let source = DatabaseSource::of(&context.source)?;
+        let source = context.database()?;
         let mut connection = Connection::open(&source).await?;
         let catalog = Catalog::read(&mut connection, &source).await?;
         let mut warnings = server_settings::check(&mut connection, &catalog).await?;
@@ -67,9 +69,13 @@ impl Upstream for MySqlUpstream {
         writer.follow(self, steps).await
     }
 
-    async fn tables(&self, context: &SourceContext, _progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
+    async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
         let source = DatabaseSource::of(&context.source)?;
         let catalog = Catalog::read(&mut Connection::open(&source).await?, &source).await?;
+        let mut progress = if progress.is_empty() { Progress::default() } else { Progress::read(progress)? };
+        let facts = catalog.facts(&source, &progress);
+        progress.lineage.observe(&source, &facts, false);
+        let source = source.with_lineage(progress.lineage);
         Ok(catalog
             .tables
             .values()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use daybook_capture::CaptureError;
 use daybook_database::{Comparisons, TableState, TrackedTables, read_progress};
-use daybook_source::{ComparisonReason, TableName};
+use daybook_source::{ComparisonReason, Lineage, TableName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::gtid::GtidSet;
@@ -26,6 +26,8 @@ pub(crate) struct Progress {
     /// The tables whose `copy` is a second copy.
     #[serde(default, skip_serializing_if = "Comparisons::is_empty")]
     pub comparisons: Comparisons<TableName>,
+    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    pub lineage: Lineage,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

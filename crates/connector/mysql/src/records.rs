@@ -9,7 +9,7 @@ use daybook_database::{
     ChangeOrigin, ColumnOf, Dialect, Envelope, Operation, Record, Shape, Table, Value, fingerprint, json_string,
     json_text, put,
 };
-use daybook_source::{DatabaseSource, TableName};
+use daybook_source::{DatabaseSource, TableName, Treatment};
 
 use crate::input::{Input, Malformed};
 use crate::value::ColumnType;
@@ -54,13 +54,24 @@ impl RowFormat {
         name: TableName,
         columns: impl IntoIterator<Item = (String, bool, ColumnType)>,
     ) -> Self {
+        Self::treated(source, name, columns, &[])
+    }
+
+    /// See [`Table::treated`].
+    pub fn treated(
+        source: &DatabaseSource,
+        name: TableName,
+        columns: impl IntoIterator<Item = (String, bool, ColumnType)>,
+        least: &[Treatment],
+    ) -> Self {
         let columns = columns
             .into_iter()
             .map(|(name, is_key, of)| (ColumnOf { name, type_oid: 0, shape: of.shape(), is_key }, of));
         let (columns, types) = columns.unzip();
 
         let envelope = Envelope::new(&DIALECT, source.first_name(), &name.schema);
-        Self { table: Table::new(source, &DIALECT, fingerprint(&name.to_string()), name, columns), types, envelope }
+        let table = Table::treated(source, &DIALECT, fingerprint(&name.to_string()), name, columns, least);
+        Self { table, types, envelope }
     }
 
     pub fn record(

@@ -3,10 +3,12 @@
 //! This is not a parser of definitions, and it cannot fail. Statements that concern no table are ignored, and a clause
 //! of `ALTER TABLE` that is not known to keep the rows causes a new copy.
 
+mod names;
 mod tokens;
 
 use daybook_source::TableName;
 
+pub(crate) use self::names::Names;
 use self::tokens::{Token, Tokens, tokenize};
 
 #[derive(Debug, PartialEq, Eq)]

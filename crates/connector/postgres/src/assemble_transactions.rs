@@ -2,6 +2,7 @@
 
 mod columns;
 mod rows;
+mod withholding;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tracing::error;
 use uuid::Uuid;
 
 use self::rows::{old_values, piece, values};
+use self::withholding::{Withholding, treatment_fingerprint};
 use crate::CaptureError;
 use crate::catalog::{CatalogTable, Identity};
 use crate::connection::Connection;
@@ -50,6 +52,7 @@ pub(crate) struct Assembly {
     /// See [`daybook_database::Writer::may_append`].
     pub may_append: bool,
     pub stopped: StoppedTables,
+    withholding: Withholding,
     /// Whether a table has failed since this was last reset.
     pub has_new_stop: bool,
     /// The topics that the writer has refused since the last check, and how many came before.
@@ -130,6 +133,7 @@ impl Assembly {
             envelope,
             connection,
             types: Types::default(),
+            withholding: Withholding::new(&progress),
             progress,
             tables: BTreeMap::new(),
             is_catalog_stale: false,
@@ -353,7 +357,8 @@ impl Assembly {
     /// The initial progress of a newly published table.
     pub fn begin(&mut self, table: &CatalogTable) -> Result<TableProgress, CaptureError> {
         let filter = crate::publication::filter(&self.source, table);
-        let progress = TableProgress { filter, layout: Some(Layout::of(table)), ..TableProgress::default() };
+        let treatment = treatment_fingerprint(&self.source, table);
+        let progress = TableProgress { filter, treatment, layout: Some(Layout::of(table)), ..TableProgress::default() };
         self.has_column_change = true;
         if self.source.snapshot == SnapshotMode::Never {
             return Ok(progress);
@@ -580,7 +585,7 @@ impl Assembly {
 
 impl Assembly {
     fn table(&self, oid: u32) -> Option<Arc<Table>> {
-        self.described.get(&oid).filter(|_| !self.is_stopped(oid)).cloned().flatten()
+        self.described.get(&oid)?.clone().filter(|table| !table.is_withheld && !self.is_stopped(oid))
     }
 
     /// Counts a change of the open transaction.

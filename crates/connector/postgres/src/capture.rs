@@ -2,7 +2,7 @@
 
 mod waiting_clients;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -27,7 +27,6 @@ use crate::layout::{Layout, Outdated};
 use crate::progress::{Progress, TableProgress};
 use crate::recopy::Recopy;
 use crate::replication_stream::Feed;
-use crate::setup_and_cleanup::check_masks;
 use crate::transaction_visibility::Snapshot;
 use crate::{CaptureError, catalog, history, publication, slot};
 
@@ -78,7 +77,7 @@ impl Capture {
         let (source, mut queries, mut replication) = history::connect(source, &progress)?;
         history::resume(&source, &mut progress, &mut queries, &mut replication)?;
 
-        let source = Arc::new(source);
+        let source = Arc::new(source.with_lineage(progress.lineage.clone()));
         let database = queries.value("SELECT current_database()")?.unwrap_or_default();
         let envelope = Envelope::new(&DIALECT, source.first_name(), &database);
         let mut capture = Self {
@@ -317,13 +316,16 @@ impl Capture {
     fn look_at_tables(&mut self) -> Result<Vec<String>, CaptureError> {
         let assembly = &mut self.assembly;
         let tables = catalog::tables(&mut assembly.connection)?;
-        let taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
+        let mut warnings = assembly.observe_tables()?;
+        self.source = Arc::clone(&assembly.source);
+        self.copier.source = Arc::clone(&assembly.source);
+        let mut taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
         self.status.send_modify(|status| status.inserts_only = taken.inserts_only);
         assembly.stopped.retry(Instant::now());
+        taken.obstacles.extend(assembly.withheld_tables(taken.tables.values()));
         assembly.set_obstacles(taken.tables.values(), taken.obstacles)?;
 
         for (oid, table) in &taken.tables {
-            check_masks(&self.source, table, &taken.tables, false)?;
             let filter = publication::filter(&self.source, table);
             let entry = taken.entries.get(oid).copied().unwrap_or_default();
             let known = assembly.progress.tables.get_mut(oid).filter(|known| known.filter == filter);
@@ -355,17 +357,9 @@ impl Capture {
         assembly.is_catalog_stale = false;
         self.look_at_columns()?;
         self.look_at_partitions()?;
+        self.assembly.compare_treated_otherwise().into_iter().for_each(|oid| self.copier.discard(oid));
         self.assembly.apply_stops().into_iter().for_each(|oid| self.copier.discard(oid));
-        let mut warnings = taken.warnings;
-        let mut topics = BTreeMap::new();
-        for table in self.assembly.tables.values() {
-            if let Some(other) = topics.insert(self.source.topic_of(&table.name), &table.name) {
-                let (name, topic) = (&table.name, self.source.topic_of(&table.name));
-                warnings.push(format!(
-                    "{name} and {other} both map to the topic {topic}: give them different topics with the option topic"
-                ));
-            }
-        }
+        warnings.extend(taken.warnings);
         Ok(warnings)
     }
 
@@ -386,7 +380,6 @@ impl Capture {
             if outdated == Outdated::Nothing {
                 continue;
             }
-            check_masks(&self.source, table, tables, true)?;
             let (source, name) = (&self.source.name, table.name.to_string());
             if self.source.snapshot == SnapshotMode::Never {
                 warn!(source, table = name, "the table was altered, but snapshot = 'never' prevents copying its rows");

@@ -37,7 +37,8 @@ pub(crate) struct CatalogTable {
     pub last_column: u32,
     /// The partitions that can hold rows: the number of each one's file, by its oid.
     pub partitions: BTreeMap<u32, u32>,
-    /// In table order, without generated columns, which the change stream omits too.
+    /// In table order, without generated columns, which the change stream omits too. Also without the columns that the user
+    /// may not select, unless the table then cannot be captured.
     pub columns: Vec<CatalogColumn>,
     pub leaves: Vec<CatalogPartition>,
     /// A deferrable key is not unique after each change, and the change stream omits a generated column of a key.
@@ -161,7 +162,12 @@ const COLUMNS: &str = "SELECT a.attrelid, a.attname, a.atttypid, pg_catalog.form
 FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
 JOIN pg_catalog.pg_class c ON c.oid = a.attrelid AND c.relkind IN ('r', 'p')
   AND c.relnamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
-WHERE a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''";
+WHERE a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
+  AND (pg_catalog.has_column_privilege(c.oid, a.attnum, 'SELECT') IS NOT FALSE
+       OR NOT pg_catalog.has_any_column_privilege(c.oid, 'SELECT')
+       OR EXISTS (SELECT FROM pg_catalog.pg_index i
+                  WHERE i.indrelid = c.oid AND i.indimmediate AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
+                    AND CASE c.relreplident WHEN 'i' THEN i.indisreplident ELSE i.indisprimary END))";
 
 const LEAVES: &str = "SELECT pg_catalog.pg_partition_root(c.oid)::oid, format('%I.%I', n.nspname, c.relname),
        c.relkind = 'r' AND c.relpersistence = 'p', c.relreplident,

@@ -1,6 +1,6 @@
 //! Reads a table's rows: the next ones after a key, or all of a table without one.
 
-use daybook_database::{Table, Value};
+use daybook_database::{Column, Table, Value};
 use daybook_source::quote_identifier;
 use daybook_text::sqlstate;
 use pg_walstream::{PgResult, parse_lsn};
@@ -11,6 +11,7 @@ use crate::connection::{Connection, literal};
 use crate::copy_with_changes::Seen;
 use crate::error::ServerError;
 use crate::publication::sql_name;
+use crate::table_facts::has_same_names;
 use crate::transaction_visibility::Snapshot;
 
 /// Transactions that must be visible in the snapshot, because their changes will not be emitted.
@@ -58,22 +59,24 @@ pub(crate) struct WholeTable {
 }
 
 impl Request {
-    /// `None`: a transaction that must be seen still runs.
+    /// `None`: a transaction that must be seen still runs, or the names of the request now mean something else.
     pub fn read(&self, connection: &mut Connection) -> Result<Option<Rows>, CaptureError> {
         let Some(seen) = begin(connection, &self.must_see)? else { return Ok(None) };
         let key: Vec<_> = self.table.key().iter().map(|column| quote_identifier(&column.name)).collect();
         let sql = format!("{} ORDER BY {} LIMIT {}", self.select(), key.join(", "), self.rows_max);
         let result = connection.query(&sql)?;
+        let is_meant = has_same_names(connection, &self.table)?;
         connection.query("COMMIT")?;
         let is_last = (result.ntuples() as u32) < self.rows_max;
-        Ok(Some(Rows { result, seen, is_first: self.is_first, is_last }))
+        Ok(is_meant.then_some(Rows { result, seen, is_first: self.is_first, is_last }))
     }
 
-    /// `None`: a transaction that must be seen still runs.
+    /// See [`Self::read`].
     pub fn read_whole(&self, mut connection: Connection) -> Result<Option<WholeTable>, CaptureError> {
         let Some(seen) = begin(&mut connection, &self.must_see)? else { return Ok(None) };
         connection.query(&format!("DECLARE daybook CURSOR FOR {}", self.select()))?;
-        Ok(Some(WholeTable { connection, rows_max: self.rows_max, is_first: true, seen }))
+        let is_meant = has_same_names(&mut connection, &self.table)?;
+        Ok(is_meant.then_some(WholeTable { connection, rows_max: self.rows_max, is_first: true, seen }))
     }
 
     fn select(&self) -> String {
@@ -161,7 +164,8 @@ pub(crate) fn omitted_values(
     new: &[Value<'_>],
 ) -> Result<Vec<Option<String>>, CaptureError> {
     let absent = table.columns.iter().zip(new).filter(|(_, value)| **value == Value::Absent);
-    let absent: Vec<_> = absent.map(|(column, _)| quote_identifier(&column.name)).collect();
+    let selected = |column: &Column| if column.is_taken { quote_identifier(&column.name) } else { "NULL".to_owned() };
+    let absent: Vec<_> = absent.map(|(column, _)| selected(column)).collect();
     let has_key = |row: &[Value<'_>]| {
         let conditions = table.columns.iter().zip(row).filter_map(|(column, value)| match value {
             Value::Text(text) if column.is_key => {

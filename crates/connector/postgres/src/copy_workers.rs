@@ -25,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct Copier {
-    source: Arc<DatabaseSource>,
+    pub source: Arc<DatabaseSource>,
     idle: Vec<Connection>,
     /// A table without a key is read completely before anything else continues, because its rows cannot be assigned to
     /// pieces.
@@ -217,7 +217,7 @@ impl Copier {
     ) -> Result<Vec<Step>, CaptureError> {
         let types = of_catalog.columns.iter().map(|column| column.type_oid);
         assembly.types.learn(&mut assembly.connection, types)?;
-        let table = crate::table::of_catalog(&self.source, &assembly.types, of_catalog);
+        let table = crate::table::of_catalog(&assembly.source, &assembly.types, of_catalog);
         let outbox = self.source.outbox.as_ref().filter(|_| publication::is_outbox(&self.source, of_catalog));
         let key = of_catalog.key();
         let key: Vec<i32> = key

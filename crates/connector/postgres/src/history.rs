@@ -292,6 +292,8 @@ fn recover(
     if lost.loss == Loss::Database {
         // The same oid can belong to another table. Each table counts as one that was dropped and created again.
         progress.tables.clear();
+        progress.lineage.forget_ids();
+        progress.limited.clear();
         progress.comparisons.retain(|_| false);
     } else if source.snapshot == SnapshotMode::Initial {
         let outbox = if lost.loss.skips_changes() { None } else { outbox_oid(queries, source)? };

@@ -31,6 +31,7 @@ mod setup_and_cleanup;
 mod slot;
 mod stop_tables;
 mod table;
+mod table_facts;
 mod transaction_visibility;
 mod upstream;
 mod value_to_json;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use daybook_database::{Comparisons, TableState, TrackedTables, read_progress};
-use daybook_source::{ComparisonReason, CopyingRows, DatabaseSource, SourceTable};
+use daybook_source::{ComparisonReason, CopyingRows, DatabaseSource, Lineage, SourceTable};
 use serde::{Deserialize, Serialize};
 
 use crate::CaptureError;
@@ -35,6 +35,11 @@ pub(crate) struct Progress {
     /// The tables whose `copying` is a second copy.
     #[serde(default, skip_serializing_if = "Comparisons::is_empty")]
     pub comparisons: Comparisons<u32>,
+    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    pub lineage: Lineage,
+    /// The oids of the tables that the user may not select as a whole. Some were dropped, which is why they are stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limited: Vec<u32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +63,9 @@ pub(crate) struct TableProgress {
     /// How many times the user has requested a new copy.
     #[serde(rename = "a", default, skip_serializing_if = "is_zero")]
     pub asked: u32,
+    /// The fingerprint of its topic and of its withheld columns.
+    #[serde(rename = "h", default, skip_serializing_if = "is_zero")]
+    pub treatment: u32,
     /// The definition of the table at the last check.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<Layout>,

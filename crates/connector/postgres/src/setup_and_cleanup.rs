@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_source::{
-    ColumnName, DatabaseSource, SnapshotMode, SourceColumn, UpstreamTable, check_selection, quote_identifier,
-};
+use daybook_source::{DatabaseSource, SnapshotMode, SourceColumn, UpstreamTable, check_selection, quote_identifier};
 
 use crate::CaptureError;
 use crate::catalog::{self, CatalogTable};
@@ -13,7 +11,7 @@ use crate::connection::{Connection, Purpose, literal};
 use crate::identity::wants_only_inserts;
 use crate::progress::Progress;
 use crate::value_to_json::Types;
-use crate::{publication, slot};
+use crate::{publication, slot, table_facts};
 
 /// The result of checking the upstream database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -146,6 +144,7 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
     let mut progress = Progress::read(progress)?;
     let (mut types, mut tables) = (Types::default(), Vec::new());
     let mut catalog = catalog::tables(connection)?;
+    let source = &table_facts::observed(connection, source, &progress)?;
     if !source.owns_publication {
         let (published, _) = publication::published(connection, &source.publication)?;
         catalog.retain(|oid, _| published.contains_key(oid));
@@ -180,28 +179,4 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
         });
     }
     Ok(tables)
-}
-
-/// Checks the masks of a running source. A renamed column or table would otherwise be captured without its mask.
-pub(crate) fn check_masks(
-    source: &DatabaseSource,
-    table: &CatalogTable,
-    captured: &BTreeMap<u32, CatalogTable>,
-    was_altered: bool,
-) -> Result<(), CaptureError> {
-    let check = |masked: &ColumnName| {
-        if masked.table == table.name {
-            return Ok(table.outline().check_masked(&masked.column)?);
-        }
-        let is_missing = source.takes(&masked.table) && captured.values().all(|other| other.name != masked.table);
-        let may_be_meant = was_altered || masked.table.table == table.name.table;
-        if is_missing && may_be_meant && table.columns.iter().any(|column| column.name == masked.column) {
-            return Err(CaptureError::new(format!("{} does not exist, and may now be {}", masked.table, table.name)));
-        }
-        Ok(())
-    };
-    source.mask.iter().try_for_each(check).map_err(|error| {
-        CaptureError::new(format!("the option mask no longer matches the database: {error}"))
-            .remedy(format!("ALTER SOURCE {} SET (mask = '…') with the current names.", source.name))
-    })
 }

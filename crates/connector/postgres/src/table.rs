@@ -19,7 +19,10 @@ pub(crate) fn of_catalog(source: &DatabaseSource, types: &Types, table: &Catalog
         type_oid: column.type_oid,
         shape: types.shape(column.type_oid),
     };
-    Table::new(source, &DIALECT, table.oid, table.name.clone(), table.columns.iter().map(column).collect())
+    // The lineage can have newer names than `table`.
+    let by_number = table.columns.iter().map(|column| source.lineage.treatment_by_number(table.oid, column.number));
+    let columns = table.columns.iter().map(column).collect();
+    Table::treated(source, &DIALECT, table.oid, table.name.clone(), columns, &Vec::from_iter(by_number))
 }
 
 /// Adds the values of a row to the extents of its columns. Returns whether one has changed.

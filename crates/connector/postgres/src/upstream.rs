@@ -19,7 +19,7 @@ pub(crate) struct PostgresUpstream;
 #[async_trait]
 impl Upstream for PostgresUpstream {
     async fn examine(&self, context: &SourceContext, is_new: bool) -> Result<Vec<String>, CaptureError> {
-        Ok(examine(&DatabaseSource::of(&context.source)?, is_new)?.warnings)
+        Ok(examine(&context.database()?, is_new)?.warnings)
     }
 
     async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
@@ -42,7 +42,7 @@ impl Upstream for PostgresUpstream {
     }
 
     async fn observe(&self, context: &SourceContext) -> Result<(), CaptureError> {
-        let source = DatabaseSource::of(&context.source)?;
+        let source = context.database()?;
         let progress = Progress::read(&context.shard().source_progress(&source.name).body)?;
         if !progress.has_slot {
             return Ok(());

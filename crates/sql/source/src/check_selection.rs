@@ -12,10 +12,14 @@ pub struct TableOutline {
 
 /// Checks the options `tables`, `mask` and `outbox` against all `tables` of the database.
 pub fn check_selection(source: &DatabaseSource, tables: &[TableOutline], is_new: bool) -> Result<(), SqlError> {
-    for selection in &source.tables {
+    // What the source already follows can have another name by now.
+    let is_followed = |selection: &TableSelection| {
+        selection.name().is_some_and(|name| source.lineage.has_list(&name, &selection.columns))
+    };
+    for selection in source.tables.iter().filter(|selection| !is_followed(selection)) {
         check_selected(source, selection, tables)?;
     }
-    for masked in &source.mask {
+    for masked in source.mask.iter().filter(|masked| !source.lineage.has_mask(masked)) {
         check_mask(source, masked, tables, is_new)
             .map_err(|error| SqlError { message: format!("mask: {}", error.message), ..error })?;
     }
@@ -29,7 +33,7 @@ pub fn check_selection(source: &DatabaseSource, tables: &[TableOutline], is_new:
 
 impl TableOutline {
     /// Fails unless the table has the column, outside its key.
-    pub fn check_masked(&self, column: &String) -> Result<(), SqlError> {
+    fn check_masked(&self, column: &String) -> Result<(), SqlError> {
         if self.key.contains(column) {
             return refuse(
                 format!("{}.{column} is part of the key, which can't be masked", self.name),

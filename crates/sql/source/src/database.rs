@@ -9,7 +9,7 @@ use daybook_types::SchemaType;
 
 use crate::exclusion::Exclusion;
 use crate::selection::list;
-use crate::{Alteration, ColumnName, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
+use crate::{Alteration, ColumnName, Lineage, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
 
 /// The longest name of a slot or a publication, in bytes (PostgreSQL's `NAMEDATALEN` less one).
 const PG_NAME_BYTES_MAX: usize = 63;
@@ -54,6 +54,8 @@ pub struct DatabaseSource {
     pub skip: SkippedOperations,
     /// Tables to copy again, with one entry per request.
     pub copied_again: Vec<TableName>,
+    /// Where the withheld columns are now, and which tables have which topics. It is not part of the definition.
+    pub lineage: Lineage,
     /// The server that a run has chosen. All its connections must reach that one.
     pub server: Option<ChosenServer>,
 }
@@ -184,7 +186,14 @@ impl DatabaseSource {
             skip: skipped(&options.text_or("skip", ""))?,
             copied_again: copied_again.map_err(|error| option_error("copied_again", error))?,
             server: None,
+            lineage: Lineage::default(),
         })
+    }
+
+    /// The same source with what its capture has learned.
+    #[must_use]
+    pub fn with_lineage(&self, lineage: Lineage) -> Self {
+        Self { lineage, ..self.clone() }
     }
 
     pub fn altered(&self, alteration: &Alteration) -> Result<Self, SqlError> {
@@ -200,7 +209,7 @@ impl DatabaseSource {
     pub fn selection(&self, table: &TableName) -> Option<&TableSelection> {
         match self.named.get(table) {
             Some(at) => self.tables.get(*at),
-            None if self.excludes(table) => None,
+            None if self.excludes(table) || self.skips_scratch(table) => None,
             None => self.tables.iter().find(|selection| selection.takes(table)),
         }
     }
@@ -215,10 +224,12 @@ impl DatabaseSource {
         self.named.contains_key(table)
     }
 
-    /// The topic of a table's records. Characters that topics can't have become `_`.
-    pub fn topic_of(&self, table: &TableName) -> String {
-        let topic = self.topic.replace("{source}", self.first_name());
-        legal_topic(&topic.replace("{schema}", &table.schema).replace("{table}", &table.table))
+    /// Whether the table is the outbox, and its events have the values of this column.
+    pub fn has_event_field(&self, table: &TableName, column: &str) -> bool {
+        self.outbox.as_ref().filter(|outbox| outbox.table == *table).is_some_and(|outbox| {
+            let Outbox { id, aggregate_type, aggregate_id, event_type, payload, headers, .. } = outbox;
+            [id, aggregate_type, aggregate_id, event_type, payload, headers].into_iter().any(|field| field == column)
+        })
     }
 
     /// The topic that describes the source's tables. Stream categories contain no dash, so the name cannot conflict
@@ -247,7 +258,8 @@ impl DatabaseSource {
     }
 }
 
-fn legal_topic(name: &str) -> String {
+/// Characters that topics cannot have become `_`.
+pub(crate) fn legal_topic(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }).collect()
 }
 

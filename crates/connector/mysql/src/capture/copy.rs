@@ -68,6 +68,11 @@ impl Copier {
 }
 
 impl Capture {
+    /// Whether the binlog is read up to where it ended when this run began.
+    pub(super) fn has_read_backlog(&self) -> bool {
+        self.binlog.position >= self.copier.starts_at
+    }
+
     /// Does the next step of a copy. Returns `false` if the binlog must be read first.
     pub(super) async fn copy(&mut self) -> Result<bool, CaptureError> {
         if !self.copier.has_work {

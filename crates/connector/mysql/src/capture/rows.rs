@@ -2,7 +2,7 @@
 
 use daybook_capture::CaptureError;
 use daybook_database::{Operation, Value, tombstone};
-use daybook_source::{DatabaseSource, TableName};
+use daybook_source::{DatabaseSource, TableName, Treatment};
 
 use super::Capture;
 use super::transactions::Transaction;
@@ -43,16 +43,24 @@ impl Capture {
                     column.set_charset(self.charsets.of_collation(&mut self.connection, collation).await?);
                 }
             }
-            let format = Some(self.logged_format(&map.name, columns));
+            let granted = self.granted_treatments(&map.name, &columns).await?;
+            let format = self.logged_format(&map.name, columns, granted);
+            if format.table.is_withheld {
+                return self.omit_withheld(&format.table);
+            }
+            let format = Some(format);
             self.mapped.insert(id, MappedTable { definition: definition.to_vec(), name: map.name, format });
         }
         Ok(())
     }
 
-    fn logged_format(&self, name: &TableName, columns: Vec<MappedColumn>) -> RowFormat {
+    fn logged_format(&self, name: &TableName, columns: Vec<MappedColumn>, mut least: Vec<Treatment>) -> RowFormat {
         let listed = |column: &str| self.catalog.tables.get(name)?.column(column);
-        let is_logged = |masked: &String| columns.iter().any(|column| column.name == *masked);
-        let lacks_masked = self.source.mask.iter().any(|mask| mask.table == *name && !is_logged(&mask.column));
+        for (column, treatment) in columns.iter().zip(&mut least).filter(|(column, _)| !column.is_key) {
+            if listed(&column.name).is_none() && HIDDEN_COLUMNS.iter().any(|prefix| column.name.starts_with(prefix)) {
+                *treatment = Treatment::Omit;
+            }
+        }
 
         let columns = columns.into_iter().map(|column| {
             // MariaDB logs these types as BINARY.
@@ -63,15 +71,7 @@ impl Capture {
             };
             (column.name, column.is_key, column_type)
         });
-        let mut format = RowFormat::new(&self.source, name.clone(), columns);
-
-        for column in format.table.columns.iter_mut().filter(|column| !column.is_key && listed(&column.name).is_none())
-        {
-            // It can be a masked column under its former name.
-            column.is_masked |= lacks_masked;
-            column.is_taken &= !HIDDEN_COLUMNS.iter().any(|prefix| column.name.starts_with(prefix));
-        }
-        format
+        RowFormat::treated(&self.source, name.clone(), columns, &least)
     }
 
     pub(super) async fn take_rows(&mut self, open: &mut Transaction, rows: &Rows<'_>) -> Result<(), CaptureError> {

@@ -1,13 +1,13 @@
 //! Decides which tables are captured and which must be copied, and reports their state.
 
 use daybook_capture::CaptureError;
-use daybook_database::{Obstacles, fingerprint};
+use daybook_database::fingerprint;
 use daybook_source::{CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceTable, TableName, TableStop};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{CATALOG_INTERVAL, Capture, OBSTACLE_INTERVAL, wait_until_executed};
-use crate::catalog::{Catalog, selects};
+use crate::catalog::{Catalog, CatalogTable, selects};
 use crate::progress::TableProgress;
 use crate::records::is_outbox;
 use crate::server_settings;
@@ -66,7 +66,7 @@ impl Capture {
         catalog.check_captured(source)?;
         self.monitor.server_warnings = server_settings::check(connection, &catalog).await?;
 
-        let obstacles = Obstacles::new();
+        let obstacles = self.observe_tables(&catalog);
         self.stopped.retry(Instant::now());
         self.set_obstacles(obstacles)?;
         let Self { connection, source, progress, .. } = self;
@@ -81,7 +81,7 @@ impl Capture {
 
         for (name, found) in &catalog.tables {
             let asked = source.copied_again.iter().filter(|again| *again == name).count();
-            let (key, options) = (found.key_fingerprint(), options_fingerprint(source, name));
+            let (key, options) = (found.key_fingerprint(), options_fingerprint(source, found));
             let is_new = !progress.tables.contains_key(name);
             let table =
                 progress.tables.entry(name.clone()).or_insert(TableProgress { key, asked, ..TableProgress::default() });
@@ -152,6 +152,7 @@ impl Capture {
         });
         let warnings =
             self.monitor.server_warnings.iter().chain(self.monitor.table_warnings.values()).chain(&self.copier.warning);
+        let warnings = warnings.chain(&self.monitor.withholding_warnings);
 
         self.monitor.status.send_modify(|status| {
             status.state = if self.copier.has_work { SourceState::Copying } else { SourceState::Streaming };
@@ -162,9 +163,14 @@ impl Capture {
     }
 }
 
-fn options_fingerprint(source: &DatabaseSource, name: &TableName) -> u32 {
-    let listed = source.selection(name).map(|selection| selection.columns.join(",")).unwrap_or_default();
-    let masked: Vec<_> =
-        source.mask.iter().filter(|mask| mask.table == *name).map(|mask| mask.column.as_str()).collect();
-    fingerprint(&format!("{}|{listed}|{}", source.topic_of(name), masked.join(",")))
+fn options_fingerprint(source: &DatabaseSource, table: &CatalogTable) -> u32 {
+    let columns = Vec::from_iter(table.columns.iter().map(|column| (column.name.as_str(), column.is_key)));
+    let mut summary = source.treatment_summary(0, &table.name, &columns);
+    if summary.is_empty() {
+        summary = format!("{}||", source.topic_of(&table.name));
+    }
+
+    // A column that is granted later looks like a new one, but has values.
+    summary.extend(columns.iter().filter(|_| table.has_only_column_grants).map(|(name, _)| format!("|{name}")));
+    fingerprint(&summary)
 }

@@ -135,6 +135,13 @@ impl Capture {
         content: Content<'_>,
         statement: Statement,
     ) -> Result<(), CaptureError> {
+        if let Content::Query(query) = &content
+            && !matches!(statement, Statement::Begin | Statement::Commit)
+        {
+            let text = self.text_of(query).await?;
+            self.follow_names(&text, &query.database).await?;
+        }
+
         let changes = &mut open.changes;
         match (content, statement) {
             (Content::TableMap { id, definition }, _) => {
@@ -232,14 +239,17 @@ impl Capture {
     }
 
     async fn statement(&mut self, content: &Content<'_>) -> Result<Statement, CaptureError> {
-        let Content::Query(Query { database, text, collation }) = content else { return Ok(Statement::Other) };
+        let Content::Query(query) = content else { return Ok(Statement::Other) };
+        Ok(Statement::parse(&self.text_of(query).await?, &query.database))
+    }
 
+    async fn text_of(&mut self, Query { text, collation, .. }: &Query<'_>) -> Result<String, CaptureError> {
         let mut decoded = Vec::new();
         match collation.filter(|_| !text.is_ascii()) {
             Some(id) => self.charsets.of_collation(&mut self.connection, id).await?.decode(text, &mut decoded),
             None => decoded.extend_from_slice(text),
         }
-        Ok(Statement::parse(&String::from_utf8_lossy(&decoded), database))
+        Ok(String::from_utf8_lossy(&decoded).into_owned())
     }
 
     fn stored_name(&self, name: String) -> String {

@@ -10,7 +10,6 @@ use serde_json::json;
 use super::Assembly;
 use crate::CaptureError;
 use crate::catalog::{self, CatalogColumn, CatalogTable, Identity};
-use crate::dialect::DIALECT;
 use crate::progress::TableProgress;
 
 impl Assembly {
@@ -72,6 +71,7 @@ impl Assembly {
         columns: &[ColumnInfo],
         lsn: u64,
     ) -> Result<(), CaptureError> {
+        self.observe_if_changed(oid)?;
         let is_outbox = self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == name);
         if !is_outbox && !self.source.takes(&name) {
             self.described.insert(oid, None);
@@ -79,7 +79,8 @@ impl Assembly {
         }
         self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
         if let Some(known) = self.tables.get(&oid) {
-            let streamed = columns.iter().map(|column| (&*column.name, column.type_id, column.type_modifier));
+            let streamed = columns.iter().filter(|column| self.withholding.may_select(oid, &column.name));
+            let streamed = streamed.map(|column| (&*column.name, column.type_id, column.type_modifier));
             let listed = known.columns.iter().map(|column| (&*column.name, column.type_oid, column.type_modifier));
             if known.name != name || !streamed.eq(listed) {
                 (self.is_catalog_stale, self.has_column_change) = (true, true);
@@ -104,8 +105,8 @@ impl Assembly {
             shape: self.types.shape(column.type_id),
             is_key: is_key(column),
         };
-        let mut table = Table::new(&self.source, &DIALECT, oid, name, columns.iter().map(column).collect());
-        self.mask_renamed(&mut table, self.tables.get(&oid).or(of_catalog.as_ref()));
+        let table = self.logged_table(oid, name, columns.iter().map(column).collect());
+        self.stop_if_withheld(&table)?;
         if !self.progress.tables.contains_key(&oid) {
             // Another session published the table since the last check.
             let mut progress = TableProgress::default();
@@ -122,21 +123,6 @@ impl Assembly {
         }
         self.described.insert(oid, Some(Arc::new(table)));
         Ok(())
-    }
-
-    /// Masks every column that may be a masked column under another name. The masks are checked against `known`, but the
-    /// change stream can be ahead of it or behind it.
-    fn mask_renamed(&self, table: &mut Table, known: Option<&CatalogTable>) {
-        let is_known = |name: &str| known.is_some_and(|known| known.columns.iter().any(|column| column.name == name));
-        for masked in &self.source.mask {
-            if masked.table != table.name && known.is_none_or(|known| known.name != masked.table) {
-                continue;
-            }
-            let is_missing = table.columns.iter().all(|column| column.name != masked.column);
-            for column in table.columns.iter_mut().filter(|column| !column.is_key) {
-                column.is_masked |= column.name == masked.column || (is_missing && !is_known(&column.name));
-            }
-        }
     }
 
     /// Describes the current columns of a table, as a record for the source's own topic.

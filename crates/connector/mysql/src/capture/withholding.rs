@@ -1,0 +1,114 @@
+//! Applies masks, column lists and grants to the tables of a running capture (decision 195).
+//!
+//! Invariant: the lineage has the names of the position in the binlog. A chunk is read only when the binlog has reached its
+//! snapshot, so the same names apply to it.
+
+use daybook_capture::CaptureError;
+use daybook_database::{Obstacles, Table};
+use daybook_source::{NameChange, SnapshotMode, TableName, Treatment};
+use tokio::time::Instant;
+
+use super::Capture;
+use crate::binlog::table_map::MappedColumn;
+use crate::catalog::{Catalog, selects};
+use crate::records::is_outbox;
+use crate::statement::Names;
+
+impl Capture {
+    /// Follows a statement in the binlog.
+    pub(super) async fn follow_names(&mut self, text: &str, database: &str) -> Result<(), CaptureError> {
+        let names = Names::parse(text, database, self.connection.folds_names);
+        if names.changes_grants {
+            // A session keeps the global privileges and the roles with which it began.
+            self.connection = self.connection.another(&self.source).await?;
+            self.monitor.catalog_due = Instant::now();
+        }
+        if names.changes.is_empty()
+            || names.unless_exists.as_ref().is_some_and(|name| self.progress.tables.contains_key(name))
+        {
+            return Ok(());
+        }
+
+        let Self { source, connection, progress, .. } = self;
+        for change in &names.changes {
+            progress.lineage.apply(source, change, |name| selects(source, connection, name));
+        }
+
+        // The catalog then shows which table is being migrated.
+        let is_scratch = |change: &NameChange| match change {
+            NameChange::Create { table, .. } | NameChange::CreateLike { table, .. } => source.skips_scratch(table),
+            _ => false,
+        };
+        let creates_scratch = names.changes.iter().any(is_scratch);
+        if self.take_lineage() || creates_scratch {
+            self.monitor.catalog_due = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Updates the lineage from a new reading of the catalog. Returns the tables that wait for a decision or a grant.
+    pub(super) fn observe_tables(&mut self, catalog: &Catalog) -> Obstacles {
+        let has_caught_up = self.has_read_backlog();
+        let facts = catalog.facts(&self.source, &self.progress);
+        self.progress.lineage.observe(&self.source, &facts, has_caught_up);
+        self.take_lineage();
+        self.monitor.awaits_release = self.progress.lineage.awaits_release(&self.source);
+        self.monitor.withholding_warnings = self.source.withholding_warnings(&facts);
+
+        // The catalog can be ahead of the lineage. Without a copy, only the keys in the binlog matter.
+        let may_copy = self.source.snapshot == SnapshotMode::Initial;
+        let checked =
+            facts.iter().filter(|table| table.is_selected && (may_copy || self.source.lineage.waits(0, &table.name)));
+        let withheld =
+            checked.filter_map(|table| Some((table.name.clone(), self.source.withholding_obstacle(table)?.into())));
+        let denied = catalog.tables.values().filter(|table| table.has_denied_key);
+        withheld.chain(denied.map(|table| (table.name.clone(), self.denied_key(&table.name)))).collect()
+    }
+
+    /// Omits the logged columns that the user may not select.
+    pub(super) async fn granted_treatments(
+        &mut self,
+        name: &TableName,
+        columns: &[MappedColumn],
+    ) -> Result<Vec<Treatment>, CaptureError> {
+        let listed = self.catalog.tables.get(name);
+        let has_table_grant = match listed {
+            Some(table) => !table.has_only_column_grants,
+            None => self.connection.has_table_grant(name).await?,
+        };
+
+        let may_select = |name: &str| has_table_grant || listed.is_some_and(|table| table.column(name).is_some());
+        let treatment =
+            |column: &MappedColumn| if may_select(&column.name) { Treatment::Publish } else { Treatment::Omit };
+        Ok(columns.iter().map(treatment).collect())
+    }
+
+    /// For a table whose changes cannot be published as the binlog describes them.
+    pub(super) fn omit_withheld(&mut self, table: &Table) -> Result<(), CaptureError> {
+        if self.catalog.tables.contains_key(&table.name) || is_outbox(&self.source, &table.name) {
+            return Err(table.withheld_error());
+        }
+
+        // It was dropped, or its grant was revoked. If it returns, it is copied again.
+        self.progress.tables.remove(&table.name);
+        self.monitor.has_unannounced_stop = true;
+        Ok(())
+    }
+
+    fn denied_key(&self, name: &TableName) -> CaptureError {
+        let account = &self.connection.account;
+        CaptureError::new(format!("{name} cannot be captured, because {account} may not select all columns of its key"))
+            .remedy(format!("GRANT SELECT (…) ON {name} TO {account} for these columns, or add the table to the option exclude_tables."))
+    }
+
+    /// Returns whether the lineage has changed.
+    fn take_lineage(&mut self) -> bool {
+        let has_changed = self.progress.lineage != self.source.lineage;
+        if has_changed {
+            self.source.lineage = self.progress.lineage.clone();
+            self.output.has_column_change = true;
+            self.mapped.clear();
+        }
+        has_changed
+    }
+}

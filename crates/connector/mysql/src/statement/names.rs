@@ -1,0 +1,149 @@
+//! Finds the tables and columns that a statement in the binlog creates, renames and drops, and its changes of grants.
+
+use daybook_source::{NameChange, TableName};
+
+use super::tokens::{Token, Tokens, tokenize};
+
+/// The reserved words with which a clause begins that does not define a column.
+const NOT_COLUMNS: &str = "PRIMARY INDEX KEY UNIQUE FULLTEXT SPATIAL FOREIGN CONSTRAINT CHECK PARTITION";
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Names {
+    /// In the order in which they take effect.
+    pub changes: Vec<NameChange>,
+    /// The statement does nothing if this table exists.
+    pub unless_exists: Option<TableName>,
+    pub changes_grants: bool,
+}
+
+impl Names {
+    /// With `folds_names`, the server stores the names of tables in lower case.
+    pub fn parse(text: &str, database: &str, folds_names: bool) -> Self {
+        let mut reader = Reader { names: Self::default(), folds_names };
+        reader.statement(Tokens { rest: &tokenize(text), database });
+        reader.names
+    }
+}
+
+struct Reader {
+    names: Names,
+    folds_names: bool,
+}
+
+impl Reader {
+    fn statement(&mut self, mut tokens: Tokens<'_>) -> Option<()> {
+        if tokens.eat("SET") {
+            if !tokens.eat("STATEMENT") {
+                self.names.changes_grants = tokens.has("ROLE");
+                return None;
+            }
+            tokens.skip_past("FOR");
+        }
+        let verb = tokens.name()?.to_ascii_uppercase();
+        tokens.eat_all("OR REPLACE ONLINE IGNORE");
+
+        match verb.as_str() {
+            "CREATE" if tokens.eat("TABLE") => self.create(tokens)?,
+            "ALTER" if tokens.eat("TABLE") => self.alter(tokens)?,
+            "RENAME" if tokens.eat("TABLE TABLES") => {
+                for mut pair in tokens.clauses() {
+                    pair.eat_all("IF EXISTS");
+                    let from = self.table(&mut pair)?;
+                    pair.skip_past("TO");
+                    let to = self.table(&mut pair)?;
+                    self.names.changes.push(NameChange::Rename { from, to });
+                }
+            }
+            "DROP" if tokens.eat("TABLE TABLES") => {
+                for mut listed in tokens.clauses() {
+                    listed.eat_all("IF EXISTS");
+                    let table = self.table(&mut listed)?;
+                    self.names.changes.push(NameChange::Drop(table));
+                }
+            }
+            "DROP" if tokens.eat("DATABASE SCHEMA") => {
+                tokens.eat_all("IF EXISTS");
+                let schema = self.stored(tokens.name()?);
+                self.names.changes.push(NameChange::DropSchema(schema));
+            }
+            "GRANT" | "REVOKE" => self.names.changes_grants = true,
+            "FLUSH" | "DROP" | "ALTER" => self.names.changes_grants = tokens.has("PRIVILEGES ROLE"),
+            _ => {}
+        }
+        Some(())
+    }
+
+    fn create(&mut self, mut tokens: Tokens<'_>) -> Option<()> {
+        let is_conditional = tokens.eat_all("IF NOT EXISTS");
+        let table = self.table(&mut tokens)?;
+        self.names.unless_exists = is_conditional.then(|| table.clone());
+
+        // What follows the closing parenthesis stays in the last clause.
+        if let [Token::Symbol('('), rest @ ..] = tokens.rest {
+            tokens.rest = rest;
+        }
+        let change = if tokens.eat("LIKE") {
+            NameChange::CreateLike { table, like: self.table(&mut tokens)? }
+        } else {
+            let column =
+                |mut clause: Tokens<'_>| Some(if clause.eat(NOT_COLUMNS) { None } else { clause.name() }?.to_owned());
+            NameChange::Create { table, columns: tokens.clauses().filter_map(column).collect() }
+        };
+        self.names.changes.push(change);
+        Some(())
+    }
+
+    fn alter(&mut self, mut tokens: Tokens<'_>) -> Option<()> {
+        tokens.eat_all("IF EXISTS");
+        let table = self.table(&mut tokens)?;
+        if tokens.eat("WAIT") {
+            tokens.name();
+        }
+        tokens.eat("NOWAIT");
+
+        let (mut changes, mut of_table) = (Vec::new(), Vec::new());
+        for clause in tokens.clauses() {
+            changes.extend(column_change(clause));
+            of_table.extend(self.table_change(&table, clause));
+        }
+        self.names.changes.extend((!changes.is_empty()).then_some(NameChange::Columns { table, changes }));
+        self.names.changes.extend(of_table);
+        Some(())
+    }
+
+    fn table_change(&self, table: &TableName, mut clause: Tokens<'_>) -> Option<NameChange> {
+        if clause.eat("RENAME") && !clause.eat("COLUMN INDEX KEY") {
+            clause.eat("TO AS");
+            return Some(NameChange::Rename { from: table.clone(), to: self.table(&mut clause)? });
+        }
+        let moves_rows = clause.eat("EXCHANGE CONVERT") && clause.skip_past("TABLE");
+        Some(NameChange::Exchange(table.clone(), self.table(&mut clause).filter(|_| moves_rows)?))
+    }
+
+    fn table(&self, tokens: &mut Tokens<'_>) -> Option<TableName> {
+        let TableName { schema, table } = tokens.table()?;
+        Some(TableName { schema: self.stored(&schema), table: self.stored(&table) })
+    }
+
+    fn stored(&self, name: &str) -> String {
+        if self.folds_names { name.to_lowercase() } else { name.to_owned() }
+    }
+}
+
+/// The old name, and the new one unless the column is dropped.
+fn column_change(mut clause: Tokens<'_>) -> Option<(String, Option<String>)> {
+    let drops = clause.eat("DROP");
+    let is_change = if drops {
+        !clause.eat(NOT_COLUMNS)
+    } else {
+        clause.eat("CHANGE") || (clause.eat("RENAME") && clause.eat("COLUMN"))
+    };
+
+    clause.eat_all("COLUMN IF EXISTS");
+    let old = clause.name().filter(|_| is_change)?.to_owned();
+    clause.eat("TO");
+    Some((old, if drops { None } else { Some(clause.name()?.to_owned()) }))
+}
+
+#[cfg(test)]
+mod tests;
