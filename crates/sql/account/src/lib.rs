@@ -10,6 +10,7 @@ mod counters;
 mod fatal;
 mod monitor;
 mod system;
+mod temporary_files;
 #[cfg(test)]
 mod tests;
 mod threads;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 pub use account::{Account, Interruption, Owner, holds_too_much, inherit};
 pub use allocator::CountingAllocator;
+pub use temporary_files::{TemporaryFile, TemporaryFiles};
 pub use threads::current_interruption;
 
 static LIMITS: OnceLock<ProcessLimits> = OnceLock::new();

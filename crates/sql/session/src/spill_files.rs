@@ -1,70 +1,48 @@
 //! The temporary files of sorts, groupings and joins that exceed their memory (decision 189).
-//!
-//! A file has no name, so the system removes it when its statement or its process ends. It is encrypted with a key that is only
-//! in memory. So its rows are never readable on the disk, and an erasure need not wait for it.
 
 #[cfg(test)]
 mod tests;
 
-use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use aws_lc_rs::cipher::{AES_128, AES_128_KEY_LEN, EncryptingKey, EncryptionContext, UnboundCipherKey};
-use aws_lc_rs::error::Unspecified;
 use bytes::Bytes;
 use datafusion::common::Result;
 use datafusion::execution::{SpillFile, SpillWriter, TempFileFactory};
+use daybook_account::{TemporaryFile, TemporaryFiles};
 use futures::stream::{self, BoxStream, StreamExt};
 
-const CIPHER_BLOCK_BYTES: u64 = 16;
 const READ_BYTES_MAX: u64 = 128 << 10;
-/// The free space is checked whenever the files have grown by this much.
-const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 
 /// Creates the files of all queries.
-pub(crate) struct SpillFiles {
-    directory: PathBuf,
-    total_bytes: Arc<AtomicU64>,
-}
+pub(crate) struct SpillFiles(TemporaryFiles);
 
-/// Clones refer to the same file. It has one writer, and can be read while it grows.
+/// Clones refer to the same file.
 #[derive(Clone)]
-struct Handle(Arc<EncryptedFile>);
-
-struct EncryptedFile {
-    file: File,
-    key: EncryptingKey,
-    bytes: AtomicU64,
-    total_bytes: Arc<AtomicU64>,
-}
+struct Handle(Arc<TemporaryFile>);
 
 impl SpillFiles {
     pub fn new(directory: PathBuf) -> Self {
-        Self { directory, total_bytes: Arc::default() }
+        Self(TemporaryFiles::new(directory))
     }
 }
 
 impl TempFileFactory for SpillFiles {
     fn create_temp_file(&self, _: &str) -> Result<Arc<dyn SpillFile>> {
-        let (file, key) = (tempfile::tempfile_in(&self.directory)?, random_key().map_err(cipher_failed)?);
-        let total_bytes = Arc::clone(&self.total_bytes);
-        Ok(Arc::new(Handle(Arc::new(EncryptedFile { file, key, bytes: AtomicU64::new(0), total_bytes }))))
+        Ok(Arc::new(Handle(Arc::new(self.0.create()?))))
     }
 }
 
 impl SpillFile for Handle {
     fn size(&self) -> Option<u64> {
-        Some(self.0.bytes.load(Ordering::Acquire))
+        Some(self.0.bytes())
     }
 
     fn read_stream(&self) -> Result<BoxStream<'static, Result<Bytes>>> {
         let (file, mut offset) = (Arc::clone(&self.0), 0);
         let next = move || -> Option<Result<Bytes>> {
-            let length = (file.bytes.load(Ordering::Acquire) - offset).min(READ_BYTES_MAX);
+            let length = (file.bytes() - offset).min(READ_BYTES_MAX);
             let start = offset;
             offset += length;
             (length > 0).then(|| Ok(file.read(start, length as usize)?))
@@ -91,69 +69,4 @@ impl SpillWriter for Handle {
     fn finish(&mut self) -> Result<()> {
         Ok(())
     }
-}
-
-impl EncryptedFile {
-    fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        let (end, length) = (self.bytes.load(Ordering::Acquire), bytes.len() as u64);
-        let total = self.total_bytes.load(Ordering::Relaxed) + length;
-        if total % UNCHECKED_BYTES_MAX < length {
-            let disk = rustix::fs::fstatvfs(&self.file)?;
-            check_space(total, disk.f_bavail.saturating_mul(disk.f_frsize))?;
-        }
-
-        let encrypted = self.with_cipher(end, bytes.len(), |buffer| {
-            buffer.copy_from_slice(bytes);
-            Ok(())
-        })?;
-        self.file.write_all_at(&encrypted, end)?;
-        self.total_bytes.fetch_add(length, Ordering::Relaxed);
-        self.bytes.fetch_add(length, Ordering::Release);
-        Ok(())
-    }
-
-    fn read(&self, offset: u64, length: usize) -> io::Result<Bytes> {
-        self.with_cipher(offset, length, |buffer| self.file.read_exact_at(buffer, offset))
-    }
-
-    /// Encrypts or decrypts the bytes at `offset`, which `fill` supplies. In counter mode, both are the same operation.
-    fn with_cipher(
-        &self,
-        offset: u64,
-        length: usize,
-        fill: impl FnOnce(&mut [u8]) -> io::Result<()>,
-    ) -> io::Result<Bytes> {
-        let (block, skipped) = (u128::from(offset / CIPHER_BLOCK_BYTES), (offset % CIPHER_BLOCK_BYTES) as usize);
-        let mut buffer = vec![0; skipped + length];
-        fill(&mut buffer[skipped..])?;
-
-        let counter = EncryptionContext::Iv128(block.to_be_bytes().into());
-        self.key.less_safe_encrypt(&mut buffer, counter).map_err(cipher_failed)?;
-        Ok(Bytes::from(buffer).slice(skipped..))
-    }
-}
-
-impl Drop for EncryptedFile {
-    fn drop(&mut self) {
-        self.total_bytes.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
-    }
-}
-
-/// The log is on the same disk, so the files may take only half of the space that would be free without them.
-fn check_space(total_bytes: u64, free_bytes: u64) -> io::Result<()> {
-    if total_bytes <= free_bytes {
-        return Ok(());
-    }
-    let message = format!("the temporary files of queries have {total_bytes} bytes, which is half of the free space");
-    Err(io::Error::new(io::ErrorKind::StorageFull, message))
-}
-
-fn random_key() -> Result<EncryptingKey, Unspecified> {
-    let mut key = [0; AES_128_KEY_LEN];
-    aws_lc_rs::rand::fill(&mut key)?;
-    EncryptingKey::ctr(UnboundCipherKey::new(&AES_128, &key)?)
-}
-
-fn cipher_failed(_: Unspecified) -> io::Error {
-    io::Error::other("cannot encrypt a temporary file")
 }
