@@ -103,7 +103,8 @@ impl Node {
         } else {
             declare_sources(&mut services, defined);
         }
-        let parts = NodeParts { subscriptions: subscriptions.clone() };
+        let temporary_files = daybook_account::TemporaryFiles::new(settings.data.clone());
+        let parts = NodeParts { subscriptions: subscriptions.clone(), temporary_files };
         let (policy, owner_loss) = (connector_policy(settings), Box::new(daybook_session::source_loss(access.clone())));
         let sources =
             Sources::start(store.clone(), settings.node.run_sources, policy, UPSTREAM_KINDS, parts, owner_loss)

@@ -58,6 +58,7 @@ impl Environment {
             status: watch::Sender::default(),
             catch_ups: Default::default(),
             comparisons: Default::default(),
+            temporary_files: self.parts.temporary_files.clone(),
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use daybook_account::TemporaryFiles;
 use daybook_catalog::Topic;
 use daybook_command::{AdvanceSource, CreateTopic};
 use daybook_definition::Progress;
@@ -33,6 +34,7 @@ pub struct UpstreamKind {
 /// The services of the node that only some kinds need.
 pub struct NodeParts {
     pub subscriptions: ServiceHandle<Subscriptions>,
+    pub temporary_files: TemporaryFiles,
 }
 
 /// A kind of system that a source reads. Each call has a thread of its own, and can be cancelled at any wait.
@@ -78,6 +80,7 @@ pub struct SourceContext {
     pub catch_ups: CatchUps,
     /// Only [`Upstream::run`] of a database answers them.
     pub comparisons: ComparisonRequests,
+    pub temporary_files: TemporaryFiles,
 }
 
 impl SourceContext {

@@ -7,11 +7,15 @@
 
 use std::collections::BTreeMap;
 
-use daybook_capture::ComparisonReply;
+use daybook_capture::{CaptureError, ComparisonReply, ComparisonRequest, ComparisonRequests, SourceContext};
+use daybook_shards::ShardHandle;
 use daybook_source::{ComparisonReason, DatabaseSource, TableName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// `K` identifies a table in the progress. Comparisons that only report are not stored.
+use crate::RowTemplate;
+use crate::writer::has_records;
+
+/// `K` identifies a table in the progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparisons<K> {
     pending: BTreeMap<K, (ComparisonReason, Vec<ComparisonReply>)>,
@@ -23,9 +27,18 @@ pub struct ComparedTable {
     pub name: TableName,
     pub topic: String,
     pub reason: ComparisonReason,
-    /// Whether the copy equals the table at the position of this step.
-    pub is_finished: bool,
+    /// Only if the step finishes the comparison. The copy then equals the table at the position of the step.
+    pub template: Option<RowTemplate>,
     pub replies: Vec<ComparisonReply>,
+}
+
+/// What a capture needs from its node to begin comparisons. The default has no requests and no topics.
+#[derive(Debug, Default)]
+pub struct ComparisonInputs {
+    shard: Option<ShardHandle>,
+    requests: ComparisonRequests,
+    /// These wait for the first copy of their tables.
+    waiting: Vec<ComparisonRequest>,
 }
 
 impl<K> Default for Comparisons<K> {
@@ -73,6 +86,20 @@ impl<K: Ord + Clone> Comparisons<K> {
         abandoned.map(|(table, _)| table).collect()
     }
 
+    /// Ends the comparison of the table with an error, if it only reports. Returns whether it did.
+    pub fn fail_report(&mut self, table: &K, error: &CaptureError) -> bool {
+        let is_report = self.reason(table) == Some(ComparisonReason::Report);
+        let failed = is_report.then(|| self.pending.remove(table)).flatten();
+        failed.into_iter().flat_map(|(_, replies)| replies).for_each(|reply| reply.send(Err(error.clone())));
+        is_report
+    }
+
+    /// Removes all reports, and returns their tables. The caller ends their copies.
+    pub fn take_reports(&mut self) -> Vec<K> {
+        let reports = self.pending.extract_if(.., |_, (reason, _)| *reason == ComparisonReason::Report);
+        reports.map(|(table, _)| table).collect()
+    }
+
     /// The comparisons that can finish. `is_copied` says whether a copy equals its table at the current position.
     pub fn finished(&self, is_copied: impl Fn(&K) -> bool) -> Vec<K> {
         let are_held_copied = self.iter().all(|(table, reason)| !reason.holds_changes() || is_copied(table));
@@ -82,32 +109,74 @@ impl<K: Ord + Clone> Comparisons<K> {
         finished.map(|(table, _)| table.clone()).collect()
     }
 
-    /// The list for a step. It removes the comparisons that are `finished`, so call it before the progress is written.
-    pub fn for_step(
-        &mut self,
-        source: &DatabaseSource,
-        finished: &[K],
-        name_of: impl Fn(&K) -> Option<TableName>,
-    ) -> Vec<ComparedTable> {
-        let listed = |table: &K, reason, is_finished, replies| {
-            // The events of an outbox are compared by their ids.
-            let name =
-                name_of(table).filter(|name| source.outbox.as_ref().is_none_or(|outbox| outbox.table != *name))?;
-            Some(ComparedTable { topic: source.topic_of(&name), name, reason, is_finished, replies })
-        };
+    /// Ends a comparison. The next step must list the result, and have the position that `template` names.
+    pub fn finish(&mut self, table: &K, name: TableName, template: RowTemplate) -> Option<ComparedTable> {
+        let (reason, replies) = self.pending.remove(table)?;
+        Some(ComparedTable { name, topic: template.topic().to_owned(), reason, template: Some(template), replies })
+    }
 
-        let mut tables = Vec::new();
-        for (table, (reason, replies)) in finished.iter().filter_map(|table| self.pending.remove_entry(table)) {
-            tables.extend(listed(&table, reason, true, replies));
+    /// The pending comparisons, for a step.
+    pub fn listed(&self, source: &DatabaseSource, name_of: impl Fn(&K) -> Option<TableName>) -> Vec<ComparedTable> {
+        let listed = |(table, reason)| {
+            let name = name_of(table)?;
+            Some(ComparedTable { topic: source.topic_of(&name), name, reason, template: None, replies: Vec::new() })
+        };
+        self.iter().filter_map(listed).collect()
+    }
+
+    /// Whether the writer may keep steps from being stored until more rows are copied.
+    pub fn hold_changes(&self) -> bool {
+        self.iter().any(|(_, reason)| reason.holds_changes())
+    }
+}
+
+impl ComparisonInputs {
+    pub fn new(context: &SourceContext) -> Self {
+        Self { shard: Some(context.shard().clone()), requests: context.comparisons.clone(), waiting: Vec::new() }
+    }
+
+    /// Whether the copy of a new table must be a comparison.
+    pub fn has_records(&self, topic: &str) -> bool {
+        let has_any = |shard: &ShardHandle| Some(has_records(shard, shard.catalog().topic(topic)?));
+        self.shard.as_ref().and_then(has_any).unwrap_or(false)
+    }
+
+    pub fn has_new_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    pub fn has_requests(&self) -> bool {
+        self.has_new_requests() || !self.waiting.is_empty()
+    }
+
+    /// Waits until [`Self::has_new_requests`]. Cancel-safe.
+    pub async fn new_request(&self) {
+        self.requests.wait().await;
+    }
+
+    /// The requests that can begin, each with its table. `find` returns a table that is captured and not stopped, and
+    /// whether its first copy has ended.
+    pub fn take_requests<K>(&mut self, find: impl Fn(&TableName) -> Option<(K, bool)>) -> Vec<(K, ComparisonRequest)> {
+        let mut due = Vec::new();
+        for request in std::mem::take(&mut self.waiting).into_iter().chain(self.requests.take()) {
+            match find(&request.table) {
+                _ if request.reply.is_abandoned() => {}
+                Some((table, true)) => due.push((table, request)),
+                Some(_) => self.waiting.push(request),
+                None => {
+                    let error =
+                        CaptureError::new(format!("the source does not capture the rows of {} now", request.table));
+                    request.reply.send(Err(error.remedy("See daybook.source_tables.")));
+                }
+            }
         }
-        tables.extend(self.iter().filter_map(|(table, reason)| listed(table, reason, false, Vec::new())));
-        tables
+        due
     }
 }
 
 impl<K: Ord + Clone + Serialize> Serialize for Comparisons<K> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.iter().filter(|(_, reason)| *reason != ComparisonReason::Report))
+        serializer.collect_seq(self.iter())
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::step::Record;
+use crate::step::{Destination, Record};
 use crate::table::{Table, Value};
 use crate::{Dialect, json_string};
 
@@ -79,6 +79,7 @@ impl Envelope {
             is_for_all: operation == Operation::Truncate,
             is_beginning: false,
             is_keyed: table.has_key,
+            destination: Destination::Topic,
         }
     }
 
@@ -99,6 +100,11 @@ impl Envelope {
                 None => out.extend_from_slice(b"null"),
             }
         }
+        self.ending(table, operation, place, out);
+    }
+
+    /// What follows the field `after`.
+    pub(crate) fn ending(&self, table: &Table, operation: Operation, place: &impl ChangeOrigin, out: &mut Vec<u8>) {
         out.push(b',');
         self.source(table, operation == Operation::Read, place, out);
         let us = place.committed_us();

@@ -5,6 +5,7 @@ use daybook_capture::{CaptureError, SourceContext, Upstream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use crate::comparer::Comparer;
 use crate::follow_columns::ColumnFollower;
 use crate::writer::{PendingStep, check};
 use crate::{Keeper, Mark, Step, Writer};
@@ -32,6 +33,7 @@ impl Writer {
     /// Returns only with an error. `changes` must continue after [`Self::progress`].
     pub async fn follow(mut self, upstream: &dyn Upstream, mut changes: impl Changes) -> Result<(), CaptureError> {
         let mut follower = ColumnFollower::new(upstream, &self);
+        let mut comparer = Comparer::new(&self);
         let (sender, answers) = mpsc::channel(STEPS_IN_FLIGHT_MAX);
         // In a task of its own, because a query of the database can block this one.
         let mut confirming = JoinSet::new();
@@ -45,6 +47,7 @@ impl Writer {
                 step = follower.next_step(&mut changes) => step?,
             };
 
+            comparer.filter(&mut self, &mut step).await?;
             self.context.count(step.records.len() as u64, step.events.len() as u64);
             let (mark, position) = (step.mark, std::mem::take(&mut step.position));
             if let Some(pending) = self.write(step).await? {
@@ -52,6 +55,7 @@ impl Writer {
                 self.refused.report(&mut changes);
                 // If the task has ended, the next turn returns its error.
                 let _ = sender.send((mark, position, pending)).await;
+                comparer.answer(&self).await?;
             }
         }
     }

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_capture::{CaptureError, SourceContext, Upstream, ensure_table_topic};
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange};
-use daybook_shards::{DefinitionKind, Definitions};
+use daybook_shards::{DefinitionKind, Definitions, ShardClient};
 use daybook_source::{CapturedTable, DatabaseSource, TableUsage};
 use daybook_sql_catalog::{CatalogItem, CatalogReader, SqlCatalog};
 use daybook_types::{Lsn, RulesVersion};
@@ -21,6 +22,8 @@ use crate::{Changes, Step, Writer};
 /// A migration can alter all tables, and each entry makes every reader of the definitions read them again.
 const TABLES_PER_ENTRY_MAX: usize = 100;
 
+const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 pub(crate) struct ColumnFollower<'a> {
     upstream: &'a dyn Upstream,
     context: SourceContext,
@@ -31,6 +34,8 @@ pub(crate) struct ColumnFollower<'a> {
     progress: Bytes,
     /// Tables created up to this LSN were compared with upstream since then.
     compared: Lsn,
+    /// The new topics of renamed tables. A table moves to one only when it has all rows.
+    awaited: Vec<String>,
 }
 
 impl<'a> ColumnFollower<'a> {
@@ -39,7 +44,7 @@ impl<'a> ColumnFollower<'a> {
         let mut definitions = context.shard().watch_definitions();
         definitions.mark_changed();
         let catalog = CatalogReader::new(context.shard().clone().into());
-        Self { upstream, context, source, definitions, catalog, progress, compared: Lsn(0) }
+        Self { upstream, context, source, definitions, catalog, progress, compared: Lsn(0), awaited: Vec::new() }
     }
 
     /// Returns the next step of the capture, once the tables can read its records. Not cancel-safe.
@@ -51,6 +56,7 @@ impl<'a> ColumnFollower<'a> {
                     biased;
                     // A table can be created from columns that change at the same time.
                     Ok(()) = self.definitions.changed() => self.follow().await?,
+                    () = any_copied(&self.context, &self.awaited), if !self.awaited.is_empty() => self.follow().await?,
                     step = &mut next => break step?,
                 }
             }
@@ -64,6 +70,7 @@ impl<'a> ColumnFollower<'a> {
 
     /// Updates the tables that were not compared since the last change. Connects upstream only if there are any.
     async fn follow(&mut self) -> Result<(), CaptureError> {
+        self.awaited.clear();
         let newest = self.pending(&self.catalog.current()).iter().map(|(table, _)| table.created).max();
         let Some(newest) = newest else { return Ok(()) };
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
@@ -81,6 +88,13 @@ impl<'a> ColumnFollower<'a> {
         for (definition, table) in self.pending(&definitions).into_iter().filter(|(table, _)| table.created <= newest) {
             let found = by_name.get(&table.upstream).or_else(|| by_oid.get(&table.oid)).copied();
             let found = found.filter(|found| !found.columns.is_empty());
+            if let Some(found) =
+                found.filter(|found| found.topic != table.topic && is_being_copied(&self.context, &found.topic))
+            {
+                self.awaited.push(found.topic.clone());
+                is_complete = false;
+                continue;
+            }
             let name = &definition.name;
             let views = views.remove(name.as_str()).unwrap_or_default();
             let usage = TableUsage { altered: definition.altered.0, latest, views };
@@ -138,4 +152,21 @@ impl<'a> ColumnFollower<'a> {
         let captured = tables.filter_map(|table| Some((Arc::clone(table), table.captured()?.clone())));
         captured.filter(|(_, table)| table.source == self.source.first_name()).collect()
     }
+}
+
+async fn any_copied(context: &SourceContext, topics: &[String]) {
+    while topics.iter().all(|topic| is_being_copied(context, topic)) {
+        tokio::time::sleep(COPY_POLL_INTERVAL).await;
+    }
+}
+
+fn is_being_copied(context: &SourceContext, topic: &str) -> bool {
+    let shard = ShardClient::from(context.shard().clone());
+    let is_complete = shard.are_complete(vec![topic.to_owned()], shard.applied()) == [true];
+
+    let status = context.status.borrow();
+    let table = status.tables.iter().find(|table| table.topic == topic);
+    let is_held = status.held_topics.iter().any(|held| held == topic);
+    table.is_none_or(|table| !table.is_stopped())
+        && (!is_complete || is_held || table.is_some_and(|table| table.copying.is_some()))
 }

@@ -3,6 +3,7 @@
 //! Invariant: the records, events and progress of a [`Step`] are written atomically, and only applied steps are
 //! confirmed to the database. A crash at any point therefore loses nothing and duplicates nothing.
 
+mod comparer;
 mod comparisons;
 mod debezium_envelope;
 mod dialect;
@@ -12,6 +13,7 @@ mod lost_position;
 mod outbox;
 mod refused_topics;
 mod rounds;
+mod row_template;
 mod schema;
 mod step;
 mod stopped_tables;
@@ -20,14 +22,15 @@ mod table;
 mod tracked_tables;
 mod writer;
 
-pub use comparisons::{ComparedTable, Comparisons};
+pub use comparisons::{ComparedTable, ComparisonInputs, Comparisons};
 pub use debezium_envelope::{ChangeOrigin, Envelope, Operation, put, tombstone};
 pub use dialect::{Dialect, Shape, json_string, json_text};
 pub use follow::Changes;
 pub use lost_position::{Loss, LostPosition, Recovery};
 pub use outbox::{json_problem, outbox_event, outbox_message};
 pub use rounds::Rounds;
-pub use step::{CapturedTopics, Keeper, Mark, OutboxEvent, Record, Step};
+pub use row_template::RowTemplate;
+pub use step::{CapturedTopics, Destination, Keeper, Mark, OutboxEvent, Record, Step};
 pub use stopped_tables::{Obstacles, StoppedTables, can_stop_alone};
 pub use table::{Column, ColumnOf, Table, Value, fingerprint};
 pub use tracked_tables::{TableState, TrackedTables, read_progress};

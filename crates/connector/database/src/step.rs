@@ -7,6 +7,8 @@ use daybook_event::StreamName;
 use daybook_format::NamedShape;
 use tokio::sync::watch;
 
+use crate::ComparedTable;
+
 /// Records and events that must be stored atomically with their progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Step {
@@ -27,6 +29,10 @@ pub struct Step {
     pub topics: Option<CapturedTopics>,
     /// The topics of the tables with keys that a new source is about to copy. They are created together.
     pub first_topics: Vec<String>,
+    /// All tables that are being copied a second time.
+    pub comparisons: Vec<ComparedTable>,
+    /// Whether commits in the database wait for the confirmation of steps, so that it must not be delayed.
+    pub is_awaited: bool,
     /// How many calls of [`Changes::refuse`](crate::Changes::refuse) the progress reflects.
     pub refusals_handled: u64,
 }
@@ -76,6 +82,25 @@ pub struct Record {
     pub is_beginning: bool,
     /// Whether its table has a key. A truncation of such a table has none itself.
     pub is_keyed: bool,
+    pub destination: Destination,
+}
+
+/// While a table is being compared, it has a second copy beside its topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination {
+    Topic,
+    /// A change that the copy lacks, if the table has one.
+    Both,
+    /// A row of the copy.
+    Copy,
+    /// The record only marks the beginning of the copy, which replaces an earlier attempt.
+    NewCopy,
+}
+
+impl Destination {
+    pub fn reaches_topic(self) -> bool {
+        matches!(self, Self::Topic | Self::Both)
+    }
 }
 
 /// A row of an outbox.

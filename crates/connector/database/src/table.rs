@@ -13,7 +13,7 @@ use crate::schema::{self, Field};
 use crate::{Dialect, Shape, json_string};
 
 /// The replacement for masked text.
-const MASK: &[u8] = b"****";
+pub(crate) const MASK: &[u8] = b"****";
 /// Debezium's placeholder for a large value that an update did not change.
 const UNAVAILABLE: &[u8] = b"__debezium_unavailable_value";
 

@@ -16,6 +16,7 @@ use daybook_event_store::{Append, Expected, NewEvent, StreamAppend};
 use daybook_format::NamedShape;
 use daybook_record::{BatchBuilder, Compression, PARTIAL_HEADER, partition_of_key};
 use daybook_relation::{RecordEncoder, refuse_validating_topic};
+use daybook_shards::ShardHandle;
 use daybook_source::{DatabaseSource, SnapshotMode};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TransactionalId};
@@ -51,6 +52,8 @@ pub struct Writer {
     sequences: HashMap<PartitionId, i32>,
     /// Whether a transaction is partly written.
     is_open: bool,
+    /// Whether that has put records into a transaction of the log.
+    has_parts: bool,
     /// Whether this writer has ended such a transaction. An earlier writer may have stored events of the first.
     has_ended_parts: bool,
     stored_events: StoredEvents,
@@ -87,6 +90,7 @@ impl Writer {
             producer: TransactionalProducer { transactional_id, id, epoch },
             sequences: HashMap::new(),
             is_open: false,
+            has_parts: false,
             has_ended_parts: false,
             stored_events: StoredEvents::default(),
             written: HashSet::new(),
@@ -124,7 +128,8 @@ impl Writer {
         for event in events {
             appends.push(self.event(event).await?);
         }
-        let producer = (is_open || self.is_open).then(|| self.producer.clone());
+        self.is_open = is_open;
+        let producer = (is_open || self.has_parts).then(|| self.producer.clone());
         let batches = self.accepted_batches(&records, producer.as_ref()).await?;
         if !is_open {
             self.refused.forget(refusals_handled);
@@ -136,7 +141,7 @@ impl Writer {
             return Ok(Some(self.advance(batches, appends, None).await?));
         };
         // All records must be known to be accepted before the transaction is committed.
-        self.is_open = is_open;
+        self.has_parts = is_open && (self.has_parts || !batches.is_empty());
         let commands: Vec<_> = batches
             .into_iter()
             .map(|(partition, batch)| {
@@ -159,6 +164,27 @@ impl Writer {
         }
         let end = EndTransaction { producer, commits: true, bumps_epoch: false, seen: None };
         Ok(Some(self.advance(Vec::new(), appends, Some(end)).await?))
+    }
+
+    pub(crate) fn has_parts(&self) -> bool {
+        self.has_parts
+    }
+
+    /// Waits until all proposed steps are applied.
+    pub(crate) async fn wait_stored(&self) -> Result<(), CaptureError> {
+        let is_stored = self.context.progress().await?.step == self.step;
+        if is_stored { Ok(()) } else { Err(CaptureError::new("the log has refused a step")) }
+    }
+
+    /// Omits the records of a topic until the capture has stopped its table. Fails if the whole source must stop instead.
+    pub(crate) fn refuse(&mut self, topic: &str, error: CaptureError) -> Result<(), CaptureError> {
+        if !self.can_omit(topic) {
+            return Err(error);
+        }
+        if !self.refused.contains(topic) {
+            self.refused.add(topic, error);
+        }
+        Ok(())
     }
 
     async fn advance(
@@ -343,11 +369,7 @@ impl Writer {
 
     /// Whether a topic has records, or will have once pending steps are applied.
     fn has_records(&self, topic: &Topic) -> bool {
-        let has_any = |index| {
-            let id = PartitionId { topic: topic.id, index: PartitionIndex(index) };
-            self.context.shard().partition(id).is_some_and(|partition| partition.end_offset > Offset(0))
-        };
-        self.written.contains(&topic.id) || (0..topic.partitions).any(has_any)
+        self.written.contains(&topic.id) || has_records(self.context.shard(), topic)
     }
 
     async fn event(&self, event: OutboxEvent) -> Result<AppendEvents, CaptureError> {
@@ -363,6 +385,12 @@ impl Writer {
         let streams = vec![StreamAppend { stream, expected: Expected::Any, events: vec![event] }];
         Ok(self.context.store.command(Append { streams, ..Append::default() }).await?)
     }
+}
+
+pub(crate) fn has_records(shard: &ShardHandle, topic: &Topic) -> bool {
+    let mut partitions =
+        (0..topic.partitions).map(|index| PartitionId { topic: topic.id, index: PartitionIndex(index) });
+    partitions.any(|id| shard.partition(id).is_some_and(|partition| partition.end_offset > Offset(0)))
 }
 
 /// Checks that all proposed commands were accepted. An event that its stream refuses is logged and skipped.

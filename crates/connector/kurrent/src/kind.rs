@@ -13,7 +13,6 @@ pub const KIND: UpstreamKind = UpstreamKind {
         address: ("connection", "kurrentdb://user@host:2113"),
         options: &[OPTIONS, TLS_OPTIONS, MIRROR_OPTIONS],
         is_mirror: true,
-        copy_replaces_rows: false,
         upstream_objects: None,
     },
     upstream: |parts| Box::new(KurrentUpstream { subscriptions: parts.subscriptions.clone() }),

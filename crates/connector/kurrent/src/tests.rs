@@ -55,6 +55,7 @@ async fn gaps_and_repeated_ids_are_imported_but_a_repeated_version_stops_the_sou
         store: store.clone(),
         status: Default::default(),
         catch_ups: Default::default(),
+        temporary_files: Default::default(),
         comparisons: Default::default(),
     };
     let versions = async |name| {

@@ -28,7 +28,6 @@ pub const KIND: UpstreamKind = UpstreamKind {
         address: ("brokers", "host:9092"),
         options: &[OPTIONS, TLS_OPTIONS, MIRROR_OPTIONS],
         is_mirror: true,
-        copy_replaces_rows: false,
         upstream_objects: None,
     },
     upstream: |_| Box::new(KafkaUpstream),

@@ -1,5 +1,6 @@
 //! One run of a source: reads the binlog, and between its transactions copies rows and checks the server.
 
+mod comparisons;
 mod copy;
 mod rows;
 mod stop_tables;
@@ -12,7 +13,7 @@ use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use daybook_capture::{CaptureError, SourceContext};
-use daybook_database::{Rounds, StoppedTables};
+use daybook_database::{ComparisonInputs, Rounds, StoppedTables};
 use daybook_source::{DatabaseSource, SourceStatus, TableName};
 use futures::FutureExt;
 use tokio::sync::watch;
@@ -54,6 +55,7 @@ pub(crate) struct Capture {
     /// The position in the binlog, while it is before `progress.captured`.
     reread: Option<GtidSet>,
     copier: Copier,
+    comparison_inputs: ComparisonInputs,
     stopped: StoppedTables,
     progress: Progress,
     output: Output,
@@ -119,6 +121,7 @@ impl Capture {
                 catalog_due: now,
             },
             rounds: Rounds::new(context.catch_ups.clone()),
+            comparison_inputs: ComparisonInputs::new(context),
             catalog: Catalog::default(),
             charsets: Charsets::default(),
             mapped: HashMap::new(),
@@ -147,6 +150,7 @@ impl Capture {
         loop {
             if self.open.is_none() {
                 self.periodic_work().await?;
+                self.take_requests().await;
                 self.answer_clients().await?;
                 if self.copy().await? {
                     continue;

@@ -13,7 +13,6 @@ pub const KIND: UpstreamKind = UpstreamKind {
         address: ("connection", "mysql://user@host:3306/database"),
         options: &[DATABASE_OPTIONS, OPTIONS, TLS_OPTIONS],
         is_mirror: false,
-        copy_replaces_rows: true,
         upstream_objects: None,
     },
     upstream: |_| Box::new(MySqlUpstream),

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_capture::CaptureError;
 use daybook_database::{
-    CapturedTopics, Changes, Keeper, Mark, Operation, OutboxEvent, Record, Step, Value, outbox_event,
+    CapturedTopics, Changes, ComparedTable, Keeper, Mark, Operation, OutboxEvent, Record, Step, Value, outbox_event,
 };
-use daybook_source::Outbox;
+use daybook_source::{DatabaseSource, Outbox};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -39,6 +39,8 @@ pub(crate) fn channel(may_append: bool) -> (Output, Steps) {
             has_column_change,
             first_topics: Vec::new(),
             may_append,
+            finished: Vec::new(),
+            source: None,
             refusals,
             refusals_handled,
         },
@@ -95,6 +97,10 @@ pub(crate) struct Output {
     /// See [`Step::first_topics`].
     pub first_topics: Vec<String>,
     may_append: bool,
+    /// The comparisons that the next step finishes.
+    pub finished: Vec<ComparedTable>,
+    /// For the names of topics. `None` until the catalog is read.
+    pub source: Option<DatabaseSource>,
     sender: mpsc::Sender<(Step, bool)>,
     stored: watch::Receiver<Mark>,
     sent: u64,
@@ -117,12 +123,14 @@ impl Output {
     /// Sends what is ready. This ends a transaction of which parts were sent.
     pub async fn flush(&mut self, progress: &Progress) {
         let (Batch { records, events, may_repeat, .. }, topics) = (std::mem::take(&mut self.ready), self.topics.take());
+        let mut comparisons = self.comparisons(progress);
+        comparisons.append(&mut self.finished);
         // After a change of columns, the writer reads the progress of this step.
         let (progress, position) =
             (progress.write(self.may_append && !self.has_column_change), progress.captured.to_string());
         let first_topics = std::mem::take(&mut self.first_topics);
-        self.send(Step { records, events, may_repeat, progress, position, topics, first_topics, ..Step::default() })
-            .await;
+        let step = Step { records, events, may_repeat, progress, position, topics, ..Step::default() };
+        self.send(Step { first_topics, comparisons, ..step }).await;
     }
 
     /// Sends a part of a large transaction, after the transactions before it.
@@ -130,7 +138,8 @@ impl Output {
         if self.due().is_some() {
             self.flush(progress).await;
         }
-        self.send(Step { records, events, may_repeat, is_open: true, ..Step::default() }).await;
+        let comparisons = self.comparisons(progress);
+        self.send(Step { records, events, may_repeat, is_open: true, comparisons, ..Step::default() }).await;
     }
 
     /// Waits until the last flush is in the log.
@@ -142,6 +151,11 @@ impl Output {
     /// The number of the last step that was sent, and the marks of the stored steps.
     pub fn last_step(&self) -> (u64, watch::Receiver<Mark>) {
         (self.sent, self.stored.clone())
+    }
+
+    fn comparisons(&self, progress: &Progress) -> Vec<ComparedTable> {
+        let listed = |source| progress.comparisons.listed(source, |name| Some(name.clone()));
+        self.source.as_ref().map(listed).unwrap_or_default()
     }
 
     async fn send(&mut self, mut step: Step) {

@@ -53,7 +53,7 @@ pub(crate) struct TableProgress {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PendingCopy {
-    /// The copy will begin by invalidating all earlier records. Until then, changes are not written.
+    /// The copy will begin by invalidating all earlier records. Until then, a first copy omits changes.
     pub replaces: bool,
     /// The key of the last copied row, as SQL literals.
     pub after: Vec<String>,
@@ -62,7 +62,7 @@ pub(crate) struct PendingCopy {
 
 impl Progress {
     pub fn read(stored: &[u8]) -> Result<Self, CaptureError> {
-        read_progress(stored, |progress: &mut Self| &mut progress.tables)
+        read_progress(stored, |progress: &mut Self| &mut progress.tables).map(Self::restarted)
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
@@ -76,16 +76,25 @@ impl Progress {
         table.restart_copy(true);
     }
 
-    /// Like [`Self::compare`]. The differences of all tables become visible at one LSN.
-    pub fn compare_all(&mut self, reason: ComparisonReason) {
-        for name in Vec::from_iter(self.tables.keys().cloned()) {
-            self.compare(&name, reason);
-        }
-    }
-
     /// See [`TrackedTables::write_for_step`].
     pub fn write(&self, may_append: bool) -> Bytes {
-        self.tables.write_for_step(self, may_append)
+        if may_append || self.comparisons.is_empty() {
+            return self.tables.write_for_step(self, may_append);
+        }
+        // Release 0.1 takes a second copy for a first one, so it must start at the beginning.
+        let stored = self.clone().restarted();
+        stored.tables.write_for_step(&stored, false)
+    }
+
+    /// The rows of a second copy are lost in a restart, and so are the callers that wait for reports.
+    fn restarted(mut self) -> Self {
+        for (name, _) in self.comparisons.iter() {
+            self.tables.get_mut(name).into_iter().for_each(|table| table.restart_copy(true));
+        }
+        for name in self.comparisons.take_reports() {
+            self.tables.get_mut(&name).into_iter().for_each(|table| table.copy = None);
+        }
+        self
     }
 }
 

@@ -6,8 +6,8 @@ use std::ops::Range;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_database::{
-    ChangeOrigin, ColumnOf, Dialect, Envelope, Operation, Record, Shape, Table, Value, fingerprint, json_string,
-    json_text, put,
+    ChangeOrigin, ColumnOf, Dialect, Envelope, Operation, Record, RowTemplate, Shape, Table, Value, fingerprint,
+    json_string, json_text, put,
 };
 use daybook_source::{DatabaseSource, TableName, Treatment};
 
@@ -82,6 +82,10 @@ impl RowFormat {
         place: &Place,
     ) -> Record {
         self.envelope.record(&self.table, operation, before, after, place)
+    }
+
+    pub fn template(&self, place: &Place) -> RowTemplate {
+        RowTemplate::new(&self.envelope, &self.table, &place)
     }
 }
 

@@ -1,18 +1,19 @@
 //! Assembles replication messages into steps: several complete transactions, or a part of a large one.
 
 mod columns;
+mod comparisons;
 mod rows;
 mod withholding;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_database::{
-    Envelope, Mark, Operation, OutboxEvent, Record, Step, StoppedTables, Table, Value, outbox_event, outbox_message,
-    tombstone,
+    ComparisonInputs, Destination, Envelope, Mark, Operation, OutboxEvent, Record, Step, StoppedTables, Table, Value,
+    outbox_event, outbox_message, tombstone,
 };
-use daybook_source::{DatabaseSource, SnapshotMode, TableName};
+use daybook_source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName};
 use pg_walstream::{LogicalReplicationMessage, TupleData};
 use tracing::error;
 use uuid::Uuid;
@@ -27,7 +28,6 @@ use crate::copy_with_changes::{ChangeDecision, Copying, Seen};
 use crate::dialect::{ChangePosition, TransactionPosition, lsn_text};
 use crate::layout::Layout;
 use crate::progress::{Progress, TableProgress};
-use crate::recopy::Recopy;
 use crate::replication_stream::Message;
 use crate::value_to_json::Types;
 
@@ -51,6 +51,11 @@ pub(crate) struct Assembly {
     pub has_column_change: bool,
     /// See [`daybook_database::Writer::may_append`].
     pub may_append: bool,
+    /// The tables whose files may have changed before the changes that are not emitted yet.
+    unchecked: BTreeSet<u32>,
+    pub comparison_inputs: ComparisonInputs,
+    /// See [`Step::is_awaited`].
+    is_awaited: bool,
     pub stopped: StoppedTables,
     withholding: Withholding,
     /// Whether a table has failed since this was last reset.
@@ -67,7 +72,7 @@ pub(crate) struct Assembly {
     whole: Gathered,
     /// The output of the open transaction.
     part: Gathered,
-    /// Whether part of the open transaction was already emitted.
+    /// Whether the last step of changes was open.
     is_partly_out: bool,
     /// Transactions that must be visible in the next snapshot of each table.
     left: HashMap<u32, Vec<u32>>,
@@ -139,6 +144,9 @@ impl Assembly {
             is_catalog_stale: false,
             has_column_change: false,
             may_append: false,
+            unchecked: BTreeSet::new(),
+            comparison_inputs: ComparisonInputs::default(),
+            is_awaited: false,
             stopped: StoppedTables::default(),
             has_new_stop: false,
             refusals: Vec::new(),
@@ -166,9 +174,10 @@ impl Assembly {
         !self.whole.is_empty()
     }
 
-    /// The whole transactions that are waiting, as a step.
+    /// The whole transactions that are waiting, as a step. Check [`Self::is_catalog_current`] first.
     pub fn flush(&mut self) -> Option<Step> {
-        (!self.whole.is_empty()).then(|| {
+        (!self.whole.is_empty() || (self.is_partly_out && self.is_between())).then(|| {
+            self.is_partly_out = false;
             let whole = std::mem::take(&mut self.whole);
             self.step(whole, false)
         })
@@ -196,50 +205,32 @@ impl Assembly {
             events,
             may_repeat,
             is_open,
-            progress: if is_open {
-                Bytes::new()
-            } else {
-                self.progress.tables.write_for_step(&self.progress, self.may_append)
-            },
+            progress: if is_open { Bytes::new() } else { self.progress.write_for_step(self.may_append) },
             position: lsn_text(self.last.lsn),
             mark: self.last,
             topics: if is_open { None } else { self.take_topics() },
             first_topics: Vec::new(),
+            comparisons: self.progress.comparisons.listed(&self.source, |oid| Some(self.tables.get(oid)?.name.clone())),
+            is_awaited: self.is_awaited,
             refusals_handled: self.refusals_handled,
         }
     }
 
     /// The transactions that must be visible in the next snapshot of a table.
     pub fn must_see(&mut self, oid: u32) -> MustSee {
-        let before = self.progress.tables.get(&oid).and_then(|table| match &table.copying {
-            Some(copying) => Some(copying.after),
-            None => table.again.first().map(|again| again.after),
-        });
-        let before = before.unwrap_or_default();
+        let copying = self.progress.tables.get(&oid).and_then(|table| table.copying.as_ref());
+        let before = copying.map_or(0, |copying| copying.after);
         MustSee { before, xids: self.left.get(&oid).cloned().unwrap_or_default() }
     }
 
     /// A table's rows are copied up to that key; `None`: to the end.
     pub fn copied_upto(&mut self, oid: u32, upto: Option<Vec<String>>, seen: &Seen, rows: u64) {
         let Some(table) = self.progress.tables.get_mut(&oid) else { return };
-        let Some(copying) = &mut table.copying else { return self.recopied_upto(oid, upto, rows) };
+        let Some(copying) = &mut table.copying else { return };
         copying.add(upto, seen, rows);
         // On an idle database the change stream has already passed the snapshot.
-        if copying.settle(self.progress.lsn) {
+        if copying.settle(self.progress.lsn) && self.progress.comparisons.reason(&oid).is_none() {
             table.copying = None;
-        }
-    }
-
-    /// Like `copied_upto`, for rows that are copied again.
-    pub fn recopied_upto(&mut self, oid: u32, upto: Option<Vec<String>>, rows: u64) {
-        let Some(table) = self.progress.tables.get_mut(&oid) else { return };
-        match table.again.first_mut() {
-            Some(again) if upto.is_some() => {
-                again.upto = upto;
-                again.rows += rows;
-            }
-            Some(_) => drop(table.again.remove(0)),
-            None => {}
         }
     }
 
@@ -304,11 +295,13 @@ impl Assembly {
             return Ok(None);
         }
         // Complete transactions are emitted first, as their own step; the large part follows with the next message.
-        if let Some(step) = self.flush() {
-            return Ok(Some(step));
+        if self.has_whole() && self.is_catalog_current() {
+            return Ok(self.flush());
         }
+        // Otherwise they must wait for the check of the catalog, which follows this transaction.
         self.is_partly_out = true;
-        let part = std::mem::take(&mut self.part);
+        let mut part = std::mem::take(&mut self.whole);
+        part.append(std::mem::take(&mut self.part));
         Ok(Some(self.step(part, true)))
     }
 
@@ -328,11 +321,9 @@ impl Assembly {
         }
         self.moved_to(end_lsn);
         let part = std::mem::take(&mut self.part);
-        if std::mem::take(&mut self.is_partly_out) {
-            return Some(self.step(part, false));
-        }
         self.whole.append(part);
-        if self.whole.bytes < STEP_BYTES { None } else { self.flush() }
+        let is_due = self.is_partly_out || self.whole.bytes >= STEP_BYTES;
+        if is_due && self.is_catalog_current() { self.flush() } else { None }
     }
 
     fn moved_to(&mut self, lsn: u64) {
@@ -348,6 +339,7 @@ impl Assembly {
         {
             if let Some(table) = self.progress.tables.get_mut(&oid)
                 && table.copying.as_mut().is_some_and(|copying| copying.settle(lsn))
+                && self.progress.comparisons.reason(&oid).is_none()
             {
                 table.copying = None;
             }
@@ -363,19 +355,19 @@ impl Assembly {
         if self.source.snapshot == SnapshotMode::Never {
             return Ok(progress);
         }
-        let fence = fence(&mut self.connection)?;
-        let key = table.key().iter().map(|column| column.name.clone()).collect();
-        Ok(TableProgress { copying: Some(Copying::new(key, fence)), ..progress })
+        match self.comparison_inputs.has_records(&self.source.topic_of(&table.name)) && self.source.takes(&table.name) {
+            true => self.progress.comparisons.add(table.oid, ComparisonReason::Replaced),
+            false => self.progress.comparisons.retain(|oid| *oid != table.oid),
+        }
+        self.progress.has_new_copies = true;
+        Ok(TableProgress { copying: Some(Copying::default()), ..progress })
     }
 
     /// The transactions that snapshots must see are not stored, so after a restart all started ones are required.
     pub fn resume(&mut self) -> Result<(), CaptureError> {
         let tables = self.progress.tables.values_mut();
-        let unread = tables.filter_map(|table| match &mut table.copying {
-            Some(copying) => (!copying.is_read()).then_some(&mut copying.after),
-            None => table.again.first_mut().map(|again| &mut again.after),
-        });
-        let unread: Vec<_> = unread.collect();
+        let unread = tables.filter_map(|table| table.copying.as_mut()).filter(|copying| !copying.is_read());
+        let unread: Vec<_> = unread.map(|copying| &mut copying.after).collect();
         if !unread.is_empty() {
             let fence = fence(&mut self.connection)?;
             unread.into_iter().for_each(|after| *after = fence);
@@ -451,10 +443,8 @@ impl Assembly {
         }
         let is_visible = becomes_visible(&mut self.connection, open.xid)?;
         open.readable.insert(oid, is_visible);
-        if !is_visible && let Some(table) = self.progress.tables.get_mut(&oid) {
-            // This copy replaces all that have not begun.
-            table.again.truncate(1);
-            table.again.push(Recopy { after: fence(&mut self.connection)?, ..Recopy::default() });
+        if !is_visible {
+            self.progress.compare(oid, ComparisonReason::MissedChanges);
         }
         Ok(is_visible)
     }
@@ -511,6 +501,7 @@ impl Assembly {
                     is_for_all: false,
                     is_beginning: false,
                     is_keyed: false,
+                    destination: Destination::Topic,
                 };
                 if self.is_between() { self.whole.push(record) } else { self.part.push(record) }
             }
@@ -527,11 +518,11 @@ impl Assembly {
         lsn: u64,
     ) -> Result<(), CaptureError> {
         let Some(row) = after.or(before) else { return Ok(()) };
-        if self.is_ours(table, row)? {
+        if let Some(destination) = self.destination(table, row)? {
             self.measure(table, row);
             self.note_partition(table.oid);
             let place = self.place(table.oid, lsn);
-            self.part.push(self.envelope.record(table, operation, before, after, place));
+            self.part.push(Record { destination, ..self.envelope.record(table, operation, before, after, place) });
         }
         Ok(())
     }
@@ -550,12 +541,7 @@ impl Assembly {
     fn is_ours(&mut self, table: &Table, row: &[Value<'_>]) -> Result<bool, CaptureError> {
         let (Some(open), Some(progress)) = (&self.open, self.progress.tables.get(&table.oid)) else { return Ok(true) };
         let xid = open.xid;
-        let Some(copying) = &progress.copying else {
-            if !progress.again.is_empty() {
-                self.must_be_seen(table.oid, xid);
-            }
-            return Ok(true);
-        };
+        let Some(copying) = &progress.copying else { return Ok(true) };
         let decision = match copying.decision(open.xid) {
             // It will be copied from the beginning.
             _ if open.truncated.contains(&table.oid) => ChangeDecision::Leave,

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use daybook_database::{Changes, Envelope, Keeper, Mark, Step};
-use daybook_source::{CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceStatus, quote_identifier};
+use daybook_database::{Changes, ComparisonInputs, Envelope, Keeper, Mark, Step};
+use daybook_source::{
+    ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceStatus, quote_identifier,
+};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -18,14 +20,11 @@ use self::waiting_clients::WaitingClients;
 use crate::assemble_transactions::Assembly;
 use crate::catalog::CatalogTable;
 use crate::connection::{Connection, Purpose};
-use crate::copy_query::fence;
-use crate::copy_with_changes::Copying;
 use crate::copy_workers::Copier;
 use crate::dialect::DIALECT;
 use crate::error::from_server;
-use crate::layout::{Layout, Outdated};
+use crate::layout::Layout;
 use crate::progress::{Progress, TableProgress};
-use crate::recopy::Recopy;
 use crate::replication_stream::Feed;
 use crate::transaction_visibility::Snapshot;
 use crate::{CaptureError, catalog, history, publication, slot};
@@ -113,6 +112,12 @@ impl Capture {
         self.assembly.may_append = may_append;
         self
     }
+
+    /// Returns the capture, which now takes requests for comparisons, and knows which topics have records.
+    pub(crate) fn comparing(mut self, inputs: ComparisonInputs) -> Self {
+        self.assembly.comparison_inputs = inputs;
+        self
+    }
 }
 
 impl Changes for Capture {
@@ -142,15 +147,10 @@ impl Changes for Capture {
                 self.copy().await?;
                 continue;
             }
-            let reached = self.copier.release(&mut self.assembly, None)?;
-            if self.copied(reached) {
-                continue;
-            }
             if std::mem::take(&mut self.assembly.has_new_stop) {
                 self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
             }
-            if (self.assembly.is_catalog_stale || Instant::now() >= self.upkeep_due) && self.assembly.is_between() {
-                self.ready.extend(self.assembly.flush());
+            if self.assembly.is_between() && (self.needs_catalog() || Instant::now() >= self.upkeep_due) {
                 self.upkeep()?;
                 continue;
             }
@@ -163,9 +163,9 @@ impl Changes for Capture {
                 Some(Err(TryRecvError::Empty)) => {
                     // No more messages are available now, so emit the complete transactions.
                     let gathers = self.assembly.has_whole() && Instant::now() < self.gathers_until;
-                    if !gathers && let Some(step) = self.assembly.flush() {
+                    if !gathers && self.assembly.has_whole() && self.flush()? {
                         self.gathers_until = Instant::now() + GATHERING;
-                        return Ok(step);
+                        continue;
                     }
                     if !gathers && self.assembly.is_between() && self.copy().await? {
                         continue;
@@ -177,14 +177,12 @@ impl Changes for Capture {
                 }
                 _ => return Err(CaptureError::new("the stream of changes has ended")),
             };
-            let overtaken = self.copier.release(&mut self.assembly, Some(&message))?;
-            self.copied(overtaken);
             self.ready.extend(self.assembly.take(message)?);
             if Instant::now() >= self.turn_ends
                 && self.assembly.is_between()
                 && self.copier.due(&self.assembly).is_some()
             {
-                self.ready.extend(self.assembly.flush());
+                self.flush()?;
                 self.copy().await?;
             }
         }
@@ -192,6 +190,21 @@ impl Changes for Capture {
 }
 
 impl Capture {
+    fn needs_catalog(&self) -> bool {
+        self.assembly.is_catalog_stale || self.assembly.is_comparison_due()
+    }
+
+    /// Queues the whole transactions. Returns `false` if they must wait for the end of the open one.
+    fn flush(&mut self) -> Result<bool, CaptureError> {
+        let is_current = self.assembly.is_catalog_current();
+        if self.assembly.is_between() && self.needs_catalog() {
+            self.upkeep()?;
+        } else if is_current {
+            self.ready.extend(self.assembly.flush());
+        }
+        Ok(!self.assembly.has_whole())
+    }
+
     /// The next message; `None`: something else is due.
     async fn wait(&mut self, gathers: bool) -> Result<Option<crate::replication_stream::Message>, CaptureError> {
         let Some(feed) = &mut self.feed else { return Ok(None) };
@@ -200,6 +213,7 @@ impl Capture {
         let received = tokio::select! {
             received = timeout_at(until, feed.messages.recv()) => received,
             () = self.clients.due(), if self.assembly.is_between() => return Ok(None),
+            () = self.assembly.comparison_inputs.new_request(), if self.assembly.is_between() => return Ok(None),
         };
         match received {
             Ok(Some(message)) => message.map(Some),
@@ -273,7 +287,7 @@ impl Capture {
         Ok(())
     }
 
-    /// Periodic work: checks for new and dropped tables, checks the slot, and emits a heartbeat.
+    /// Periodic work: checks the tables, emits the whole transactions, checks the slot, and emits a heartbeat.
     fn upkeep(&mut self) -> Result<(), CaptureError> {
         let heartbeat = Duration::from_millis(self.source.heartbeat_interval_ms);
         let (is_stored, refusals_handled) =
@@ -282,6 +296,11 @@ impl Capture {
             self.assembly.forget_recovered();
         }
         let mut warnings = self.look_at_tables()?;
+        self.ready.extend(self.assembly.flush());
+        if let Some(step) = self.assembly.finish_comparisons()? {
+            self.last_copied = step.mark.number;
+            self.ready.push_back(step);
+        }
         let (slot, server_lsn) = slot::look(&mut self.assembly.connection, &self.source.slot)?;
         let slot = slot.unwrap_or_default();
         let retained = slot.retained_bytes;
@@ -306,6 +325,13 @@ impl Capture {
         }
         // Measured from the end of this call, so that changes are processed however long it took.
         self.upkeep_due = Instant::now() + if heartbeat.is_zero() { UPKEEP_INTERVAL } else { heartbeat };
+        let Assembly { progress, comparison_inputs, .. } = &self.assembly;
+        if !progress.comparisons.is_empty()
+            || comparison_inputs.has_requests()
+            || self.kept.borrow().number < self.last_copied
+        {
+            self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
+        }
         if let Some(retry) = self.assembly.stopped.due() {
             self.upkeep_due = self.upkeep_due.min(retry.max(Instant::now() + COPIED_SOON));
         }
@@ -328,24 +354,22 @@ impl Capture {
         for (oid, table) in &taken.tables {
             let filter = publication::filter(&self.source, table);
             let entry = taken.entries.get(oid).copied().unwrap_or_default();
+            let is_past_first_copy = assembly.progress.is_past_first_copy(*oid);
             let known = assembly.progress.tables.get_mut(oid).filter(|known| known.filter == filter);
             let asked = self.source.copied_again.iter().filter(|name| **name == table.name).count() as u32;
             match known {
                 // The change stream may have described the table before this check.
                 Some(known) if known.entry == entry || known.entry == 0 => {
                     known.entry = entry;
-                    if asked > known.asked {
-                        let after = fence(&mut assembly.connection)?;
-                        known.again.push(Recopy { after, ..Recopy::default() });
+                    if is_past_first_copy && asked > std::mem::replace(&mut known.asked, asked) {
+                        assembly.progress.compare(*oid, ComparisonReason::Request);
                     }
-                    known.asked = asked;
                 }
                 known => {
                     if known.is_some() {
                         let (source, table) = (&self.source.name, table.name.to_string());
                         warn!(source, table, "the publication of the table has changed; copying its rows again");
                     }
-                    self.copier.discard(*oid);
                     let begun = assembly.begin(table)?;
                     assembly.progress.tables.insert(*oid, TableProgress { entry, asked, ..begun });
                 }
@@ -357,15 +381,16 @@ impl Capture {
         assembly.is_catalog_stale = false;
         self.look_at_columns()?;
         self.look_at_partitions()?;
-        self.assembly.compare_treated_otherwise().into_iter().for_each(|oid| self.copier.discard(oid));
-        self.assembly.apply_stops().into_iter().for_each(|oid| self.copier.discard(oid));
+        self.assembly.compare_treated_otherwise();
+        self.assembly.apply_stops();
+        self.assembly.prepare_copies()?;
         warnings.extend(taken.warnings);
         Ok(warnings)
     }
 
     /// Finds altered tables, and copies their rows again if necessary.
     fn look_at_columns(&mut self) -> Result<(), CaptureError> {
-        let Assembly { connection, progress, tables, has_column_change, .. } = &mut self.assembly;
+        let Assembly { progress, tables, has_column_change, comparison_inputs, .. } = &mut self.assembly;
         for (oid, table) in tables.iter().filter(|(_, table)| !publication::is_outbox(&self.source, table)) {
             let Some(known) = progress.tables.get_mut(oid) else { continue };
             let layout = Layout::of(table);
@@ -374,26 +399,23 @@ impl Capture {
             let before = known.layout.replace(layout).filter(|before| lost_partition || *before != layout);
             let Some(before) = before else { continue };
             *has_column_change = true;
-            self.copier.discard(*oid);
             let may_be_truncated = !self.source.skip.truncate && before.has_replaced_partition_file(table);
-            let outdated = if lost_partition || may_be_truncated { Outdated::Keys } else { before.outdated(table) };
-            if outdated == Outdated::Nothing {
+            let has_lost_rows = lost_partition || may_be_truncated;
+            let Some(reason) = before.outdated(table).max(has_lost_rows.then_some(ComparisonReason::Partitions)) else {
                 continue;
-            }
+            };
             let (source, name) = (&self.source.name, table.name.to_string());
             if self.source.snapshot == SnapshotMode::Never {
                 warn!(source, table = name, "the table was altered, but snapshot = 'never' prevents copying its rows");
                 continue;
             }
-            info!(source, table = name, "the table was altered; copying its rows again");
             known.extents.retain(|name, _| table.columns.iter().any(|column| column.name == *name));
-            let after = fence(connection)?;
-            known.again.clear();
-            if outdated == Outdated::Keys {
-                let key = table.key().iter().map(|column| column.name.clone()).collect();
-                known.copying = Some(Copying::new(key, after));
-            } else {
-                known.again.push(Recopy { after, ..Recopy::default() });
+            progress.compare(*oid, reason);
+            if reason == ComparisonReason::Replaced
+                && !comparison_inputs.has_records(&self.source.topic_of(&table.name))
+            {
+                // A renamed table has a new topic, so this is a first copy.
+                progress.comparisons.retain(|other| other != oid);
             }
         }
         Ok(())
@@ -408,20 +430,8 @@ impl Capture {
         let now = connection.value("SELECT pg_current_snapshot()")?.unwrap_or_default();
         let now: Snapshot = now.parse().map_err(CaptureError::new)?;
         let Some(before) = progress.partitions.replace(now.clone()) else { return Ok(()) };
-        for (root, partition, xid) in catalog::attached(connection, &before)? {
-            let (Some(table), Some(known)) = (tables.get(&root), progress.tables.get_mut(&root)) else { continue };
-            let will_be_copied = known.copying.as_ref().is_some_and(|copying| copying.pieces.is_empty());
-            if before.sees(xid) || !now.sees(xid) || will_be_copied {
-                continue;
-            }
-            let after = fence(connection)?;
-            if table.key().is_empty() {
-                // Rows that were already streamed cannot be recognized in a copy, so all rows are replaced.
-                self.copier.discard(root);
-                known.copying = Some(Copying::new(Vec::new(), after));
-            } else {
-                known.again.push(Recopy { partition: Some(partition), after, ..Recopy::default() });
-            }
+        for root in catalog::with_attached_rows(connection, |oid| tables.contains_key(&oid), &before, &now)? {
+            progress.compare(root, ComparisonReason::Partitions);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Reads table definitions from the catalog of the upstream database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_source::{TableName, TableOutline};
 
@@ -208,22 +208,61 @@ pub(crate) fn table(connection: &mut Connection, oid: u32) -> Result<Option<Cata
     Ok(read(connection, &format!(" = {oid}"))?.remove(&oid))
 }
 
-/// Partitions that were attached as existing tables and so may contain rows: the oid of the root, the quoted SQL name,
-/// and the attaching transaction. Attachments visible in `known` may be omitted.
-pub(crate) fn attached(connection: &mut Connection, known: &Snapshot) -> Result<Vec<(u32, String, u32)>, CaptureError> {
-    // For a table created as a partition, the row type was created by the same transaction.
+/// The current [`CatalogTable::files`] of these tables. It takes no locks, so it is cheap enough for every step.
+pub(crate) fn files(connection: &mut Connection, oids: &BTreeSet<u32>) -> Result<Vec<(u32, String)>, CaptureError> {
+    let oids = Vec::from_iter(oids.iter().map(u32::to_string)).join(",");
     let rows = connection.rows(&format!(
-        "SELECT pg_catalog.pg_partition_root(i.inhrelid)::oid, pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(c.relname), i.xmin
+        "WITH RECURSIVE part(root, oid, kind, file) AS (
+           SELECT oid, oid, relkind, relfilenode FROM pg_catalog.pg_class WHERE oid = ANY ('{{{oids}}}'::oid[])
+           UNION ALL SELECT part.root, c.oid, c.relkind, c.relfilenode
+           FROM part JOIN pg_catalog.pg_inherits i ON i.inhparent = part.oid AND part.kind = 'p' AND NOT i.inhdetachpending
+           JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid
+         ) SELECT root, sum(file::bigint) FROM part GROUP BY root"
+    ))?;
+    let files = |row: Vec<Option<String>>| {
+        let [Some(root), Some(files)] = &row[..] else { return None };
+        Some((root.parse().ok()?, files.clone()))
+    };
+    Ok(rows.into_iter().filter_map(files).collect())
+}
+
+/// The tables among `roots` to which a partition with rows was attached after `before`, and not after `now`.
+pub(crate) fn with_attached_rows(
+    connection: &mut Connection,
+    roots: impl Fn(u32) -> bool,
+    before: &Snapshot,
+    now: &Snapshot,
+) -> Result<BTreeSet<u32>, CaptureError> {
+    // If the row type is from the same transaction, the table was probably created as a partition.
+    let rows = connection.rows(&format!(
+        "SELECT pg_catalog.pg_partition_root(i.inhrelid)::oid, format('%I.%I', n.nspname, c.relname), i.xmin, t.xmin = i.xmin,
+                has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE') AND NOT c.relrowsecurity
          FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relispartition AND c.relkind IN ('r', 'p')
          JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace JOIN pg_catalog.pg_type t ON t.oid = c.reltype
-         WHERE t.xmin <> i.xmin AND age(i.xmin) <= age('{}'::xid)",
-        known.xmin as u32
+         WHERE age(i.xmin) <= age('{}'::xid)",
+        before.xmin as u32
     ))?;
-    let partition = |row: Vec<Option<String>>| {
-        let [Some(root), Some(name), Some(xid)] = &row[..] else { return None };
-        Some((root.parse().ok()?, name.clone(), xid.parse().ok()?))
-    };
-    Ok(rows.into_iter().filter_map(partition).collect())
+
+    let mut found = BTreeSet::new();
+    for row in rows {
+        let [Some(root), Some(name), Some(xid), Some(is_new), Some(is_readable)] = &row[..] else { continue };
+        let (Ok(root), Ok(xid)) = (root.parse(), xid.parse()) else { continue };
+        if !roots(root) || before.sees(xid) || !now.sees(xid) {
+            continue;
+        }
+
+        // The rows that later transactions have written to a new table are in the change stream.
+        let condition = if is_new == "t" { format!("xmin = '{xid}'") } else { "true".to_owned() };
+        let has_rows = match is_readable == "t" {
+            true => {
+                connection.value(&format!("SELECT EXISTS (SELECT FROM {name} WHERE {condition})"))?.as_deref()
+                    == Some("t")
+            }
+            false => is_new != "t",
+        };
+        found.extend(has_rows.then_some(root));
+    }
+    Ok(found)
 }
 
 fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, CatalogTable>, CaptureError> {

@@ -37,8 +37,6 @@ pub(crate) struct Rows {
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub table: CatalogTable,
-    /// Only rows of this partition, given as a quoted SQL name.
-    pub partition: Option<String>,
     /// Only rows of which this expression is true.
     pub filter: Option<String>,
     /// Only rows after this key.
@@ -81,12 +79,8 @@ impl Request {
 
     fn select(&self) -> String {
         let listed: Vec<_> = self.table.columns.iter().map(|column| quote_identifier(&column.name)).collect();
-        let from = match &self.partition {
-            Some(partition) => partition.clone(),
-            // Inheritance children are captured separately; the rows of a partitioned table are in its partitions.
-            None if self.table.is_partitioned => sql_name(&self.table),
-            None => format!("ONLY {}", sql_name(&self.table)),
-        };
+        // Inheritance children are captured separately; the rows of a partitioned table are in its partitions.
+        let from = format!("{}{}", if self.table.is_partitioned { "" } else { "ONLY " }, sql_name(&self.table));
         let mut conditions = Vec::new();
         if let Some(after) = &self.after {
             let key = self.table.key();

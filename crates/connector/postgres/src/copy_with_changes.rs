@@ -107,6 +107,11 @@ impl Copying {
             }
         }
         self.pieces = settled;
+        self.is_settled()
+    }
+
+    /// Whether all rows are read, and no future change is included in them.
+    pub fn is_settled(&self) -> bool {
         matches!(&self.pieces[..], [Piece { upto: None, seen: None }])
     }
 }

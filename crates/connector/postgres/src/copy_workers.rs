@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_database::{Operation, Record, Step, Value, outbox_event};
+use daybook_database::{Destination, Operation, Record, Step, Value, outbox_event};
 use daybook_source::DatabaseSource;
 use daybook_text::sqlstate;
 use tokio::time::Instant;
@@ -17,8 +17,6 @@ use crate::copy_query::{Request, Rows, WholeTable};
 use crate::dialect::ChangePosition;
 use crate::error::ServerError;
 use crate::publication;
-use crate::recopy::HeldRows;
-use crate::replication_stream::Message;
 
 /// How long transactions are waited for that must end before a table's first row is read.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -30,15 +28,13 @@ pub(crate) struct Copier {
     /// A table without a key is read completely before anything else continues, because its rows cannot be assigned to
     /// pieces.
     whole: Option<(u32, WholeTable)>,
-    /// Rows that were copied again and are not yet emitted.
-    held: Option<HeldRows>,
     /// The earliest time for the next read.
     not_before: Instant,
 }
 
 impl Copier {
     pub fn new(source: Arc<DatabaseSource>) -> Self {
-        Self { source, idle: Vec::new(), whole: None, held: None, not_before: Instant::now() }
+        Self { source, idle: Vec::new(), whole: None, not_before: Instant::now() }
     }
 
     /// Whether changes must wait until the current table is read completely.
@@ -48,28 +44,7 @@ impl Copier {
 
     /// When copying should continue.
     pub fn due(&self, assembly: &Assembly) -> Option<Instant> {
-        let next = unread(assembly).next();
-        next.or_else(|| repeated(assembly).next().filter(|_| self.held.is_none())).map(|_| self.not_before)
-    }
-
-    /// Discards the held rows of a table whose definition or progress has changed.
-    pub fn discard(&mut self, oid: u32) {
-        self.held.take_if(|held| held.oid == oid);
-    }
-
-    /// Emits the held rows if they must precede the message.
-    pub fn release(&mut self, assembly: &mut Assembly, before: Option<&Message>) -> Result<Vec<Step>, CaptureError> {
-        let is_due = |held: &mut HeldRows| {
-            assembly.is_between()
-                && (held.is_reached(assembly.progress.lsn)
-                    || before.is_some_and(|message| held.is_overtaken_by(message)))
-        };
-        let Some(HeldRows { oid, rows }) = self.held.take_if(is_due) else { return Ok(Vec::new()) };
-        let table = assembly.tables.get(&oid).filter(|_| !assembly.is_stopped(oid));
-        let Some(table) = table.cloned() else { return Ok(Vec::new()) };
-        let mut steps = Vec::from_iter(assembly.flush());
-        steps.extend(self.steps(assembly, &table, &rows, false)?);
-        Ok(steps)
+        unread(assembly).next().map(|_| self.not_before)
     }
 
     /// Reads the next rows of as many tables as there are workers.
@@ -81,9 +56,6 @@ impl Copier {
             return Ok(Vec::new());
         }
         let chosen: Vec<u32> = unread(assembly).take(self.source.snapshot_workers as usize).collect();
-        if chosen.is_empty() {
-            self.hold(assembly).await?;
-        }
         let mut readers = Vec::with_capacity(chosen.len());
         for oid in chosen {
             let Some(request) = self.request(assembly, oid) else { continue };
@@ -95,7 +67,7 @@ impl Copier {
                     break;
                 }
                 return match blocking(move || request.read_whole(connection)).await {
-                    Err(error) => assembly.query_failed(oid, error).map(|()| Vec::new()),
+                    Err(error) => assembly.copy_failed(oid, error).map(|()| Vec::new()),
                     Ok(Some(whole)) => self.resume(assembly, oid, whole).await,
                     Ok(None) => {
                         self.not_before = Instant::now() + WAIT_MAX;
@@ -127,7 +99,7 @@ impl Copier {
                 Err(error) if error.is(sqlstate::UNDEFINED_TABLE) => {
                     assembly.progress.tables.remove(&table.oid);
                 }
-                Err(error) => assembly.query_failed(table.oid, error)?,
+                Err(error) => assembly.copy_failed(table.oid, error)?,
             }
         }
         Ok(steps)
@@ -136,43 +108,15 @@ impl Copier {
     fn request(&self, assembly: &mut Assembly, oid: u32) -> Option<Request> {
         let must_see = assembly.must_see(oid);
         let table = assembly.tables.get(&oid)?.clone();
-        let progress = assembly.progress.tables.get(&oid)?;
-        let (partition, after) = match (&progress.copying, progress.again.first()) {
-            (Some(copying), _) => (None, copying.pieces.last().and_then(|piece| piece.upto.clone())),
-            (None, again) => (again?.partition.clone(), again?.upto.clone()),
-        };
+        let copying = assembly.progress.tables.get(&oid)?.copying.as_ref()?;
         Some(Request {
-            partition,
             filter: publication::filter(&self.source, &table),
-            after,
+            after: copying.pieces.last().and_then(|piece| piece.upto.clone()),
             rows_max: self.source.snapshot_chunk_rows,
-            is_first: progress.copying.as_ref().is_some_and(|copying| copying.pieces.is_empty()),
+            is_first: copying.pieces.is_empty(),
             table,
             must_see,
         })
-    }
-
-    /// Reads the next rows that must be copied again.
-    async fn hold(&mut self, assembly: &mut Assembly) -> Result<(), CaptureError> {
-        let Some(oid) = repeated(assembly).next().filter(|_| self.held.is_none()) else { return Ok(()) };
-        let Some(request) = self.request(assembly, oid) else { return Ok(()) };
-        let mut connection = self.connection()?;
-        let reader = tokio::task::spawn_blocking(move || (request.read(&mut connection), connection));
-        let (rows, connection) = reader.await.map_err(|error| CaptureError::new(error.to_string()))?;
-        match rows {
-            Ok(rows) => {
-                self.idle.push(connection);
-                if rows.is_some() {
-                    assembly.saw(oid);
-                }
-                self.held = rows.map(|rows| HeldRows { oid, rows });
-                self.not_before = Instant::now() + if self.held.is_none() { WAIT_MAX } else { Duration::ZERO };
-            }
-            // The table or its partition was dropped meanwhile.
-            Err(error) if error.is(sqlstate::UNDEFINED_TABLE) => assembly.recopied_upto(oid, None, 0),
-            Err(error) => assembly.query_failed(oid, error)?,
-        }
-        Ok(())
     }
 
     fn connection(&mut self) -> Result<Connection, CaptureError> {
@@ -193,7 +137,7 @@ impl Copier {
         let (whole, rows) = match fetched.await {
             Ok(fetched) => fetched,
             Err(error) => {
-                assembly.query_failed(oid, error)?;
+                assembly.copy_failed(oid, error)?;
                 // This ends the transaction of the rows that were already emitted.
                 return Ok(vec![assembly.copied(Vec::new(), Vec::new(), false)]);
             }
@@ -228,12 +172,18 @@ impl Copier {
         let place =
             ChangePosition { commit_lsn: rows.seen.lsn, lsn: rows.seen.lsn, committed_us: now_us(), transaction: None };
         let (mut steps, mut records, mut events) = (Vec::new(), Vec::new(), Vec::new());
+        let is_compared = assembly.progress.comparisons.reason(&of_catalog.oid).is_some() && outbox.is_none();
+        let (beginning, destination) = if is_compared {
+            (Destination::NewCopy, Destination::Copy)
+        } else {
+            (Destination::Topic, Destination::Topic)
+        };
         if outbox.is_none() {
             records.extend(assembly.describe_copied(&table, rows.seen.lsn));
             if rows.is_first {
-                // Invalidate the records of an earlier table of that name, or of an earlier copy of this table.
+                // Invalidate the records of an earlier attempt.
                 let emptied = assembly.envelope.record(&table, Operation::Truncate, None, None, place);
-                records.push(Record { is_beginning: true, ..emptied });
+                records.push(Record { is_beginning: true, destination: beginning, ..emptied });
             }
         }
         let count = rows.result.ntuples();
@@ -251,7 +201,7 @@ impl Copier {
                     assembly.measure(&table, &values);
                     let record = assembly.envelope.record(&table, Operation::Read, None, Some(&values), place);
                     bytes += record.value.as_ref().map_or(0, bytes::Bytes::len);
-                    records.push(record);
+                    records.push(Record { destination, ..record });
                 }
             }
             let is_end = row + 1 == count;
@@ -283,13 +233,6 @@ fn unread(assembly: &Assembly) -> impl Iterator<Item = u32> {
     let tables = assembly.progress.tables.busy();
     let unread = tables.filter(|(_, table)| table.copying.as_ref().is_some_and(|copying| !copying.is_read()));
     unread.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid) && !assembly.is_stopped(*oid))
-}
-
-/// Tables with rows that must be copied again.
-fn repeated(assembly: &Assembly) -> impl Iterator<Item = u32> {
-    let tables = assembly.progress.tables.busy();
-    let repeated = tables.filter(|(_, table)| table.copying.is_none() && !table.again.is_empty());
-    repeated.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid) && !assembly.is_stopped(*oid))
 }
 
 async fn blocking<T: Send + 'static>(

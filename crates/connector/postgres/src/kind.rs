@@ -14,7 +14,6 @@ pub const KIND: UpstreamKind = UpstreamKind {
         address: ("connection", "postgresql://user@host:5432/database?sslmode=require"),
         options: &[DATABASE_OPTIONS, OPTIONS, TLS_OPTIONS],
         is_mirror: false,
-        copy_replaces_rows: false,
         upstream_objects: Some("replication slot and publications"),
     },
     upstream: |_| Box::new(PostgresUpstream),

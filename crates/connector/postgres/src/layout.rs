@@ -4,6 +4,7 @@
 //! progress of a source is written with every step.
 
 use daybook_database::fingerprint;
+use daybook_source::ComparisonReason;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{CatalogColumn, CatalogTable};
@@ -44,16 +45,6 @@ const BY_FILE: PartitionHash = |(oid, file)| fingerprint(&format!("{oid}:{file}"
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Hashes(u32, u32);
 
-/// What is out of date in the earlier records of a table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outdated {
-    Nothing,
-    /// New records with the same keys can replace them.
-    Values,
-    /// They must be invalidated, because new records would not replace them.
-    Keys,
-}
-
 impl Layout {
     pub fn of(table: &CatalogTable) -> Self {
         let parts = table.columns.iter().flat_map(|column| &column.type_parts);
@@ -76,23 +67,20 @@ impl Layout {
         self.partition_files.is_some_and(|files| !files.remain_in(table, BY_FILE))
     }
 
-    /// Compares this earlier layout with the current table.
-    pub fn outdated(&self, table: &CatalogTable) -> Outdated {
+    /// Compares this earlier layout with the current table. Returns why earlier records no longer describe its rows.
+    pub fn outdated(&self, table: &CatalogTable) -> Option<ComparisonReason> {
         // A rewrite alone (VACUUM FULL) changes no value, and neither does an altered column alone (SET NOT NULL).
         let is_rewritten = fingerprint(&table.files) != self.files;
         let differ = |a: Hashes, b: Hashes| a.0 != b.0 || (is_rewritten && a.1 != b.1);
         let (old, added): (Vec<_>, Vec<_>) = table.columns.iter().partition(|column| column.number <= self.last);
         let has_new_values = differ(Hashes::of(table, old, self.last_label), self.columns)
             || added.iter().any(|column| is_rewritten || column.has_initial_value);
-        if differ(Hashes::of(table, table.key(), self.last_label), self.key)
-            || self.partitions.is_some_and(|partitions| !partitions.remain_in(table, BY_OID))
-            || (has_new_values && table.key().is_empty())
-        {
-            Outdated::Keys
-        } else if has_new_values {
-            Outdated::Values
+        if differ(Hashes::of(table, table.key(), self.last_label), self.key) {
+            Some(ComparisonReason::Replaced)
+        } else if self.partitions.is_some_and(|partitions| !partitions.remain_in(table, BY_OID)) {
+            Some(ComparisonReason::Partitions)
         } else {
-            Outdated::Nothing
+            has_new_values.then_some(ComparisonReason::Columns)
         }
     }
 }

@@ -25,7 +25,6 @@ mod kind;
 mod layout;
 mod progress;
 mod publication;
-mod recopy;
 mod replication_stream;
 mod setup_and_cleanup;
 mod slot;

@@ -13,7 +13,6 @@ use crate::copy_with_changes::Copying;
 use crate::extent::Extent;
 use crate::history::History;
 use crate::layout::Layout;
-use crate::recopy::Recopy;
 use crate::transaction_visibility::Snapshot;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +39,9 @@ pub(crate) struct Progress {
     /// The oids of the tables that the user may not select as a whole. Some were dropped, which is why they are stored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limited: Vec<u32>,
+    /// Whether a copy still needs its key and its first transaction, which come with the next check of the catalog.
+    #[serde(skip)]
+    pub has_new_copies: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,9 +59,9 @@ pub(crate) struct TableProgress {
     /// `None`: its rows are copied, or were not asked for.
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
     pub copying: Option<Copying>,
-    /// Rows to copy again after the initial copy.
-    #[serde(rename = "g", default, skip_serializing_if = "Vec::is_empty")]
-    pub again: Vec<Recopy>,
+    /// The second copies that release 0.1 has left unfinished.
+    #[serde(rename = "g", default, skip_serializing)]
+    pub again: Vec<serde_json::Value>,
     /// How many times the user has requested a new copy.
     #[serde(rename = "a", default, skip_serializing_if = "is_zero")]
     pub asked: u32,
@@ -86,7 +88,7 @@ pub(crate) struct TableProgress {
 impl TableProgress {
     /// Whether no rows remain to be copied.
     pub fn is_complete(&self) -> bool {
-        !self.is_stopped && self.copying.as_ref().is_none_or(Copying::is_read) && self.again.is_empty()
+        !self.is_stopped && self.copying.as_ref().is_none_or(Copying::is_read)
     }
 }
 
@@ -96,7 +98,7 @@ impl TableState for TableProgress {
     }
 
     fn is_busy(&self) -> bool {
-        !self.is_stopped && (self.copying.is_some() || !self.again.is_empty())
+        !self.is_stopped && self.copying.is_some()
     }
 }
 
@@ -107,7 +109,12 @@ fn is_zero(number: &u32) -> bool {
 impl Progress {
     /// Decodes stored progress. The input is empty before the first step.
     pub fn read(kept: &Bytes) -> Result<Self, CaptureError> {
-        read_progress(kept, |progress: &mut Self| &mut progress.tables)
+        let mut progress = read_progress(kept, |progress: &mut Self| &mut progress.tables)?.restarted();
+        let unfinished = progress.tables.iter().filter(|(_, table)| !table.again.is_empty());
+        for oid in Vec::from_iter(unfinished.map(|(oid, _)| *oid)) {
+            progress.compare(oid, ComparisonReason::Columns);
+        }
+        Ok(progress)
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
@@ -115,27 +122,31 @@ impl Progress {
     pub fn compare(&mut self, oid: u32, reason: ComparisonReason) {
         // A stopped table is compared when it continues.
         let Some(table) = self.tables.get_mut(&oid).filter(|table| !table.is_stopped) else { return };
-        if table.is_complete() {
+        if table.is_complete() || self.comparisons.reason(&oid).is_some() {
             self.comparisons.add(oid, reason);
         }
-        table.copying = Some(Copying::default());
+        (table.copying, self.has_new_copies) = (Some(Copying::default()), true);
     }
 
-    /// Like [`Self::compare`]. The differences of all tables become visible at one LSN.
-    pub fn compare_all(&mut self, reason: ComparisonReason) {
-        for oid in Vec::from_iter(self.tables.keys().copied()) {
-            self.compare(oid, reason);
-        }
+    /// Until then, the stream can have changes that the first copy includes, and a comparison would publish them again.
+    pub fn is_past_first_copy(&self, oid: u32) -> bool {
+        self.tables.get(&oid).is_some_and(|table| table.copying.is_none()) || self.comparisons.reason(&oid).is_some()
+    }
+
+    /// Whether the second copy of a table equals the table at `lsn`.
+    pub fn is_copied(&self, oid: u32) -> bool {
+        self.tables.get(&oid).and_then(|table| table.copying.as_ref()).is_some_and(Copying::is_settled)
     }
 
     /// The status of each of `tables` that the source has begun to capture.
     pub fn statuses(&self, source: &DatabaseSource, tables: &BTreeMap<u32, CatalogTable>) -> Vec<SourceTable> {
         let status = |table: &CatalogTable| {
             let known = self.tables.get(&table.oid)?;
-            let copied = match &known.copying {
-                Some(copying) if !copying.is_read() => Some(copying.rows),
-                _ => known.again.first().map(|again| again.rows),
+            let is_shown = |copying: &&Copying| match self.comparisons.reason(&table.oid) {
+                Some(reason) => reason != ComparisonReason::Report,
+                None => !copying.is_read(),
             };
+            let copied = known.copying.as_ref().filter(is_shown).map(|copying| copying.rows);
             let copied = copied.filter(|_| !known.is_stopped);
             let copying = copied.map(|copied| CopyingRows { copied, of_about: table.rows_about.max(copied) });
             Some(SourceTable { name: table.name.clone(), topic: source.topic_of(&table.name), copying, stop: None })
@@ -145,5 +156,27 @@ impl Progress {
 
     pub fn write(&self) -> Bytes {
         serde_json::to_vec(self).expect("maps of plain values become JSON").into()
+    }
+
+    /// See [`TrackedTables::write_for_step`].
+    pub fn write_for_step(&self, may_append: bool) -> Bytes {
+        if may_append || self.comparisons.is_empty() {
+            return self.tables.write_for_step(self, may_append);
+        }
+        // Release 0.1 takes a second copy for a first one, so it must start at the beginning.
+        self.clone().restarted().write()
+    }
+
+    /// The rows of a second copy are lost in a restart, and so are the callers that wait for reports.
+    fn restarted(mut self) -> Self {
+        for (oid, _) in self.comparisons.iter() {
+            if let Some(copying) = self.tables.get_mut(oid).and_then(|table| table.copying.as_mut()) {
+                (copying.pieces, copying.rows) = (Vec::new(), 0);
+            }
+        }
+        for oid in self.comparisons.take_reports() {
+            self.tables.get_mut(&oid).into_iter().for_each(|table| table.copying = None);
+        }
+        self
     }
 }

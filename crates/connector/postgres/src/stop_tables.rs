@@ -57,9 +57,8 @@ impl Assembly {
         Ok(())
     }
 
-    /// Stops the tables that have an obstacle or a refused record, and continues those whose cause may be gone. Returns
-    /// the oids of both.
-    pub fn apply_stops(&mut self) -> Vec<u32> {
+    /// Stops the tables that have an obstacle or a refused record, and continues those whose cause may be gone.
+    pub fn apply_stops(&mut self) {
         for (topic, error) in std::mem::take(&mut self.refusals) {
             let tables = self.tables.values().filter(|table| self.source.topic_of(&table.name) == topic);
             for table in tables {
@@ -69,27 +68,29 @@ impl Assembly {
         }
 
         let wanted = Vec::from_iter(self.tables.values().map(|table| (table.oid, self.stopped.contains(&table.name))));
-        wanted.into_iter().filter_map(|(oid, is_stopped)| self.set_stopped(oid, is_stopped).then_some(oid)).collect()
+        wanted.into_iter().for_each(|(oid, is_stopped)| self.set_stopped(oid, is_stopped));
     }
 
     /// Forgets the failures of the tables that have caught up. Call it only when all copied rows are stored.
     pub fn forget_recovered(&mut self) {
         let Self { stopped, tables, progress, source, .. } = self;
-        let is_behind = |oid: &u32| progress.tables.get(oid).is_some_and(|known| !known.is_complete());
+        let is_behind = |oid: &u32| {
+            progress.tables.get(oid).is_some_and(|known| !known.is_complete())
+                || progress.comparisons.reason(oid).is_some()
+        };
         let behind = tables.values().filter(|table| is_behind(&table.oid)).map(|table| &table.name);
         let behind = BTreeSet::from_iter(behind);
         stopped.forget_recovered(source, |name| !behind.contains(name));
     }
 
-    /// Returns whether this is a change.
-    fn set_stopped(&mut self, oid: u32, is_stopped: bool) -> bool {
+    fn set_stopped(&mut self, oid: u32, is_stopped: bool) {
         let progress = &mut self.progress;
         let Some(known) = progress.tables.get_mut(&oid).filter(|known| known.is_stopped != is_stopped) else {
-            return false;
+            return;
         };
         known.is_stopped = is_stopped;
         if self.source.snapshot == SnapshotMode::Never {
-            return true;
+            return;
         }
 
         if is_stopped {
@@ -105,6 +106,5 @@ impl Assembly {
             }
             progress.compare(oid, ComparisonReason::MissedChanges);
         }
-        true
     }
 }

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_capture::{CaptureError, SourceContext, Upstream};
-use daybook_database::Writer;
+use daybook_database::{ComparisonInputs, Writer};
 use daybook_source::{DatabaseSource, UpstreamTable};
 
 use crate::connection::{Connection, Purpose};
@@ -32,7 +32,8 @@ impl Upstream for PostgresUpstream {
 
         let capture = Capture::open(&source, &writer.progress(), context.status.clone());
         let capture = capture.map(|capture| capture.answering(context.catch_ups.clone()));
-        let capture = capture.map(|capture| capture.appending(writer.may_append()));
+        let capture =
+            capture.map(|capture| capture.appending(writer.may_append()).comparing(ComparisonInputs::new(context)));
         let ended = async { writer.follow(self, capture?).await }.await;
         ended.map_err(|error| history::after_error(&source, error).classified())
     }

@@ -115,6 +115,9 @@ fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<
         (false, true) => "is incomplete: its source has not copied all rows yet".to_owned(),
         (false, false) => format!("is incomplete: its source has not copied all rows, and is {}", status.state.name()),
         (true, false) => format!("can be out of date: its source is {}", status.state.name()),
+        (true, true) if status.holds(&table.topic) => {
+            "can be out of date: its source is comparing a table with the database".to_owned()
+        }
         (true, true) if status.inserts_only.contains(&table.topic) => {
             "can be out of date: its source does not receive updates and deletes".to_owned()
         }

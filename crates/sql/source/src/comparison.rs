@@ -14,7 +14,7 @@ pub enum ComparisonReason {
     /// The source's options, or its publication, select other rows or values.
     Options,
     Partitions,
-    /// Another table has taken its name, or it is captured again after an interruption.
+    /// It has another name or key, another table has taken its name, or it is captured again after an interruption.
     Replaced,
     /// Some changes were not available, or the table was stopped.
     MissedChanges,
@@ -36,7 +36,7 @@ impl ComparisonReason {
             Self::Columns => "its columns have changed",
             Self::Options => "the selection of its rows or columns has changed",
             Self::Partitions => "its partitions have changed",
-            Self::Replaced => "its topic has the rows of an earlier capture",
+            Self::Replaced => "other rows have replaced those in its topic",
             Self::MissedChanges => "the source has missed some of its changes",
             Self::OtherHistory => "the database has failed over or was restored",
         }

@@ -75,8 +75,6 @@ pub struct SourceKind {
     pub options: &'static [&'static [&'static str]],
     /// Whether it copies topics or streams unchanged and can be promoted. The other kinds read tables.
     pub is_mirror: bool,
-    /// Whether a new copy of a table replaces all earlier rows, so that a table without a key can be copied again.
-    pub copy_replaces_rows: bool,
     /// What a source creates in the upstream system, for messages.
     pub upstream_objects: Option<&'static str>,
 }

@@ -50,6 +50,10 @@ pub struct SourceStatus {
     pub spare_bytes: Option<u64>,
     /// The topics of the tables whose updates or deletes the database does not send.
     pub inserts_only: Vec<String>,
+    /// The topics that get no changes until their tables are compared with the database, and whether the changes of all
+    /// other tables wait for that too.
+    pub held_topics: Vec<String>,
+    pub holds_all: bool,
     /// Each names a cause and a remedy.
     pub warnings: Vec<String>,
 }
@@ -148,6 +152,14 @@ impl SourceStatus {
         let more = self.stopped_tables().count() - lines.len();
         lines.extend((more > 0).then(|| format!("daybook.source_tables lists {more} more stopped tables")));
         lines
+    }
+
+    /// Whether the changes of a topic wait for the end of a copy. The former topic of a renamed table is not listed.
+    pub fn holds(&self, topic: &str) -> bool {
+        self.state == SourceState::Copying
+            && (self.holds_all
+                || self.held_topics.iter().any(|held| held == topic)
+                || self.tables.iter().all(|table| table.topic != topic))
     }
 
     pub fn behind_bytes(&self) -> Option<u64> {

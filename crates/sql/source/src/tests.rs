@@ -10,7 +10,6 @@ const POSTGRES: SourceKind = SourceKind {
     address: ("connection", "host=db"),
     options: &[DATABASE_OPTIONS, &["slot"]],
     is_mirror: false,
-    copy_replaces_rows: false,
     upstream_objects: None,
 };
 const KINDS: &[SourceKind] = &[

@@ -7,7 +7,6 @@ const KIND: SourceKind = SourceKind {
     address: ("connection", ""),
     options: &[DATABASE_OPTIONS],
     is_mirror: false,
-    copy_replaces_rows: false,
     upstream_objects: None,
 };
 

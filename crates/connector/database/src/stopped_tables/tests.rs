@@ -10,7 +10,6 @@ fn source(options: &[(&str, &str)]) -> DatabaseSource {
         address: ("connection", ""),
         options: &[DATABASE_OPTIONS],
         is_mirror: false,
-        copy_replaces_rows: false,
         upstream_objects: None,
     };
     let options = [("connection", "host=db")].into_iter().chain(options.iter().copied());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_capture::CaptureError;
-use daybook_database::{Operation, Record};
+use daybook_database::{Destination, Operation, Record};
 use daybook_source::TableName;
 use mysql_async::prelude::Queryable;
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ pub(super) struct Copier {
     pub outbox_end: Option<FilePosition>,
     connection: Option<Connection>,
     snapshot: Option<Snapshot>,
-    /// A backlog is read first, so that no snapshot stays open for long.
+    /// A backlog is read first, so that no snapshot stays open for long. No comparison finishes before it either.
     starts_at: FilePosition,
     paused_until: Instant,
     failed_attempts: u32,
@@ -91,9 +91,14 @@ impl Capture {
             Some(connection) => connection,
             None => self.connection.another(&self.source).await?,
         };
+        // Changes that a snapshot has noted must follow the beginning of its copy.
+        let has_restarted = |snapshot: &Snapshot| {
+            let table = self.progress.tables.get(&snapshot.table.name);
+            table.is_some_and(|table| table.key != 0 && table.awaits_replacement())
+        };
         match copier.snapshot.take() {
             None => self.begin_chunk(&mut connection).await?,
-            Some(snapshot) if snapshot.is_unusable => {
+            Some(snapshot) if snapshot.is_unusable || has_restarted(&snapshot) => {
                 copier.failed_attempts += 1;
                 connection.execute("COMMIT").await?;
             }
@@ -104,7 +109,7 @@ impl Capture {
                     if connection.execute("ROLLBACK").await.is_err() {
                         return Err(error);
                     }
-                    self.stop_table(&snapshot.table.name, error)?;
+                    self.copy_failed(&snapshot.table.name, error).await?;
                 }
             }
         }
@@ -117,8 +122,10 @@ impl Capture {
     pub(super) async fn begin_outbox(&mut self) -> Result<(), CaptureError> {
         let outbox = self.source.outbox.as_ref().and_then(|outbox| self.catalog.tables.get(&outbox.table));
         let Some(table) = outbox.cloned() else { return Ok(()) };
-        let is_pending = self.progress.tables.get(&table.name).is_some_and(|progress| progress.copy.is_some());
-        if !is_pending || self.copier.snapshot_of(&table.name).is_some() {
+        let pending = self.progress.tables.get_mut(&table.name).and_then(|progress| progress.copy.as_mut());
+        let Some(pending) = pending else { return Ok(()) };
+        pending.replaces = false;
+        if self.copier.snapshot_of(&table.name).is_some() {
             return Ok(());
         }
 
@@ -131,6 +138,10 @@ impl Capture {
     }
 
     async fn begin_chunk(&mut self, connection: &mut Connection) -> Result<(), CaptureError> {
+        if self.finish_comparisons().await {
+            return Ok(());
+        }
+
         // Tables without a key are last, because they may have to wait for a lock.
         let first = |needs_key: bool| {
             let pending = self.progress.tables.busy().filter(|(_, progress)| progress.has_work());
@@ -214,9 +225,13 @@ impl Capture {
 
         let rows_max = if is_outbox(&self.source, &table.name) { u32::MAX } else { self.source.snapshot_chunk_rows };
         let (rows, after) = self.copy_rows(connection, snapshot, chunk_query(table, &copy.after, rows_max)).await?;
+        let has_more = !after.is_empty() && rows == u64::from(rows_max);
+        if !has_more && self.progress.comparisons.reason(&table.name).is_some() {
+            // A snapshot does not hide a later statement that drops a partition. The binlog has it before this position.
+            self.copier.starts_at = self.connection.binlog_end().await?;
+        }
         connection.execute("COMMIT").await?;
 
-        let has_more = !after.is_empty() && rows == u64::from(rows_max);
         let next = has_more.then_some(PendingCopy { replaces: false, after, rows: copy.rows + rows });
         self.progress.tables.entry(table.name.clone()).or_default().copy = next;
         if !has_more && self.progress.tables.check() {
@@ -250,6 +265,8 @@ impl Capture {
         // A prepared statement returns floating-point numbers without rounding them.
         let mut result = answer(connection.inner.exec_iter(query, ()), &connection.account).await?;
         let outbox = self.source.outbox.as_ref().filter(|outbox| outbox.table == table.name);
+        let is_compared = self.progress.comparisons.reason(&table.name).is_some();
+        let destination = if is_compared { Destination::Copy } else { Destination::Topic };
         let (mut buffer, mut count, mut last) = (RowBuffer::default(), 0, None);
         while let Some(row) = result.next().await.map_err(|error| explain(error, &connection.account))? {
             let values = buffer.read_selected(&format.types, &row);
@@ -259,7 +276,7 @@ impl Capture {
             } else {
                 let record = format.record(Operation::Read, None, Some(&values), &place);
                 if record.key.as_ref().is_none_or(|key| !snapshot.changed.contains(key)) {
-                    self.output.ready.push(record);
+                    self.output.ready.push(Record { destination, ..record });
                 }
             }
 
@@ -278,10 +295,12 @@ impl Capture {
 
     fn invalidate_records(&mut self, table: &CatalogTable) {
         let record = table.format(&self.source).record(Operation::Truncate, None, None, &self.copy_place(table));
-        self.output.ready.push(Record { is_beginning: true, ..record });
+        let is_compared = self.progress.comparisons.reason(&table.name).is_some();
+        let destination = if is_compared { Destination::NewCopy } else { Destination::Topic };
+        self.output.ready.push(Record { is_beginning: true, destination, ..record });
     }
 
-    fn copy_place(&self, table: &CatalogTable) -> Place {
+    pub(super) fn copy_place(&self, table: &CatalogTable) -> Place {
         Place::new(
             &Provenance { committed_us: now_us(), file: self.binlog.file.clone(), ..Provenance::default() },
             &table.name,

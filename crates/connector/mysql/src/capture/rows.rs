@@ -1,7 +1,7 @@
 //! Converts the row events of captured tables to records and to events of the outbox.
 
 use daybook_capture::CaptureError;
-use daybook_database::{Operation, Value, tombstone};
+use daybook_database::{Destination, Operation, Record, Value, tombstone};
 use daybook_source::{DatabaseSource, TableName, Treatment};
 
 use super::Capture;
@@ -92,7 +92,7 @@ impl Capture {
         let Transaction { changes, gtid, provenance, .. } = open;
         let may_repeat = self.copier.outbox_end.is_some_and(|end| self.binlog.position <= end);
         let mut snapshot = self.copier.snapshot_of(name).filter(|snapshot| snapshot.may_lack(gtid, changes.is_xa));
-        if table.awaits_replacement() {
+        if table.awaits_replacement() && self.progress.comparisons.reason(name).is_none() {
             snapshot.into_iter().for_each(|snapshot| snapshot.is_unusable = true);
             return Ok(());
         }
@@ -173,7 +173,8 @@ impl RowWriter<'_> {
     ) {
         self.place.order += 1;
         self.place.table_order += 1;
-        let record = self.format.record(operation, before, after, &self.place);
+        let record =
+            Record { destination: Destination::Both, ..self.format.record(operation, before, after, &self.place) };
 
         let has_tombstone = operation == Operation::Delete && self.source.tombstones && record.key.is_some();
         let tombstone = has_tombstone.then(|| tombstone(&record));

@@ -65,8 +65,11 @@ impl Capture {
     /// Forgets the failures of the tables that have caught up. Call it only when all copied rows are stored.
     pub(super) fn forget_recovered(&mut self) {
         self.stop_refused_tables();
-        let tables = &self.progress.tables;
-        self.stopped.forget_recovered(&self.source, |name| tables.get(name).is_none_or(|table| table.is_complete()));
+        let progress = &self.progress;
+        self.stopped.forget_recovered(&self.source, |name| {
+            progress.tables.get(name).is_none_or(|table| table.is_complete())
+                && progress.comparisons.reason(name).is_none()
+        });
     }
 
     fn set_stopped(&mut self, name: &TableName, is_stopped: bool) {

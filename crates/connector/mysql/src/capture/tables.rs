@@ -2,7 +2,9 @@
 
 use daybook_capture::CaptureError;
 use daybook_database::fingerprint;
-use daybook_source::{CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceTable, TableName, TableStop};
+use daybook_source::{
+    ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceTable, TableName, TableStop,
+};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -20,12 +22,14 @@ impl Capture {
         for (name, effect) in &effects {
             self.copier.discard_snapshot_of(name);
             needs_catalog |= *effect <= Effect::ReplacesRows;
-            let Some(table) = self.progress.tables.get_mut(name) else { continue };
+            let Some(table) = self.progress.tables.get(name) else { continue };
+            let will_be_copied = table.awaits_replacement()
+                && self.progress.comparisons.reason(name).is_none_or(ComparisonReason::holds_changes);
 
             let (source, is_outbox) = (&self.source, is_outbox(&self.source, name));
             let may_copy = source.snapshot == SnapshotMode::Initial;
             match effect {
-                Effect::WritesRows if !table.awaits_replacement() => {
+                Effect::WritesRows if !will_be_copied => {
                     let warning = format!(
                         "the binlog lacked the rows of a change to {name}, {}: check that no session overrides \
                          binlog_format, binlog_row_image or binlog_row_value_options",
@@ -46,7 +50,12 @@ impl Capture {
 
             is_relevant = true;
             if may_copy {
-                table.restart_copy(*effect != Effect::ChangesValues && !is_outbox);
+                let reason = match effect {
+                    Effect::ChangesValues => ComparisonReason::Columns,
+                    Effect::ReplacesRows => ComparisonReason::Replaced,
+                    _ => ComparisonReason::MissedChanges,
+                };
+                self.progress.compare(name, reason);
             }
         }
 
@@ -67,9 +76,10 @@ impl Capture {
         self.monitor.server_warnings = server_settings::check(connection, &catalog).await?;
 
         let obstacles = self.observe_tables(&catalog);
+        self.output.source = Some(self.source.clone());
         self.stopped.retry(Instant::now());
         self.set_obstacles(obstacles)?;
-        let Self { connection, source, progress, .. } = self;
+        let Self { connection, source, progress, comparison_inputs, .. } = self;
 
         // The changes of a dropped table are captured until the binlog reaches the statement that dropped it.
         progress.tables.retain(|name, table| {
@@ -78,6 +88,8 @@ impl Capture {
             let is_wanted = || selects(source, connection, name) && !catalog.is_unsupported(name);
             catalog.tables.contains_key(name) || (table.copy.is_none() && is_wanted() && !is_replaced())
         });
+
+        progress.comparisons.retain(|name| progress.tables.contains_key(name));
 
         for (name, found) in &catalog.tables {
             let asked = source.copied_again.iter().filter(|again| *again == name).count();
@@ -93,12 +105,27 @@ impl Capture {
                 if asked > table.asked || (may_copy && is_new) || has_other_order {
                     table.restart_copy(false);
                 }
-            } else if asked > table.asked || (may_copy && options != table.options) {
-                table.restart_copy(true);
-            } else if may_copy && key != table.key && table.copy.is_none() {
-                table.restart_copy(false);
+                (table.asked, table.options) = (asked, options);
+                continue;
             }
+
+            let reason = if may_copy && (is_new || key != table.key) {
+                Some(ComparisonReason::Replaced)
+            } else if may_copy && options != table.options {
+                Some(ComparisonReason::Options)
+            } else {
+                (asked > table.asked).then_some(ComparisonReason::Request)
+            };
             (table.asked, table.options) = (asked, options);
+            let Some(reason) = reason else { continue };
+
+            table.key = key;
+            progress.compare(name, reason);
+            self.monitor.has_unannounced_stop = true;
+            let has_new_topic = is_new || reason == ComparisonReason::Options;
+            if has_new_topic && !comparison_inputs.has_records(&source.topic_of(name)) {
+                progress.comparisons.retain(|other| other != name);
+            }
         }
 
         let [old, new] =
@@ -119,25 +146,29 @@ impl Capture {
         let tables = self.progress.tables.iter();
         self.output.topics =
             Some(tables.map(|(name, table)| (self.source.topic_of(name), table.is_complete())).collect());
-        self.copier.has_work = self.progress.tables.values().any(TableProgress::has_work);
+        self.copier.has_work =
+            self.progress.tables.values().any(TableProgress::has_work) || !self.progress.comparisons.is_empty();
         self.monitor.has_unannounced_stop = false;
+        let is_copying = self.progress.tables.keys().any(|name| self.copied_rows(name).is_some());
         self.monitor.status.send_modify(|status| {
-            if self.copier.has_work && status.state == SourceState::Streaming {
+            if is_copying && status.state == SourceState::Streaming {
                 status.state = SourceState::Copying;
             }
         });
 
         self.output.flush(&self.progress).await;
-        self.output.stored().await;
-        self.forget_recovered();
+        // The writer can keep this step from being stored until the held tables are copied.
+        if !self.progress.comparisons.hold_changes() {
+            self.output.stored().await;
+            self.forget_recovered();
+        }
         self.report();
     }
 
     pub(super) fn report(&self) {
-        let tables = self.progress.tables.iter().map(|(name, table)| {
+        let tables = self.progress.tables.keys().map(|name| {
             let estimate = self.catalog.tables.get(name).map_or(0, |found| found.rows_about);
-            let copy = table.copy.as_ref().filter(|_| !table.is_stopped);
-            let copying = copy.map(|copy| CopyingRows { copied: copy.rows, of_about: estimate.max(copy.rows) });
+            let copying = self.copied_rows(name).map(|copied| CopyingRows { copied, of_about: estimate.max(copied) });
             SourceTable {
                 name: name.clone(),
                 topic: self.source.topic_of(name),
@@ -155,8 +186,8 @@ impl Capture {
         let warnings = warnings.chain(&self.monitor.withholding_warnings);
 
         self.monitor.status.send_modify(|status| {
-            status.state = if self.copier.has_work { SourceState::Copying } else { SourceState::Streaming };
             status.tables = tables.chain(unsupported).collect();
+            status.state = if status.copying().is_some() { SourceState::Copying } else { SourceState::Streaming };
             status.warnings = warnings.cloned().chain(self.catalog.table_warnings()).collect();
             status.warnings.extend(self.progress.history.warning());
         });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_database::{CapturedTopics, ColumnOf, Record, Shape, Table, Value};
+use daybook_database::{CapturedTopics, ColumnOf, Destination, Record, Shape, Table, Value};
 use daybook_source::TableName;
 use pg_walstream::ColumnInfo;
 use serde_json::json;
@@ -79,6 +79,7 @@ impl Assembly {
         }
         self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
         if let Some(known) = self.tables.get(&oid) {
+            self.unchecked.insert(oid);
             let streamed = columns.iter().filter(|column| self.withholding.may_select(oid, &column.name));
             let streamed = streamed.map(|column| (&*column.name, column.type_id, column.type_modifier));
             let listed = known.columns.iter().map(|column| (&*column.name, column.type_oid, column.type_modifier));
@@ -150,6 +151,7 @@ impl Assembly {
             is_for_all: false,
             is_beginning: false,
             is_keyed: false,
+            destination: Destination::Topic,
         }
     }
 }

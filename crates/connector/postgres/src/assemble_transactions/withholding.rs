@@ -75,8 +75,8 @@ impl Assembly {
         tables.filter_map(|table| Some((table.name.clone(), obstacle(table)?))).collect()
     }
 
-    /// Compares the tables whose topic or whose withheld columns have changed, and returns their oids.
-    pub fn compare_treated_otherwise(&mut self) -> Vec<u32> {
+    /// Compares the tables whose topic or whose withheld columns have changed.
+    pub fn compare_treated_otherwise(&mut self) {
         let mut changed = Vec::new();
         for table in self.tables.values().filter(|table| self.source.takes(&table.name)) {
             let treatment = treatment_fingerprint(&self.source, table);
@@ -89,7 +89,6 @@ impl Assembly {
         self.has_column_change |= !changed.is_empty();
         changed.retain(|_| self.source.snapshot == SnapshotMode::Initial);
         changed.iter().for_each(|oid| self.progress.compare(*oid, ComparisonReason::Options));
-        changed
     }
 
     /// Call it for each description in the change stream, which follows every change of a table or of its grants.

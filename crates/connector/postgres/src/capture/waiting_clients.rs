@@ -72,7 +72,7 @@ impl Capture {
     pub(super) fn answer_clients(&mut self) -> Result<bool, CaptureError> {
         let lsn = self.assembly.progress.lsn;
         if self.clients.rounds.is_reached(&lsn) {
-            self.ready.extend(self.assembly.flush());
+            self.flush()?;
             self.report(|_| ());
             let (last_step, stored) = (self.assembly.last.number, self.kept.subscribe());
             self.clients.rounds.finish(&lsn, &self.status.borrow(), last_step, stored);
@@ -100,7 +100,6 @@ impl Capture {
             let version = self.assembly.connection.value(CATALOG_VERSION)?;
             if version != self.clients.catalog_version {
                 self.clients.catalog_version = version;
-                self.ready.extend(self.assembly.flush());
                 self.upkeep()?;
             }
         }

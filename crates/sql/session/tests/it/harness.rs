@@ -38,7 +38,6 @@ const POSTGRES: SourceKind = SourceKind {
     address: ("connection", "host=db"),
     options: &[DATABASE_OPTIONS],
     is_mirror: false,
-    copy_replaces_rows: false,
     upstream_objects: None,
 };
 

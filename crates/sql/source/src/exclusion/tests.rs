@@ -8,7 +8,6 @@ fn source(tables: &str, excluded: &str) -> Result<DatabaseSource, SqlError> {
         address: ("connection", ""),
         options: &[DATABASE_OPTIONS],
         is_mirror: false,
-        copy_replaces_rows: false,
         upstream_objects: None,
     };
     let options = [("connection", "host=db"), ("tables", tables), ("exclude_tables", excluded)];

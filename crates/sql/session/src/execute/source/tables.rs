@@ -47,9 +47,6 @@ impl Session {
     /// The source does not copy the rows again for a new table, so the notice names the statement that does.
     fn notice_of_missed_copy(&self, source: &DatabaseSource, upstream: &UpstreamTable, name: &str) -> Option<String> {
         let notice = self.notice_of_missed_rows(name, upstream.topic.as_str())?;
-        if !upstream.has_key() && !source.kind.copy_replaces_rows {
-            return Some(notice);
-        }
         Some(format!("{notice}; to get them, run ALTER SOURCE {} COPY TABLE {}", source.name, upstream.name))
     }
 
@@ -98,12 +95,7 @@ impl Session {
     }
 
     pub(super) async fn check_copy(&mut self, source: &SourceDefinition, table: &TableName) -> Result<(), SqlError> {
-        let has_key = self.upstream_table(source, table).await?.has_key();
-        if has_key || source.kind.copy_replaces_rows {
-            return Ok(());
-        }
-        Err(SqlError::unsupported(format!("{table} has no key: its rows would be duplicated"))
-            .with_hint("Add a primary key to the upstream table; its rows are then copied again automatically."))
+        self.upstream_table(source, table).await.map(drop)
     }
 
     fn free_name(

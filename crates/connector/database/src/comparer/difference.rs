@@ -1,0 +1,191 @@
+//! Merges the rows of a topic with those of a copy, and finds the records that make them equal.
+
+use std::io;
+
+use daybook_source::{RowDifference, TableDifference, TableName};
+use tokio::task::yield_now;
+
+use super::MISPLACED;
+use super::rows::{Row, Rows, are_equal, record_key};
+use super::sorter::{Entry, Sorter, SpillSpace};
+use crate::{Operation, Record, RowTemplate, tombstone};
+
+/// Of each kind of difference.
+const EXAMPLES_MAX: usize = 5;
+const EXAMPLE_BYTES_MAX: usize = 200;
+/// The source can be cancelled between turns.
+const ROWS_PER_TURN: u64 = 4096;
+const OUTPUT_MEMORY_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The first byte of the key of an output entry. Deletions come first, because a row can move to another key.
+const DELETION: u8 = 0;
+const ROW: u8 = 1;
+
+/// What a comparison must know about the table and its topic.
+pub(super) trait Rules {
+    /// Whether the rows of a record with this key belong in the partition.
+    fn is_placed(&self, key: Option<&[u8]>, partition: i32) -> bool;
+
+    /// Whether a deletion of the stored row can be written, and reveals no masked value.
+    fn can_delete(&mut self, key: Option<&[u8]>, row: &[u8]) -> bool;
+
+    /// Whether the topic differs from the `copied` row only because of an erasure that must stay.
+    fn is_erased(&mut self, key: &[u8], copied: &[u8], stored: Option<&[u8]>) -> bool;
+
+    /// Whether the topic keeps the rows that the database has deleted.
+    fn keeps_deleted_rows(&self) -> bool;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Output {
+    Nothing,
+    Difference,
+    AllRows,
+}
+
+/// The result of a comparison.
+pub(super) struct Merged {
+    pub difference: TableDifference,
+    /// Whether a truncation must precede `output`, which then has all rows.
+    pub replaces: bool,
+    /// For [`records_of`].
+    pub output: Sorter,
+}
+
+pub(super) struct Merge<'a, R> {
+    pub table: &'a TableName,
+    pub stored: &'a mut Rows,
+    pub copied: &'a mut Rows,
+    pub rules: R,
+    pub space: &'a mut SpillSpace,
+}
+
+impl<R: Rules> Merge<'_, R> {
+    /// Blocks briefly whenever it reads a file.
+    pub async fn run(mut self, publishes: bool) -> io::Result<Merged> {
+        if !publishes {
+            return self.pass(Output::Nothing).await;
+        }
+
+        // If the topic has lost records, readers can have rows that no deletion could name.
+        if self.stored.doubt().is_none() || self.rules.keeps_deleted_rows() {
+            let merged = self.pass(Output::Difference).await?;
+            if !merged.replaces {
+                return Ok(merged);
+            }
+        }
+        self.pass(Output::AllRows).await
+    }
+
+    async fn pass(&mut self, output: Output) -> io::Result<Merged> {
+        let difference = TableDifference {
+            table: self.table.clone(),
+            rows: 0,
+            missing: 0,
+            extra: 0,
+            different: 0,
+            examples: Vec::new(),
+            uncertainty: self.stored.doubt().map(str::to_owned),
+            is_published: output != Output::Nothing,
+        };
+        let mut merged = Merged { difference, replaces: output == Output::AllRows, output: Sorter::default() };
+
+        let (mut stored, mut copied) = (self.stored.sorted(self.space)?, self.copied.sorted(self.space)?);
+        for number in 1_u64.. {
+            if number.is_multiple_of(ROWS_PER_TURN) {
+                yield_now().await;
+            }
+            let next = stored.next_identity().into_iter().chain(copied.next_identity()).min();
+            let Some(identity) = next.map(<[u8]>::to_vec) else { break };
+            let rows = (stored.take(&identity)?, copied.take(&identity)?);
+
+            if let Some((kind, row)) = merged.compare(&identity, rows, &mut self.rules, output) {
+                for _ in 0..row.count {
+                    merged.output.push([&[kind], &identity[..]].concat(), row.json.clone());
+                    if merged.output.memory_bytes() > OUTPUT_MEMORY_BYTES_MAX {
+                        merged.output.spill(self.space)?;
+                    }
+                }
+            }
+            if merged.replaces && output == Output::Difference {
+                break;
+            }
+        }
+        Ok(merged)
+    }
+}
+
+impl Merged {
+    /// Counts the difference between a stored and a copied row. Returns what to write for them.
+    fn compare(
+        &mut self,
+        identity: &[u8],
+        (stored, mut copied): (Row, Row),
+        rules: &mut impl Rules,
+        output: Output,
+    ) -> Option<(u8, Row)> {
+        let key = record_key(identity);
+        self.difference.rows += copied.count;
+        if stored.count > 0 && !rules.is_placed(key, stored.partition) {
+            self.difference.uncertainty.get_or_insert_with(|| MISPLACED.to_owned());
+            self.replaces |= !rules.keeps_deleted_rows();
+        }
+
+        let mut is_different =
+            key.is_some() && stored.count > 0 && copied.count > 0 && !are_equal(&stored.json, &copied.json);
+        if let Some(key) = key.filter(|_| is_different || copied.count > stored.count)
+            && rules.is_erased(key, &copied.json, (stored.count > 0).then_some(&stored.json[..]))
+        {
+            (copied, is_different) = (stored.clone(), false);
+        }
+
+        let (missing, extra) = (copied.count.saturating_sub(stored.count), stored.count.saturating_sub(copied.count));
+        let change = if extra > 0 {
+            let can_delete = rules.can_delete(key, &stored.json);
+            self.replaces |= !can_delete;
+            if can_delete && rules.keeps_deleted_rows() {
+                return None;
+            }
+            self.difference.extra += extra;
+            self.add_example(RowDifference::Extra, key.or(can_delete.then_some(&stored.json[..])));
+            Some((DELETION, Row { count: extra, ..stored }))
+        } else if is_different || missing > 0 {
+            self.difference.missing += missing;
+            self.difference.different += u64::from(is_different);
+            let kind = if is_different { RowDifference::Different } else { RowDifference::Missing };
+            self.add_example(kind, key.or(Some(&copied.json[..])));
+            Some((ROW, Row { count: missing.max(1), ..copied.clone() }))
+        } else {
+            None
+        };
+
+        match output {
+            Output::Nothing => None,
+            Output::Difference => change,
+            Output::AllRows => Some((ROW, copied)),
+        }
+    }
+
+    fn add_example(&mut self, kind: RowDifference, json: Option<&[u8]>) {
+        let examples = &mut self.difference.examples;
+        let has_room = examples.iter().filter(|(other, _)| *other == kind).count() < EXAMPLES_MAX;
+        let Some(json) = json.filter(|_| has_room) else { return };
+
+        let text = String::from_utf8_lossy(RowTemplate::without_schema(json));
+        let end = text.floor_char_boundary(EXAMPLE_BYTES_MAX);
+        examples.push((kind, format!("{}{}", &text[..end], if end < text.len() { "…" } else { "" })));
+    }
+}
+
+/// The records for an entry of [`Merged::output`].
+pub(super) fn records_of(
+    entry: &Entry,
+    template: &RowTemplate,
+    tombstones: bool,
+) -> impl Iterator<Item = Record> + use<> {
+    let (kind, key) = (entry.key[0], record_key(&entry.key[1..]));
+    let record = template.record(if kind == DELETION { Operation::Delete } else { Operation::Read }, key, &entry.value);
+
+    let tombstone = (kind == DELETION && key.is_some() && tombstones).then(|| tombstone(&record));
+    [record].into_iter().chain(tombstone)
+}

@@ -1,0 +1,85 @@
+//! The [`Rules`] of a comparison that follow from the options of a source, and from the state of its topic.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_catalog::Topic;
+use daybook_record::partition_of_key;
+use daybook_relation::RecordEncoder;
+use daybook_shards::Erasures;
+use daybook_source::{ComparisonReason, SkippedOperations};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
+
+use super::difference::Rules;
+use super::rows::{Event, are_equal};
+use super::topic_rows::ValueDecoder;
+use crate::{Operation, RowTemplate};
+
+pub(super) struct TableRules<'a> {
+    pub template: &'a RowTemplate,
+    /// `None` if it does not exist yet.
+    pub topic: Option<Arc<Topic>>,
+    pub reason: ComparisonReason,
+    pub skip: SkippedOperations,
+    pub erasures: Arc<Erasures>,
+    pub encoder: RecordEncoder,
+    pub decoder: &'a mut ValueDecoder,
+}
+
+impl TableRules<'_> {
+    fn partition_of(&self, key: Option<&[u8]>) -> Option<PartitionId> {
+        let topic = self.topic.as_ref()?;
+        let index = key.map_or(PartitionIndex(0), |key| partition_of_key(key, topic.partitions));
+        Some(PartitionId { topic: topic.id, index })
+    }
+
+    /// The value that would be stored for a change.
+    fn encoded(&self, operation: Operation, key: Option<&[u8]>, row: &[u8]) -> Option<Bytes> {
+        let value = self.template.record(operation, key, row).value?;
+        self.encoder.value(&value).ok().map(|encoded| Bytes::copy_from_slice(&encoded))
+    }
+
+    fn has_row(&mut self, value: &[u8], row: &[u8]) -> bool {
+        let Some(json) = self.decoder.json(value) else { return false };
+        let after = Event::parse(&json).and_then(|event| event.after);
+        after.is_some_and(|after| are_equal(after.get().as_bytes(), row))
+    }
+}
+
+impl Rules for TableRules<'_> {
+    fn is_placed(&self, key: Option<&[u8]>, partition: i32) -> bool {
+        self.partition_of(key).is_some_and(|home| home.index.0 == partition)
+    }
+
+    fn can_delete(&mut self, key: Option<&[u8]>, row: &[u8]) -> bool {
+        match key {
+            Some(key) => self.template.is_key(key) && self.encoded(Operation::Delete, Some(key), row).is_some(),
+            // Readers find the row by its values, so the current schema must not change them.
+            None => {
+                self.template.is_row(row)
+                    && self.encoded(Operation::Read, None, row).is_some_and(|value| self.has_row(&value, row))
+            }
+        }
+    }
+
+    /// Partitions change every night, and that does not affect the rows of the other partitions.
+    fn is_erased(&mut self, key: &[u8], copied: &[u8], stored: Option<&[u8]>) -> bool {
+        let partition = self.partition_of(Some(key)).filter(|_| self.reason == ComparisonReason::Partitions);
+        let Some(partition) = partition.filter(|id| self.erasures.end_of(*id) > Offset(0)) else { return false };
+
+        let (value, key) = (self.encoded(Operation::Read, Some(key), copied), Some(Bytes::copy_from_slice(key)));
+        let (offset, timestamp, headers) = (Offset(0), TimestampMs::NONE, Vec::new());
+        let left = self.erasures.apply(partition, daybook_record::Record { offset, timestamp, key, value, headers });
+        match (left, stored) {
+            (None, None) => true,
+            (Some(left), Some(stored)) => left.value.is_some_and(|value| self.has_row(&value, stored)),
+            _ => false,
+        }
+    }
+
+    /// Without a key, a deleted row cannot be distinguished from the earlier form of a changed one.
+    fn keeps_deleted_rows(&self) -> bool {
+        self.template.has_key()
+            && (self.skip.delete || (self.skip.truncate && self.reason <= ComparisonReason::Columns))
+    }
+}

@@ -1,0 +1,96 @@
+//! Reads the rows that the topic of a table has, including those in the open transaction of its source.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use daybook_capture::CaptureError;
+use daybook_format::{Codec, split_prefix};
+use daybook_shards::{PartitionCut, ShardClient, ShardHandle};
+use daybook_types::{Offset, PartitionId, PartitionIndex, SchemaId, SchemaKey, SchemaType};
+
+use super::rows::{Change, Rows};
+use super::{TRIMMED, UNREADABLE};
+
+#[derive(Default)]
+pub(super) struct TopicRows {
+    pub rows: Rows,
+    /// For each partition: the next offset, and the one below which deletions could expire when reading began.
+    positions: BTreeMap<PartitionId, (Offset, Offset)>,
+}
+
+/// Converts the values of a source's records to JSON.
+pub(super) struct ValueDecoder {
+    shard: ShardHandle,
+    format: Option<SchemaType>,
+    codecs: BTreeMap<SchemaId, Codec>,
+}
+
+impl TopicRows {
+    /// Reads the next records. Returns `false` if it is at the end. Blocks while it reads files.
+    pub fn read(&mut self, topic: &str, decoder: &mut ValueDecoder) -> Result<bool, CaptureError> {
+        let shard = decoder.shard.clone();
+        let Some(topic) = shard.catalog().topic(topic).cloned() else { return Ok(false) };
+
+        for index in 0..topic.partitions {
+            let id = PartitionId { topic: topic.id, index: PartitionIndex(index) };
+            let (Some(ends), Some(log)) = (shard.partition(id), shard.log(id)) else { continue };
+            let expired = log.look(|tail| tail.compaction.tombstones_below);
+            let (next, expired_before) = *self.positions.entry(id).or_insert((Offset(0), expired));
+            if expired != expired_before {
+                // Compaction may have removed the deletion of a row that was read.
+                *self = Self::default();
+                return Ok(true);
+            }
+            if next >= ends.end_offset {
+                continue;
+            }
+
+            // Only the source writes here, and its open transaction commits together with the difference.
+            let cut = PartitionCut { end: ends.end_offset, open: Vec::new() };
+            let chunk = ShardClient::from(shard.clone()).visible_in(id, next..cut.end, &cut).next().transpose();
+            let failed = |error| CaptureError::new(format!("cannot read the topic {}: {error}", topic.name));
+            let chunk = chunk.map_err(failed)?.unwrap_or_default();
+            if shard.partition(id).is_some_and(|ends| ends.start_offset > next) {
+                self.rows.add_doubt(index, TRIMMED);
+            }
+
+            for record in &chunk.records {
+                match record.value.as_deref().map(|value| decoder.json(value)) {
+                    Some(None) => self.rows.add_doubt(index, UNREADABLE),
+                    json => {
+                        let (key, json, omitted) = (record.key.as_deref(), json.flatten(), record.omitted());
+                        self.rows.add(Change { partition: index, key, value: json.as_deref(), omitted });
+                    }
+                }
+            }
+            if chunk.invalid.is_some() {
+                self.rows.add_doubt(index, UNREADABLE);
+            }
+            self.positions.insert(id, (chunk.next_offset().unwrap_or(cut.end), expired));
+            return Ok(true);
+        }
+        Ok(false)
+    }
+}
+
+impl ValueDecoder {
+    pub fn new(shard: ShardHandle, format: Option<SchemaType>) -> Self {
+        Self { shard, format, codecs: BTreeMap::new() }
+    }
+
+    /// `None` if the value does not have the format of the source.
+    pub fn json<'v>(&mut self, value: &'v [u8]) -> Option<Cow<'v, [u8]>> {
+        let Some(format) = self.format else { return Some(value.into()) };
+        let (id, body) = split_prefix(value)?;
+        let codec = match self.codecs.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                let schema = self.shard.schema(SchemaKey::Id(id));
+                let schema = schema.filter(|schema| schema.source.schema.schema_type == format)?;
+                unknown.insert(Codec::new(id, &schema.source, None).ok()?)
+            }
+        };
+        Some(codec.payload().to_json(body).ok()??.into_owned().into_bytes().into())
+    }
+}

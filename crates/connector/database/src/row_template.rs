@@ -1,0 +1,117 @@
+//! Writes change events for rows that a comparison has as JSON.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_format::NamedShape;
+use serde_json::value::RawValue;
+
+use crate::table::MASK;
+use crate::{ChangeOrigin, Destination, Envelope, Operation, Record, Table, json_string};
+
+/// What the records of one table at one position have in common.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RowTemplate {
+    topic: Arc<str>,
+    fields: Arc<[NamedShape]>,
+    time_ms: i64,
+    key_schema: Option<Vec<u8>>,
+    value_schema: Option<Vec<u8>>,
+    /// What follows the field `after` in a read, a deletion and a truncation.
+    endings: [Vec<u8>; 3],
+    key: Vec<String>,
+    /// The columns whose values are captured as they are.
+    unmasked: BTreeSet<String>,
+}
+
+impl RowTemplate {
+    pub fn new(envelope: &Envelope, table: &Table, place: &impl ChangeOrigin) -> Self {
+        let ending = |operation| {
+            let mut ending = Vec::new();
+            envelope.ending(table, operation, place, &mut ending);
+            ending
+        };
+        let unmasked = table.columns.iter().filter(|column| column.is_taken && !column.is_masked);
+        Self {
+            topic: Arc::clone(&table.topic),
+            fields: Arc::clone(&table.event_fields),
+            time_ms: place.committed_us().div_euclid(1000),
+            key_schema: table.key_schema.clone(),
+            value_schema: table.value_schema.clone(),
+            endings: [Operation::Read, Operation::Delete, Operation::Truncate].map(ending),
+            key: table.columns.iter().filter(|column| column.is_key).map(|column| column.name.clone()).collect(),
+            unmasked: unmasked.map(|column| column.name.clone()).collect(),
+        }
+    }
+
+    /// A deletion with a key does not contain the row, because its other values can be masked by now.
+    pub fn record(&self, operation: Operation, key: Option<&[u8]>, row: &[u8]) -> Record {
+        let null = b"null".as_slice();
+        let (before, after, ending) = match operation {
+            Operation::Delete => (key.map_or(row, Self::without_schema), null, &self.endings[1]),
+            Operation::Truncate => (null, null, &self.endings[2]),
+            Operation::Read | Operation::Create | Operation::Update => (null, row, &self.endings[0]),
+        };
+        let schema = self.value_schema.as_deref().unwrap_or_default();
+        Record {
+            topic: Arc::clone(&self.topic),
+            key: key.map(Bytes::copy_from_slice),
+            value: Some([schema, b"{\"before\":", before, b",\"after\":", after, ending].concat().into()),
+            fields: Some(Arc::clone(&self.fields)),
+            omitted: None,
+            time_ms: self.time_ms,
+            is_for_all: operation == Operation::Truncate,
+            is_beginning: false,
+            is_keyed: self.has_key(),
+            destination: Destination::Topic,
+        }
+    }
+
+    pub(crate) fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    pub(crate) fn fields(&self) -> &Arc<[NamedShape]> {
+        &self.fields
+    }
+
+    pub(crate) fn has_key(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    /// Whether a key has the form that the table gives to its keys now.
+    pub(crate) fn is_key(&self, key: &[u8]) -> bool {
+        let Ok(fields) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(Self::without_schema(key)) else {
+            return false;
+        };
+
+        let mut expected = self.key_schema.clone().unwrap_or_default();
+        for (at, name) in self.key.iter().enumerate() {
+            expected.push(if at == 0 { b'{' } else { b',' });
+            json_string(name.as_bytes(), &mut expected);
+            expected.push(b':');
+            expected.extend(fields.get(name).iter().flat_map(|value| value.get().bytes()));
+        }
+        expected.extend_from_slice(if self.key_schema.is_some() { b"}}" } else { b"}" });
+        expected == key
+    }
+
+    /// Whether the table has no key, and the row has only values that it could capture now.
+    pub(crate) fn is_row(&self, row: &[u8]) -> bool {
+        let is_hidden = |value: &RawValue| value.get() == "null" || value.get().trim_matches('"').as_bytes() == MASK;
+        let fields = serde_json::from_slice::<BTreeMap<String, &RawValue>>(row);
+        !self.has_key()
+            && fields
+                .is_ok_and(|fields| fields.iter().all(|(name, value)| self.unmasked.contains(name) || is_hidden(value)))
+    }
+
+    /// Removes the wrapper that a key has with the option `schemas`.
+    pub(crate) fn without_schema(key: &[u8]) -> &[u8] {
+        if !key.starts_with(b"{\"schema\":{") {
+            return key;
+        }
+        let wrapper = serde_json::from_slice::<BTreeMap<String, &RawValue>>(key).ok();
+        wrapper.and_then(|mut wrapper| wrapper.remove("payload")).map_or(key, |payload| payload.get().as_bytes())
+    }
+}
