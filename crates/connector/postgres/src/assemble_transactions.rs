@@ -1,5 +1,6 @@
 //! Assembles replication messages into steps: several complete transactions, or a part of a large one.
 
+mod children;
 mod columns;
 mod comparisons;
 mod rows;
@@ -65,6 +66,7 @@ pub(crate) struct Assembly {
     pub refusals_handled: u64,
     /// Tables as the change stream described them; `None` if the table is not captured.
     described: HashMap<u32, Option<Arc<Table>>>,
+    children: children::Children,
     /// The relation that the previous message described. The first change in a partition follows its description.
     last_described: Option<u32>,
     open: Option<Transaction>,
@@ -152,6 +154,7 @@ impl Assembly {
             refusals: Vec::new(),
             refusals_handled: 0,
             described: HashMap::new(),
+            children: Default::default(),
             last_described: None,
             open: None,
             whole: Gathered::default(),
@@ -242,7 +245,7 @@ impl Assembly {
     /// Processes a message. Returns a step when enough data has accumulated.
     pub fn take(&mut self, message: Message) -> Result<Option<Step>, CaptureError> {
         use LogicalReplicationMessage as M;
-        let (lsn, change) = match message {
+        let (lsn, mut change) = match message {
             Message::Alive { lsn } => {
                 if self.is_between() {
                     self.moved_to(lsn);
@@ -253,7 +256,9 @@ impl Assembly {
         };
         let described = if let M::Relation { relation_id, .. } = *change { Some(relation_id) } else { None };
         let end = self.progress.history.note(&change);
+        let is_taken = self.take_for_parents(&mut change, lsn)?;
         match *change {
+            _ if is_taken => {}
             M::Begin { final_lsn, timestamp, xid } => {
                 self.open = Some(Transaction {
                     xid,

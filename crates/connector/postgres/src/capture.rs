@@ -379,6 +379,8 @@ impl Capture {
         assembly.progress.tables.retain(|oid, _| taken.tables.contains_key(oid));
         assembly.tables = taken.tables;
         assembly.is_catalog_stale = false;
+        let differences = assembly.set_families(taken.families);
+        self.status.send_modify(|status| status.differences = differences);
         self.look_at_columns()?;
         self.look_at_partitions()?;
         self.assembly.compare_treated_otherwise();

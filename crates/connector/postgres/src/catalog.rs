@@ -6,6 +6,7 @@ use daybook_source::{TableName, TableOutline};
 
 use crate::CaptureError;
 use crate::connection::Connection;
+use crate::inheritance::{CatalogChild, read_children};
 use crate::transaction_visibility::Snapshot;
 
 /// The first version that refuses updates if a replica identity has a generated column.
@@ -31,7 +32,7 @@ pub(crate) struct CatalogTable {
     pub identity: Identity,
     /// As the last ANALYZE found; 0 if there was none.
     pub rows_about: u64,
-    /// Identifies the files of the table or of its partitions.
+    /// Identifies the files of the table and of its partitions or children.
     pub files: String,
     /// The highest column number, including generated and dropped columns.
     pub last_column: u32,
@@ -41,6 +42,8 @@ pub(crate) struct CatalogTable {
     /// may not select, unless the table then cannot be captured.
     pub columns: Vec<CatalogColumn>,
     pub leaves: Vec<CatalogPartition>,
+    /// The tables that inherit from it. If it has any and a key, `columns` and the key include `tableoid`.
+    pub children: Vec<CatalogChild>,
     /// A deferrable key is not unique after each change, and the change stream omits a generated column of a key.
     pub has_unusable_key: bool,
     /// Whether PostgreSQL accepts published updates with `REPLICA IDENTITY FULL`.
@@ -212,11 +215,11 @@ pub(crate) fn table(connection: &mut Connection, oid: u32) -> Result<Option<Cata
 pub(crate) fn files(connection: &mut Connection, oids: &BTreeSet<u32>) -> Result<Vec<(u32, String)>, CaptureError> {
     let oids = Vec::from_iter(oids.iter().map(u32::to_string)).join(",");
     let rows = connection.rows(&format!(
-        "WITH RECURSIVE part(root, oid, kind, file) AS (
-           SELECT oid, oid, relkind, relfilenode FROM pg_catalog.pg_class WHERE oid = ANY ('{{{oids}}}'::oid[])
-           UNION ALL SELECT part.root, c.oid, c.relkind, c.relfilenode
-           FROM part JOIN pg_catalog.pg_inherits i ON i.inhparent = part.oid AND part.kind = 'p' AND NOT i.inhdetachpending
-           JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid
+        "WITH RECURSIVE part(root, oid, file) AS (
+           SELECT oid, oid, relfilenode FROM pg_catalog.pg_class WHERE oid = ANY ('{{{oids}}}'::oid[])
+           UNION SELECT part.root, c.oid, c.relfilenode
+           FROM part JOIN pg_catalog.pg_inherits i ON i.inhparent = part.oid AND NOT i.inhdetachpending
+           JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relpersistence <> 't'
          ) SELECT root, sum(file::bigint) FROM part GROUP BY root"
     ))?;
     let files = |row: Vec<Option<String>>| {
@@ -292,6 +295,7 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
             partitions: text(partitions).split(',').filter_map(partition).collect(),
             columns: Vec::new(),
             leaves: Vec::new(),
+            children: Vec::new(),
             has_unusable_key: flag(has_unusable_key),
             allows_full_identity: !flag(has_generated) || connection.version() < CHECKS_GENERATED_SINCE,
             has_row_security: flag(has_row_security),
@@ -344,5 +348,6 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
             in_identity_index: number(in_identity_index),
         });
     }
+    read_children(connection, &mut tables, which)?;
     Ok(tables)
 }

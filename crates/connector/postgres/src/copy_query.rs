@@ -79,8 +79,9 @@ impl Request {
 
     fn select(&self) -> String {
         let listed: Vec<_> = self.table.columns.iter().map(|column| quote_identifier(&column.name)).collect();
-        // Inheritance children are captured separately; the rows of a partitioned table are in its partitions.
-        let from = format!("{}{}", if self.table.is_partitioned { "" } else { "ONLY " }, sql_name(&self.table));
+        // Any other table can have got its first child since the catalog was read.
+        let has_members = self.table.is_partitioned || !self.table.children.is_empty();
+        let from = format!("{}{}", if has_members { "" } else { "ONLY " }, sql_name(&self.table));
         let mut conditions = Vec::new();
         if let Some(after) = &self.after {
             let key = self.table.key();

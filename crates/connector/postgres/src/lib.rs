@@ -21,6 +21,7 @@ mod error;
 mod extent;
 mod history;
 mod identity;
+mod inheritance;
 mod kind;
 mod layout;
 mod progress;

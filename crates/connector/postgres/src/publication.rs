@@ -15,6 +15,7 @@ use crate::catalog::CatalogTable;
 use crate::connection::{Connection, literal};
 use crate::error::ServerError;
 use crate::identity::wants_only_inserts;
+use crate::inheritance::{Family, TABLE_OID, take_families, with_children};
 use crate::progress::Progress;
 
 /// The longest name that PostgreSQL keeps, in bytes.
@@ -38,6 +39,8 @@ pub(crate) struct CapturedTables {
     pub inserts_only: Vec<String>,
     /// Those of `tables` that cannot be captured now.
     pub obstacles: Obstacles,
+    /// Those of `tables` that have children.
+    pub families: BTreeMap<u32, Family>,
 }
 
 /// A table in a publication. Removing the table and adding it again creates a new entry.
@@ -78,10 +81,10 @@ pub(crate) fn keep_up(
     catalog: BTreeMap<u32, CatalogTable>,
 ) -> Result<CapturedTables, CaptureError> {
     let wanted = |table: &CatalogTable| source.takes(&table.name) || is_outbox(source, table);
-    let mut tables: BTreeMap<u32, CatalogTable> = catalog.into_iter().filter(|(_, table)| wanted(table)).collect();
+    let mut tables = with_children(catalog, wanted);
     let (mut warnings, mut omits_changes) = (Vec::new(), false);
-    let obstacles;
-    let entries = if source.owns_publication {
+    let mut obstacles;
+    let entries: BTreeMap<u32, u32> = if source.owns_publication {
         obstacles = Own { connection, source, progress }.keep_up(&tables)?;
         let entries = entries(connection, &names(source))?.into_iter().map(|entry| (entry.table, entry.oid)).collect();
         forget_dropped(connection, &entries, &mut tables, &mut obstacles)?;
@@ -120,13 +123,15 @@ pub(crate) fn keep_up(
         published
     };
 
+    let families = take_families(source, &mut tables, &entries, &mut obstacles, wanted);
+    warnings.extend(families.values().filter_map(|family| family.warning.clone()));
     warnings.extend(missing(source, &tables));
     let with_rows = tables.values().filter(|table| !is_outbox(source, table));
     warnings.extend(with_rows.clone().filter_map(|table| table.identity_warning(source)));
     let lacks_changes =
         |table: &&CatalogTable| !wants_only_inserts(source) && (omits_changes || table.identity_problem().is_some());
     let inserts_only = with_rows.filter(lacks_changes).map(|table| source.topic_of(&table.name)).collect();
-    Ok(CapturedTables { tables, entries, warnings, inserts_only, obstacles })
+    Ok(CapturedTables { tables, entries, warnings, inserts_only, obstacles, families })
 }
 
 /// Removes the tables that were dropped after the catalog was read. They have lost their entries, so they would otherwise
@@ -200,9 +205,10 @@ fn read_restrictions(
         let Some(sent) = columns.as_ref().and_then(|columns| serde_json::from_str::<Vec<String>>(columns).ok()) else {
             continue;
         };
+        let is_omitted = |column: &String| column != TABLE_OID && !sent.contains(column);
         let wanted = if selection.columns.is_empty() { &table.outline().columns } else { &selection.columns };
         if let Some(column) =
-            wanted.iter().find(|column| !sent.contains(column) && table.outline().columns.contains(column))
+            wanted.iter().find(|column| is_omitted(column) && table.outline().columns.contains(column))
         {
             let what = format!("the publication {publication} omits the column {column} of {name}");
             let remedy = format!("Select the published columns in the option tables: {name} ({})", sent.join(", "));

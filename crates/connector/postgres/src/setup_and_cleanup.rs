@@ -32,8 +32,8 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
 
     let mut tables = catalog::tables(connection)?;
     check_selection(source, &Vec::from_iter(tables.values().map(CatalogTable::outline)), is_new)?;
-    tables.retain(|_, table| source.takes(&table.name) || publication::is_outbox(source, table));
     let warnings = if source.owns_publication {
+        tables.retain(|_, table| source.takes(&table.name) || publication::is_outbox(source, table));
         tables
             .values()
             .filter(|table| source.takes(&table.name))

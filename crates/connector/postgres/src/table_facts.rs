@@ -7,6 +7,7 @@ use daybook_source::{ColumnFacts, DatabaseSource, TableFacts, TableName, quote_i
 use crate::CaptureError;
 use crate::catalog::CatalogTable;
 use crate::connection::{Connection, literal};
+use crate::inheritance::TABLE_OID;
 use crate::progress::Progress;
 use crate::publication::sql_name;
 
@@ -86,8 +87,9 @@ pub(crate) fn observed(
 /// Whether the names in a query of `table` have referred to that table and to those columns. Call it while the query's lock
 /// is held. These functions see the current catalog, and not that of the transaction's snapshot.
 pub(crate) fn has_same_names(connection: &mut Connection, table: &CatalogTable) -> Result<bool, CaptureError> {
-    let numbers = Vec::from_iter(table.columns.iter().map(|column| column.number.to_string())).join(", ");
-    let names = Vec::from_iter(table.columns.iter().map(|column| literal(&column.name))).join(", ");
+    let columns = table.columns.iter().filter(|column| column.name != TABLE_OID);
+    let numbers = Vec::from_iter(columns.clone().map(|column| column.number.to_string())).join(", ");
+    let names = Vec::from_iter(columns.map(|column| literal(&column.name))).join(", ");
     let (oid, name) = (table.oid, literal(&sql_name(table)));
     let is_same = connection.value(&format!(
         "SELECT pg_catalog.to_regclass({name})::oid = {oid} AND NOT EXISTS (
@@ -132,7 +134,7 @@ impl GrantedTable {
 
     pub fn may_select(&self, name: &str) -> bool {
         let column = self.facts.columns.iter().find(|column| column.name == name);
-        column.map_or(self.has_table_grant, |column| !self.denied.contains(&column.number))
+        column.map_or(self.has_table_grant || name == TABLE_OID, |column| !self.denied.contains(&column.number))
     }
 
     fn of(row: &[Option<String>]) -> Option<Self> {

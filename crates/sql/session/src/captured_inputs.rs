@@ -121,6 +121,9 @@ fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<
         (true, true) if status.inserts_only.contains(&table.topic) => {
             "can be out of date: its source does not receive updates and deletes".to_owned()
         }
-        (true, true) => return None,
+        (true, true) => {
+            let (_, difference) = status.differences.iter().find(|(topic, _)| *topic == table.topic)?;
+            format!("can differ from the database: {}", difference.text())
+        }
     })
 }

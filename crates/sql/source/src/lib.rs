@@ -35,7 +35,7 @@ pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
 pub use lineage::{ColumnFacts, Lineage, NameChange, TableFacts, Treatment};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
-pub use status::{CopyingRows, SourceState, SourceStatus, SourceTable, TableStop};
+pub use status::{CopyingRows, KnownDifference, SourceState, SourceStatus, SourceTable, TableStop};
 
 #[cfg(test)]
 mod tests;

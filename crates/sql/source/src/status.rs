@@ -54,6 +54,8 @@ pub struct SourceStatus {
     /// other tables wait for that too.
     pub held_topics: Vec<String>,
     pub holds_all: bool,
+    /// The topics of the tables for which a query can have another answer than in the database.
+    pub differences: Vec<(String, KnownDifference)>,
     /// Each names a cause and a remedy.
     pub warnings: Vec<String>,
 }
@@ -67,6 +69,25 @@ pub struct SourceTable {
     /// While it cannot be captured, and until it has caught up after a failure.
     #[serde(default)]
     pub stop: Option<TableStop>,
+}
+
+/// Why a query of a table that is complete and current can still have another answer than in the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KnownDifference {
+    Cascades,
+    Children,
+    Collation,
+}
+
+impl KnownDifference {
+    /// A clause for a notice. It names no table, because the reader of a view may have no rights on it.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Cascades => "its source misses the changes that a foreign key makes",
+            Self::Children => "its source can miss rows or changes of a child table",
+            Self::Collation => "some of its text is not compared by the collation that it has there",
+        }
+    }
 }
 
 /// Why one table is not captured while its source runs.

@@ -114,7 +114,7 @@ impl Assembly {
         table: &Table,
         row: &[Value<'_>],
     ) -> Result<Option<Destination>, CaptureError> {
-        if self.tables.get(&table.oid).is_some_and(|known| known.is_partitioned) {
+        if self.tables.get(&table.oid).is_some_and(|known| known.is_partitioned || !known.children.is_empty()) {
             self.unchecked.insert(table.oid);
         }
         let is_missing_in_copy = self.is_ours(table, row)?;

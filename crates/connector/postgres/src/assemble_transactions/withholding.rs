@@ -11,6 +11,7 @@ use daybook_source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName, 
 use super::Assembly;
 use crate::catalog::CatalogTable;
 use crate::dialect::DIALECT;
+use crate::inheritance::TABLE_OID;
 use crate::progress::Progress;
 use crate::table_facts::{self, GrantedTable, GrantedTables};
 use crate::{CaptureError, slot};
@@ -107,7 +108,11 @@ impl Assembly {
         let names = Vec::from_iter(columns.iter().map(|column| column.name.as_str()));
         let treatments = match self.withholding.tables.get(&oid) {
             Some(table) => {
-                let by_place = self.source.lineage.treatments_by_place(&table.as_published(), &names, &table.denied);
+                let own = Vec::from_iter(names.iter().copied().filter(|name| *name != TABLE_OID));
+                let mut by_place = self.source.lineage.treatments_by_place(&table.as_published(), &own, &table.denied);
+                if let Some(place) = names.iter().position(|name| *name == TABLE_OID) {
+                    by_place.insert(place, Treatment::Publish);
+                }
                 let granted = |(treatment, name)| if table.may_select(name) { treatment } else { Treatment::Omit };
                 by_place.into_iter().zip(names.iter().copied()).map(granted).collect()
             }

@@ -28,7 +28,9 @@ impl DatabaseSource {
             let lacks_column = entry.missing(columns.iter().map(|(name, _)| *name)).is_some();
             let has_list = entry.kinship == Kinship::Same && !entry.members.contains(&id);
             for (treatment, &(name, is_key)) in treatments.iter_mut().zip(columns) {
-                let may_be_missing_column = lacks_column && !entry.seen.contains(&name_hash(name));
+                // PostgreSQL reserves this name for the system column that tells the children of a table apart.
+                let is_system_column = id != 0 && name == "tableoid";
+                let may_be_missing_column = lacks_column && !is_system_column && !entry.seen.contains(&name_hash(name));
                 // A column list omits a new column anyway, unless it is part of the key.
                 let is_unknown = may_be_missing_column && !(is_key && entry.treatment() == Treatment::Omit);
                 if entry.withholds(name) || is_unknown || (has_list && !is_key && is_unlisted(&entry.listed, name)) {

@@ -7,6 +7,7 @@ mod completeness;
 mod connections;
 mod failovers;
 mod harness;
+mod inheritance;
 mod kills;
 mod own_writes;
 mod refusals;
