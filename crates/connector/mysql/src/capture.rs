@@ -1,5 +1,6 @@
 //! One run of a source: reads the binlog, and between its transactions copies rows and checks the server.
 
+mod altered_columns;
 mod comparisons;
 mod copy;
 mod rows;
@@ -25,10 +26,12 @@ use self::transactions::Transaction;
 use crate::binlog::{Binlog, FilePosition};
 use crate::catalog::Catalog;
 use crate::charset::Charsets;
+use crate::column_changes::HarmlessChanges;
 use crate::connection::Connection;
 use crate::gtid::GtidSet;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::statement::ColumnClause;
 use crate::xa::PreparedTransactions;
 use crate::{history, server_settings};
 
@@ -45,7 +48,13 @@ const VISIBILITY_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) struct Capture {
     source: DatabaseSource,
     connection: Connection,
+    context: SourceContext,
     catalog: Catalog,
+    /// Whether the SQL tables could have collations when the catalog was read.
+    has_collations: bool,
+    harmless: HarmlessChanges,
+    /// The columns that the open transaction defines.
+    altered: Option<(TableName, Vec<ColumnClause>)>,
     charsets: Charsets,
     binlog: Binlog,
     /// By the id that the binlog uses.
@@ -122,7 +131,11 @@ impl Capture {
             },
             rounds: Rounds::new(context.catch_ups.clone()),
             comparison_inputs: ComparisonInputs::new(context),
+            context: context.clone(),
             catalog: Catalog::default(),
+            has_collations: false,
+            harmless: HarmlessChanges::default(),
+            altered: None,
             charsets: Charsets::default(),
             mapped: HashMap::new(),
             open: None,

@@ -10,7 +10,8 @@ use daybook_source::{
 };
 
 use crate::charset::Charset;
-use crate::connection::{Connection, quote_table};
+use crate::column_changes::ColumnAttributes;
+use crate::connection::{Connection, Flavor, quote_table};
 use crate::input::hex;
 use crate::progress::Progress;
 use crate::records::{RowFormat, is_outbox};
@@ -49,7 +50,10 @@ pub(crate) struct CatalogColumn {
     /// For the results of queries. Text is marked as UTF-8, whatever `charset` is.
     pub column_type: ColumnType,
     pub charset: String,
-    declared: String,
+    pub collation: String,
+    /// Such as `decimal(10,2) unsigned`.
+    pub declared: String,
+    pub attributes: ColumnAttributes,
 }
 
 impl Catalog {
@@ -148,7 +152,26 @@ impl Catalog {
     }
 }
 
+impl CatalogColumn {
+    pub fn new(name: String, declared: String, charset: String) -> Self {
+        let (column_type, collation, attributes) =
+            (selected_type(&declared, &charset), String::new(), Default::default());
+        Self { name, is_key: false, column_type, charset, collation, declared, attributes }
+    }
+}
+
 impl CatalogTable {
+    pub fn new(name: TableName) -> Self {
+        let (columns, order, rows_about, has_only_column_grants, has_denied_key, warning, obstacle) =
+            Default::default();
+        Self { name, columns, order, rows_about, has_only_column_grants, has_denied_key, warning, obstacle }
+    }
+
+    /// Whether the records have the real values of a column.
+    pub fn is_published(&self, source: &DatabaseSource, column: &str) -> bool {
+        self.format(source).table.columns.iter().any(|found| found.name == column && found.is_taken && !found.is_masked)
+    }
+
     pub fn column(&self, name: &str) -> Option<&CatalogColumn> {
         self.columns.iter().find(|column| column.name == name)
     }
@@ -171,15 +194,15 @@ impl CatalogTable {
     }
 
     /// The server has no ids for tables and columns, so their names identify them.
-    pub fn upstream(&self, source: &DatabaseSource) -> UpstreamTable {
-        let RowFormat { table, types, .. } = self.format(source);
-        let taken = table.columns.into_iter().zip(types).filter(|(column, _)| column.is_taken);
-        let columns = taken.map(|(column, column_type)| SourceColumn {
+    pub fn upstream(&self, source: &DatabaseSource, has_collations: bool) -> UpstreamTable {
+        let RowFormat { table, .. } = self.format(source);
+        let taken = table.columns.into_iter().zip(&self.columns).filter(|(column, _)| column.is_taken);
+        let columns = taken.map(|(column, listed)| SourceColumn {
             number: fingerprint(&column.name),
             sql_type: if column.is_masked && column.shape == Shape::Text {
                 "TEXT".to_owned()
             } else {
-                column_type.sql()
+                listed.sql_type(has_collations)
             },
             is_key: column.is_key,
             name: column.name,
@@ -240,41 +263,36 @@ impl CatalogQuery<'_> {
                 _ => Some("it has system versioning".to_owned()),
             };
 
-            let (columns, order, warning, has_only_column_grants, has_denied_key) = Default::default();
             let rows_about = rows.parse().unwrap_or_default();
-            self.tables.insert(
-                name.clone(),
-                CatalogTable {
-                    name,
-                    columns,
-                    order,
-                    rows_about,
-                    has_only_column_grants,
-                    has_denied_key,
-                    warning,
-                    obstacle,
-                },
-            );
+            self.tables.insert(name.clone(), CatalogTable { rows_about, obstacle, ..CatalogTable::new(name) });
         }
         Ok(())
     }
 
     async fn read_columns(&mut self) -> Result<(), CaptureError> {
         let query = format!(
-            "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_KEY, COLUMN_TYPE, CHARACTER_SET_NAME
+            "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_KEY, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME,
+                 IS_NULLABLE, COLUMN_DEFAULT IS NULL, COLUMN_DEFAULT, EXTRA, GENERATION_EXPRESSION, COLUMN_COMMENT
              FROM information_schema.COLUMNS WHERE TABLE_SCHEMA {} AND PRIVILEGES LIKE '%select%'
              ORDER BY ORDINAL_POSITION",
             self.databases
         );
-        for [schema, table, name, key, declared, charset] in self.connection.rows(&query).await? {
+        for [schema, table, name, key, declared, charset, collation, more @ ..] in
+            self.connection.rows::<13>(&query).await?
+        {
             let Some(table) = self.tables.get_mut(&TableName { schema, table }) else { continue };
             if declared.ends_with("mariadb-5.3 */") {
                 table.obstacle =
                     Some(format!("it stores times in an old format: ALTER TABLE {} FORCE", quote_table(&table.name)));
             }
 
-            let column_type = selected_type(&declared, &charset);
-            table.columns.push(CatalogColumn { name, is_key: key == "PRI", column_type, charset, declared });
+            let [is_nullable, lacks_default, default, extra, generation, comment] = more;
+            // MariaDB shows a default as an expression.
+            let has_default = lacks_default != "1" && (self.connection.flavor == Flavor::MySql || default != "NULL");
+            let is_nullable = is_nullable == "YES";
+            let attributes = ColumnAttributes { is_nullable, has_default, default, extra, generation, comment };
+            let column = CatalogColumn::new(name, declared, charset);
+            table.columns.push(CatalogColumn { is_key: key == "PRI", collation, attributes, ..column });
         }
         Ok(())
     }

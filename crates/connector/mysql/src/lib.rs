@@ -7,6 +7,8 @@ mod binlog;
 mod capture;
 mod catalog;
 mod charset;
+mod collation;
+mod column_changes;
 mod connection;
 mod grants;
 mod gtid;
@@ -31,12 +33,10 @@ use daybook_source::{DatabaseSource, UpstreamTable};
 use crate::binlog::Binlog;
 use crate::capture::Capture;
 use crate::catalog::Catalog;
+use crate::collation::has_collations;
 use crate::connection::Connection;
 pub use crate::kind::KIND;
 use crate::progress::Progress;
-
-const COLLATION_NOTICE: &str =
-    "queries compare text and enums by their characters, not by MySQL's collations: use lower() to ignore case";
 
 /// The kind of source `MYSQL`.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,8 @@ impl Upstream for MySqlUpstream {
         Binlog::open(connection, &source, &end).await?;
 
         warnings.extend(catalog.warnings());
-        warnings.extend(is_new.then(|| COLLATION_NOTICE.to_owned()));
+        let differences = catalog.collation_warnings(&source, has_collations(context));
+        warnings.extend(differences.map(|(_, warning)| warning));
         Ok(warnings)
     }
 
@@ -80,7 +81,7 @@ impl Upstream for MySqlUpstream {
             .tables
             .values()
             .filter(|table| source.takes(&table.name))
-            .map(|table| table.upstream(&source))
+            .map(|table| table.upstream(&source, has_collations(context)))
             .collect())
     }
 }

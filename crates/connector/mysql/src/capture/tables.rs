@@ -10,6 +10,7 @@ use tracing::{info, warn};
 
 use super::{CATALOG_INTERVAL, Capture, OBSTACLE_INTERVAL, wait_until_executed};
 use crate::catalog::{Catalog, CatalogTable, selects};
+use crate::collation::has_collations;
 use crate::progress::TableProgress;
 use crate::records::is_outbox;
 use crate::server_settings;
@@ -61,6 +62,10 @@ impl Capture {
 
         if needs_catalog {
             self.read_catalog(&effects).await?;
+            self.check_altered_columns();
+            let rewritten =
+                effects.iter().filter(|(_, effect)| matches!(effect, Effect::ChangesValues | Effect::ReplacesRows));
+            rewritten.for_each(|(name, _)| self.harmless.forget(name));
         }
         if needs_catalog || is_relevant {
             self.announce_tables().await;
@@ -77,6 +82,7 @@ impl Capture {
 
         let obstacles = self.observe_tables(&catalog);
         self.output.source = Some(self.source.clone());
+        self.note_column_changes(&catalog);
         self.stopped.retry(Instant::now());
         self.set_obstacles(obstacles)?;
         let Self { connection, source, progress, comparison_inputs, .. } = self;
@@ -130,7 +136,8 @@ impl Capture {
 
         let [old, new] =
             [&self.catalog, &catalog].map(|of| of.tables.values().map(|table| (&table.name, &table.columns)));
-        self.output.has_column_change |= !old.eq(new);
+        self.output.has_column_change |= !old.eq(new) || self.has_collations != has_collations(&self.context);
+        self.has_collations = has_collations(&self.context);
         self.monitor.table_warnings.retain(|name, _| catalog.tables.contains_key(name));
         let has_obstacles = self.stopped.has_obstacles() || catalog.unsupported().next().is_some();
         self.monitor.catalog_due = Instant::now() + if has_obstacles { OBSTACLE_INTERVAL } else { CATALOG_INTERVAL };

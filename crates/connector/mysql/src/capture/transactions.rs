@@ -157,6 +157,11 @@ impl Capture {
             (_, Statement::Rollback(savepoint)) => self.roll_back(changes, savepoint),
             (_, Statement::CreateTable { name, effect, .. }) => self.affect(open, effect, vec![name]),
             (_, Statement::Tables(effect, names)) => self.affect(open, effect, names),
+            (_, Statement::Columns(TableName { schema, table }, clauses)) => {
+                let name = TableName { schema: self.stored_name(schema), table: self.stored_name(table) };
+                self.altered = selects(&self.source, &self.connection, &name).then(|| (name.clone(), clauses));
+                self.affect(open, Effect::KeepsRows, vec![name]);
+            }
             (_, Statement::DropDatabase(database)) => {
                 let database = self.stored_name(database);
                 let names = self.progress.tables.keys().filter(|name| name.schema == database).cloned().collect();
