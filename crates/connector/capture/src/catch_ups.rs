@@ -18,6 +18,8 @@ pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_millis(250);
 pub struct CatchUps {
     asked: watch::Sender<Option<Instant>>,
     completed: watch::Sender<Option<Round>>,
+    /// Whether records are omitted without the capture having stopped their table, and when that last ended.
+    omission: watch::Sender<(bool, Option<Instant>)>,
 }
 
 #[derive(Debug)]
@@ -34,6 +36,12 @@ impl CatchUps {
 
     /// Reports that the log has everything that the database had committed at `began`, except in the `unfinished` tables.
     pub fn complete(&self, began: Instant, unfinished: Vec<SourceTable>) {
+        // The list can lack a table whose records were omitted, so the round is repeated.
+        let (is_omitting, omitted_until) = *self.omission.borrow();
+        if is_omitting || omitted_until >= Some(began) {
+            return self.ask(Instant::now());
+        }
+
         self.completed.send_if_modified(|last| {
             let is_later = last.as_ref().is_none_or(|last| last.began < began);
             if is_later {
@@ -41,6 +49,14 @@ impl CatchUps {
             }
             is_later
         });
+    }
+
+    /// Says whether the writer omits the records of a table that the capture has not stopped yet. Call it before a step
+    /// that omits any is confirmed.
+    pub fn set_omitting(&self, is_omitting: bool) {
+        if self.omission.borrow().0 != is_omitting {
+            self.omission.send_replace((is_omitting, Some(Instant::now())));
+        }
     }
 
     /// Waits briefly for a round that began after the client first asked, which was `age` ago.
@@ -58,11 +74,7 @@ impl CatchUps {
         // Another member can have measured the age, with a clock that is slightly faster.
         let now = Instant::now();
         let asked = now.checked_sub(age - age / 100).unwrap_or(now);
-        self.asked.send_if_modified(|latest| {
-            let is_later = *latest < Some(asked);
-            *latest = Some(asked).max(*latest);
-            is_later
-        });
+        self.ask(asked);
 
         let mut completed = self.completed.subscribe();
         let unfinished = async {
@@ -73,5 +85,13 @@ impl CatchUps {
             Ok(Some(unfinished)) => Polled::Reached(CaughtUp { lsn: applied(), unfinished }),
             _ => Polled::NotYet(state()),
         }
+    }
+
+    fn ask(&self, at: Instant) {
+        self.asked.send_if_modified(|latest| {
+            let is_later = *latest < Some(at);
+            *latest = Some(at).max(*latest);
+            is_later
+        });
     }
 }

@@ -40,7 +40,7 @@ impl Writer {
         confirming.spawn(confirm(answers, changes.keeper(), self.context.clone()));
 
         loop {
-            self.refused.report(&mut changes);
+            self.report_refusals(&mut changes);
             let mut step = tokio::select! {
                 biased;
                 Some(ended) = confirming.join_next() => return ended.map_err(|error| CaptureError::new(error.to_string()))?,
@@ -52,12 +52,17 @@ impl Writer {
             let (mark, position) = (step.mark, std::mem::take(&mut step.position));
             if let Some(pending) = self.write(step).await? {
                 // Otherwise the capture would take the table as recovered when this step is confirmed.
-                self.refused.report(&mut changes);
+                self.report_refusals(&mut changes);
                 // If the task has ended, the next turn returns its error.
                 let _ = sender.send((mark, position, pending)).await;
                 comparer.answer(&self).await?;
             }
         }
+    }
+
+    fn report_refusals(&mut self, changes: &mut impl Changes) {
+        self.context.catch_ups.set_omitting(!self.refused.is_empty());
+        self.refused.report(changes);
     }
 }
 

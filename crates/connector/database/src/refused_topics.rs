@@ -45,6 +45,10 @@ impl RefusedTopics {
         self.unreported.push((topic.to_owned(), error));
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.unhandled.is_empty()
+    }
+
     pub fn contains(&self, topic: &str) -> bool {
         self.unhandled.contains_key(topic)
     }

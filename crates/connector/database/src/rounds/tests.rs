@@ -27,4 +27,11 @@ async fn one_round_answers_all_earlier_clients_once_it_is_stored() {
 
     stored.send_replace(Mark { number: 3, lsn: 0 });
     assert!(is_reached().await);
+
+    // A round that overlaps an omitted record is requested again.
+    let began = Instant::now();
+    catch_ups.set_omitting(true);
+    catch_ups.set_omitting(false);
+    catch_ups.complete(began, Vec::new());
+    assert!(*catch_ups.asked().borrow() >= Some(began));
 }

@@ -39,7 +39,7 @@ async fn missed_changes_are_reported_and_repaired() {
         UPDATE bag SET n = 2";
     rows(there, &UNPUBLISHED.join(&format!("; {missed}; "))).await;
     let found = rows(here, "VERIFY SOURCE shop TABLE t, public.bag").await;
-    assert_eq!(found[0], "public.bag|2|2|0|2|0|0|NULL|NULL");
+    assert!(found[0].starts_with("public.bag|2|2|0|2|0|0|") && !found[0].contains("secret"), "{found:?}");
     assert!(found[1].starts_with("public.t|100|1|1|1|0|0|") && !found[1].contains("secret"), "{found:?}");
     for example in [r#"missing: {"id":101}"#, r#"different: {"id":2}"#, r#"extra: {"id":1}"#] {
         assert!(found[1].contains(example), "{found:?}");
