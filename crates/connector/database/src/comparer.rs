@@ -178,14 +178,18 @@ impl Comparer {
         let known = self.comparisons.iter().map(|(topic, comparison)| (topic, comparison.reason));
         if !known.eq(tables.iter().map(|(topic, table)| (topic, table.reason))) {
             let is_newly_held = |topic: &&String| tables[*topic].reason.holds_changes() && !self.holds(topic);
-            let newly_held = BTreeSet::from_iter(tables.keys().filter(is_newly_held));
+            let mut newly_held = BTreeSet::from_iter(tables.keys().filter(is_newly_held));
             // The open transaction can have changes of these tables, which must not become visible alone.
-            self.holds_all |= !newly_held.is_empty() && (writer.has_parts() || self.is_combined(source, &newly_held));
+            self.holds_all |= !newly_held.is_empty() && writer.has_parts();
 
             self.comparisons.retain(|topic, _| tables.contains_key(topic));
             for (topic, table) in &tables {
                 self.begin(writer, topic, table);
             }
+
+            // The others have already advanced without a table that was stopped, and its attempts must not delay them.
+            newly_held.retain(|topic| self.comparisons[*topic].is_complete);
+            self.holds_all |= !newly_held.is_empty() && self.is_combined(source, &newly_held);
             self.report_held(writer);
         }
 

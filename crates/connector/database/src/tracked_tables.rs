@@ -204,6 +204,15 @@ impl<'a, K, V> IntoIterator for &'a TrackedTables<K, V> {
     }
 }
 
+impl<'a, K, V> IntoIterator for &'a mut TrackedTables<K, V> {
+    type Item = (&'a K, &'a mut V);
+    type IntoIter = btree_map::IterMut<'a, K, V>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.deref_mut().iter_mut()
+    }
+}
+
 impl<K, V> Default for TrackedTables<K, V> {
     fn default() -> Self {
         BTreeMap::new().into()

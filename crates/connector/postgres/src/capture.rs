@@ -234,18 +234,23 @@ impl Capture {
         let has_copied = !steps.is_empty();
         if let Some(last) = steps.last() {
             self.last_copied = last.mark.number;
-            let (now, pause) = (Instant::now(), self.assembly.progress.tables.report_pause());
-            if now >= self.report_due {
+            if Instant::now() >= self.report_due {
                 self.report(|_| ());
-                self.report_due = now + pause;
+                self.report_due = Instant::now() + self.assembly.progress.tables.report_pause();
             }
-            // Check soon, so that the end of the copy is reported promptly. A check reads the whole catalog.
-            let has_more = self.copier.due(&self.assembly).is_some();
-            let delay = if has_more { COPIED_SOON.max(pause * REPORTS_PER_CHECK) } else { COPIED_SOON };
-            self.upkeep_due = self.upkeep_due.min(now + delay);
+            self.check_after_copy();
         }
         self.ready.extend(steps);
         has_copied
+    }
+
+    /// Schedules a check, so that the end of a copy is reported promptly. A check reads the whole catalog, so it is rarer
+    /// while many tables are being copied.
+    fn check_after_copy(&mut self) {
+        let has_more = self.copier.due(&self.assembly).is_some();
+        let pause =
+            if has_more { self.assembly.progress.tables.report_pause() * REPORTS_PER_CHECK } else { Duration::ZERO };
+        self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON.max(pause));
     }
 
     /// Creates the slot after the intent to create it is stored.
@@ -330,7 +335,7 @@ impl Capture {
             || comparison_inputs.has_requests()
             || self.kept.borrow().number < self.last_copied
         {
-            self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
+            self.check_after_copy();
         }
         if let Some(retry) = self.assembly.stopped.due() {
             self.upkeep_due = self.upkeep_due.min(retry.max(Instant::now() + COPIED_SOON));

@@ -75,7 +75,7 @@ pub(crate) struct TableProgress {
     #[serde(rename = "p", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unchecked_partitions: BTreeSet<u32>,
     /// The fingerprint of its children at the last check; 0 if it had none.
-    #[serde(rename = "h", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "i", default, skip_serializing_if = "is_zero")]
     pub children: u32,
     /// By column name; only those that differ from the default.
     #[serde(rename = "x", default, skip_serializing_if = "BTreeMap::is_empty")]
