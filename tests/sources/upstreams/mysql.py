@@ -14,6 +14,7 @@ import psycopg
 import pymysql
 from harness import wait_until
 from mysql_server import PASSWORD, MariaDbServer, MySqlServer, execute, numbers
+from mysql_withholding import Withholding
 from node import Daybook
 from upstream import Upstream
 
@@ -127,7 +128,7 @@ class CapturedDatabase(Upstream):
         wait_until("one binlog file", lambda: len(self.sql(f"PURGE BINARY LOGS TO '{newest}'; SHOW BINARY LOGS")) == 1)
 
 
-class Scenarios(CapturedDatabase):
+class Scenarios(Withholding, CapturedDatabase):
     def check_all_types(self):
         insert, compare = self.create_types()
         insert(0)
@@ -173,7 +174,6 @@ class Scenarios(CapturedDatabase):
         assert [(event["type"], event["data"]) for event in events] == [("Placed", {"n": 1}), ("Paid", {"n": 2})], events
 
         self.sql("INSERT INTO users (id, email) VALUES (3, 'private'); ALTER TABLE users RENAME COLUMN email TO mail; UPDATE users SET n = 1")
-        self.wait_for("retrying", "masked column")
         self.alter("SET (tables = '*.*', mask = 'record_format.users.mail')")
         self.compare("users", columns="id, n")
         assert "private" not in str(self.records("users"))

@@ -122,6 +122,10 @@ impl Catalog {
         self.check_captured(source)
     }
 
+    pub fn unmasked_name_notices(&self, source: &DatabaseSource) -> Vec<String> {
+        source.unmasked_name_notices(&self.outlines)
+    }
+
     /// The tables as the lineage needs them.
     pub fn facts(&self, source: &DatabaseSource, progress: &Progress) -> Vec<TableFacts> {
         let facts = |TableOutline { name, columns, key }: &TableOutline| {

@@ -56,6 +56,7 @@ impl Upstream for MySqlUpstream {
         Binlog::open(connection, &source, &end).await?;
 
         warnings.extend(catalog.warnings());
+        warnings.extend(catalog.unmasked_name_notices(&source).into_iter().filter(|_| is_new));
         let differences = catalog.collation_warnings(&source, has_collations(context));
         warnings.extend(differences.map(|(_, warning)| warning));
         Ok(warnings)

@@ -31,8 +31,9 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
     }
 
     let mut tables = catalog::tables(connection)?;
-    check_selection(source, &Vec::from_iter(tables.values().map(CatalogTable::outline)), is_new)?;
-    let warnings = if source.owns_publication {
+    let outlines = Vec::from_iter(tables.values().map(CatalogTable::outline));
+    check_selection(source, &outlines, is_new)?;
+    let mut warnings: Vec<String> = if source.owns_publication {
         tables.retain(|_, table| source.takes(&table.name) || publication::is_outbox(source, table));
         tables
             .values()
@@ -47,6 +48,8 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
         tables = published.tables;
         published.warnings
     };
+
+    warnings.extend(source.unmasked_name_notices(&outlines).into_iter().filter(|_| is_new));
 
     check_identities(source, &tables, is_new)?;
     for table in tables.values() {

@@ -9,7 +9,10 @@ use daybook_types::SchemaType;
 
 use crate::exclusion::Exclusion;
 use crate::selection::list;
-use crate::{Alteration, ColumnName, Lineage, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
+use crate::{
+    Alteration, ColumnName, Lineage, SourceDefinition, SourceKind, SqlError, TableName, TableOutline, TableSelection,
+    Treatment,
+};
 
 /// The longest name of a slot or a publication, in bytes (PostgreSQL's `NAMEDATALEN` less one).
 const PG_NAME_BYTES_MAX: usize = 63;
@@ -238,17 +241,37 @@ impl DatabaseSource {
         legal_topic(&format!("{}-tables", self.first_name()))
     }
 
-    /// A notice for each column that `before` has captured without its new mask.
-    pub fn new_mask_notices(&self, before: &Self) -> Vec<String> {
+    /// A notice for each column that `before` has captured without its new mask. `topic_of` gives the topic of a table, if
+    /// it exists.
+    pub fn new_mask_notices(&self, before: &Self, topic_of: impl Fn(&TableName) -> Option<String>) -> Vec<String> {
         let added = self.mask.iter().filter(|masked| before.takes(&masked.table) && !before.mask.contains(masked));
         let notice = |masked: &ColumnName| {
-            format!(
+            Some(format!(
                 "earlier values of {masked} remain readable in topic {}: to remove them, remove the table from the \
                  option tables, delete the topic, and add the table again",
-                before.topic_of(&masked.table)
-            )
+                topic_of(&masked.table)?
+            ))
         };
-        added.map(notice).collect()
+        added.filter_map(notice).collect()
+    }
+
+    /// A notice for each captured column that has the name of a masked one, but no mask.
+    pub fn unmasked_name_notices(&self, tables: &[TableOutline]) -> Vec<String> {
+        let mut notices = Vec::new();
+        for table in tables.iter().filter(|table| self.takes(&table.name)) {
+            let columns = Vec::from_iter(table.columns.iter().map(|name| (name.as_str(), table.key.contains(name))));
+            let treated = table.columns.iter().zip(self.treatments(0, &table.name, &columns));
+            for (column, _) in treated.filter(|(_, treatment)| *treatment == Treatment::Publish) {
+                let Some(mask) = self.mask.iter().find(|mask| mask.column.eq_ignore_ascii_case(column)) else {
+                    continue;
+                };
+                let column = ColumnName { table: table.name.clone(), column: column.clone() };
+                notices.push(format!(
+                    "the mask of {mask} does not name {column}: add that column if it has such values too"
+                ));
+            }
+        }
+        notices
     }
 
     /// Returns a copy with other tables.

@@ -23,7 +23,7 @@ const SHOP: &str = "CREATE SOURCE shop FROM POSTGRES (
     tables = 'orders, crm.\"Key Accounts\" (id, \"Größe\") WHERE (note <> ''it''''s (odd)''), audit.*',
     mask = 'crm.people.email', outbox = 'public.outbox', snapshot never, partitions = 3)";
 
-fn parse(text: &str) -> DatabaseSource {
+pub(crate) fn parse(text: &str) -> DatabaseSource {
     DatabaseSource::of(&SourceDefinition::parse(text, KINDS).expect("the statement is right"))
         .expect("it reads a database")
 }
@@ -195,7 +195,7 @@ proptest! {
 fn only_a_new_mask_of_a_captured_table_has_a_notice() {
     let with =
         |mask: &str| parse(&format!("CREATE SOURCE s FROM POSTGRES (connection = 'x', tables = 't', mask = '{mask}')"));
-    let notices = with("t.a, t.b, other.c").new_mask_notices(&with("t.a"));
+    let notices = with("t.a, t.b, other.c").new_mask_notices(&with("t.a"), |table| Some(with("").topic_of(table)));
     assert_eq!(notices.len(), 1);
     assert!(notices[0].contains("t.b remain readable in topic s.public.t"), "{notices:?}");
 }

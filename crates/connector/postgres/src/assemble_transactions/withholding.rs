@@ -1,6 +1,6 @@
 //! Applies masks, column lists and grants to the tables of a running capture (decision 195).
 //!
-//! Invariant: the catalog from which the lineage was updated is never older than a description in the change stream.
+//! The lineage has the names of the current catalog, so the columns of a change are matched by their places.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use daybook_source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName, 
 
 use super::Assembly;
 use crate::catalog::CatalogTable;
+use crate::copy_query::becomes_visible;
 use crate::dialect::DIALECT;
 use crate::inheritance::TABLE_OID;
 use crate::progress::Progress;
@@ -94,6 +95,12 @@ impl Assembly {
 
     /// Call it for each description in the change stream, which follows every change of a table or of its grants.
     pub(super) fn observe_if_changed(&mut self, oid: u32) -> Result<(), CaptureError> {
+        // A transaction is streamed shortly before other sessions see it. Most first descriptions follow no change.
+        let may_be_changed = self.described.contains_key(&oid) || !self.withholding.tables.contains_key(&oid);
+        if let Some(open) = self.open.as_ref().filter(|_| may_be_changed) {
+            becomes_visible(&mut self.connection, open.xid)?;
+        }
+
         if table_facts::read(&mut self.connection, &self.source, Some(oid))?.get(&oid)
             != self.withholding.tables.get(&oid)
         {

@@ -134,7 +134,13 @@ impl Session {
         }
 
         if let (Ok(old), Ok(new)) = (DatabaseSource::of(&before), DatabaseSource::of(&source)) {
-            notices.extend(new.new_mask_notices(&old));
+            // Only the running source knows whether the name of a topic has a suffix.
+            let tables = self.source_control()?.status(name).unwrap_or_default().tables;
+            notices.extend(new.new_mask_notices(&old, |table| {
+                let listed = tables.iter().find(|listed| listed.name == *table);
+                let topic = listed.map_or_else(|| old.topic_of(table), |listed| listed.topic.clone());
+                self.shared.shard.catalog().topic(&topic).is_some().then_some(topic)
+            }));
         }
 
         let has_secret = matches!(alteration, Alteration::Set(_)) && source.has_stored_secret();

@@ -66,18 +66,6 @@ async fn an_added_column_neither_copies_rows_nor_rebuilds_views() {
 
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_renamed_column_does_not_lose_its_mask() {
-    let pair = Pair::start(SETUP, ", mask = 't.note'").await;
-    rows(&pair.there, "ALTER TABLE t RENAME note TO secret; UPDATE t SET n = 0").await;
-    pair.expect("SELECT state, reason LIKE '%mask%' FROM daybook.sources", &["retrying|t"]).await;
-    rows(&pair.here, "ALTER SOURCE shop SET (mask = 't.secret')").await;
-    pair.change("UPDATE t SET n = 1").await;
-    rows(&pair.here, "CREATE TABLE records (secret TEXT PATH '$.after.secret') FROM TOPIC shop.public.t").await;
-    pair.expect("SELECT DISTINCT secret FROM records", &["****", "NULL"]).await;
-}
-
-#[requires(postgres)]
-#[tokio::test(flavor = "multi_thread")]
 async fn rows_that_leave_with_their_partition_do_not_remain() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id);
         CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2);

@@ -17,4 +17,5 @@ mod statements;
 mod stopped_tables;
 mod values;
 mod verification;
+mod withholding;
 mod writers;
