@@ -21,6 +21,7 @@ class BinlogServer(Server):
         data = self.directory / "data"
         options = ["--no-defaults", f"--user={getpass.getuser()}", f"--datadir={data}", "--innodb-doublewrite=0", "--innodb-flush-log-at-trx-commit=2"]
         if is_new := not data.exists():
+            self.directory.mkdir(exist_ok=True)
             self.initialize(options)
 
         files = {"ca": "ca.pem", "cert": "server.pem", "key": "server.key"} if self.certificates else {}
@@ -45,12 +46,21 @@ class BinlogServer(Server):
         with self.connect() as connection:
             return execute(connection, statements)
 
+    def purge(self):
+        self.sql("FLUSH BINARY LOGS")
+        newest = self.sql("SHOW BINARY LOGS")[-1][0]
+        wait_until("one binlog file", lambda: len(self.sql(f"PURGE BINARY LOGS TO '{newest}'; SHOW BINARY LOGS")) == 1)
+
+    def replicate_from(self, primary):
+        self.sql(f"FLUSH BINARY LOGS; {self.replicate.format(port=primary.port)}; START REPLICA")
+
     def url(self, user="capture"):
         return f"mysql://{user}:{PASSWORD}@127.0.0.1:{self.port}/{self.database}"
 
 
 class MySqlServer(BinlogServer):
     flags = ("--mysqlx=OFF", "--gtid-mode=ON", "--enforce-gtid-consistency=ON")
+    replicate = "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'root', SOURCE_AUTO_POSITION = 1"
 
     @classmethod
     def install(cls):
@@ -66,6 +76,8 @@ class MySqlServer(BinlogServer):
 
 class MariaDbServer(BinlogServer):
     flags = ("--binlog-format=ROW", "--log-slave-updates", "--innodb-flush-log-at-trx-commit=1")
+    replicate = """SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos;
+        CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'root', MASTER_USE_GTID = slave_pos"""
 
     @classmethod
     def install(cls):

@@ -122,11 +122,6 @@ class CapturedDatabase(Upstream):
         for writer in writers:
             writer.result()
 
-    def purge(self):
-        self.sql("FLUSH BINARY LOGS")
-        newest = self.sql("SHOW BINARY LOGS")[-1][0]
-        wait_until("one binlog file", lambda: len(self.sql(f"PURGE BINARY LOGS TO '{newest}'; SHOW BINARY LOGS")) == 1)
-
 
 class Scenarios(Withholding, CapturedDatabase):
     def check_all_types(self):
@@ -480,7 +475,7 @@ class Scenarios(Withholding, CapturedDatabase):
             self.alter(f"SET (connection = '{replica.url()}')")
             self.wait_for("retrying", "lacks transactions")
             self.sql("INSERT INTO t VALUES (2)")
-            replica.sql(f"FLUSH BINARY LOGS; {self.replicate.format(port=self.port)}; START REPLICA")
+            replica.replicate_from(self)
             wait_until("the replica has caught up", lambda: replica.sql("SELECT n FROM t WHERE n = 2"))
         finally:
             self.kill()
@@ -510,7 +505,6 @@ class MySql(MySqlServer, Scenarios):
     compression = "binlog_transaction_compression"
     hidden_index = "INT, INDEX ((n + 1))"
     other_gtids = "gtid_next = 'AUTOMATIC:maintenance'"
-    replicate = "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'root', SOURCE_AUTO_POSITION = 1"
 
     def check_busy_table_without_key(self):
         """With slow commits that overlap, a snapshot can be placed only under a lock."""
@@ -532,5 +526,3 @@ class MariaDb(MariaDbServer, Scenarios):
     compression = "GLOBAL log_bin_compress"
     hidden_index = "TEXT, UNIQUE (k)"
     other_gtids = "gtid_domain_id = 7"
-    replicate = """SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos;
-        CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'root', MASTER_USE_GTID = slave_pos"""
