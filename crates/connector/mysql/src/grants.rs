@@ -42,10 +42,9 @@ impl Connection {
             return Ok(None);
         }
 
-        let [schema, table] = [&name.schema, &name.table].map(|part| hex(part.as_bytes()));
+        let condition = name_condition(name);
         let query = format!(
-            "SELECT COLUMN_NAME FROM information_schema.STATISTICS
-             WHERE TABLE_SCHEMA = _utf8mb4 X'{schema}' AND TABLE_NAME = _utf8mb4 X'{table}' AND INDEX_NAME = 'PRIMARY'"
+            "SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE {condition} AND INDEX_NAME = 'PRIMARY'"
         );
         Ok(Some(self.rows(&query).await?.into_iter().map(|[column]| column).collect()))
     }
@@ -66,4 +65,10 @@ impl Connection {
         };
         answer(request, &self.account).await
     }
+}
+
+/// Selects the rows of one table in `information_schema`.
+pub(crate) fn name_condition(name: &TableName) -> String {
+    let [schema, table] = [&name.schema, &name.table].map(|part| hex(part.as_bytes()));
+    format!("TABLE_SCHEMA = _utf8mb4 X'{schema}' AND TABLE_NAME = _utf8mb4 X'{table}'")
 }

@@ -8,11 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_capture::CaptureError;
+use daybook_source::TableName;
 use mysql_async::Row;
 
 use crate::binlog::FilePosition;
 use crate::catalog::CatalogTable;
 use crate::connection::{Connection, Flavor, cell, quote, quote_table};
+use crate::grants::name_condition;
 use crate::gtid::{Gtid, GtidSet};
 use crate::input::hex;
 use crate::value::ColumnType;
@@ -30,6 +32,8 @@ pub(crate) struct Snapshot {
     pub changed: HashSet<Bytes>,
     /// Rows can be out of date that `changed` does not list.
     pub is_unusable: bool,
+    /// The [`definition`] from before the view, if a rename could make the query read a withheld column.
+    pub definition: Option<Vec<[String; 1]>>,
 }
 
 impl Snapshot {
@@ -45,7 +49,16 @@ impl Snapshot {
                 _ => return Err(CaptureError::new("the server does not report the position of a snapshot")),
             },
         };
-        Ok(Self { table, end, visible, changed: HashSet::new(), is_unusable: false })
+        Ok(Self { table, end, visible, changed: HashSet::new(), is_unusable: false, definition: None })
+    }
+
+    /// Locks the table, and returns whether its names have got another meaning since the view was opened. The binlog has
+    /// that statement only after `end`.
+    pub async fn is_renamed(&self, connection: &mut Connection) -> Result<bool, CaptureError> {
+        let Some(before) = &self.definition else { return Ok(false) };
+        // If the table cannot be read, the query for its rows reports why.
+        let _ = connection.execute(&format!("SELECT 1 FROM {} LIMIT 0", quote_table(&self.table.name))).await;
+        Ok(definition(connection, &self.table.name).await? != *before)
     }
 
     /// Whether it includes all that was read. A server sends a transaction before it makes it visible.
@@ -66,6 +79,21 @@ impl Snapshot {
             _ => self.is_unusable = true,
         }
     }
+}
+
+/// The names of a table's columns in their order, and the time at which it was created.
+pub(crate) async fn definition(
+    connection: &mut Connection,
+    name: &TableName,
+) -> Result<Vec<[String; 1]>, CaptureError> {
+    let condition = name_condition(name);
+    let columns =
+        format!("SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {condition} ORDER BY ORDINAL_POSITION");
+    let mut rows = connection.rows(&columns).await?;
+    rows.extend(
+        connection.rows::<1>(&format!("SELECT CREATE_TIME FROM information_schema.TABLES WHERE {condition}")).await?,
+    );
+    Ok(rows)
 }
 
 /// Selects the rows after a key, or all rows if the table has no usable order.

@@ -18,7 +18,7 @@ use crate::catalog::CatalogTable;
 use crate::connection::{Connection, Flavor, answer, explain, quote_table};
 use crate::progress::PendingCopy;
 use crate::records::{Place, Provenance, RowBuffer, is_outbox};
-use crate::snapshot::{Snapshot, chunk_query, key_literals};
+use crate::snapshot::{Snapshot, chunk_query, definition, key_literals};
 use crate::value::ColumnType;
 
 /// A table without a key needs a snapshot whose place is exact. After this many attempts, it is locked for a moment.
@@ -96,6 +96,9 @@ impl Capture {
             let table = self.progress.tables.get(&snapshot.table.name);
             table.is_some_and(|table| table.key != 0 && table.awaits_replacement())
         };
+        if let Some(snapshot) = copier.snapshot.as_mut().filter(|snapshot| !snapshot.is_unusable) {
+            snapshot.is_unusable = snapshot.is_renamed(&mut connection).await?;
+        }
         match copier.snapshot.take() {
             None => self.begin_chunk(&mut connection).await?,
             Some(snapshot) if snapshot.is_unusable || has_restarted(&snapshot) => {
@@ -165,11 +168,16 @@ impl Capture {
             self.invalidate_records(&table);
         }
 
+        let is_at_risk = table.columns.iter().any(|column| self.source.lineage.withholds_name(&column.name));
+        let definition = if is_at_risk { Some(definition(connection, &table.name).await?) } else { None };
+
         let needs_lock = key == 0 && self.copier.failed_attempts >= UNLOCKED_ATTEMPTS_MAX;
         if needs_lock && !self.lock(&table.name).await {
             return Ok(());
         }
-        self.copier.snapshot = Some(self.open_snapshot(connection, &table).await?);
+        let mut snapshot = self.open_snapshot(connection, &table).await?;
+        snapshot.definition = definition;
+        self.copier.snapshot = Some(snapshot);
         if needs_lock {
             self.connection.execute("UNLOCK TABLES").await?;
         }

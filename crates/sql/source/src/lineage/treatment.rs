@@ -84,6 +84,11 @@ impl Lineage {
         treatments
     }
 
+    /// Whether any table withholds a column with this name.
+    pub fn withholds_name(&self, name: &str) -> bool {
+        self.followed.iter().any(|entry| entry.withholds(name))
+    }
+
     fn numbered(&self, id: u32) -> impl Iterator<Item = (&Followed, &FollowedColumn)> {
         let entries = self.followed.iter().filter(move |entry| entry.id == id);
         entries
