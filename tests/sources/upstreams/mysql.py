@@ -13,6 +13,7 @@ import mysql_values
 import psycopg
 import pymysql
 from harness import wait_until
+from mysql_answers import Answers
 from mysql_server import PASSWORD, MariaDbServer, MySqlServer, execute, numbers
 from mysql_withholding import Withholding
 from node import Daybook
@@ -123,7 +124,7 @@ class CapturedDatabase(Upstream):
             writer.result()
 
 
-class Scenarios(Withholding, CapturedDatabase):
+class Scenarios(Answers, Withholding, CapturedDatabase):
     def check_all_types(self):
         insert, compare = self.create_types()
         insert(0)
@@ -354,9 +355,8 @@ class Scenarios(Withholding, CapturedDatabase):
         for change in ("SET binlog_row_image = MINIMAL; UPDATE t SET n = 7", "SET binlog_format = STATEMENT; DELETE FROM t WHERE id = 1"):
             self.sql(change)
             self.compare("t")
-        assert all(words in self.status()["warnings"] for words in ("ON DELETE CASCADE", "MyISAM", "binlog_format")), self.status()
-        self.alter("COPY TABLE omitted_rows.child")
-        wait_until(self.status, lambda: self.rows("child") == [("2",)])
+        assert all(words in self.status()["warnings"] for words in ("MyISAM", "binlog_format")), self.status()
+        self.compare("child")
 
     def check_refusals(self):
         self.sql("SET GLOBAL binlog_row_metadata = MINIMAL, GLOBAL binlog_row_image = NOBLOB, GLOBAL binlog_format = MIXED")
@@ -502,6 +502,7 @@ class Scenarios(Withholding, CapturedDatabase):
 
 class MySql(MySqlServer, Scenarios):
     name = "mysql"
+    default_collation = "utf8mb4_0900_ai_ci"
     compression = "binlog_transaction_compression"
     hidden_index = "INT, INDEX ((n + 1))"
     other_gtids = "gtid_next = 'AUTOMATIC:maintenance'"
@@ -523,6 +524,7 @@ class MySql(MySqlServer, Scenarios):
 
 class MariaDb(MariaDbServer, Scenarios):
     name = "mariadb"
+    default_collation = "utf8mb4_uca1400_ai_ci"
     compression = "GLOBAL log_bin_compress"
     hidden_index = "TEXT, UNIQUE (k)"
     other_gtids = "gtid_domain_id = 7"

@@ -27,10 +27,11 @@ use tokio::task::{block_in_place, yield_now};
 use tracing::{info, warn};
 
 use self::difference::{Merge, Merged, records_of};
-use self::rows::{Change, Rows};
+use self::rows::Rows;
+pub(crate) use self::rows::{Change, Event};
 use self::sorter::{Sorter, SpillSpace};
 use self::table_rules::TableRules;
-use self::topic_rows::{TopicRows, ValueDecoder};
+pub(crate) use self::topic_rows::{TakesChanges, TopicRows, ValueDecoder};
 use crate::{CapturedTopics, ComparedTable, Destination, Operation, Record, RowTemplate, Step, Writer};
 
 /// For the rows of all comparisons of a source.

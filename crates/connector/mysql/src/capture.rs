@@ -1,6 +1,7 @@
 //! One run of a source: reads the binlog, and between its transactions copies rows and checks the server.
 
 mod altered_columns;
+mod cascades;
 mod comparisons;
 mod copy;
 mod rows;
@@ -20,6 +21,7 @@ use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use self::cascades::CascadeState;
 use self::copy::Copier;
 use self::rows::MappedTable;
 use self::transactions::Transaction;
@@ -55,6 +57,7 @@ pub(crate) struct Capture {
     harmless: HarmlessChanges,
     /// The columns that the open transaction defines.
     altered: Option<(TableName, Vec<ColumnClause>)>,
+    cascades: CascadeState,
     charsets: Charsets,
     binlog: Binlog,
     /// By the id that the binlog uses.
@@ -136,6 +139,7 @@ impl Capture {
             has_collations: false,
             harmless: HarmlessChanges::default(),
             altered: None,
+            cascades: CascadeState::default(),
             charsets: Charsets::default(),
             mapped: HashMap::new(),
             open: None,
@@ -227,11 +231,16 @@ impl Capture {
         }
 
         self.stop_refused_tables();
+        if self.cascades.is_outdated {
+            self.plan_cascades();
+            self.monitor.has_unannounced_stop = true;
+        }
         if self.monitor.has_unannounced_stop {
             self.announce_tables().await;
         }
 
         if checks_lag {
+            self.discard_overgrown_indexes();
             let is_current = self.progress.captured.includes(&self.connection.executed().await?);
             let age_ms = self.monitor.committed_us.take().map(|us| now_us().saturating_sub(us).max(0) as u64 / 1000);
             self.monitor.status.send_modify(|status| status.behind_ms = if is_current { Some(0) } else { age_ms });

@@ -12,9 +12,11 @@ use daybook_source::{
 use crate::charset::Charset;
 use crate::column_changes::ColumnAttributes;
 use crate::connection::{Connection, Flavor, quote_table};
+use crate::foreign_keys::ForeignKey;
 use crate::input::hex;
 use crate::progress::Progress;
 use crate::records::{RowFormat, is_outbox};
+use crate::statement::foreign_keys;
 use crate::value::ColumnType;
 
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
@@ -39,7 +41,8 @@ pub(crate) struct CatalogTable {
     pub has_only_column_grants: bool,
     /// Such a column is part of the primary key.
     pub has_denied_key: bool,
-    warning: Option<String>,
+    /// Those that change its rows.
+    pub foreign_keys: Vec<ForeignKey>,
     obstacle: Option<String>,
 }
 
@@ -63,7 +66,7 @@ impl Catalog {
         query.read_columns().await?;
         query.read_grants(source).await?;
         query.read_key_orders().await?;
-        query.read_cascades(source).await?;
+        query.read_foreign_keys(source).await?;
 
         let mut catalog = Self::default();
         for (name, mut table) in query.tables.into_iter().filter(|(_, table)| !table.columns.is_empty()) {
@@ -83,12 +86,7 @@ impl Catalog {
     }
 
     pub fn warnings(&self) -> Vec<String> {
-        self.unsupported.values().cloned().chain(self.table_warnings()).collect()
-    }
-
-    /// Those about the tables that can be captured.
-    pub fn table_warnings(&self) -> impl Iterator<Item = String> {
-        self.tables.values().flat_map(|table| &table.warning).cloned()
+        self.unsupported.values().cloned().collect()
     }
 
     pub fn unsupported(&self) -> impl Iterator<Item = (&TableName, &String)> {
@@ -166,9 +164,9 @@ impl CatalogColumn {
 
 impl CatalogTable {
     pub fn new(name: TableName) -> Self {
-        let (columns, order, rows_about, has_only_column_grants, has_denied_key, warning, obstacle) =
+        let (columns, order, rows_about, has_only_column_grants, has_denied_key, foreign_keys, obstacle) =
             Default::default();
-        Self { name, columns, order, rows_about, has_only_column_grants, has_denied_key, warning, obstacle }
+        Self { name, columns, order, rows_about, has_only_column_grants, has_denied_key, foreign_keys, obstacle }
     }
 
     /// Whether the records have the real values of a column.
@@ -212,8 +210,8 @@ impl CatalogTable {
             name: column.name,
         });
 
-        let (topic, warning) = (table.topic.to_string(), self.warning.clone());
-        UpstreamTable { oid: table.oid, name: table.name, topic, columns: columns.collect(), warning }
+        let topic = table.topic.to_string();
+        UpstreamTable { oid: table.oid, name: table.name, topic, columns: columns.collect(), warning: None }
     }
 }
 
@@ -344,7 +342,7 @@ impl CatalogQuery<'_> {
         Ok(())
     }
 
-    async fn read_cascades(&mut self, source: &DatabaseSource) -> Result<(), CaptureError> {
+    async fn read_foreign_keys(&mut self, source: &DatabaseSource) -> Result<(), CaptureError> {
         // MariaDB shows the actions in `information_schema` only to users who may write.
         let query = format!(
             "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME FROM information_schema.KEY_COLUMN_USAGE
@@ -352,24 +350,16 @@ impl CatalogQuery<'_> {
             self.databases
         );
         for [schema, table] in self.connection.rows(&query).await? {
-            let Some(table) = self
-                .tables
-                .get_mut(&TableName { schema, table })
-                .filter(|table| source.takes(&table.name) && !table.has_only_column_grants)
-            else {
+            let table = self.tables.get_mut(&TableName { schema, table });
+            let Some(table) = table.filter(|table| source.takes(&table.name)) else { continue };
+            if table.has_only_column_grants {
+                table.foreign_keys.push(ForeignKey::unknown(&table.name));
                 continue;
-            };
+            }
+
             let [_, definition] =
                 self.connection.row(&format!("SHOW CREATE TABLE {}", quote_table(&table.name))).await?;
-
-            let actions = ["ON DELETE CASCADE", "ON DELETE SET NULL", "ON UPDATE CASCADE", "ON UPDATE SET NULL"];
-            table.warning = actions.iter().find(|action| definition.contains(**action)).map(|action| {
-                format!(
-                    "{} has a foreign key with {action}, and the binlog omits the rows that it changes: change them with \
-                     statements or triggers, or run ALTER SOURCE … COPY TABLE afterwards",
-                    table.name
-                )
-            });
+            table.foreign_keys = foreign_keys(&table.name, &definition);
         }
         Ok(())
     }

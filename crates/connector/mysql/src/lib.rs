@@ -10,6 +10,7 @@ mod charset;
 mod collation;
 mod column_changes;
 mod connection;
+mod foreign_keys;
 mod grants;
 mod gtid;
 mod history;
@@ -35,6 +36,7 @@ use crate::capture::Capture;
 use crate::catalog::Catalog;
 use crate::collation::has_collations;
 use crate::connection::Connection;
+use crate::foreign_keys::Cascades;
 pub use crate::kind::KIND;
 use crate::progress::Progress;
 
@@ -57,7 +59,8 @@ impl Upstream for MySqlUpstream {
 
         warnings.extend(catalog.warnings());
         warnings.extend(catalog.unmasked_name_notices(&source).into_iter().filter(|_| is_new));
-        let differences = catalog.collation_warnings(&source, has_collations(context));
+        let cascades = Cascades::new(&source, &catalog, |_| true);
+        let differences = cascades.warnings().chain(catalog.collation_warnings(&source, has_collations(context)));
         warnings.extend(differences.map(|(_, warning)| warning));
         Ok(warnings)
     }

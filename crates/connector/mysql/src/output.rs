@@ -27,11 +27,13 @@ pub(crate) fn channel(may_append: bool) -> (Output, Steps) {
     let ((sender, receiver), (keeper, stored)) = (mpsc::channel(1), watch::channel(Mark::default()));
     // The writer refuses each topic at most once until that is handled.
     let (refuser, refusals) = mpsc::unbounded_channel();
+    let (proposer, proposed) = watch::channel(0);
     let (ready, topics, has_column_change, refusals_handled) = Default::default();
     (
         Output {
             sender,
             stored,
+            proposed,
             sent: 0,
             due: Instant::now(),
             ready,
@@ -44,7 +46,15 @@ pub(crate) fn channel(may_append: bool) -> (Output, Steps) {
             refusals,
             refusals_handled,
         },
-        Steps { task: JoinSet::new(), receiver, keeper: Keeper(keeper), column_change: None, refuser },
+        Steps {
+            task: JoinSet::new(),
+            receiver,
+            keeper: Keeper(keeper),
+            column_change: None,
+            refuser,
+            taken: 0,
+            proposer,
+        },
     )
 }
 
@@ -103,6 +113,7 @@ pub(crate) struct Output {
     pub source: Option<DatabaseSource>,
     sender: mpsc::Sender<(Step, bool)>,
     stored: watch::Receiver<Mark>,
+    proposed: watch::Receiver<u64>,
     sent: u64,
     due: Instant,
     refusals: mpsc::UnboundedReceiver<(String, CaptureError)>,
@@ -148,6 +159,11 @@ impl Output {
         let _ = self.stored.wait_for(|mark| mark.number >= self.sent).await;
     }
 
+    /// Waits until all steps were proposed to the log, including the parts of an open transaction.
+    pub async fn proposed(&mut self) {
+        let _ = self.proposed.wait_for(|number| *number >= self.sent).await;
+    }
+
     /// The number of the last step that was sent, and the marks of the stored steps.
     pub fn last_step(&self) -> (u64, watch::Receiver<Mark>) {
         (self.sent, self.stored.clone())
@@ -175,11 +191,16 @@ pub(crate) struct Steps {
     keeper: Keeper,
     column_change: Option<Bytes>,
     refuser: mpsc::UnboundedSender<(String, CaptureError)>,
+    /// The number of the last step that the writer has taken. It asks for the next one after it has proposed that.
+    taken: u64,
+    proposer: watch::Sender<u64>,
 }
 
 impl Changes for Steps {
     async fn next(&mut self) -> Result<Step, CaptureError> {
+        self.proposer.send_replace(self.taken);
         if let Some((step, has_column_change)) = self.receiver.recv().await {
+            self.taken = step.mark.number;
             self.column_change = has_column_change.then(|| step.progress.clone());
             return Ok(step);
         }

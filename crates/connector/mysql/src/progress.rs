@@ -43,6 +43,9 @@ pub(crate) struct TableProgress {
     pub asked: usize,
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<PendingCopy>,
+    /// The fingerprint of the foreign keys that can change its rows.
+    #[serde(rename = "f", default, skip_serializing_if = "is_zero")]
+    pub cascades: u32,
     /// Whether its changes are omitted and its rows are not read.
     #[serde(rename = "stopped", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stopped: bool,
@@ -125,6 +128,10 @@ impl TableState for TableProgress {
     fn is_busy(&self) -> bool {
         self.has_work()
     }
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 fn write_tables<S: Serializer>(tables: &Tables, serializer: S) -> Result<S::Ok, S::Error> {

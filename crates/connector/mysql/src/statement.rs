@@ -4,11 +4,13 @@
 //! of `ALTER TABLE` that is not known to keep the rows causes a comparison. For a clause that defines a column, only the
 //! column is noted, and the catalog decides.
 
+mod foreign_keys;
 mod names;
 mod tokens;
 
 use daybook_source::TableName;
 
+pub(crate) use self::foreign_keys::foreign_keys;
 pub(crate) use self::names::Names;
 use self::tokens::{Token, Tokens, tokenize};
 
@@ -47,6 +49,8 @@ pub(crate) enum Effect {
     Truncates,
     /// A session has logged its statement instead of the changed rows. The names include all that could be tables.
     WritesRows,
+    /// A foreign key may have changed rows that the source could not find.
+    MissesRows,
 }
 
 /// A clause that adds a column, or changes its definition.

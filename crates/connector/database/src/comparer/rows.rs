@@ -25,7 +25,7 @@ pub(super) type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A record whose value is JSON.
 #[derive(Clone, Copy)]
-pub(super) struct Change<'a> {
+pub(crate) struct Change<'a> {
     pub partition: i32,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
@@ -34,20 +34,20 @@ pub(super) struct Change<'a> {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Event<'a> {
+pub(crate) struct Event<'a> {
     #[serde(borrow, default)]
-    before: Option<&'a RawValue>,
+    pub before: Option<&'a RawValue>,
     #[serde(borrow, default)]
     pub after: Option<&'a RawValue>,
     #[serde(default)]
-    op: &'a str,
+    pub op: &'a str,
     #[serde(borrow, default)]
     payload: Option<&'a RawValue>,
 }
 
 #[derive(Default)]
-pub(super) struct Rows {
-    pub sorter: Sorter,
+pub(crate) struct Rows {
+    pub(super) sorter: Sorter,
     /// The number of changes.
     pub count: u64,
     /// For each partition, the changes up to this number precede a truncation.
@@ -94,7 +94,7 @@ impl Rows {
         self.doubts.values().next().copied()
     }
 
-    pub fn sorted(&mut self, space: &mut SpillSpace) -> io::Result<SortedRows<'_>> {
+    pub(super) fn sorted(&mut self, space: &mut SpillSpace) -> io::Result<SortedRows<'_>> {
         Ok(SortedRows { entries: self.sorter.sorted(space)?, cleared: &self.cleared })
     }
 

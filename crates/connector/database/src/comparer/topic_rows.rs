@@ -12,21 +12,51 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, SchemaId, SchemaKey, Sc
 use super::rows::{Change, Rows};
 use super::{TRIMMED, UNREADABLE};
 
+/// What the changes of a topic are read into.
+pub(crate) trait TakesChanges {
+    /// Changes arrive in the order of their partition.
+    fn take_change(&mut self, change: Change<'_>);
+
+    /// Notes that a partition has lost or unreadable changes.
+    fn note_doubt(&mut self, partition: i32, reason: &'static str);
+
+    /// Forgets all changes, because the topic is read again.
+    fn clear(&mut self);
+}
+
 #[derive(Default)]
-pub(super) struct TopicRows {
-    pub rows: Rows,
+pub(crate) struct TopicRows<R = Rows> {
+    pub rows: R,
     /// For each partition: the next offset, and the one below which deletions could expire when reading began.
     positions: BTreeMap<PartitionId, (Offset, Offset)>,
 }
 
 /// Converts the values of a source's records to JSON.
-pub(super) struct ValueDecoder {
+pub(crate) struct ValueDecoder {
     shard: ShardHandle,
     format: Option<SchemaType>,
     codecs: BTreeMap<SchemaId, Codec>,
 }
 
-impl TopicRows {
+impl TakesChanges for Rows {
+    fn take_change(&mut self, change: Change<'_>) {
+        self.add(change);
+    }
+
+    fn note_doubt(&mut self, partition: i32, reason: &'static str) {
+        self.add_doubt(partition, reason);
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl<R: TakesChanges> TopicRows<R> {
+    pub fn new(rows: R) -> Self {
+        Self { rows, positions: BTreeMap::new() }
+    }
+
     /// Reads the next records. Returns `false` if it is at the end. Blocks while it reads files.
     pub fn read(&mut self, topic: &str, decoder: &mut ValueDecoder) -> Result<bool, CaptureError> {
         let shard = decoder.shard.clone();
@@ -39,7 +69,8 @@ impl TopicRows {
             let (next, expired_before) = *self.positions.entry(id).or_insert((Offset(0), expired));
             if expired != expired_before {
                 // Compaction may have removed the deletion of a row that was read.
-                *self = Self::default();
+                self.rows.clear();
+                self.positions.clear();
                 return Ok(true);
             }
             if next >= ends.end_offset {
@@ -52,20 +83,20 @@ impl TopicRows {
             let failed = |error| CaptureError::new(format!("cannot read the topic {}: {error}", topic.name));
             let chunk = chunk.map_err(failed)?.unwrap_or_default();
             if shard.partition(id).is_some_and(|ends| ends.start_offset > next) {
-                self.rows.add_doubt(index, TRIMMED);
+                self.rows.note_doubt(index, TRIMMED);
             }
 
             for record in &chunk.records {
                 match record.value.as_deref().map(|value| decoder.json(value)) {
-                    Some(None) => self.rows.add_doubt(index, UNREADABLE),
+                    Some(None) => self.rows.note_doubt(index, UNREADABLE),
                     json => {
                         let (key, json, omitted) = (record.key.as_deref(), json.flatten(), record.omitted());
-                        self.rows.add(Change { partition: index, key, value: json.as_deref(), omitted });
+                        self.rows.take_change(Change { partition: index, key, value: json.as_deref(), omitted });
                     }
                 }
             }
             if chunk.invalid.is_some() {
-                self.rows.add_doubt(index, UNREADABLE);
+                self.rows.note_doubt(index, UNREADABLE);
             }
             self.positions.insert(id, (chunk.next_offset().unwrap_or(cut.end), expired));
             return Ok(true);

@@ -29,6 +29,7 @@ const COMPRESSED_QUERY: u8 = 165;
 const WITHOUT_CHANGES: [u8; 20] = [3, 4, 5, 9, 11, 13, 14, 17, 27, 28, 29, 35, 36, 37, 40, 41, 160, 161, 163, 164];
 
 const IGNORABLE_FLAG: u16 = 0x80;
+const NO_FOREIGN_KEY_CHECKS_FLAG: u64 = 2;
 const STANDALONE_FLAG: u8 = 1;
 const XA_FLAG: u8 = 64;
 
@@ -73,6 +74,8 @@ pub(crate) struct Rows<'a> {
     pub change: Change,
     /// Whether each image has the whole value of every column.
     pub is_full: bool,
+    /// With `foreign_key_checks = 0`, the keys change no rows either.
+    pub checks_foreign_keys: bool,
     pub images: Cow<'a, [u8]>,
 }
 
@@ -156,7 +159,8 @@ impl<'a> Query<'a> {
 
 impl<'a> Rows<'a> {
     fn parse(kind: u8, change: Change, mut input: Input<'a>) -> Result<Self, Malformed> {
-        let table_id = table_id(&mut input)?;
+        let (table_id, flags) = (input.little_endian(6)?, input.little_endian(2)?);
+        let checks_foreign_keys = flags & NO_FOREIGN_KEY_CHECKS_FLAG == 0;
         if matches!(kind, 30..=PARTIAL_UPDATE | 169..) {
             let extra_bytes = input.little_endian(2)?.saturating_sub(2);
             input.take(extra_bytes as usize)?;
@@ -170,7 +174,7 @@ impl<'a> Rows<'a> {
         }
 
         let images = if kind > COMPRESSED_QUERY { input.inflate()?.into() } else { input.0.into() };
-        Ok(Self { table_id, change, is_full, images })
+        Ok(Self { table_id, change, is_full, checks_foreign_keys, images })
     }
 }
 

@@ -146,13 +146,14 @@ impl Capture {
         }
 
         // Tables without a key are last, because they may have to wait for a lock.
-        let first = |needs_key: bool| {
+        let first = |needs_key: bool, follows_cascades: bool| {
             let pending = self.progress.tables.busy().filter(|(_, progress)| progress.has_work());
             pending
                 .filter(|(_, progress)| !needs_key || progress.key != 0)
+                .filter(|(name, _)| !follows_cascades || !self.waits_for_other_copy(name))
                 .find_map(|(name, _)| self.catalog.tables.get(name))
         };
-        let table = first(true).or_else(|| first(false)).cloned();
+        let table = first(true, true).or_else(|| first(false, true)).or_else(|| first(false, false)).cloned();
         let progress = table.as_ref().and_then(|table| self.progress.tables.get_mut(&table.name));
         let (Some(table), Some(progress)) = (table, progress) else {
             self.copier.has_work = false;
@@ -165,7 +166,7 @@ impl Capture {
         }
         if key != 0 && progress.awaits_replacement() {
             progress.copy = Some(PendingCopy::default());
-            self.invalidate_records(&table);
+            self.invalidate_records(&table).await?;
         }
 
         let is_at_risk = table.columns.iter().any(|column| self.source.lineage.withholds_name(&column.name));
@@ -228,10 +229,11 @@ impl Capture {
             return Ok(());
         };
         if copy.replaces {
-            self.invalidate_records(table);
+            self.invalidate_records(table).await?;
         }
 
-        let rows_max = if is_outbox(&self.source, &table.name) { u32::MAX } else { self.source.snapshot_chunk_rows };
+        let is_single = is_outbox(&self.source, &table.name) || self.needs_single_chunk(&table.name);
+        let rows_max = if is_single { u32::MAX } else { self.source.snapshot_chunk_rows };
         let (rows, after) = self.copy_rows(connection, snapshot, chunk_query(table, &copy.after, rows_max)).await?;
         let has_more = !after.is_empty() && rows == u64::from(rows_max);
         if !has_more && self.progress.comparisons.reason(&table.name).is_some() {
@@ -273,8 +275,8 @@ impl Capture {
         // A prepared statement returns floating-point numbers without rounding them.
         let mut result = answer(connection.inner.exec_iter(query, ()), &connection.account).await?;
         let outbox = self.source.outbox.as_ref().filter(|outbox| outbox.table == table.name);
-        let is_compared = self.progress.comparisons.reason(&table.name).is_some();
-        let destination = if is_compared { Destination::Copy } else { Destination::Topic };
+        let reason = self.progress.comparisons.reason(&table.name);
+        let destination = if reason.is_some() { Destination::Copy } else { Destination::Topic };
         let (mut buffer, mut count, mut last) = (RowBuffer::default(), 0, None);
         while let Some(row) = result.next().await.map_err(|error| explain(error, &connection.account))? {
             let values = buffer.read_selected(&format.types, &row);
@@ -284,6 +286,7 @@ impl Capture {
             } else {
                 let record = format.record(Operation::Read, None, Some(&values), &place);
                 if record.key.as_ref().is_none_or(|key| !snapshot.changed.contains(key)) {
+                    self.cascades.note_copied(&table.name, reason, &record);
                     self.output.ready.push(Record { destination, ..record });
                 }
             }
@@ -301,11 +304,12 @@ impl Capture {
         Ok((count, last.map(|row| key_literals(table, &row)).unwrap_or_default()))
     }
 
-    fn invalidate_records(&mut self, table: &CatalogTable) {
+    async fn invalidate_records(&mut self, table: &CatalogTable) -> Result<(), CaptureError> {
         let record = table.format(&self.source).record(Operation::Truncate, None, None, &self.copy_place(table));
         let is_compared = self.progress.comparisons.reason(&table.name).is_some();
         let destination = if is_compared { Destination::NewCopy } else { Destination::Topic };
         self.output.ready.push(Record { is_beginning: true, destination, ..record });
+        self.begin_indexed_copy(table).await
     }
 
     pub(super) fn copy_place(&self, table: &CatalogTable) -> Place {

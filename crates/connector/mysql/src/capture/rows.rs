@@ -22,7 +22,7 @@ pub(super) struct MappedTable {
     definition: Vec<u8>,
     pub name: TableName,
     /// `None` if the table is not captured, or the description is incomplete.
-    format: Option<RowFormat>,
+    pub format: Option<RowFormat>,
 }
 
 impl Capture {
@@ -119,6 +119,7 @@ impl Capture {
             }
             writer.place.row += 1;
 
+            self.cascades.note(name, &batch.records[earlier_records..]);
             if let Some(snapshot) = &mut snapshot {
                 batch.records[earlier_records..].iter().for_each(|record| snapshot.note_change(record.key.as_deref()));
             }
@@ -132,7 +133,35 @@ impl Capture {
         Ok(())
     }
 
-    pub(super) fn truncate(&self, open: &mut Transaction, name: &TableName) {
+    /// Adds a change that a foreign key has made. `after` is `None` for a deletion.
+    pub(super) async fn write_cascaded(
+        &mut self,
+        Transaction { changes, provenance, .. }: &mut Transaction,
+        format: &RowFormat,
+        before: &[Value<'_>],
+        after: Option<&[Value<'_>]>,
+    ) {
+        let name = &format.table.name;
+        let mut writer = RowWriter { source: &self.source, format, place: Place::new(provenance, name) };
+        writer.place.order = changes.counts.values().sum();
+        writer.place.table_order = changes.counts.get(name).copied().unwrap_or_default();
+
+        let earlier_records = changes.batch.records.len();
+        match after {
+            Some(after) => writer.update(before, after, &mut changes.batch),
+            None => writer.write(Operation::Delete, Some(before), None, &mut changes.batch),
+        }
+        changes.counts.insert(name.clone(), writer.place.table_order);
+        self.cascades.note(name, &changes.batch.records[earlier_records..]);
+
+        if changes.batch.is_full() {
+            self.output.send_part(std::mem::take(&mut changes.batch), &self.progress).await;
+            changes.is_partly_sent = true;
+            changes.savepoints.clear();
+        }
+    }
+
+    pub(super) fn truncate(&mut self, open: &mut Transaction, name: &TableName) {
         let is_captured = self.progress.tables.get(name).is_some_and(|table| !table.is_stopped);
         if self.source.skip.truncate || !self.source.takes(name) || !is_captured {
             return;
@@ -144,6 +173,7 @@ impl Capture {
         };
         let mut writer = RowWriter { source: &self.source, format: &format, place: Place::new(&open.provenance, name) };
         writer.write(Operation::Truncate, None, None, &mut open.changes.batch);
+        self.cascades.note(name, open.changes.batch.records.last().map_or(&[], std::slice::from_ref));
     }
 }
 

@@ -88,6 +88,7 @@ impl Capture {
             progress.comparisons.retain(|other| other != name);
             // A release that does not know stopped tables then copies it again.
             table.restart_copy(true);
+            self.interrupt_cascades(name);
         } else {
             if std::mem::take(&mut table.was_complete) {
                 progress.comparisons.add(name.clone(), ComparisonReason::MissedChanges);

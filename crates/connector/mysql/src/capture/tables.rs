@@ -43,6 +43,9 @@ impl Capture {
                     warn!(source = source.name, "{warning}");
                     self.monitor.table_warnings.insert(name.clone(), warning);
                 }
+                Effect::MissesRows if !will_be_copied => {
+                    info!(source = source.name, table = %name, "the table may have missed a cascade");
+                }
                 Effect::ChangesValues | Effect::ReplacesRows if !is_outbox => {
                     info!(source = source.name, table = %name, may_copy, "the table was altered");
                 }
@@ -144,6 +147,7 @@ impl Capture {
         self.catalog = catalog;
         self.mapped.clear();
         self.apply_stops();
+        self.plan_cascades();
         Ok(())
     }
 
@@ -195,7 +199,8 @@ impl Capture {
         self.monitor.status.send_modify(|status| {
             status.tables = tables.chain(unsupported).collect();
             status.state = if status.copying().is_some() { SourceState::Copying } else { SourceState::Streaming };
-            status.warnings = warnings.cloned().chain(self.catalog.table_warnings()).collect();
+            status.warnings = warnings.chain(&self.cascades.warnings).cloned().collect();
+            status.differences.clone_from(&self.cascades.differences);
             status.warnings.extend(self.progress.history.warning());
         });
     }

@@ -149,6 +149,7 @@ impl Capture {
             }
             (Content::Rows(rows), _) => {
                 self.take_rows(open, &rows).await.or_else(|error| self.stop_mapped_table(rows.table_id, error))?;
+                self.cascade(open, &rows).await.or_else(|error| self.stop_mapped_table(rows.table_id, error))?;
             }
             (Content::Incident, _) => changes.effects.extend(self.all_tables_written()),
             (_, Statement::Savepoint(name)) => {
@@ -202,7 +203,8 @@ impl Capture {
         if open.is_reread { Ok(()) } else { self.publish(open.changes).await }
     }
 
-    async fn publish(&mut self, changes: TransactionChanges) -> Result<(), CaptureError> {
+    async fn publish(&mut self, mut changes: TransactionChanges) -> Result<(), CaptureError> {
+        self.add_missed_cascades(&mut changes.effects);
         self.output.ready.append(changes.batch);
         if !changes.effects.is_empty() {
             self.apply_effects(changes.effects.into_iter().collect()).await?;
@@ -227,11 +229,12 @@ impl Capture {
 
         for name in changes.counts.keys() {
             self.copier.discard_snapshot_of(name);
+            self.cascades.discard_index(name);
             changes.effects.extend(kept.is_none().then(|| (name.clone(), Effect::WritesRows)));
         }
     }
 
-    fn affect(&self, open: &mut Transaction, effect: Effect, names: Vec<TableName>) {
+    fn affect(&mut self, open: &mut Transaction, effect: Effect, names: Vec<TableName>) {
         for TableName { schema, table } in names {
             let name = TableName { schema: self.stored_name(schema), table: self.stored_name(table) };
             if effect == Effect::Truncates {

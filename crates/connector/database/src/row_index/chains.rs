@@ -1,0 +1,109 @@
+//! A hash table in a file that only grows. Memory has the place of the newest node of each bucket, and each node has the
+//! place of the one before it. So a write reads nothing, and a search finds the newest node of a hash first.
+//!
+//! Invariant: a node has a higher place than all earlier ones, and none has the place 0.
+
+use std::io;
+
+use bytes::{Buf, BufMut, Bytes};
+use daybook_account::TemporaryFile;
+
+const NODE_BYTES: usize = 40;
+const UNWRITTEN_BYTES_MAX: usize = 16 * 1024;
+const BUCKETS_MIN: usize = 1024;
+/// The number of reads for a hash that has no nodes: in a new table, and in one that should be replaced.
+const NODES_PER_BUCKET: u64 = 2;
+const NODES_PER_BUCKET_MAX: u64 = 16;
+
+pub(super) struct Chains {
+    file: TemporaryFile,
+    unwritten: Vec<u8>,
+    buckets: Vec<u64>,
+    nodes: u64,
+    nodes_max: u64,
+}
+
+pub(super) struct Node {
+    pub place: u64,
+    pub hash: u128,
+    /// The place of the previous node in its bucket, or 0.
+    pub earlier: u64,
+    pub number: u64,
+    data_bytes: u64,
+}
+
+impl Chains {
+    /// `nodes` is the expected number.
+    pub fn new(file: TemporaryFile, nodes: u64, memory_bytes_max: usize) -> Self {
+        let buckets = ((nodes / NODES_PER_BUCKET) as usize).min(memory_bytes_max / size_of::<u64>()).max(BUCKETS_MIN);
+        let nodes_max = buckets as u64 * NODES_PER_BUCKET_MAX;
+        Self { file, unwritten: vec![0], buckets: vec![0; buckets], nodes: 0, nodes_max }
+    }
+
+    /// Returns the place of the new node.
+    pub fn push(&mut self, hash: u128, number: u64, data: &[u8]) -> io::Result<u64> {
+        let (place, bucket) = (self.end(), self.bucket(hash));
+        self.unwritten.put_u128(hash);
+        self.unwritten.put_u64(std::mem::replace(&mut self.buckets[bucket], place));
+        self.unwritten.put_u64(number);
+        self.unwritten.put_u64(data.len() as u64);
+        self.unwritten.put_slice(data);
+        self.nodes += 1;
+
+        if self.unwritten.len() > UNWRITTEN_BYTES_MAX {
+            self.file.append(&std::mem::take(&mut self.unwritten))?;
+        }
+        Ok(place)
+    }
+
+    /// The place of the newest node that can have this hash, or 0.
+    pub fn first(&self, hash: u128) -> u64 {
+        self.buckets[self.bucket(hash)]
+    }
+
+    pub fn node(&self, place: u64) -> io::Result<Node> {
+        let mut bytes = self.read(place, NODE_BYTES)?;
+        let (hash, earlier) = (bytes.get_u128(), bytes.get_u64());
+        if earlier >= place {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        Ok(Node { place, hash, earlier, number: bytes.get_u64(), data_bytes: bytes.get_u64() })
+    }
+
+    pub fn data(&self, node: &Node) -> io::Result<Bytes> {
+        self.read(node.place + NODE_BYTES as u64, node.data_bytes as usize)
+    }
+
+    /// The place of the next node.
+    pub fn end(&self) -> u64 {
+        self.file.bytes() + self.unwritten.len() as u64
+    }
+
+    pub fn clear(&mut self) {
+        self.buckets.fill(0);
+    }
+
+    /// A new table would get as many nodes as this one has now, so it must grow well beyond them to be replaced.
+    pub fn mark_loaded(&mut self) {
+        self.nodes_max = self.nodes_max.max(self.nodes * 2);
+    }
+
+    pub fn is_overgrown(&self) -> bool {
+        self.nodes > self.nodes_max
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(&self.buckets[..])
+    }
+
+    fn bucket(&self, hash: u128) -> usize {
+        hash as usize % self.buckets.len()
+    }
+
+    /// A node and its data are either written or unwritten.
+    fn read(&self, place: u64, length: usize) -> io::Result<Bytes> {
+        let Some(start) = place.checked_sub(self.file.bytes()) else { return self.file.read(place, length) };
+        let bytes = self.unwritten.get(start as usize..).and_then(|rest| rest.get(..length));
+        bytes.map(Bytes::copy_from_slice).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+}

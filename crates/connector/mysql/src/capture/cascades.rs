@@ -1,0 +1,411 @@
+//! Adds the changes that foreign keys have made to the transaction that caused them (decision 197).
+//!
+//! Invariant: if the rows that a cascade passes through are not all known, every table after them is compared with the
+//! database. Tables are copied in the order of their keys, so that this does not repeat.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use daybook_capture::CaptureError;
+use daybook_database::{Cells, IndexKey, Record, RowIndex, RowSearch, Table, Value};
+use daybook_source::{ComparisonReason, KnownDifference, SnapshotMode, TableName};
+use tracing::{info, warn};
+
+use super::Capture;
+use super::transactions::Transaction;
+use crate::binlog::event::{Change, Rows};
+use crate::catalog::CatalogTable;
+use crate::foreign_keys::{Action, Cascades, NOT_FOLLOWED};
+use crate::input::Input;
+use crate::records::{RowBuffer, RowFormat};
+use crate::statement::Effect;
+
+/// For the indexes of one source. Each takes at most half of what the others have left.
+const MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// InnoDB refuses a statement whose cascade is deeper than 15.
+const DEPTH_MAX: usize = 32;
+
+#[derive(Default)]
+pub(super) struct CascadeState {
+    plan: Arc<Cascades>,
+    /// Whether a table has stopped since the plan was made.
+    pub is_outdated: bool,
+    /// A table gets one when a cascade first needs it.
+    indexes: BTreeMap<TableName, ChildIndex>,
+    pub differences: Vec<(String, KnownDifference)>,
+    pub warnings: Vec<String>,
+}
+
+struct ChildIndex {
+    rows: RowIndex,
+    table: Arc<CatalogTable>,
+    format: Arc<RowFormat>,
+    keys: Vec<IndexKey>,
+    /// A repair publishes records that do not pass the index, so it ends with that comparison.
+    is_for_repair: bool,
+}
+
+/// What one changed row of a parent does through one key.
+struct Firing {
+    key: usize,
+    /// The values of the rows that refer to it.
+    old: Cells,
+    /// The new values of some of these columns. `None` deletes the rows.
+    assignments: Option<Vec<(String, Option<Vec<u8>>)>>,
+    depth: usize,
+    search: Option<(RowSearch, Arc<RowFormat>)>,
+}
+
+impl CascadeState {
+    /// Every change of a table must pass here, in order.
+    pub fn note(&mut self, name: &TableName, records: &[Record]) {
+        let Some(index) = self.indexes.get_mut(name) else { return };
+        if let Err(error) = records.iter().try_for_each(|record| index.rows.note(record)) {
+            warn!(table = %name, %error, "discarded the index of a table");
+            self.discard_index(name);
+        }
+    }
+
+    /// The same for a copied row. `reason` is that of the table's comparison.
+    pub fn note_copied(&mut self, name: &TableName, reason: Option<ComparisonReason>, record: &Record) {
+        let is_published = match reason {
+            Some(ComparisonReason::Report) => false,
+            // The index has the rows of the topic, and only a key prevents that they count twice.
+            Some(ComparisonReason::Request) => record.key.is_some(),
+            _ => true,
+        };
+        if is_published {
+            self.note(name, std::slice::from_ref(record));
+        }
+    }
+
+    pub fn discard_index(&mut self, name: &TableName) {
+        self.indexes.remove(name);
+    }
+
+    fn index_keys(&self, name: &TableName) -> Vec<IndexKey> {
+        let cascades = self.plan.of_child(name).iter().map(|at| &self.plan.keys[*at]);
+        cascades.map(|of| of.key.columns.iter().cloned().zip(of.collations.iter().copied()).collect()).collect()
+    }
+}
+
+impl Capture {
+    /// Finds the keys that can be followed and the known differences. Call it between transactions, after the catalog was
+    /// read or a table has stopped.
+    pub(super) fn plan_cascades(&mut self) {
+        let Self { source, catalog, progress, cascades, .. } = self;
+        let is_running = |name: &TableName| progress.tables.get(name).is_some_and(|table| !table.is_stopped);
+        cascades.plan = Arc::new(Cascades::new(source, catalog, is_running));
+        cascades.is_outdated = false;
+
+        let is_current = |name: &TableName, index: &ChildIndex| {
+            catalog.tables.get(name).is_some_and(|table| table.columns == index.table.columns)
+                && cascades.index_keys(name) == index.keys
+        };
+        let outdated = cascades.indexes.iter().filter(|(name, index)| !is_current(name, index));
+        for name in Vec::from_iter(outdated.map(|(name, _)| name.clone())) {
+            cascades.discard_index(&name);
+        }
+
+        // The catalog is ahead of the binlog, so the changes before now may have met other keys.
+        let known = progress.tables.iter().filter(|(name, _)| catalog.tables.contains_key(*name));
+        let changed = known.filter(|(name, table)| table.cascades != cascades.plan.fingerprint(name));
+        for name in Vec::from_iter(changed.map(|(name, _)| name.clone())) {
+            let is_unpublished = progress.comparisons.reason(&name).is_none_or(ComparisonReason::holds_changes);
+            let Some(table) = progress.tables.get_mut(&name) else { continue };
+            table.cascades = cascades.plan.fingerprint(&name);
+
+            let will_be_copied = table.awaits_replacement() && is_unpublished;
+            if cascades.plan.is_followed(&name) && !will_be_copied && source.snapshot == SnapshotMode::Initial {
+                progress.compare(&name, ComparisonReason::MissedChanges);
+                self.monitor.has_unannounced_stop = true;
+            }
+        }
+
+        let missed = cascades.plan.warnings().map(|warning| (warning, KnownDifference::Cascades));
+        let collated = catalog.collation_warnings(source, self.has_collations);
+        let all = missed.chain(collated.map(|warning| (warning, KnownDifference::Collation)));
+        let (differences, warnings) =
+            all.map(|((name, warning), kind)| ((source.topic_of(name), kind), warning)).unzip();
+        (cascades.differences, cascades.warnings) = (differences, warnings);
+    }
+
+    /// The tables after a stopped one miss its cascades, even if it continues before the next plan.
+    pub(super) fn interrupt_cascades(&mut self, stopped: &TableName) {
+        let plan = &self.cascades.plan;
+        for key in plan.of_parent(stopped) {
+            for name in plan.tables_after(*key).chain([&plan.keys[*key].key.child]) {
+                self.progress.tables.get_mut(name).into_iter().for_each(|table| table.cascades = NOT_FOLLOWED);
+            }
+        }
+        self.cascades.is_outdated = true;
+    }
+
+    /// Applies the cascades of an event whose own rows were taken.
+    pub(super) async fn cascade(&mut self, open: &mut Transaction, rows: &Rows<'_>) -> Result<(), CaptureError> {
+        let mut pending = self.logged_firings(rows)?;
+        pending.reverse();
+
+        while let Some(firing) = pending.pop() {
+            let key = firing.key;
+            if let Err(error) = self.change_next_row(open, firing, &mut pending).await {
+                let child = self.cascades.plan.keys[key].key.child.clone();
+                self.cascades.discard_index(&child);
+                self.stop_table(&child, error)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The cascades of changes that the binlog has without their rows are missed too.
+    pub(super) fn add_missed_cascades(&self, effects: &mut BTreeSet<(TableName, Effect)>) {
+        let plan = &self.cascades.plan;
+        let parents = effects.iter().filter(|(_, effect)| *effect == Effect::WritesRows);
+        let keys = Vec::from_iter(parents.flat_map(|(name, _)| plan.of_parent(name)).copied());
+        for key in keys {
+            note_missed(plan, plan.tables_after(key).chain([&plan.keys[key].key.child]), effects);
+        }
+    }
+
+    /// Prepares the index of a table for its copy, which begins now.
+    pub(super) async fn begin_indexed_copy(&mut self, table: &CatalogTable) -> Result<(), CaptureError> {
+        let name = &table.name;
+        let reason = self.progress.comparisons.reason(name);
+        if reason == Some(ComparisonReason::Report) {
+            return Ok(());
+        }
+
+        self.cascades.discard_index(name);
+        match reason.filter(|_| !self.cascades.plan.of_child(name).is_empty()) {
+            // Changes go to the topic and to the copy, so the index needs the rows of both.
+            Some(ComparisonReason::Request) if table.key().next().is_some() => self.load_index(name).await?,
+            Some(reason) if reason.holds_changes() => {
+                let index = self.new_index(name, table.rows_about)?;
+                self.cascades.indexes.extend(index.map(|index| (name.clone(), index)));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Call it between transactions. The index of a copy cannot be loaded again.
+    pub(super) fn discard_overgrown_indexes(&mut self) {
+        let comparisons = &self.progress.comparisons;
+        self.cascades.indexes.retain(|name, index| !index.rows.is_overgrown() || comparisons.reason(name).is_some());
+    }
+
+    /// Whether a cascade can reach the table through another one that is still to be copied.
+    pub(super) fn waits_for_other_copy(&self, name: &TableName) -> bool {
+        let has_work = |other: &TableName| self.progress.tables.get(other).is_some_and(|table| table.has_work());
+        self.cascades.plan.intermediates(name).any(|other| other != name && has_work(other))
+    }
+
+    /// Whether a cascade could pass through the rows of the table that are not copied yet, to others that are.
+    pub(super) fn needs_single_chunk(&self, name: &TableName) -> bool {
+        self.progress.comparisons.reason(name).is_none_or(ComparisonReason::holds_changes)
+            && self.cascades.plan.intermediates(name).any(|other| other == name)
+    }
+
+    fn logged_firings(&self, rows: &Rows<'_>) -> Result<Vec<Firing>, CaptureError> {
+        let (plan, mut firings) = (&self.cascades.plan, Vec::new());
+        let format = self.mapped.get(&rows.table_id).and_then(|mapped| mapped.format.as_ref());
+        let Some(format) = format.filter(|_| rows.is_full && rows.checks_foreign_keys) else { return Ok(firings) };
+        let mut keys = plan.of_parent(&format.table.name).iter().map(|at| &plan.keys[*at].key);
+        let has_action = match rows.change {
+            Change::Insert => false,
+            Change::Update => keys.any(|key| key.on_update.is_some()),
+            Change::Delete => keys.any(|key| key.on_delete.is_some()),
+        };
+
+        let (mut input, mut first, mut second) = (Input(&rows.images), RowBuffer::default(), RowBuffer::default());
+        while has_action && !input.is_empty() {
+            let before = first.read_logged(&format.types, &mut input)?;
+            let after = match rows.change {
+                Change::Update => Some(second.read_logged(&format.types, &mut input)?),
+                _ => None,
+            };
+            firings.extend(firings_of(plan, &format.table, &before, after.as_deref(), 1));
+        }
+        Ok(firings)
+    }
+
+    /// If it changes a row, it returns the firing to `pending`, below those that this change causes.
+    async fn change_next_row(
+        &mut self,
+        open: &mut Transaction,
+        mut firing: Firing,
+        pending: &mut Vec<Firing>,
+    ) -> Result<(), CaptureError> {
+        let plan = Arc::clone(&self.cascades.plan);
+        let name = &plan.keys[firing.key].key.child;
+        let Some(place) = plan.of_child(name).iter().position(|key| *key == firing.key) else { return Ok(()) };
+        if firing.search.is_none() {
+            self.prepare_index(open, &firing).await?;
+            let search = |index: &ChildIndex| Some((index.rows.search(place, &firing.old)?, Arc::clone(&index.format)));
+            firing.search = self.cascades.indexes.get(name).and_then(search);
+        }
+
+        let Some((mut search, format)) = firing.search.take() else { return Ok(()) };
+        // A deeper cascade can have discarded or replaced the index.
+        let Some(index) = self.cascades.indexes.get_mut(name).filter(|index| Arc::ptr_eq(&index.format, &format))
+        else {
+            note_missed(&plan, plan.tables_after(firing.key).chain([name]), &mut open.changes.effects);
+            return Ok(());
+        };
+        let Some(row) = index.rows.next_row(&mut search)? else {
+            return index.rows.finish(&search, place, &firing.changed(&firing.old).unwrap_or_default());
+        };
+
+        let (changed, depth) = (firing.changed(&row), firing.depth);
+        firing.search = Some((search, Arc::clone(&format)));
+        pending.push(firing);
+        if changed.as_ref() == Some(&row) {
+            return Ok(());
+        }
+
+        let (before, after) =
+            (values_of(&format.table, &row), changed.as_ref().map(|row| values_of(&format.table, row)));
+        self.write_cascaded(open, &format, &before, after.as_deref()).await;
+        pending.extend(firings_of(&plan, &format.table, &before, after.as_deref(), depth + 1).into_iter().rev());
+        Ok(())
+    }
+
+    /// Afterwards the child of the key has an index, unless none of its rows need the change.
+    async fn prepare_index(&mut self, open: &mut Transaction, firing: &Firing) -> Result<(), CaptureError> {
+        let plan = Arc::clone(&self.cascades.plan);
+        let name = &plan.keys[firing.key].key.child;
+        let Transaction { changes, gtid, .. } = open;
+        // A row that is not copied yet cannot be noted as changed.
+        if self.copier.snapshot_of(name).is_some_and(|snapshot| snapshot.may_lack(gtid, changes.is_xa)) {
+            self.copier.discard_snapshot_of(name);
+        }
+
+        let Some(table) = self.progress.tables.get(name) else { return Ok(()) };
+        let reason = self.progress.comparisons.reason(name);
+        let is_held = reason.is_some_and(ComparisonReason::holds_changes);
+        let has_all_rows = table.is_complete() || (reason.is_some() && !is_held);
+        let is_missed = firing.depth > DEPTH_MAX || changes.effects.contains(&(name.clone(), Effect::MissesRows));
+        let will_be_copied = table.is_stopped || (table.awaits_replacement() && !has_all_rows);
+
+        let is_repaired = |index: &ChildIndex| index.is_for_repair && reason != Some(ComparisonReason::Request);
+        if will_be_copied || is_missed || self.cascades.indexes.get(name).is_some_and(is_repaired) {
+            self.cascades.discard_index(name);
+        }
+        if !(will_be_copied || is_missed || is_held || self.cascades.indexes.contains_key(name)) {
+            self.load_index(name).await?;
+            let topic = self.source.topic_of(name);
+            let unsent = changes.batch.records.iter().filter(|record| *record.topic == *topic);
+            unsent.for_each(|record| self.cascades.note(name, std::slice::from_ref(record)));
+        }
+
+        let has_index = self.cascades.indexes.contains_key(name);
+        if !has_index && !will_be_copied {
+            changes.effects.insert((name.clone(), Effect::MissesRows));
+        }
+        if !has_index || !has_all_rows {
+            note_missed(&plan, plan.tables_after(firing.key), &mut changes.effects);
+        }
+        Ok(())
+    }
+
+    /// Reads the topic, with all records that were emitted before the batch of the open transaction. The table gets no
+    /// index if its topic may lack rows.
+    async fn load_index(&mut self, name: &TableName) -> Result<(), CaptureError> {
+        if self.output.due().is_some() {
+            self.output.flush(&self.progress).await;
+        }
+        self.output.proposed().await;
+        self.context.progress().await?;
+
+        let topic = self.source.topic_of(name);
+        let records = RowIndex::records_of(&self.context, &topic);
+        let estimate = self.catalog.tables.get(name).map_or(0, |table| table.rows_about);
+        let Some(index) = self.new_index(name, records.max(estimate))? else { return Ok(()) };
+
+        info!(source = self.source.name, table = %name, records, "reading the topic of a table, to follow its foreign keys");
+        if let Some(rows) = index.rows.load(&self.context, &self.source, &topic).await? {
+            self.cascades.indexes.insert(name.clone(), ChildIndex { rows, ..index });
+        }
+        Ok(())
+    }
+
+    fn new_index(&self, name: &TableName, rows: u64) -> Result<Option<ChildIndex>, CaptureError> {
+        let Some(table) = self.catalog.tables.get(name) else { return Ok(None) };
+        let used: usize = self.cascades.indexes.values().map(|index| index.rows.memory_bytes()).sum();
+        let (keys, format) = (self.cascades.index_keys(name), table.format(&self.source));
+
+        let memory_bytes_max = MEMORY_BYTES_MAX.saturating_sub(used) / 2;
+        let shapes = format.table.columns.iter().map(|column| (column.name.clone(), column.shape.clone())).collect();
+        let rows = RowIndex::new(&self.context.temporary_files, shapes, keys.clone(), rows, memory_bytes_max)?;
+        let is_for_repair = self.progress.comparisons.reason(name) == Some(ComparisonReason::Request);
+        Ok(Some(ChildIndex { rows, table: Arc::clone(table), format: Arc::new(format), keys, is_for_repair }))
+    }
+}
+
+impl Firing {
+    /// `None` if the row is deleted.
+    fn changed(&self, row: &Cells) -> Option<Cells> {
+        let (assignments, mut row) = (self.assignments.as_ref()?, row.clone());
+        for (column, value) in assignments {
+            match value {
+                Some(value) => row.insert(column.clone(), value.clone()),
+                None => row.remove(column),
+            };
+        }
+        Some(row)
+    }
+}
+
+/// `after` is `None` for a deletion. InnoDB compares bytes here, so a key that only changes its case fires too.
+fn firings_of(
+    plan: &Cascades,
+    parent: &Table,
+    before: &[Value<'_>],
+    after: Option<&[Value<'_>]>,
+    depth: usize,
+) -> Vec<Firing> {
+    let fire = |at: &usize| {
+        let key = &plan.keys[*at].key;
+        let action = if after.is_some() { key.on_update } else { key.on_delete }?;
+        let columns = key.columns.iter().zip(&key.parent_columns);
+
+        let is_changed = |(_, name): &(&String, &String)| {
+            after.is_none_or(|after| value_of(parent, after, name) != value_of(parent, before, name))
+        };
+        columns.clone().find(is_changed)?;
+        let old = columns.clone().map(|(own, name)| Some((own.clone(), value_of(parent, before, name)?.to_vec())));
+        let old = old.collect::<Option<Cells>>()?;
+
+        let assignments = match (action, after) {
+            (Action::SetNull, _) => Some(key.columns.iter().map(|own| (own.clone(), None)).collect()),
+            (Action::Cascade, Some(after)) => {
+                let assign =
+                    |(own, name): (&String, &String)| (own.clone(), value_of(parent, after, name).map(Vec::from));
+                Some(columns.filter(is_changed).map(assign).collect())
+            }
+            (Action::Cascade, None) => None,
+        };
+        Some(Firing { key: *at, old, assignments, depth, search: None })
+    };
+    plan.of_parent(&parent.name).iter().filter_map(fire).collect()
+}
+
+fn value_of<'a>(table: &Table, row: &[Value<'a>], name: &str) -> Option<&'a [u8]> {
+    match row.get(table.columns.iter().position(|column| column.name == name)?)? {
+        Value::Text(text) => Some(*text),
+        _ => None,
+    }
+}
+
+fn values_of<'a>(table: &Table, row: &'a Cells) -> Vec<Value<'a>> {
+    table.columns.iter().map(|column| row.get(&column.name).map_or(Value::Null, |text| Value::Text(text))).collect()
+}
+
+/// A table that has a notice anyway is not compared, because the comparison might never end.
+fn note_missed<'a>(
+    plan: &Cascades,
+    tables: impl Iterator<Item = &'a TableName>,
+    effects: &mut BTreeSet<(TableName, Effect)>,
+) {
+    effects.extend(tables.filter(|name| plan.is_followed(name)).map(|name| (name.clone(), Effect::MissesRows)));
+}

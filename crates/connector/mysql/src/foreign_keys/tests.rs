@@ -1,0 +1,78 @@
+//! Which tables depend on which keys.
+
+use std::sync::Arc;
+
+use daybook_source::{DatabaseSource, TableName};
+
+use super::{Action, Cascades};
+use crate::KIND;
+use crate::catalog::{Catalog, CatalogColumn, CatalogTable};
+use crate::statement::foreign_keys;
+
+fn name(table: &str) -> TableName {
+    TableName { schema: "d".to_owned(), table: table.to_owned() }
+}
+
+/// Each table has the columns `id` and `parent`, and is given with what follows `REFERENCES`.
+fn cascades(tables: &[(&str, &str)], options: &[(&str, &str)]) -> Cascades {
+    let options = [("from", "mysql"), ("connection", "mysql://db/d")].into_iter().chain(options.iter().copied());
+    let options = options.map(|(name, value)| (name, value.to_owned()));
+    let source = DatabaseSource::from_options("my", options, &[KIND.source]).unwrap();
+
+    let mut catalog = Catalog::default();
+    for (own, reference) in tables {
+        let mut table = CatalogTable::new(name(own));
+        table.columns =
+            ["id", "parent"].map(|name| CatalogColumn::new(name.into(), "int".into(), String::new())).into();
+        table.foreign_keys = foreign_keys(&name(own), &format!("FOREIGN KEY (`Parent`) REFERENCES {reference}"));
+        catalog.tables.insert(name(own), Arc::new(table));
+    }
+    Cascades::new(&source, &catalog, |_| true)
+}
+
+fn missing(cascades: &Cascades) -> String {
+    cascades.warnings().map(|(name, _)| name.table.clone()).collect()
+}
+
+const CHAIN: [(&str, &str); 5] = [
+    ("a", ""),
+    ("b", "a (id) ON DELETE CASCADE ON UPDATE CASCADE"),
+    ("c", "b (id) ON DELETE SET NULL"),
+    ("e", "c (id) ON DELETE CASCADE ON UPDATE CASCADE"),
+    ("f", "c (parent) ON UPDATE CASCADE"),
+];
+
+#[test]
+fn keys_are_read_from_a_definition() {
+    let text = "CREATE TABLE `t` (`foreign` int COMMENT 'FOREIGN KEY (a) REFERENCES b (c) ON DELETE CASCADE',
+        CONSTRAINT `x` FOREIGN KEY (`a`) REFERENCES `p` (`id`) ON DELETE NO ACTION ON UPDATE RESTRICT,
+        CONSTRAINT `y` FOREIGN KEY (`a``b`, `c`) REFERENCES `e`.`p` (`f`, `g`) ON DELETE RESTRICT ON UPDATE SET NULL)";
+    let [key] = &foreign_keys(&name("t"), text)[..] else { panic!("one key changes rows") };
+
+    assert_eq!((key.columns.join(" "), key.parent_columns.join(" ")), ("a`b c".to_owned(), "f g".to_owned()));
+    assert_eq!((key.parent.to_string(), key.on_delete, key.on_update), ("e.p".to_owned(), None, Some(Action::SetNull)));
+}
+
+#[test]
+fn an_obstacle_reaches_only_the_tables_that_its_cascade_reaches() {
+    assert_eq!(missing(&cascades(&CHAIN, &[])), "");
+    assert_eq!(missing(&cascades(&CHAIN[1..], &[])), "bcf");
+    assert_eq!(missing(&cascades(&CHAIN, &[("mask", "d.c.parent")])), "cf");
+    assert_eq!(missing(&cascades(&CHAIN, &[("skip", "update, delete")])), "");
+    assert_eq!(missing(&cascades(&CHAIN, &[("snapshot", "never")])), "bcef");
+
+    let cycle =
+        [("a", "b (id) ON DELETE CASCADE"), ("b", "a (id) ON DELETE CASCADE"), ("c", "c (id) ON DELETE CASCADE")];
+    assert_eq!(missing(&cascades(&cycle, &[])), "ab");
+}
+
+#[test]
+fn a_fingerprint_covers_the_keys_before_a_table() {
+    let mut changed = CHAIN;
+    changed[1].1 = "a (id) ON UPDATE CASCADE";
+    let (old, new) = (cascades(&CHAIN, &[]), cascades(&changed, &[]));
+
+    let tables = CHAIN.iter().map(|(table, _)| *table);
+    let differing = tables.filter(|table| old.fingerprint(&name(table)) != new.fingerprint(&name(table)));
+    assert_eq!(String::from_iter(differing), "bcf");
+}
