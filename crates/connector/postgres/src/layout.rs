@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{CatalogColumn, CatalogTable};
 
+const TEXT: u32 = 25;
+const VARCHAR: u32 = 1043;
+
 /// A summary of a table's definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Layout {
@@ -55,8 +58,8 @@ impl Layout {
             last_label,
             partitions: partitions(BY_OID),
             partition_files: partitions(BY_FILE),
-            columns: Hashes::of(table, &table.columns, last_label),
-            key: Hashes::of(table, table.key(), last_label),
+            columns: Hashes::of(table, &table.columns, last_label, None),
+            key: Hashes::of(table, table.key(), last_label, None),
             files: fingerprint(&table.files),
         }
     }
@@ -71,11 +74,18 @@ impl Layout {
     pub fn outdated(&self, table: &CatalogTable) -> Option<ComparisonReason> {
         // A rewrite alone (VACUUM FULL) changes no value, and neither does an altered column alone (SET NOT NULL).
         let is_rewritten = fingerprint(&table.files) != self.files;
-        let differ = |a: Hashes, b: Hashes| a.0 != b.0 || (is_rewritten && a.1 != b.1);
+        let differ = |columns: &[&CatalogColumn], known: Hashes| {
+            let hashes = |widened_by| Hashes::of(table, columns.iter().copied(), self.last_label, widened_by);
+            let now = hashes(None);
+            // One statement can have changed columns from `varchar` to `text`, which keeps their values.
+            let mut widening = columns.iter().filter(|column| column.type_oid == TEXT).map(|column| column.altered_by);
+            let has_other_types = now.0 != known.0 && widening.all(|xid| hashes(Some(xid)).0 != known.0);
+            has_other_types || (is_rewritten && now.1 != known.1)
+        };
         let (old, added): (Vec<_>, Vec<_>) = table.columns.iter().partition(|column| column.number <= self.last);
-        let has_new_values = differ(Hashes::of(table, old, self.last_label), self.columns)
-            || added.iter().any(|column| is_rewritten || column.has_initial_value);
-        if differ(Hashes::of(table, table.key(), self.last_label), self.key) {
+        let has_new_values =
+            differ(&old, self.columns) || added.iter().any(|column| is_rewritten || column.has_initial_value);
+        if differ(&table.key(), self.key) {
             Some(ComparisonReason::Replaced)
         } else if self.partitions.is_some_and(|partitions| !partitions.remain_in(table, BY_OID)) {
             Some(ComparisonReason::Partitions)
@@ -98,10 +108,17 @@ impl Partitions {
 }
 
 impl Hashes {
-    fn of<'c>(table: &CatalogTable, columns: impl IntoIterator<Item = &'c CatalogColumn>, last_label: u32) -> Self {
+    /// The `text` columns that the transaction `widened_by` has altered count as `varchar`.
+    fn of<'c>(
+        table: &CatalogTable,
+        columns: impl IntoIterator<Item = &'c CatalogColumn>,
+        last_label: u32,
+        widened_by: Option<u32>,
+    ) -> Self {
         // A renamed table has another topic.
         let (mut names, mut versions) = (table.name.to_string(), String::new());
         for CatalogColumn { number, name, type_oid, type_parts, altered_by, .. } in columns {
+            let type_oid = if *type_oid == TEXT && widened_by == Some(*altered_by) { VARCHAR } else { *type_oid };
             names.push_str(&format!("|{number}|{name}|{type_oid}"));
             for (_, part) in type_parts.iter().filter(|(oid, _)| *oid <= last_label) {
                 names.push_str(&format!("|{part}"));
