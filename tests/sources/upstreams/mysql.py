@@ -308,6 +308,26 @@ class Scenarios(Answers, Withholding, CapturedDatabase):
         self.wait_for("streaming")
         self.compare("t")
 
+    def check_differences(self):
+        self.sql(f"""CREATE TABLE t (id INT PRIMARY KEY, n INT) PARTITION BY RANGE (id) (PARTITION old VALUES LESS THAN (2), PARTITION new VALUES LESS THAN MAXVALUE);
+            INSERT INTO t SELECT n, 1 FROM {numbers(6)}; CREATE TABLE keyless AS SELECT n FROM t""")
+        self.create(snapshot_chunk_rows=2, tombstones="false")
+        self.compare("t", "keyless")
+        self.daybook.sql(f"CREATE MATERIALIZED VIEW {self.database}.total WITH (topic = '{self.database}.total') AS SELECT sum(n) AS total FROM {self.database}.t")
+
+        def totals():
+            rows = self.daybook.sql(f"SELECT value FROM records('{self.database}.total') WHERE value IS NOT NULL")
+            return {json.loads(row["value"])["total"] for row in rows}
+
+        wait_until(totals, lambda: totals() == {6})
+        self.pause()
+        self.sql("""ALTER TABLE t DROP PARTITION old; UPDATE t SET n = 11 WHERE id = 3;
+            CREATE TABLE shadow AS SELECT * FROM keyless LIMIT 5; RENAME TABLE keyless TO gone, shadow TO keyless; DROP TABLE gone""")
+        self.alter("RESUME")
+        self.compare("t", "keyless")
+        assert (self.operations("t"), self.operations("keyless")) == ("rrrrrrddr", "rrrrrrd"), self.records("t")
+        wait_until(totals, lambda: totals() == {6, 14})
+
     def check_xa(self):
         def prepare(id):
             self.sql(f"XA START 'x{id}', 'ÿ', 7; INSERT INTO t VALUES ({id}); XA END 'x{id}', 'ÿ', 7; XA PREPARE 'x{id}', 'ÿ', 7")

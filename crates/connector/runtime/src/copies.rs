@@ -1,6 +1,6 @@
 //! Keeps a sink from writing the rows of a table that a source has not copied completely (decisions 112 and 142).
 //!
-//! A second copy can begin by emptying the table. A sink that followed it would delete the rows of its target.
+//! During a first copy, the table has only some rows. A sink that followed it would delete the others in its target.
 
 use daybook_shards::ShardClient;
 use daybook_sink_target::TargetError;

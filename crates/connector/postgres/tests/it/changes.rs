@@ -163,7 +163,8 @@ async fn columns_may_change_within_a_transaction() {
         .batch_execute("CREATE TABLE t (id int PRIMARY KEY, a int, b text); INSERT INTO t VALUES (1, 1, 'x')")
         .await
         .unwrap();
-    let mut consumer = CaptureConsumer::new(&postgres, &[]);
+    // Otherwise a comparison would replace the changes of this transaction.
+    let mut consumer = CaptureConsumer::new(&postgres, &[("snapshot", "never")]);
     consumer.catch_up(&client).await;
     let from = consumer.records.len();
     client

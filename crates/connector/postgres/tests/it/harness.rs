@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_database::{Changes, Mark, OutboxEvent, Record};
+use daybook_database::{Changes, Destination, Mark, Operation, OutboxEvent, Record, RowTemplate};
 use daybook_postgres::{Capture, CaptureError};
 use daybook_source::{DatabaseSource, SourceStatus, TableStop};
 use daybook_test_postgres::Postgres;
@@ -31,6 +31,8 @@ pub struct CaptureConsumer {
     progress: Bytes,
     /// The records of an unfinished transaction.
     open: Vec<Record>,
+    /// The records of the second copies.
+    copied: Vec<Record>,
     pub records: Vec<Record>,
     pub events: Vec<OutboxEvent>,
     /// Allows duplicate rows, and changes to rows that have not been copied yet.
@@ -48,7 +50,18 @@ impl CaptureConsumer {
         let (status_out, status) = watch::channel(SourceStatus::default());
         let (open, records, events) = (Vec::new(), Vec::new(), Vec::new());
         let progress = Bytes::new();
-        Self { source, capture: None, status, status_out, progress, open, records, events, repeats: false }
+        Self {
+            source,
+            capture: None,
+            copied: Vec::new(),
+            status,
+            status_out,
+            progress,
+            open,
+            records,
+            events,
+            repeats: false,
+        }
     }
 
     /// Resumes from the stored progress, as after a crash.
@@ -73,7 +86,18 @@ impl CaptureConsumer {
         }
         let capture = self.capture.as_mut().unwrap();
         let step = timeout(WAIT_MAX, capture.next()).await.expect("a step comes")?;
+        let keeper = capture.keeper();
         for record in step.records {
+            let compared = step.comparisons.iter().find(|table| *table.topic == *record.topic);
+            match record.destination {
+                Destination::NewCopy => self.copied.retain(|other| other.topic != record.topic),
+                Destination::Copy | Destination::Both => self.copied.push(record.clone()),
+                Destination::Topic => {}
+            }
+            if !record.destination.reaches_topic() || compared.is_some_and(|table| table.reason.holds_changes()) {
+                continue;
+            }
+
             let mut before = self.records.iter().chain(&self.open);
             if !record.is_beginning || before.any(|other| other.topic == record.topic) {
                 self.open.push(record);
@@ -82,10 +106,24 @@ impl CaptureConsumer {
         self.events.extend(step.events);
         if !step.is_open {
             self.records.append(&mut self.open);
+            for table in &step.comparisons {
+                table.template.iter().for_each(|template| self.publish_difference(&table.topic, template));
+            }
             self.progress = step.progress;
-            capture.keeper().kept(step.mark);
+            keeper.kept(step.mark);
         }
         Ok(step.mark)
+    }
+
+    /// For a table with a key.
+    fn publish_difference(&mut self, topic: &str, template: &RowTemplate) {
+        let (stored, copied) = (self.rows(topic), replay(&self.copied, topic, false));
+        for key in stored.keys().filter(|key| !copied.contains_key(*key)) {
+            self.records.push(template.record(Operation::Delete, Some(key.as_bytes()), &[]));
+        }
+        for (key, row) in copied.iter().filter(|(key, row)| stored.get(*key) != Some(*row)) {
+            self.records.push(template.record(Operation::Read, Some(key.as_bytes()), row.to_string().as_bytes()));
+        }
     }
 
     /// Runs until the capture fails and returns the error.
@@ -132,36 +170,40 @@ impl CaptureConsumer {
     fn has_come_to(&self, lsn: u64) -> bool {
         let progress: Value = serde_json::from_slice(&self.progress).unwrap_or_default();
         let tables = progress["tables"].as_object().into_iter().flatten();
-        self.lsn() >= lsn && tables.into_iter().all(|(_, table)| table.get("r").is_none() && table.get("g").is_none())
+        self.lsn() >= lsn && tables.into_iter().all(|(_, table)| table.get("r").is_none())
     }
 
     /// Reconstructs a table's rows from the records of a topic, by key. Each change must be consistent with the
     /// existing rows.
     pub fn rows(&self, topic: &str) -> BTreeMap<String, Value> {
-        let mut rows = BTreeMap::new();
-        for record in self.records.iter().filter(|record| &*record.topic == topic) {
-            let Some(value) = &record.value else { continue };
-            let change: Value = serde_json::from_slice(value).unwrap();
-            let key = || String::from_utf8(record.key.clone().expect("the table has a key").to_vec()).unwrap();
-            match change["op"].as_str().unwrap() {
-                op @ ("r" | "c") => {
-                    let before = rows.insert(key(), change["after"].clone());
-                    assert!(before.is_none() || (self.repeats && op == "r"), "there twice: {change}");
-                }
-                "u" | "d" if self.repeats && !rows.contains_key(&key()) => {}
-                "u" => {
-                    let row = rows.get_mut(&key()).unwrap_or_else(|| panic!("changed before it was there: {change}"));
-                    for (column, value) in change["after"].as_object().unwrap() {
-                        row[column] = value.clone();
-                    }
-                }
-                "d" => assert!(rows.remove(&key()).is_some(), "deleted without having been there: {change}"),
-                "t" => rows.clear(),
-                other => panic!("unknown operation {other}"),
-            }
-        }
-        rows
+        replay(&self.records, topic, self.repeats)
     }
+}
+
+fn replay(records: &[Record], topic: &str, repeats: bool) -> BTreeMap<String, Value> {
+    let mut rows = BTreeMap::new();
+    for record in records.iter().filter(|record| &*record.topic == topic) {
+        let Some(value) = &record.value else { continue };
+        let change: Value = serde_json::from_slice(value).unwrap();
+        let key = || String::from_utf8(record.key.clone().expect("the table has a key").to_vec()).unwrap();
+        match change["op"].as_str().unwrap() {
+            op @ ("r" | "c") => {
+                let before = rows.insert(key(), change["after"].clone());
+                assert!(before.is_none() || (repeats && op == "r"), "there twice: {change}");
+            }
+            "u" | "d" if repeats && !rows.contains_key(&key()) => {}
+            "u" => {
+                let row = rows.get_mut(&key()).unwrap_or_else(|| panic!("changed before it was there: {change}"));
+                for (column, value) in change["after"].as_object().unwrap() {
+                    row[column] = value.clone();
+                }
+            }
+            "d" => assert!(rows.remove(&key()).is_some(), "deleted without having been there: {change}"),
+            "t" => rows.clear(),
+            other => panic!("unknown operation {other}"),
+        }
+    }
+    rows
 }
 
 /// The major version of PostgreSQL, as 17.

@@ -27,7 +27,7 @@ fn reads(consumer: &CaptureConsumer, topic: &str) -> usize {
 
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_copied_again_during_changes() {
+async fn a_comparison_during_changes_and_restarts_finds_no_false_difference() {
     const ROWS: usize = 3000;
     let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
@@ -41,7 +41,6 @@ async fn rows_are_copied_again_during_changes() {
     let mut consumer = CaptureConsumer::new(&postgres, &[("snapshot_chunk_rows", "100")]);
     consumer.catch_up(&client).await;
     assert_eq!(reads(&consumer, "shop.public.t"), ROWS);
-    consumer.repeats = true;
     consumer.alter(copied(consumer.source(), "t"));
     let writer = connect(&postgres).await;
     let writing = tokio::spawn(async move {
@@ -62,7 +61,7 @@ async fn rows_are_copied_again_during_changes() {
     writing.await.unwrap();
     consumer.catch_up(&client).await;
     assert_same(&consumer, &client, "t").await;
-    assert!(reads(&consumer, "shop.public.t") > ROWS + ROWS / 2, "{}", reads(&consumer, "shop.public.t"));
+    assert_eq!(reads(&consumer, "shop.public.t"), ROWS);
 }
 
 #[requires(postgres)]
@@ -252,8 +251,13 @@ async fn rows_follow_changes_that_the_stream_omits() {
         ("ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'", 3),
         ("ALTER TYPE pair ADD ATTRIBUTE c int", 3),
         ("ALTER TABLE t ALTER g DROP EXPRESSION", 3),
-        ("ALTER TABLE t DETACH PARTITION t1", 2),
-        ("DROP TABLE t3", 1),
+        ("ALTER TABLE t DETACH PARTITION t1", 0),
+        ("DROP TABLE t3", 0),
+        (
+            "CREATE TABLE t5 (LIKE t); INSERT INTO t5 (id, g) VALUES (5, 5); ALTER TABLE t5 ADD PRIMARY KEY (id);
+             ALTER TABLE t ATTACH PARTITION t5 FOR VALUES IN (5)",
+            1,
+        ),
     ] {
         let before = reads(&consumer, "shop.public.t");
         client.batch_execute(change).await.unwrap();
@@ -284,9 +288,13 @@ async fn a_key_change_that_is_not_yet_visible_keeps_its_large_value() {
     let writing = tokio::spawn(async move {
         writer.batch_execute("DELETE FROM t WHERE id = 2; UPDATE t SET id = 2").await.unwrap();
     });
-    while consumer.rows("shop.public.t").len() == 2 {
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    while client.query_one(waiting, &[]).await.unwrap().get::<_, i64>(0) == 0 {}
+    let target = wal_lsn(&client).await;
+    while consumer.lsn() < target {
         consumer.step().await.unwrap();
     }
+    assert_eq!(consumer.rows("shop.public.t").len(), 2, "the change waits for the comparison");
     client.batch_execute("ALTER SYSTEM RESET synchronous_standby_names").await.unwrap();
     client.batch_execute("SELECT pg_reload_conf()").await.unwrap();
     writing.await.unwrap();

@@ -39,10 +39,12 @@ async fn a_copy_is_reported_and_does_not_empty_the_target_of_a_sink() {
     pair.expect_notices(&format!("SELECT count(*) FROM t AS OF LSN {during}"), &[INCOMPLETE]).await;
     pair.expect("SELECT n FROM counts", &["100"]).await;
 
-    // This copy begins by emptying the table.
+    // A second copy keeps the rows until it has ended.
     rows(&holder, HOLD_COPIES).await;
     rows(&pair.there, "ALTER PUBLICATION daybook_shop DROP TABLE t; DELETE FROM t WHERE id = 1").await;
-    pair.expect_notices("SELECT count(*) FROM t", &[INCOMPLETE]).await;
+    let notice = "\"t\" can be out of date: its source is comparing a table with the database";
+    pair.expect_notices("SELECT count(*) FROM t", &[notice]).await;
+    assert_eq!(rows(&pair.here, "SELECT count(*) FROM t").await, ["100"]);
     rows(&holder, "COMMIT").await;
     pair.expect("SELECT n FROM counts", &["100", "99"]).await;
     pair.expect("SELECT state FROM daybook.sinks", &["running"]).await;
@@ -89,8 +91,10 @@ async fn every_member_reports_a_copy_and_a_pause() {
     rows(&here, &(create_source(&postgres, "") + " FOR ALL TABLES")).await;
     expect(&[]).await;
 
-    rows(&there, HOLD_COPIES).await;
-    rows(&here, "ALTER SOURCE shop COPY TABLE t").await;
+    // The topic has no records, so the next copy is a first one.
+    let holder = upstream(&postgres).await;
+    rows(&holder, HOLD_COPIES).await;
+    rows(&there, "ALTER PUBLICATION daybook_shop DROP TABLE t").await;
     expect(&[INCOMPLETE]).await;
     rows(&here, "ALTER SOURCE shop PAUSE").await;
     expect(&["\"t\" is incomplete: its source has not copied all rows, and is paused"]).await;
@@ -99,9 +103,10 @@ async fn every_member_reports_a_copy_and_a_pause() {
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_dropped_during_a_copy_leaves_the_target_of_a_sink_unchanged() {
-    let setup = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 100);
-        CREATE TABLE whole (id int PRIMARY KEY); INSERT INTO whole VALUES (1)";
-    let pair = Pair::start(setup, "").await;
+    let pair = Pair::start("CREATE TABLE whole (id int PRIMARY KEY); INSERT INTO whole VALUES (1)", "").await;
+    let holder = upstream(&pair.postgres).await;
+    rows(&holder, HOLD_COPIES).await;
+    rows(&pair.there, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 100)").await;
     rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
     rows(
         &pair.here,
@@ -109,13 +114,12 @@ async fn a_source_that_is_dropped_during_a_copy_leaves_the_target_of_a_sink_unch
     )
     .await;
     rows(&pair.here, "CREATE TABLE counts (n int) FROM TOPIC counts").await;
-    pair.expect("SELECT n FROM counts", &["100"]).await;
-    pair.expect_notices("SELECT * FROM whole", &[]).await;
-
-    let holder = upstream(&pair.postgres).await;
-    rows(&holder, HOLD_COPIES).await;
-    rows(&pair.there, "ALTER PUBLICATION daybook_shop DROP TABLE t; DELETE FROM t WHERE id = 1").await;
     pair.expect_notices("SELECT count(*) FROM t", &[INCOMPLETE]).await;
+
+    // This table stays complete during its second copy.
+    rows(&pair.there, "ALTER PUBLICATION daybook_shop DROP TABLE whole").await;
+    let notice = "\"whole\" can be out of date: its source is comparing a table with the database";
+    pair.expect_notices("SELECT * FROM whole", &[notice]).await;
     rows(&pair.here, "DROP SOURCE shop").await;
     rows(&holder, "COMMIT").await;
 
@@ -123,11 +127,11 @@ async fn a_source_that_is_dropped_during_a_copy_leaves_the_target_of_a_sink_unch
     let notice = "\"t\" is incomplete: its table is no longer captured, and not all rows were copied";
     pair.expect_notices("SELECT count(*) FROM t", &[notice]).await;
     pair.expect("SELECT state, last_error LIKE '%no longer captured%' FROM daybook.sinks", &["failed|t"]).await;
-    assert_eq!(rows(&pair.here, "SELECT n FROM counts").await, ["100"]);
+    assert!(rows(&pair.here, "SELECT n FROM counts").await.is_empty());
 
     rows(&pair.here, "CREATE SINK of_whole FROM whole INTO TOPIC").await;
     rows(&pair.here, "WAIT FOR SINK of_whole TIMEOUT 60000").await;
 
     pair.create_source("").await;
-    pair.expect("SELECT n FROM counts", &["100", "99"]).await;
+    pair.expect("SELECT n FROM counts", &["100"]).await;
 }

@@ -5,6 +5,7 @@ mod alterations;
 mod comparisons;
 mod completeness;
 mod connections;
+mod differences;
 mod failovers;
 mod harness;
 mod inheritance;
