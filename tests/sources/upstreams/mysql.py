@@ -125,6 +125,8 @@ class CapturedDatabase(Upstream):
 
 
 class Scenarios(Answers, Withholding, CapturedDatabase):
+    long_scenarios = ("lost_transactions",)
+
     def check_all_types(self):
         insert, compare = self.create_types()
         insert(0)
@@ -501,9 +503,53 @@ class Scenarios(Answers, Withholding, CapturedDatabase):
             self.kill()
             self.directory, self.port, self.processes = replica.directory, replica.port, replica.processes
 
-        self.sql("STOP REPLICA; SET GLOBAL read_only = OFF; INSERT INTO t VALUES (3)")
+        self.sql("STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = OFF; INSERT INTO t VALUES (3)")
         self.compare("t")
         assert set(self.operations("t")) == {"c"} and "comparison" not in (self.status()["warnings"] or "")
+
+    def check_lost_transactions(self):
+        """A lagging replica is promoted, and the outbox loses no event. Then the address leads to another database."""
+        def write(server, n):
+            server.sql(f"INSERT INTO t VALUES ({n}); INSERT INTO outbox VALUES ({n}, 'crate', '1', '{n}', '{{}}'); DELETE FROM outbox")
+
+        schema = "CREATE TABLE t (n INT PRIMARY KEY); CREATE TABLE outbox (id INT PRIMARY KEY, aggregatetype TEXT, aggregateid TEXT, type TEXT, payload TEXT)"
+        self.sql(schema)
+        self.kill()
+        replica = type(self)(self.directory / "lagging", self.certificates)
+        shutil.copytree(self.directory / "data", replica.directory / "data", ignore=shutil.ignore_patterns("auto.cnf"))
+        self.start()
+        try:
+            replica.database = self.database
+            replica.start("--read-only")
+            url = self.url().replace("@", f"@127.0.0.1:{replica.port},")
+            self.create(connection=url, outbox=f"{self.database}.outbox", tables=f"{self.database}.*")
+            write(self, 1)
+            self.catch_up()
+            for n in range(2, 6):
+                write(replica, n)
+        finally:
+            self.kill()
+            self.directory, self.port, self.processes = replica.directory, replica.port, replica.processes
+
+        self.wait_for("retrying", "read-only")
+        self.sql("SET GLOBAL read_only = OFF")
+        self.compare("t")
+        assert "lacks transactions" in self.status()["warnings"]
+        assert [row["type"] for row in self.daybook.sql("SELECT type FROM events('crate') ORDER BY version")] == list("12345")
+
+        self.pause()
+        self.kill()
+        shutil.rmtree(self.directory / "data")
+        name, self.database = self.database, None
+        self.start()
+        self.sql(f"CREATE DATABASE {name}; CREATE TABLE {name}.marks (id INT PRIMARY KEY)")
+        self.database = name
+        self.sql(schema)
+        self.alter("RESUME")
+        self.wait_for("stopped", "another database")
+        assert len(self.rows("t")) == 4
+        self.daybook.sql(self.status()["remedy"].partition(" run ")[2])
+        self.compare("t")
 
     def check_other_gtids(self):
         """This is last, because a server keeps its tags."""
