@@ -351,8 +351,8 @@ impl Own<'_> {
             let name = TableName { schema: schema.clone(), table: table.clone() };
             let error = CaptureError::new(format!("the user {user} must be owner of {name} to publish it"));
             let remedy = format!(
-                "GRANT {owner} TO {user}, or name an existing publication with the option publication, or add the \
-                 table to the option exclude_tables."
+                "Make {user} its owner or a member of {owner}, or name an existing publication with the option \
+                 publication, or add the table to the option exclude_tables."
             );
             Some((name, error.remedy(remedy)))
         };

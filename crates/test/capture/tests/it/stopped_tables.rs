@@ -24,7 +24,7 @@ async fn a_table_without_rights_stops_alone() {
     pair.expect(STOPPED, &["scratch", "tmp_1"]).await;
     pair.change("INSERT INTO orders VALUES (1)").await;
     pair.agree("SELECT * FROM orders").await;
-    let status = "SELECT state, stopped_tables, warnings LIKE '%GRANT analyst TO app%' FROM daybook.sources";
+    let status = "SELECT state, stopped_tables, warnings LIKE '%a member of analyst%' FROM daybook.sources";
     pair.expect(status, &["streaming|2|t"]).await;
 
     rows(&pair.here, "ALTER SOURCE shop SET (exclude_tables = '*.tmp_*')").await;
