@@ -172,9 +172,11 @@ fn a_view_is_not_blamed_for_a_signal_from_outside() {
     ends(0, "another process", || {
         // Linux prefers the thread whose id was given.
         let this_thread = std::fs::read_link("/proc/thread-self").unwrap();
-        let kill = format!("kill -SEGV {}", this_thread.file_name().unwrap().display());
+        let kill = format!("read line; kill -SEGV {}", this_thread.file_name().unwrap().display());
         view(7).run(|| {
-            Command::new("sh").args(["-c", &kill]).status().unwrap();
+            // Starting a process takes locks that the report can need. So the signal waits until the input is closed.
+            let mut shell = Command::new("sh").args(["-c", &kill]).stdin(std::process::Stdio::piped()).spawn().unwrap();
+            shell.wait().unwrap();
             thread::sleep(TEST_TIMEOUT);
         });
     });
