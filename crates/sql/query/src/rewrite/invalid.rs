@@ -198,6 +198,10 @@ fn check_call(function: &mut Function) -> Result<(), SqlError> {
     if name == "row" && list.args.is_empty() {
         return Err(SqlError::unsupported("a row must have at least one column"));
     }
+    if matches!(&*name, "percentile_cont" | "percentile_disc") && function.within_group.is_empty() {
+        let message = format!("WITHIN GROUP is required for ordered-set aggregate {name}");
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+    }
     if !function.within_group.is_empty() && !list.clauses.is_empty() {
         return Err(SqlError::syntax("cannot use multiple ORDER BY clauses with WITHIN GROUP"));
     }

@@ -35,6 +35,12 @@ fn the_order_of_a_subquery_reaches_the_client_but_not_a_materialized_view() {
 }
 
 #[test]
+fn a_percentile_needs_within_group() {
+    let error = rows_in(&context("UTC"), "SELECT percentile_cont(k, 0.5) FROM m").unwrap_err();
+    assert_eq!(error.sqlstate, "42809");
+}
+
+#[test]
 fn a_sum_of_more_than_38_digits_is_an_error() {
     let from = "FROM (SELECT g, 9.5e34::numeric(38, 2) AS n FROM generate_series(1, 72) g) s";
     for (sum, rest) in [
