@@ -32,6 +32,27 @@ pub trait Connectors: Send + Sync + 'static {
         None
     }
 
+    /// The names of the definitions that it reads without depending on them.
+    fn further_inputs(&self, _stored: &Definition) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The last changes of the connector `name` and of all that it reads. A run ends when they change.
+    fn versions_of(&self, name: &str, definitions: &Definitions) -> DefinitionVersions {
+        let further = definitions.get(name).map(|stored| self.further_inputs(stored)).unwrap_or_default();
+        let mut ahead = Vec::from_iter(further.iter().map(String::as_str).chain([name]));
+
+        let mut versions = BTreeMap::new();
+        while let Some(name) = ahead.pop() {
+            if let Some(found) = definitions.get(name)
+                && versions.insert(name.to_owned(), found.altered).is_none()
+            {
+                ahead.extend(found.uses.iter().map(String::as_str));
+            }
+        }
+        versions
+    }
+
     /// `None` if there is nothing to run. The runner must propose only in `term`.
     fn prepare(
         self: &Arc<Self>,
@@ -132,7 +153,9 @@ impl<C: Connectors> Supervisor<C> {
 
         runs.by_name.retain(|name, run| {
             let is_same = definitions.get(name).is_some_and(|found| found.id == run.id);
-            run.stop.take_if(|_| !is_same || Some(run.term) != term || run.versions != versions_of(name, &definitions));
+            run.stop.take_if(|_| {
+                !is_same || Some(run.term) != term || run.versions != self.environment.versions_of(name, &definitions)
+            });
             run.stop.is_some() || run.ended.has_changed().is_ok()
         });
         self.environment.clean_up(&definitions);
@@ -165,7 +188,7 @@ impl<C: Connectors> Supervisor<C> {
         definitions: &Definitions,
         previous: Vec<watch::Receiver<()>>,
     ) -> Option<Run<C::Api>> {
-        let versions = versions_of(&stored.name, definitions);
+        let versions = self.environment.versions_of(&stored.name, definitions);
         let (api, runner) = self.environment.prepare(stored, term, &versions)?;
         let ((stop, stopped), (running, ended)) = (oneshot::channel(), watch::channel(()));
 
@@ -195,16 +218,4 @@ async fn all_ended(ends: impl IntoIterator<Item = watch::Receiver<()>>) {
         // Nothing is sent, so this returns when the sender is dropped.
         let _ = ended.changed().await;
     }
-}
-
-fn versions_of(name: &str, definitions: &Definitions) -> DefinitionVersions {
-    let (mut ahead, mut versions) = (vec![name], BTreeMap::new());
-    while let Some(name) = ahead.pop() {
-        if let Some(found) = definitions.get(name)
-            && versions.insert(name.to_owned(), found.altered).is_none()
-        {
-            ahead.extend(found.uses.iter().map(String::as_str));
-        }
-    }
-    versions
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
 use daybook_shards::{Cut, ShardClient};
+use daybook_sink::SinkState;
 use daybook_sink_target::{Origin, RefusedRow, SinkBatch, TargetError};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use daybook_view::{RecordQuery, RecordRows};
@@ -37,7 +38,7 @@ pub(crate) async fn run(
     query: Option<Box<RecordQuery>>,
 ) -> Result<Infallible, Fault> {
     let shard = connection.log.shard.clone();
-    let writer = Writer::resume(connection, xxhash_rust::xxh3::xxh3_64(topic.as_bytes()), Some(topic)).await?;
+    let writer = Writer::resume_appends(connection, topic).await?;
     let mut sink = Appends { writer, shard, topic, query, next_partition: 0 };
 
     // A sink that never reaches the end of the topic still reaches this earlier cut.
@@ -47,6 +48,7 @@ pub(crate) async fn run(
         sink.writer.read_requests().await?;
         if sink.retry(cut.lsn).await? {
             sink.writer.end_round(true).await?;
+            sink.writer.report(SinkState::Running, None).await?;
             continue;
         }
 
@@ -57,6 +59,7 @@ pub(crate) async fn run(
             goal = cut.clone();
         }
         sink.writer.end_round(has_read).await?;
+        sink.writer.report(SinkState::Running, None).await?;
         sink.handle_erasures().await?;
 
         if is_behind {
@@ -121,7 +124,7 @@ impl Appends {
             (self.writer.position.offsets[index], passed) = (next.0, 0);
         }
 
-        let rows = concat_batches(self.writer.connection.keys.schema(), &parts)?;
+        let rows = concat_batches(self.writer.connection.tables[0].keys.schema(), &parts)?;
         self.send(&rows, &origins, cut.lsn, false).await?;
         Ok((!parts.is_empty(), passed < ends.len()))
     }
@@ -245,8 +248,15 @@ impl Appends {
             let (waiting, chosen): (Vec<_>, Vec<_>) =
                 (0..origins.len()).partition(|row| keys[*row].is_some_and(|key| blocked.contains(&key)));
             self.writer
-                .write(&batch, &chosen, waiting.into_iter().map(|row| (row, RefusedRow::WAITING.to_owned())).collect())
+                .write(
+                    0,
+                    &batch,
+                    &chosen,
+                    waiting.into_iter().map(|row| (row, RefusedRow::WAITING.to_owned())).collect(),
+                )
                 .await?;
+            // The next batch must know which keys are parked.
+            self.writer.flush().await?;
         }
         Ok(())
     }

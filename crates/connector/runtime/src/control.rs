@@ -1,5 +1,6 @@
 //! Answers the statements about sinks. All except `VERIFY` use only the log, and so work on every member.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +9,10 @@ use async_trait::async_trait;
 use daybook_command::SinkChange;
 use daybook_lifecycle::Supervisor;
 use daybook_shards::{DefinitionKind, ShardClient, StoredSink};
-use daybook_sink::{ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkState, SinkStatus, Verification};
-use daybook_sink_target::{SinkMode, TargetKind};
+use daybook_sink::{
+    ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkOptions, SinkState, SinkStatus, Verification,
+};
+use daybook_sink_target::{SinkMode, TargetGroup, TargetKind};
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Lsn, TimestampMs};
@@ -82,7 +85,8 @@ impl Sinks {
         // After a failure, the target can also lack rows that were committed.
         let since = since.into_iter().chain(report.failed_at).min();
         let own_lag_ms = since.map_or(0, |time| u64::try_from(self.shard().now().0 - time.0).unwrap_or(0));
-        let view_lag_ms = self.0.environment.views.view_of_sink(sink).map_or(0, |view| view.status().lag_ms);
+        let views = self.0.environment.views.views_of_sink(sink);
+        let view_lag_ms = views.iter().map(|view| view.status().lag_ms).max().unwrap_or(0);
 
         Ok(SinkStatus {
             name: sink.name.clone(),
@@ -104,7 +108,9 @@ impl Sinks {
     ) -> Option<Option<TimestampMs>> {
         let committed = progress.committed.as_ref()?;
         let Some(needed) = &stored.needed else {
-            return self.0.environment.views.view_of_sink(sink)?.first_change_after(committed.lsn);
+            let views = self.0.environment.views.views_of_sink(sink);
+            let times: Option<Vec<_>> = views.iter().map(|view| view.first_change_after(committed.lsn)).collect();
+            return Some(times?.into_iter().flatten().min());
         };
 
         let offsets = committed.offsets.iter().copied().chain(std::iter::repeat(0));
@@ -114,6 +120,30 @@ impl Sinks {
         Some(self.shard().cuts_after(committed.lsn, vec![needed.topic], 1)?.first().map(|cut| cut.time))
     }
 
+    /// For a sink with several tables, their names by their ids. It is empty while the sink cannot be planned.
+    fn table_names(&self, name: &str) -> Result<BTreeMap<String, String>, SqlError> {
+        let plans = self.0.environment.plans(self.definition(name)?.sink()?).unwrap_or_default();
+        Ok(plans.into_iter().filter_map(|plan| Some((plan.table.id, plan.table.name?.to_string()))).collect())
+    }
+
+    /// Checks and prepares the target without a claim. `None` for a topic of this cluster.
+    async fn open_target(
+        &self,
+        sink: &SinkDefinition,
+        options: &SinkOptions,
+    ) -> Result<Option<Box<dyn TargetGroup>>, SqlError> {
+        let plans = self.0.environment.plans(sink)?;
+        let (kind, specs) = self.0.environment.targets_of(sink, &plans, options)?;
+        let inputs = Vec::from_iter(plans.into_iter().flat_map(|plan| plan.topics));
+        if let Some(kind) = kind {
+            return connect(kind, specs).await.map(Some).map_err(|error| redacted(error.into(), options));
+        }
+
+        self.refuse_second_writer(sink, specs[0].mode)?;
+        topic_target::prepare(self.shard(), &sink.name, &specs[0], &inputs).await?;
+        Ok(None)
+    }
+
     /// A writer of upserts deletes the keys that it does not have.
     fn refuse_second_writer(&self, sink: &SinkDefinition, mode: SinkMode) -> Result<(), SqlError> {
         let (views, definitions) = (&self.0.environment.views, self.0.environment.views.definitions());
@@ -121,7 +151,7 @@ impl Sinks {
             .sinks()
             .filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
 
-        if others.any(|other| mode == SinkMode::Upsert || views.view_of_sink(other).is_some())
+        if others.any(|other| mode == SinkMode::Upsert || !views.views_of_sink(other).is_empty())
             || views.all().iter().any(|view| view.status().topic.as_deref() == sink.written_topic())
         {
             return Err(SqlError::invalid_parameter("another sink or a view already writes to this topic")
@@ -134,28 +164,22 @@ impl Sinks {
 #[async_trait]
 impl SinkControl for Sinks {
     fn view_needed(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError> {
+        if sink.input.has_several_tables() {
+            return Ok(None);
+        }
         let feed = self.0.environment.plan(sink)?.feed;
         Ok(if let SinkFeed::NewView(select) = feed { Some(select) } else { None })
     }
 
     async fn check(&self, sink: &SinkDefinition, _: bool) -> Result<Vec<String>, SqlError> {
-        let environment = &self.0.environment;
-        let options = environment.options_of(sink)?;
-        let ((kind, spec), inputs) = {
-            let plan = environment.plan(sink)?;
-            (environment.target_of(sink, &plan, &options)?, plan.topics)
-        };
+        let options = self.0.environment.options_of(sink)?;
+        Ok(self.open_target(sink, &options).await?.map(|target| target.notices()).unwrap_or_default())
+    }
 
-        let checked = if let Some(kind) = kind {
-            connect(kind, spec).await.map(drop).map_err(Fault::from)
-        } else {
-            self.refuse_second_writer(sink, spec.mode)?;
-            topic_target::prepare(self.shard(), &sink.name, &spec, &inputs).await.map(drop)
-        };
-        checked
-            .map_err(SqlError::from)
-            .map_err(|error| SqlError { message: options.redact(&error.message), ..error })?;
-        Ok(Vec::new())
+    async fn finish(&self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+        let options = self.0.environment.options_of(sink)?;
+        let Some(mut target) = self.open_target(sink, &options).await? else { return Ok(Vec::new()) };
+        target.finish().await.map_err(|error| redacted(error.into(), &options))
     }
 
     fn statuses(&self) -> Result<Vec<SinkStatus>, SqlError> {
@@ -163,11 +187,15 @@ impl SinkControl for Sinks {
     }
 
     fn parked(&self, name: &str) -> Result<Vec<ParkedRow>, SqlError> {
-        let rows = self.shard().parked_rows(name.to_owned()).into_iter().map(|(id, stored)| {
-            let Parked { is_delete, lsn, time, shown, reason, .. } = Parked::decode(&stored.row)?;
+        let stored = self.shard().parked_rows(name.to_owned());
+        let tables = if stored.is_empty() { BTreeMap::new() } else { self.table_names(name)? };
+
+        let rows = stored.into_iter().map(|(id, stored)| {
+            let Parked { row, is_delete, lsn, time, shown, reason, .. } = Parked::decode(&stored.row)?;
+            let table = row.table().and_then(|id| tables.get(id).cloned());
             let is_complete = serde_json::from_str::<serde::de::IgnoredAny>(&shown).is_ok();
             let row = if is_complete { shown } else { serde_json::json!({ "beginning": shown }).to_string() };
-            Ok(ParkedRow { id, lsn, parked_at: time, is_delete, row, reason })
+            Ok(ParkedRow { id, lsn, parked_at: time, table, is_delete, row, reason })
         });
         rows.collect()
     }
@@ -182,7 +210,7 @@ impl SinkControl for Sinks {
 
     async fn verify(&self, name: &str, repairs: bool) -> Result<Verification, SqlError> {
         let sink = self.definition(name)?.sink()?.clone();
-        if self.0.environment.views.view_of_sink(&sink).is_none() {
+        if !sink.input.has_several_tables() && self.0.environment.views.views_of_sink(&sink).is_empty() {
             return Err(SqlError::unsupported(format!("sink \"{name}\" appends, and only upserts can be verified")));
         }
 
@@ -223,4 +251,9 @@ impl SinkControl for Sinks {
             let _ = timeout(FLUSH_DELAY, self.shard().wait_applied(applied.next())).await;
         }
     }
+}
+
+fn redacted(fault: Fault, options: &SinkOptions) -> SqlError {
+    let error = SqlError::from(fault);
+    SqlError { message: options.redact(&error.message), ..error }
 }

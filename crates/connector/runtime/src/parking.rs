@@ -2,8 +2,12 @@
 //!
 //! An upsert is parked as its key and an append as its offset, so a retry reads the row again, whatever its size and its
 //! columns are by then. A row that is sent again stays in the log until that write is committed.
+//!
+//! A refused row is sent again without a request, after pauses that double. All pauses end at multiples of their length, so
+//! rows that the target accepts only together are also sent together.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_shards::StoredParkedRow;
@@ -15,6 +19,7 @@ use uuid::Uuid;
 
 use crate::fault::Fault;
 use crate::progress::unreadable;
+use crate::table_progress::ONLY_TABLE;
 
 const FORMAT_VERSION: u8 = 1;
 const ROWS_MAX: usize = 10_000;
@@ -23,6 +28,9 @@ const BYTES_MAX: usize = 16 * 1024 * 1024;
 const TEXT_BYTES_MAX: usize = 1024;
 /// How many parked appends a position names. Every commit stores them in the target.
 const LISTED_MAX: usize = 32;
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The pause grows to about four minutes.
+const RETRY_DOUBLINGS_MAX: u32 = 8;
 const LOST_REASON: &str = "it was parked in entries that a restore has lost; retry it to see its data and the reason";
 /// The ordinal of a parked record whose rows are unknown.
 pub(crate) const WHOLE_RECORD: u32 = u32::MAX;
@@ -31,6 +39,8 @@ pub(crate) const WHOLE_RECORD: u32 = u32::MAX;
 pub(crate) enum RowId {
     Upsert(RowKey),
     Append(Origin),
+    /// An upsert of a sink with several tables, with the id of its table.
+    TableUpsert(String, RowKey),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -52,11 +62,38 @@ pub(crate) struct Parking {
     rows: BTreeMap<u64, Parked>,
     ids: HashMap<RowId, u64>,
     /// Those that were sent again since the last commit.
-    delivered: BTreeMap<u64, RowId>,
+    delivered: BTreeMap<u64, Parked>,
+    /// Those that are due.
     retried: BTreeSet<u64>,
+    /// Those for which the log has a request of a user. It remains until the row is stored again.
+    requested: BTreeSet<u64>,
+    /// How often each row has become due without a request.
+    attempts: HashMap<u64, u32>,
+    /// How many of the shortest pauses have passed while rows were parked, and when the last one ended.
+    ticks: u64,
+    ticked_at: Option<Instant>,
     /// What the log lacks.
     changes: BTreeMap<u64, Option<Bytes>>,
     bytes: usize,
+}
+
+impl RowId {
+    pub fn upsert(table: &str, key: RowKey) -> Self {
+        if table == ONLY_TABLE { Self::Upsert(key) } else { Self::TableUpsert(table.to_owned(), key) }
+    }
+
+    /// The id of the table and the key. `None` for an append.
+    pub fn as_upsert(&self) -> Option<(&str, &RowKey)> {
+        match self {
+            Self::Upsert(key) => Some((ONLY_TABLE, key)),
+            Self::TableUpsert(table, key) => Some((table, key)),
+            Self::Append(_) => None,
+        }
+    }
+
+    pub fn table(&self) -> Option<&str> {
+        self.as_upsert().map(|(table, _)| table)
+    }
 }
 
 impl Parked {
@@ -86,7 +123,7 @@ impl Parked {
     }
 
     fn bytes(&self) -> usize {
-        self.shown.len() + self.reason.len() + if let RowId::Upsert(key) = &self.row { key.len() } else { 0 }
+        self.shown.len() + self.reason.len() + self.row.as_upsert().map_or(0, |(_, key)| key.len())
     }
 }
 
@@ -97,6 +134,7 @@ impl Parking {
             parking.insert(id, Parked::decode(&row)?);
             parking.retried.extend(is_retried.then_some(id));
         }
+        parking.requested.clone_from(&parking.retried);
         Ok(parking)
     }
 
@@ -158,9 +196,19 @@ impl Parking {
 
         let id = self.ids.get(&parked.row).copied().unwrap_or(*last_id + 1);
         *last_id = id.max(*last_id);
+
+        // A retry with the same result adds nothing to the log, and keeps the time of the first refusal.
+        let was_requested = self.requested.remove(&id);
+        let is_same = |earlier: &Parked| {
+            earlier.shown == parked.shown && earlier.reason == parked.reason && earlier.is_delete == parked.is_delete
+        };
+        if let Some(earlier) = self.delivered.remove(&id).filter(|earlier| !was_requested && is_same(earlier)) {
+            self.insert(id, earlier);
+            return Ok(());
+        }
+
         let encoded = postcard::to_extend(&parked, vec![FORMAT_VERSION]).expect("a vector takes any value");
         self.changes.insert(id, Some(encoded.into()));
-        self.delivered.remove(&id);
         self.insert(id, parked);
         Ok(())
     }
@@ -170,7 +218,7 @@ impl Parking {
         if let Some((id, parked)) = self.ids.get(row).and_then(|id| self.rows.remove_entry(id)) {
             self.bytes -= parked.bytes();
             self.retried.remove(&id);
-            self.delivered.insert(id, parked.row);
+            self.delivered.insert(id, parked);
         }
     }
 
@@ -184,10 +232,40 @@ impl Parking {
     }
 
     pub fn remove_delivered(&mut self) {
-        for (id, row) in std::mem::take(&mut self.delivered) {
-            self.ids.remove(&row);
+        for (id, parked) in std::mem::take(&mut self.delivered) {
+            self.ids.remove(&parked.row);
+            self.attempts.remove(&id);
+            self.requested.remove(&id);
             self.changes.insert(id, None);
         }
+    }
+
+    /// Makes the rows due whose pause has ended at `now`.
+    pub fn end_pauses(&mut self, now: Instant) {
+        if self.rows.is_empty() {
+            self.ticked_at = None;
+            return;
+        }
+        if now < *self.ticked_at.get_or_insert(now) + RETRY_PAUSE_MIN {
+            return;
+        }
+        self.ticked_at = Some(now);
+        self.ticks += 1;
+
+        // A record that is gone, or over which the query fails, would give the same result again.
+        let is_refused = |parked: &Parked| parked.origin().is_none_or(|origin| origin.ordinal != WHOLE_RECORD);
+        for (id, _) in self.rows.iter().filter(|(_, parked)| is_refused(parked)) {
+            let attempts = self.attempts.entry(*id).or_default();
+            if self.ticks.is_multiple_of(1 << *attempts) {
+                *attempts = RETRY_DOUBLINGS_MAX.min(*attempts + 1);
+                self.retried.insert(*id);
+            }
+        }
+    }
+
+    /// Makes all rows due.
+    pub fn retry_all(&mut self) {
+        self.retried.extend(self.rows.keys());
     }
 
     /// The rows to send now, oldest first. Those behind a refused row follow only after it was accepted or skipped.

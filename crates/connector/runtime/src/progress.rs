@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::Schema;
 use bytes::Bytes;
 use daybook_command::{SinkChange, UpdateSink};
 use daybook_shards::{Definition, DefinitionKind, ShardClient, StoredSink};
 use daybook_sink::{SinkOptions, SinkState, WrittenPlaces, without_credentials};
 use daybook_sink_target::{Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TimestampMs};
+use daybook_view::SinkPlan;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
+use crate::table_progress::ProgressOfTables;
 use crate::view_changelog::ViewChangelog;
 
 /// The options that say where the rows are, in the kinds of targets that an erasure can clean.
@@ -34,12 +35,18 @@ pub(crate) struct Progress {
     /// The last epoch that may have written.
     pub epoch: Epoch,
     pub generation: u64,
-    /// What the rows of this generation come from.
+    /// For a sink with one input, what the rows of this generation come from.
     pub basis: Option<Basis>,
     /// The offsets at which this generation began.
     pub start: Vec<i64>,
     /// The last commit that is known to have succeeded, advanced over input that needed no write. `None` during a load.
     pub committed: Option<SinkPosition>,
+    /// Takes the place of `committed` while a table lacks a part of its load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partial: Option<SinkPosition>,
+    /// For upserts, the tables whose progress differs from that in the report.
+    #[serde(skip_serializing_if = "ProgressOfTables::is_empty")]
+    pub tables: ProgressOfTables,
     pub committed_at: TimestampMs,
     /// The target has no row from after this LSN.
     pub sent: Lsn,
@@ -68,6 +75,9 @@ pub(crate) struct Report {
     /// Erasures read this field by its name. It is not in [`Progress`], which every commit writes to the log.
     #[serde(default)]
     pub written: WrittenPlaces,
+    /// An earlier progress of all tables. It is here for the same reason, and [`Progress::tables`] overrides it.
+    #[serde(default, skip_serializing_if = "ProgressOfTables::is_empty")]
+    pub tables: ProgressOfTables,
 }
 
 impl SinkLog {
@@ -92,31 +102,42 @@ impl SinkLog {
 
     /// Returns false if the log already has this report.
     pub async fn report(&self, state: SinkState, error: Option<String>) -> Result<bool, Fault> {
-        let stored = self.stored().report;
-        let Report { failed_at: earlier, written, .. } = from_json(&stored).unwrap_or_default();
-        let failed_at = (state == SinkState::Failed).then(|| earlier.unwrap_or_else(|| self.shard.now()));
+        self.change_report(|report| {
+            report.failed_at =
+                (state == SinkState::Failed).then(|| report.failed_at.unwrap_or_else(|| self.shard.now()));
+            report.state = state;
+            report.error = error;
+        })
+        .await
+    }
 
-        let report = to_json(&Report { state, error, failed_at, written });
+    /// Records the target and the columns of a connection. Call it before the first write.
+    pub async fn note_target(&self, options: &SinkOptions, plans: &[SinkPlan]) -> Result<(), Fault> {
+        // A new password does not change the target, and its hash must not be stored.
+        let location = LOCATION_OPTIONS.map(|name| options.text(name).map(|value| without_credentials(name, value)));
+        let schema = options.text("schema").unwrap_or_default();
+        let location = xxhash_rust::xxh3::xxh3_64(&[&to_json(&location)[..], schema.as_bytes()].concat());
+
+        let note = |Report { written, .. }: &mut Report| {
+            written.begin(location, plans.iter().flat_map(written_columns).collect(), self.shard.applied());
+            for plan in plans {
+                plan.table.name.iter().for_each(|name| written.note_table(name.to_string(), &plan.topics));
+            }
+        };
+        self.change_report(note).await.map(drop)
+    }
+
+    /// Stores the report after `change`. Returns false if the log already has it.
+    pub async fn change_report(&self, change: impl FnOnce(&mut Report)) -> Result<bool, Fault> {
+        let stored = self.stored().report;
+        let mut report = from_json(&stored).unwrap_or_default();
+        change(&mut report);
+
+        let report = to_json(&report);
         if stored == report {
             return Ok(false);
         }
         self.update(SinkChange::Report { report }).await.map(|_| true)
-    }
-
-    /// Records the target and the columns of a connection. Call it before the first write.
-    pub async fn note_target(&self, options: &SinkOptions, schema: &Schema) -> Result<(), Fault> {
-        // A new password does not change the target, and its hash must not be stored.
-        let location = LOCATION_OPTIONS.map(|name| options.text(name).map(|value| without_credentials(name, value)));
-        let location = xxhash_rust::xxh3::xxh3_64(&to_json(&location));
-        let columns = schema.fields().iter().map(|field| field.name().clone()).collect();
-
-        let stored: Report = from_json(&self.stored().report)?;
-        let mut report = stored.clone();
-        report.written.begin(location, columns, self.shard.applied());
-        if report == stored {
-            return Ok(());
-        }
-        self.update(SinkChange::Report { report: to_json(&report) }).await.map(drop)
     }
 }
 
@@ -128,15 +149,9 @@ impl Progress {
         }
     }
 
-    /// Where upserts continue if the target has the position `found`. `None` if it must be loaded.
-    pub fn resume_upserts(&self, found: Option<&SinkPosition>, is_restored: bool) -> Option<SinkPosition> {
-        let found =
-            found.filter(|found| found.generation == self.generation && !is_restored && !self.is_behind(found))?;
-        match &self.committed {
-            Some(committed) if committed.version > found.version => None,
-            Some(committed) if committed.version == found.version => Some(committed.clone()),
-            _ => Some(found.clone()),
-        }
+    /// The last commit that is known to have succeeded, also during a load.
+    pub fn last_commit(&self) -> Option<&SinkPosition> {
+        self.committed.as_ref().or(self.partial.as_ref())
     }
 
     /// Where appends continue. Begins a generation if offsets that the target has seen will be used again.
@@ -195,9 +210,14 @@ impl Progress {
     }
 
     /// Whether the target has a commit that this log has never announced.
-    fn is_behind(&self, found: &SinkPosition) -> bool {
+    pub fn is_behind(&self, found: &SinkPosition) -> bool {
         found.version.epoch() > self.epoch || found.generation > self.generation || found.lsn > self.sent
     }
+}
+
+fn written_columns(plan: &SinkPlan) -> impl Iterator<Item = String> {
+    let prefix = plan.table.name.as_ref().map(|table| format!("{table}.")).unwrap_or_default();
+    plan.keys.schema().fields().iter().map(move |field| format!("{prefix}{}", field.name()))
 }
 
 pub(crate) fn to_json(value: &impl Serialize) -> Bytes {

@@ -1,5 +1,7 @@
 //! Runs one sink: plans it, connects and claims its target, and starts again after every fault.
 
+mod planning;
+
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,30 +10,26 @@ use std::time::{Duration, Instant};
 use daybook_command::{DefinitionId, NeededRecords, SinkChange, Stage};
 use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
 use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
-use daybook_sink::{ConnectionKind, ConnectorPolicy, SinkDefinition, SinkInput, SinkOptions, SinkState};
-use daybook_sink_target::{
-    Epoch, SinkCluster, SinkMode, TAKE_OVER_OPTION, Target, TargetError, TargetKind, TargetOptions, TargetSpec,
-    record_schema,
-};
+use daybook_sink::{ConnectorPolicy, SinkDefinition, SinkOptions, SinkState};
+use daybook_sink_target::{Epoch, SeparateTargets, SinkPosition, TargetError, TargetGroup, TargetKind};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{RulesVersion, Term};
-use daybook_view::{DraftError, RowKeys, SinkFeed, SinkPlan, Views, changelog_of};
+use daybook_types::Term;
+use daybook_view::{DraftError, SinkFeed, SinkPlan, Views, changelog_of};
 use tokio::sync::mpsc;
 
-use crate::copies::CapturedTopics;
+pub(crate) use self::planning::connect;
+use crate::copies::{CapturedTopics, check_complete};
 use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
 use crate::parking::shortened;
 use crate::progress::SinkLog;
-use crate::topic_target::{self, TopicTarget};
+use crate::table_progress::{ONLY_TABLE, StoredTables};
+use crate::topic_target::TopicTarget;
 use crate::upserts::VerifyRequest;
-use crate::writer::Connection;
+use crate::writer::{ClaimedTable, Connection};
 use crate::{appends, upserts};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a sink checks whether the copies of its tables have ended.
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
-/// How often a sink in a cluster with older rules checks whether they were upgraded.
-const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 const AWAITS_ERASURE: &str = "its restored view has erased records; daybook.erasures shows the progress";
 const REQUESTS_MAX: usize = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -74,6 +72,11 @@ impl Connectors for Environment {
 
     fn unfenced_target(&self, stored: &Definition) -> Option<String> {
         self.sink_of(stored).filter(|_| stored.kind != DefinitionKind::Sink)?.written_topic().map(str::to_owned)
+    }
+
+    fn further_inputs(&self, stored: &Definition) -> Vec<String> {
+        let tables = self.sink_of(stored).map(|sink| self.views.definitions().tables_of_sink(&sink));
+        tables.iter().flatten().map(|table| table.name.clone()).collect()
     }
 
     fn prepare(
@@ -205,68 +208,20 @@ impl Runner {
         check_owner_rights(environment.views.owner_verdict(self.definition))?;
         let options = resolved.insert(environment.options_of(&self.sink)?).clone();
 
-        let plan = environment.plan(&self.sink)?;
-        // Some targets keep each claim, such as Iceberg as a snapshot.
-        if let SinkFeed::View(view) = &plan.feed {
-            let captured = CapturedTopics::of(view);
-            while let Err(fault) = captured.check_complete(&log.shard, log.shard.applied()) {
-                if !matches!(fault, Fault::Incomplete) {
-                    return Err(fault);
-                }
-                self.report(SinkState::Waiting, INCOMPLETE.to_owned(), false).await;
-                tokio::time::sleep(COPY_INTERVAL).await;
-            }
+        let plans = environment.plans(&self.sink)?;
+        self.wait_for_inputs(&plans).await?;
+        // The plans can have a table that was created after the first check.
+        check_owner_rights(environment.views.owner_verdict(self.definition))?;
 
-            // A restored view can have rows that were already erased in the target.
-            while log.stored().restored_ends.is_some() && environment.views.awaits_erasure(&view.view.name()) {
-                self.report(SinkState::Waiting, AWAITS_ERASURE.to_owned(), false).await;
-                tokio::time::sleep(COPY_INTERVAL).await;
-            }
-
-            upserts::check_view(view, log.shard.applied()).await?;
-        }
-
-        let (kind, spec) = environment.target_of(&self.sink, &plan, &options)?;
-        let scratch = spec.scratch_directory.clone();
-        let lacks_timeline = kind.is_some() && !spec.cluster.stores_timeline;
-        let mut target = match kind {
-            Some(kind) => connect(kind, spec).await?,
-            None => Box::new(TopicTarget::connect(log.clone(), spec, &plan).await?),
+        let (kind, mut specs) = environment.targets_of(&self.sink, &plans, &options)?;
+        let lacks_timeline = kind.is_some() && specs.iter().any(|spec| !spec.cluster.stores_timeline);
+        let target = match kind {
+            Some(kind) => connect(kind, specs).await?,
+            None => SeparateTargets::of_one(Box::new(TopicTarget::connect(log, specs.remove(0), &plans[0]).await?)),
         };
 
-        let epoch = self.next_epoch(fenced_by).await?;
-        let found = target.claim(epoch).await?;
-        if let Some(used) = found.as_ref().map(|found| found.version.epoch()).filter(|used| *used >= epoch) {
-            return Err(TargetError::Fenced(used).into());
-        }
-
-        log.note_target(&options, plan.keys.schema()).await?;
-
-        let SinkDefinition { id: sink, reloads, .. } = self.sink;
-        let connection = Connection {
-            target,
-            log,
-            views: environment.views.clone(),
-            definition: self.definition,
-            sink,
-            reloads,
-            versions: self.versions.clone(),
-            keys: plan.keys,
-            options,
-            epoch,
-            found,
-        };
-        let write = async {
-            match (plan.feed, &plan.topics[..]) {
-                (SinkFeed::View(view), _) => upserts::run(connection, *view, scratch, &mut self.requests).await,
-                (SinkFeed::Records(query), [topic]) => appends::run(connection, *topic, query).await,
-                _ => {
-                    Err(TargetError::invalid("its input now needs stored state; drop the sink and create it again")
-                        .into())
-                }
-            }
-        };
-
+        let connection = self.claim(target, &plans, options, fenced_by).await?;
+        let write = self.write(connection, plans);
         tokio::select! {
             ended = write => ended,
             // Until the next claim, any cluster with a sink of this name could adopt the target.
@@ -276,11 +231,97 @@ impl Runner {
         }
     }
 
+    /// Waits until the stored inputs can be read. This precedes the claim, because some targets keep each claim, such as
+    /// Iceberg as a snapshot.
+    async fn wait_for_inputs(&mut self, plans: &[SinkPlan]) -> Result<(), Fault> {
+        let shard = self.log.shard.clone();
+        let stored = self.log.stored();
+        let tables = StoredTables::read(&stored)?;
+
+        for plan in plans {
+            let can_wait = tables.can_wait(id_of(plan));
+            let SinkFeed::View(view) = &plan.feed else { continue };
+
+            // A restored view can have rows that were already erased in the target.
+            while stored.restored_ends.is_some() && self.environment.views.awaits_erasure(&view.view.name()) {
+                self.report(SinkState::Waiting, AWAITS_ERASURE.to_owned(), false).await;
+                tokio::time::sleep(COPY_INTERVAL).await;
+            }
+            if can_wait {
+                continue;
+            }
+
+            let prefix = plan.table.name.as_ref().map(|name| format!("table {name}: ")).unwrap_or_default();
+            let captured = CapturedTopics::of(view, plans.len() > 1);
+            while let Err(fault) = check_complete(&[&captured], &shard, shard.applied()) {
+                if !matches!(fault, Fault::Incomplete) {
+                    return Err(fault);
+                }
+                self.report(SinkState::Waiting, format!("{prefix}{INCOMPLETE}"), false).await;
+                tokio::time::sleep(COPY_INTERVAL).await;
+            }
+            upserts::check_view(view, shard.applied()).await?;
+        }
+        Ok(())
+    }
+
+    async fn claim(
+        &self,
+        mut target: Box<dyn TargetGroup>,
+        plans: &[SinkPlan],
+        options: SinkOptions,
+        fenced_by: Epoch,
+    ) -> Result<Connection, Fault> {
+        let epoch = self.next_epoch(fenced_by).await?;
+        let found = target.claim(epoch).await?;
+        assert_eq!(found.len(), plans.len(), "a claim answers for each table");
+        let used = found.iter().flatten().map(|found| found.version.epoch()).max();
+        if let Some(used) = used.filter(|used| *used >= epoch) {
+            return Err(TargetError::Fenced(used).into());
+        }
+
+        self.log.note_target(&options, plans).await?;
+
+        let claimed = |(plan, found): (&SinkPlan, Option<SinkPosition>)| ClaimedTable {
+            id: id_of(plan).to_owned(),
+            keys: plan.keys.clone(),
+            has_commit: found.is_some(),
+            found: found.filter(|found| found.sink == self.sink.id),
+        };
+        Ok(Connection {
+            target,
+            log: self.log.clone(),
+            environment: Arc::clone(&self.environment),
+            definition: self.definition,
+            sink: self.sink.id,
+            reloads: self.sink.reloads,
+            versions: self.versions.clone(),
+            tables: plans.iter().zip(found).map(claimed).collect(),
+            options,
+            epoch,
+        })
+    }
+
+    async fn write(&mut self, connection: Connection, plans: Vec<SinkPlan>) -> Result<Infallible, Fault> {
+        let mut views = Vec::new();
+        for plan in plans {
+            match (plan.feed, &plan.topics[..]) {
+                (SinkFeed::View(view), _) => views.push(*view),
+                (SinkFeed::Records(query), [topic]) => return appends::run(connection, *topic, query).await,
+                _ => {
+                    let problem = "its input now needs stored state; drop the sink and create it again";
+                    return Err(TargetError::invalid(problem).into());
+                }
+            }
+        }
+        upserts::run(connection, views, self.environment.scratch_of(&self.sink), &mut self.requests).await
+    }
+
     /// Makes retention wait for a sink of appends that has never reached its target. After that, each
     /// position that the sink stores names the records that it still needs.
     async fn hold_records(&self) -> Result<(), Fault> {
         let stored = self.log.stored();
-        if !stored.progress.is_empty() {
+        if !stored.progress.is_empty() || self.sink.input.has_several_tables() {
             return Ok(());
         }
 
@@ -330,128 +371,7 @@ impl Runner {
     }
 }
 
-pub(crate) async fn connect(kind: &TargetKind, spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, (kind.connect)(spec)).await;
-    connected.map_err(|_| TargetError::Unavailable(format!("the target has not answered for {CONNECT_TIMEOUT:?}")))?
-}
-
-impl Environment {
-    /// The sink that this node runs for a definition.
-    fn sink_of(&self, stored: &Definition) -> Option<SinkDefinition> {
-        let item = || self.views.definitions().item_of(stored);
-        match stored.kind {
-            DefinitionKind::Sink if self.kinds.is_some() => item().sink().ok().cloned(),
-            DefinitionKind::MaterializedView => changelog_of(&item()),
-            _ => None,
-        }
-    }
-
-    pub fn plan(&self, sink: &SinkDefinition) -> Result<SinkPlan, SqlError> {
-        let SinkInput::Topic(name) = &sink.input else {
-            return self.views.plan_sink(sink, sink.input.select().unwrap_or_default());
-        };
-        if sink.requires_upserts() {
-            return Err(SqlError::unsupported("the records of a topic can only be appended")
-                .with_hint("for upserts, create a table with a key over the topic"));
-        }
-
-        let unknown = || SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("topic \"{name}\" does not exist"));
-        let topics = vec![self.shard.catalog().topic(name).ok_or_else(unknown)?.id];
-        let keys = RowKeys::named(&record_schema(), sink.key.as_deref().unwrap_or(&["key".to_owned()]))?;
-        Ok(SinkPlan { keys, topics, feed: SinkFeed::Records(None) })
-    }
-
-    /// The options of the sink and of its connection, with the current values of their secrets.
-    pub fn options_of(&self, sink: &SinkDefinition) -> Result<SinkOptions, SqlError> {
-        let Some((name, kind)) = sink.connection.as_ref().zip(self.kind_of(sink)?) else {
-            return SinkOptions::from_iter(&sink.options).resolve(&self.policy);
-        };
-
-        let kind = ConnectionKind { names: kind.names, options: kind.connection_options() };
-        self.views
-            .definitions()
-            .connection(name)?
-            .connection()?
-            .options_with(&kind, &sink.options)?
-            .resolve(&self.policy)
-    }
-
-    /// `None` for a topic of this cluster.
-    fn kind_of(&self, sink: &SinkDefinition) -> Result<Option<&'static TargetKind>, SqlError> {
-        let kinds = self.kinds.unwrap_or_default();
-        let kind = kinds.iter().find(|kind| kind.names.contains(&&*sink.kind));
-        if kind.is_none() && sink.written_topic().is_none() {
-            let names = Vec::from_iter(kinds.iter().flat_map(|kind| kind.names).copied().chain(["topic"]));
-            return Err(SqlError::new(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("\"{}\" is not a kind of target", sink.kind),
-            )
-            .with_hint(format!("the kinds are {}", names.join(", "))));
-        }
-        Ok(kind)
-    }
-
-    /// The kind is `None` for a topic of this cluster. Fails if the connection of the sink does not allow the target.
-    pub fn target_of(
-        &self,
-        sink: &SinkDefinition,
-        plan: &SinkPlan,
-        options: &SinkOptions,
-    ) -> Result<(Option<&'static TargetKind>, TargetSpec), SqlError> {
-        let kind = self.kind_of(sink)?;
-        let known = kind.map_or(topic_target::OPTIONS.to_vec(), |kind| {
-            [kind.options, kind.connection_options().as_slice(), &[TAKE_OVER_OPTION]].concat()
-        });
-        if let Some(name) = options.values().keys().find(|name| !known.contains(&name.as_str())) {
-            return Err(SqlError::invalid_parameter(format!("a sink into {} has no option \"{name}\"", sink.kind))
-                .with_hint(format!("the options are mode, key, {}", known.join(", "))));
-        }
-
-        let options = TargetOptions(options.values().clone());
-        let take_over = options.parsed(TAKE_OVER_OPTION).map_err(Fault::from)?.unwrap_or(0);
-        let spec = TargetSpec {
-            id: sink.id,
-            name: sink.first_name().to_owned(),
-            mode: if matches!(plan.feed, SinkFeed::Records(_)) { SinkMode::Append } else { SinkMode::Upsert },
-            schema: Arc::clone(plan.keys.schema()),
-            key: plan.keys.columns().to_vec(),
-            is_records: matches!(plan.feed, SinkFeed::Records(None)),
-            options,
-            files_directory: self.policy.directory.clone(),
-            may_use_aws_role: self.policy.may_use_aws_role,
-            active_sinks: self.active_sinks(),
-            cluster: SinkCluster::new(&self.shard.timelines(), take_over, self.stores_timelines()),
-            scratch_directory: self.scratch_of(sink),
-        };
-
-        if let Some((name, kind)) = sink.connection.as_ref().zip(kind) {
-            let definitions = self.views.definitions();
-            let connection = definitions.connection(name)?.connection()?;
-            let targets = (kind.targets)(&spec).map_err(Fault::from)?;
-            targets.iter().try_for_each(|target| connection.check_target(target))?;
-        }
-        Ok((kind, spec))
-    }
-
-    /// Its files can contain keys. An erasure changes the name, so that every member removes them.
-    pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
-        let suffix = self.views.sink_rebuilt_at(sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
-        self.scratch.join(format!("{}{suffix}", sink.id))
-    }
-
-    /// Whether all members can read an owner that includes a timeline.
-    fn stores_timelines(&self) -> bool {
-        self.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS
-    }
-
-    /// Waits until [`Self::stores_timelines`] is true.
-    async fn upgraded(&self) {
-        while !self.stores_timelines() {
-            tokio::time::sleep(UPGRADE_INTERVAL).await;
-        }
-    }
-
-    fn active_sinks(&self) -> Vec<String> {
-        self.views.definitions().sinks().filter(|sink| !sink.paused).map(|sink| sink.first_name().to_owned()).collect()
-    }
+/// The id under which the log knows a table of a sink.
+fn id_of(plan: &SinkPlan) -> &str {
+    if plan.table.name.is_some() { &plan.table.id } else { ONLY_TABLE }
 }

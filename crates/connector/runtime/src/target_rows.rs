@@ -9,9 +9,8 @@ use daybook_sink_target::{Contents, SinkBatch, StoredRow, TargetError};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::fault::Fault;
-use crate::writer::select;
 
-const MEMORY_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 64 * 1024 * 1024 };
+const MEMORY_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 32 * 1024 * 1024 };
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 const DIGEST_BYTES: usize = 16;
@@ -75,21 +74,23 @@ impl TargetRows {
     }
 
     /// Excludes from [`Self::remaining`] the stored rows that have the keys of the rows `chosen`, whatever their values are.
+    /// Returns their number.
     pub async fn take_keys(
         &mut self,
         contents: &mut dyn Contents,
         batch: &SinkBatch,
         chosen: &[usize],
-    ) -> Result<(), Fault> {
+    ) -> Result<u64, Fault> {
         if chosen.is_empty() {
-            return Ok(());
+            return Ok(0);
         }
 
-        let keys = select(batch, chosen)?;
+        let keys = batch.select(chosen)?;
+        let mut taken = 0;
         for id in one_for_each_row(contents.ids(&keys).await?, &keys)?.into_iter().flatten() {
-            self.take(&StoredRow { id, value: None })?;
+            taken += u64::from(self.take(&StoredRow { id, value: None })? != Comparison::Missing);
         }
-        Ok(())
+        Ok(taken)
     }
 
     /// The ids that were not taken.

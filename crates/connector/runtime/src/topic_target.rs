@@ -10,8 +10,8 @@ use daybook_record::{BatchBuilder, Compression, RecordHeader, partition_of_key};
 use daybook_relation::{RecordEncoder, refuse_validating_topic};
 use daybook_shards::ShardClient;
 use daybook_sink_target::{
-    Contents, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError, TargetSpec,
-    WriteVersion, check_owner,
+    Contents, Delivery, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError,
+    TargetSpec, WriteVersion, check_owner,
 };
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use daybook_value::{JsonRows, JsonStyle};
@@ -381,8 +381,8 @@ impl Target for TopicTarget {
         Ok(self.append().await?)
     }
 
-    fn stores_position(&self) -> bool {
-        self.log.of_view.is_none()
+    fn delivery(&self) -> Delivery {
+        Delivery { stores_position: self.log.of_view.is_none(), ..Delivery::default() }
     }
 
     fn is_full(&self) -> bool {

@@ -1,90 +1,101 @@
-//! Keeps a target equal to a view. Each round sends the rows, at one LSN, of the keys that have changed since the last.
+//! Keeps the tables of a target equal to views and stored tables (decision 198).
 //!
-//! A changelog does that for each step of the view. It parks nothing, and never sends the same state of a key twice.
+//! Each round chooses one LSN, and sends for every table the rows of the keys that have changed up to it. A changelog does that
+//! for each step of its view. It parks nothing, and never sends the same state of a key twice.
+//!
+//! Invariant: at a commit, all tables that have been loaded are at the same LSN.
 
+mod changes;
 mod load;
+mod send;
 mod verify;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use daybook_sink_target::TargetError;
+use daybook_shards::ShardClient;
+use daybook_sink::SinkState;
+use daybook_sink_target::TargetGroup;
 use daybook_types::Lsn;
-use daybook_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys, RowKey, SnapshotError};
-use tokio::sync::mpsc;
-use xxhash_rust::xxh3::xxh3_128;
+use daybook_view::{KeyedView, LaterKeys, SnapshotError, ViewHandle};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::sync::{mpsc, watch};
 
+use self::load::Load;
 pub(crate) use self::verify::VerifyRequest;
 use crate::copies::CapturedTopics;
 use crate::fault::Fault;
-use crate::parking::RowId;
-use crate::target_rows::{Comparison, TargetRows, expected_rows};
+use crate::progress::Basis;
+use crate::table_progress::LoadState;
 use crate::writer::{Connection, Writer};
 
 /// How often a view that is being built is asked again.
 const VIEW_INTERVAL: Duration = Duration::from_millis(20);
-/// A lookup holds the lock of the view, and undoes all later changes.
-const LOOKUP_KEYS_MAX: usize = if cfg!(test) { 50 } else { 16_384 };
-/// A round with more keys sends them in parts, because held changes can have more keys than fit into memory.
-const PART_KEYS_MAX: usize = if cfg!(test) { 1000 } else { 256 * 1024 };
-const SHARED_KEY: &str = "several different rows have this key; correct them, or choose a key that identifies a row";
-const TOO_MANY_ROWS: &str = "too many rows have the same key; choose columns that identify a row with the option key";
+/// How often a busy sink counts the values that its tables could not hold.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Upserts {
     writer: Writer,
-    view: KeyedView,
-    captured: CapturedTopics,
+    shard: ShardClient,
+    /// In the order of the connection's tables.
+    tables: Vec<Table>,
+    /// Their indexes, in the order in which they are written.
+    order: Vec<usize>,
+    /// The tables whose load has not ended.
+    unloaded: BTreeSet<usize>,
     scratch: PathBuf,
-    /// During a load: the rows that the target had before, and that the load has not reached yet.
-    old_rows: Option<TargetRows>,
     /// Whether a load also sends the rows that the target already has.
     writes_all: bool,
-    /// During a load of a changelog: the hashes of the keys with several rows that were sent.
-    shared_keys: HashSet<u128>,
-    /// For the lookups of one round or load.
+    /// Until the first round: the LSNs from which earlier connections can have left rows in the target.
+    sent_earlier: Option<[Lsn; 2]>,
+    /// The rows of the input with values that did not fit, and when they were counted.
+    unfit_rows: Option<(u64, Instant)>,
+}
+
+struct Table {
+    view: KeyedView,
+    captured: CapturedTopics,
+    progress: watch::Receiver<Lsn>,
+    /// Its changes up to here were sent. `None` until its load begins. An unchanged table stays at an earlier LSN than
+    /// the sink.
+    sent_up_to: Option<Lsn>,
+    /// Set while its rows are scanned.
+    load: Option<Load>,
+    /// For the lookups of one round.
     later_keys: LaterKeys,
 }
 
 /// Waits until the view has reached `lsn`, and fails if it has failing rows.
 pub(crate) async fn check_view(view: &KeyedView, lsn: Lsn) -> Result<(), Fault> {
-    // An idle view advances only on request.
-    let _progress = view.view.lsn();
-    when_readable(|| view.changed_keys(view.latest(lsn)?, [lsn; 2])).await.map(drop)
+    when_readable(&view.view, || view.check_failure(view.latest(lsn)?)).await
 }
 
 pub(crate) async fn run(
     connection: Connection,
-    view: KeyedView,
+    views: Vec<KeyedView>,
     scratch: PathBuf,
     requests: &mut mpsc::Receiver<VerifyRequest>,
 ) -> Result<Infallible, Fault> {
-    let (mut progress, input) = (view.view.lsn(), input_of(&view, &connection));
-    let writer = Writer::resume(connection, input, None).await?;
-    let captured = CapturedTopics::of(&view);
-    let (shared_keys, later_keys) = Default::default();
-    let mut sink =
-        Upserts { writer, view, captured, scratch, old_rows: None, writes_all: false, shared_keys, later_keys };
-    if sink.writer.progress.committed.is_none() {
-        sink.load().await?;
-    }
+    let mut sink = Upserts::resume(connection, views, scratch).await?;
 
     let mut request = None;
     loop {
-        progress.borrow_and_update();
+        sink.tables.iter_mut().for_each(|table| table.progress.mark_unchanged());
         let has_read = sink.round().await?;
         sink.handle_erasures().await?;
-        sink.later_keys = LaterKeys::default();
 
         if let Some(request) = request.take().or_else(|| requests.try_recv().ok()) {
             sink.answer(request).await?;
         } else if has_read {
             sink.writer.pace().await;
         } else {
+            let mut changes = FuturesUnordered::from_iter(sink.tables.iter_mut().map(|table| table.progress.changed()));
             let input = async {
                 tokio::select! {
-                    _ = progress.changed() => {}
+                    Some(_) = changes.next() => {}
                     received = requests.recv() => request = received,
                 }
             };
@@ -94,168 +105,153 @@ pub(crate) async fn run(
 }
 
 impl Upserts {
-    /// Returns whether there was anything to read.
-    async fn round(&mut self) -> Result<bool, Fault> {
-        let changed = self.changed_keys().await;
-        if let Err(Fault::Gap(cause)) = &changed {
-            tracing::info!(sink = self.writer.connection.log.name, cause, "sink loads its target again");
-            self.writer.commit().await?;
-            return self.load().await.map(|()| true);
-        }
+    async fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
+        let bases = Vec::from_iter(views.iter().map(|view| basis_of(view, &connection)));
+        let writer = Writer::resume_upserts(connection, &bases).await?;
+        let Writer { connection, progress, position, .. } = &writer;
 
-        let mut steps = changed?;
-        self.writer.read_requests().await?;
-        for row in self.writer.parking.due() {
-            if let (RowId::Upsert(key), Some(last)) = (row, steps.last_mut()) {
-                last.keys.insert(key);
+        let mut tables = Vec::new();
+        let mut unloaded = BTreeSet::new();
+        for (index, mut view) in views.into_iter().enumerate() {
+            let stored = writer.tables.get(&connection.tables[index].id);
+            if stored.load != LoadState::Complete {
+                unloaded.insert(index);
             }
+            if connection.target.delivery().needs_every_change {
+                view.read_every_step();
+            }
+
+            tables.push(Table {
+                captured: CapturedTopics::of(&view, connection.tables.len() > 1),
+                progress: view.view.lsn(),
+                view,
+                sent_up_to: stored.load.can_continue().then_some(stored.lsn.max(position.lsn)),
+                load: None,
+                later_keys: LaterKeys::default(),
+            });
         }
 
-        let has_read = steps.iter().any(|step| step.has_steps || !step.keys.is_empty());
-        self.send_changes(steps).await?;
-        if self.writer.is_awaited() {
-            // An idle view advances only on request.
-            self.view.view.lsn();
-        }
-        self.writer.end_round(has_read).await.map(|()| has_read)
+        Ok(Self {
+            shard: connection.log.shard.clone(),
+            order: write_order(&*connection.target, tables.len()),
+            sent_earlier: Some([progress.sent_before.unwrap_or(progress.sent), progress.sent]),
+            writer,
+            tables,
+            unloaded,
+            scratch,
+            writes_all: false,
+            unfit_rows: None,
+        })
     }
 
-    /// The new state of the view has already caused a load, which has corrected the target and the parked rows.
+    /// Sends changes and loads, and commits if that is due. Returns whether there was anything to read.
+    async fn round(&mut self) -> Result<bool, Fault> {
+        let lsn = self.next_lsn().await?;
+        self.writer.read_requests().await?;
+
+        let changes = self.read_changes(lsn).await?;
+        if changes.gaps.iter().any(|(table, _)| self.writer.has_uncommitted_writes(*table)) {
+            self.writer.commit().await?;
+        }
+        let has_changes = self.send_changes(changes).await?;
+        let has_loaded = self.load_tables().await?;
+
+        // A new connection can have found the end of a load, which the log does not know yet.
+        let lacks_commit = self.unloaded.is_empty() && self.writer.progress.committed.is_none();
+        let has_read = has_changes || has_loaded || lacks_commit;
+        self.report_state().await?;
+        self.writer.end_round(has_read).await?;
+        Ok(has_read || self.writer.is_awaited())
+    }
+
+    /// Confirms the erasures whose rows the target no longer has.
+    ///
+    /// An erasure gives a view a new state. That has already caused a load, which has corrected the target and the parked rows.
     async fn handle_erasures(&mut self) -> Result<(), Fault> {
         let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
-        let shard = self.writer.connection.log.shard.clone();
         // Outside this cluster, a target can still have the earlier version of a parked row.
-        if !self.writer.parking.is_empty() && due.rule(&shard).is_none() {
+        if !self.writer.parking.is_empty() && due.rule(&self.shard).is_none() {
             return Ok(());
         }
         self.writer.commit().await?;
 
-        let rule = due.rule(&shard);
+        let rule = due.rule(&self.shard);
         if rule.is_some() {
             self.writes_all = true;
-            self.load().await?;
+            self.load_again(self.order.clone()).await?;
             self.writes_all = false;
         }
 
         self.writer.save().await?;
-        due.propose(&shard, rule).await;
+        due.propose(&self.shard, rule).await;
         Ok(())
     }
 
-    async fn changed_keys(&self) -> Result<Vec<ChangedKeys>, Fault> {
-        let Writer { position, progress, .. } = &self.writer;
-        let sent = [progress.sent_before.unwrap_or(progress.sent), progress.sent];
-        let changed = when_readable(|| self.view.changed_keys(position.lsn, sent)).await?;
-        if progress.basis.is_none_or(|basis| basis.input != input_of(&self.view, &self.writer.connection)) {
-            return Err(Fault::Gap("the view was computed from other records".to_owned()));
+    async fn report_state(&mut self) -> Result<(), Fault> {
+        if let Some(table) = self.order.iter().find(|table| self.unloaded.contains(table)) {
+            let reason = format!(
+                "\"{}\" does not have all its rows yet, and the other tables continue without it; daybook.source_tables or \
+                 daybook.views shows its progress",
+                self.tables[*table].view.view.name()
+            );
+            return self.writer.report(SinkState::Waiting, Some(reason)).await;
         }
-        changed.iter().try_for_each(|step| self.check_complete(step.lsn))?;
-        Ok(changed)
+
+        self.unfit_rows.take_if(|(_, counted)| counted.elapsed() >= COUNT_INTERVAL);
+        let count = || self.tables.iter().map(|table| table.view.view.unfit_value_count()).sum();
+        let (unfit, _) = *self.unfit_rows.get_or_insert_with(|| (count(), Instant::now()));
+        let remark = (unfit > 0).then(|| {
+            format!(
+                "the target lacks values of the input that do not fit their columns in Daybook (rows: {unfit}); a query of \
+                 the input has a notice with the details"
+            )
+        });
+        self.writer.report(SinkState::Running, remark).await
     }
 
-    fn check_complete(&self, lsn: Lsn) -> Result<(), Fault> {
-        self.captured.check_complete(&self.writer.connection.log.shard, lsn)
+    fn id(&self, table: usize) -> &str {
+        &self.writer.connection.tables[table].id
     }
+}
 
-    async fn send_changes(&mut self, steps: Vec<ChangedKeys>) -> Result<(), Fault> {
-        // One entry then announces all steps.
-        if !steps.iter().all(ChangedKeys::is_empty) {
-            steps.iter().for_each(|step| self.writer.progress.note_sent(step.lsn));
-        }
+/// Puts each table after those that it refers to, unless they form a cycle.
+fn write_order(target: &dyn TargetGroup, tables: usize) -> Vec<usize> {
+    let mut order = Vec::new();
+    let mut visited = BTreeSet::new();
 
-        for mut step in steps {
-            while !step.is_empty() {
-                self.view.read_keys(&mut step, PART_KEYS_MAX)?;
-                self.send(step.keys.drain().collect(), step.lsn, false).await?;
+    // Each table on the path has the references that remain to be followed. The start refers to all tables.
+    let mut path = vec![(None, Vec::from_iter((0..tables).rev()))];
+    while let Some((table, references)) = path.last_mut() {
+        match references.pop() {
+            Some(next) if visited.insert(next) => path.push((Some(next), target.referenced_tables(next))),
+            Some(_) => {}
+            None => {
+                order.extend(*table);
+                path.pop();
             }
-
-            self.writer.position.lsn = step.lsn;
-            if self.writer.connection.target.is_full() {
-                self.writer.commit().await?;
-            }
         }
-        Ok(())
     }
-
-    /// With `is_load`, rows that the target already has are left out, and so are deleted keys.
-    async fn send(&mut self, mut keys: Vec<RowKey>, lsn: Lsn, is_load: bool) -> Result<(), Fault> {
-        // The order of the keys also suits the indexes of most targets.
-        keys.sort_unstable();
-        keys.dedup();
-        if !self.shared_keys.is_empty() {
-            keys.retain(|key| !self.shared_keys.contains(&xxh3_128(key)));
-        }
-
-        let mut rest = &keys[..];
-        while !rest.is_empty() {
-            let count = rest.len().min(LOOKUP_KEYS_MAX);
-            let found = when_readable(|| self.view.rows(lsn, &rest[..count], &mut self.later_keys)).await?;
-            let (sent, later) = rest.split_at(found.counts.len());
-            if !self.writer.parking.is_empty() {
-                let replaced = sent.iter().zip(&found.counts).filter(|(_, count)| !is_load || **count > 0);
-                replaced.for_each(|(key, _)| self.writer.parking.deliver(&RowId::Upsert(key.clone())));
-            }
-
-            // The scan of a load returns such a key once for each of its rows.
-            if is_load && self.view.is_changelog() {
-                let shared = sent.iter().zip(&found.counts).filter(|(_, count)| **count > 1);
-                self.shared_keys.extend(shared.map(|(key, _)| xxh3_128(key)));
-            }
-
-            self.write(found, lsn, is_load).await?;
-            rest = later;
-        }
-        Ok(())
-    }
-
-    async fn write(&mut self, KeyRows { rows, mut counts }: KeyRows, lsn: Lsn, is_load: bool) -> Result<(), Fault> {
-        let mut batch = self.writer.batch(rows, lsn);
-        batch.deletes = counts.iter().map(|count| *count == 0).collect();
-        if self.view.is_changelog() {
-            if counts.iter().any(|count| *count >= KeyRows::TOO_MANY) {
-                return Err(TargetError::invalid(TOO_MANY_ROWS).into());
-            }
-            // One record stands for all rows of its key.
-            batch.counts.clone_from(&counts);
-            counts.iter_mut().for_each(|count| *count = usize::from(*count > 0));
-        }
-
-        let mut is_equal = vec![false; counts.len()];
-        if let (Some(old), Some(contents)) = (&mut self.old_rows, self.writer.connection.target.contents()) {
-            let mut unmatched = Vec::new();
-            for (row, expected) in expected_rows(contents, &batch).await?.into_iter().enumerate() {
-                match expected.map(|expected| old.take(&expected)).transpose()? {
-                    Some(Comparison::Equal) => is_equal[row] = true,
-                    Some(Comparison::Missing) | None if counts[row] > 0 => unmatched.push(row),
-                    _ => {}
-                }
-            }
-            // The target can still have a row with such a key. That row is not stale, even if its new version is parked.
-            old.take_keys(contents, &batch, &unmatched).await?;
-        }
-
-        let omits_equal = is_load && !self.writes_all;
-        // Deletes come first, because the target can take two keys for the same, such as 1.0 and 1.00.
-        let deletes = (0..counts.len()).filter(|row| counts[*row] == 0 && !is_load);
-        let upserts = (0..counts.len()).filter(|row| counts[*row] == 1 && !(omits_equal && is_equal[*row]));
-        let shared = (0..counts.len()).filter(|row| counts[*row] > 1).map(|row| (row, SHARED_KEY.to_owned()));
-        self.writer.write(&batch, &Vec::from_iter(deletes.chain(upserts)), BTreeMap::from_iter(shared)).await
-    }
+    order
 }
 
 /// Includes the option `format`, because unchanged rows would otherwise keep the earlier one.
-fn input_of(view: &KeyedView, connection: &Connection) -> u64 {
-    xxhash_rust::xxh3::xxh3_64_with_seed(
-        connection.options.text("format").unwrap_or_default().as_bytes(),
-        view.identity(),
-    )
+fn basis_of(view: &KeyedView, connection: &Connection) -> Basis {
+    let format = connection.options.text("format").unwrap_or_default();
+    let input = xxhash_rust::xxh3::xxh3_64_with_seed(format.as_bytes(), view.identity());
+    Basis { input, reloads: connection.reloads }
 }
 
-async fn when_readable<T>(mut read: impl FnMut() -> Result<T, SnapshotError>) -> Result<T, Fault> {
+/// Repeats `read` until `view` has reached what it needs.
+async fn when_readable<T>(view: &ViewHandle, mut read: impl FnMut() -> Result<T, SnapshotError>) -> Result<T, Fault> {
+    let mut progress: Option<watch::Receiver<Lsn>> = None;
     loop {
-        match read() {
-            Err(SnapshotError::NotYet { .. }) => tokio::time::sleep(VIEW_INTERVAL).await,
-            result => return Ok(result?),
+        match (read(), &mut progress) {
+            // This also wakes an idle view, which advances only on request.
+            (Err(SnapshotError::NotYet { .. }), None) => progress = Some(view.lsn()),
+            (Err(SnapshotError::NotYet { .. }), Some(progress)) => {
+                let _ = tokio::time::timeout(VIEW_INTERVAL, progress.changed()).await;
+            }
+            (result, _) => return Ok(result?),
         }
     }
 }

@@ -2,26 +2,30 @@
 //!
 //! In a busy sink, one entry both confirms a commit and announces the next write.
 
-use std::collections::BTreeMap;
+mod resume;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::{RecordBatch, UInt32Array};
-use arrow::compute::take_record_batch;
+use arrow::array::RecordBatch;
 use daybook_command::{DefinitionId, NeededRecords, SinkChange};
-use daybook_lifecycle::DefinitionVersions;
-use daybook_shards::Cut;
+use daybook_lifecycle::{Connectors, DefinitionVersions};
+use daybook_shards::Definitions;
 use daybook_sink::{SinkOptions, SinkState};
 use daybook_sink_target::{
-    Epoch, Origin, ParkedAppend, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, WriteVersion,
+    Epoch, RefusedRow, RefusedRows, SinkBatch, SinkPosition, TargetError, TargetGroup, WriteVersion,
 };
 use daybook_types::{Lsn, Offset, TopicId};
-use daybook_view::{FollowUps, RowKeys, Views};
+use daybook_view::{FollowUps, RowKeys};
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 use crate::fault::{Fault, check_owner_rights};
 use crate::parking::{Parked, Parking, RowId};
-use crate::progress::{Basis, Progress, SinkLog, from_json, to_json};
+use crate::progress::{Progress, SinkLog, to_json};
+use crate::runner::Environment;
+use crate::table_progress::{LoadState, StoredTables};
 
 /// The least time between the starts of two rounds. It limits the entries that a sink adds to the log.
 const ROUND_MIN: Duration = Duration::from_millis(10);
@@ -31,23 +35,34 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A target that this node has claimed.
 pub(crate) struct Connection {
-    pub target: Box<dyn Target>,
+    pub target: Box<dyn TargetGroup>,
     pub log: SinkLog,
-    pub views: Views,
+    pub environment: Arc<Environment>,
     pub definition: DefinitionId,
     pub sink: Uuid,
     pub reloads: u64,
     pub versions: DefinitionVersions,
-    pub keys: RowKeys,
+    /// In the order in which the target knows them. A sink that appends has one.
+    pub tables: Vec<ClaimedTable>,
     pub options: SinkOptions,
     pub epoch: Epoch,
+}
+
+pub(crate) struct ClaimedTable {
+    /// Identifies the table in the progress and in parked rows.
+    pub id: String,
+    pub keys: RowKeys,
     /// What the target had committed.
     pub found: Option<SinkPosition>,
+    /// Whether the target has any commit of this table, from an earlier connection or from this one.
+    pub has_commit: bool,
 }
 
 pub(crate) struct Writer {
     pub connection: Connection,
     pub progress: Progress,
+    /// For upserts, the progress of each table as of its last commit.
+    pub tables: StoredTables,
     pub parking: Parking,
     /// How far the input was written or parked.
     pub position: SinkPosition,
@@ -56,12 +71,22 @@ pub(crate) struct Writer {
     /// What the log has.
     saved: Progress,
     version: WriteVersion,
-    /// The time of the first write since the last commit, and the rows since then.
-    uncommitted: Option<(Instant, u64)>,
+    uncommitted: Option<Uncommitted>,
     requests: Requests,
     round_started: Instant,
     checked_idle: Instant,
-    state: SinkState,
+    /// The definitions that were last found to have the versions of this run.
+    checked_definitions: Option<Arc<Definitions>>,
+    reported: (SinkState, Option<String>),
+}
+
+/// The writes since the last commit.
+struct Uncommitted {
+    since: Instant,
+    rows: u64,
+    tables: BTreeSet<usize>,
+    /// The states that the loads of tables have after the commit.
+    loads: BTreeMap<usize, LoadState>,
 }
 
 /// The requests in the log, as of `seen`.
@@ -72,94 +97,11 @@ struct Requests {
 }
 
 impl Writer {
-    /// Finds the position at which to continue. For upserts, `progress.committed` is `None` if a load must follow.
-    pub async fn resume(mut connection: Connection, input: u64, topic: Option<TopicId>) -> Result<Self, Fault> {
-        let (stored, epoch) = (connection.log.stored(), connection.epoch);
-        let mut progress: Progress = from_json(&stored.progress)?;
-        let found =
-            if connection.target.stores_position() { connection.found.take() } else { progress.committed.clone() };
-        let mut found = found.filter(|found| found.sink == connection.sink);
-        let parked_in_target = found.as_mut().map(|found| std::mem::take(&mut found.parked)).unwrap_or_default();
-        let mut lost_rows = Vec::new();
-
-        let basis = Some(Basis { input, reloads: connection.reloads });
-        let position = match topic {
-            Some(_) if progress.basis == basis => {
-                let generation = progress.generation;
-                let known = progress.committed.as_ref().map(|committed| committed.offsets.clone()).unwrap_or_default();
-                let mut position = progress.resume_appends(found.as_ref(), stored.restored_ends.as_deref(), epoch);
-                if progress.generation != generation {
-                    lost_rows = progress.find_lost_rows(parked_in_target, &known);
-                    position.offsets.clone_from(&progress.start);
-                }
-                Some(position)
-            }
-            None if progress.basis == basis => progress.resume_upserts(found.as_ref(), stored.restored_ends.is_some()),
-            _ => None,
-        };
-        if position.is_none() {
-            progress.begin_generation(epoch);
-        }
-        let position = position.or_else(|| topic.map(|_| SinkPosition::default()));
-        let position = position.map(|position| SinkPosition {
-            sink: connection.sink,
-            generation: progress.generation,
-            ..position
-        });
-        if let Some((topic, position)) = topic.zip(position.as_ref()) {
-            check_offsets(&position.offsets, &connection.log.shard.cut_of(&[topic]))?;
-        }
-        (progress.epoch, progress.basis, progress.committed) = (epoch, basis, position.clone());
-
-        let mut writer = Self {
-            parking: Parking::restore(connection.log.shard.parked_rows(connection.log.name.clone()))?,
-            connection,
-            progress,
-            position: position.unwrap_or_default(),
-            topic,
-            saved: Progress::default(),
-            version: WriteVersion::start_of(epoch),
-            uncommitted: None,
-            requests: Requests { seen: Lsn(0), flush: stored.flush_requested, parked_edited: stored.parked_edited },
-            round_started: Instant::now(),
-            checked_idle: Instant::now(),
-            state: SinkState::Starting,
-        };
-        writer.settle_parked(found.map(|found| found.version).unwrap_or_default());
-        writer.park_lost_rows(lost_rows)?;
-        writer.save().await?;
-        Ok(writer)
-    }
-
-    /// Parks the rows again that the log has forgotten in a restore.
-    fn park_lost_rows(&mut self, rows: Vec<ParkedAppend>) -> Result<(), Fault> {
-        let shard = &self.connection.log.shard;
-        for row in rows {
-            if !self.parking.contains(&RowId::Append(row.origin)) {
-                self.parking
-                    .park(Parked::lost(row, shard.applied(), shard.now()), &mut self.progress.last_parked_id)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the parked rows that the target's last commit has delivered, and the appends that will be read again.
-    fn settle_parked(&mut self, committed: WriteVersion) {
-        let (_, delivered) =
-            self.progress.delivering.take().filter(|(version, _)| *version <= committed).unwrap_or_default();
-        let offsets = &self.position.offsets;
-        let is_ahead =
-            |origin: Origin| offsets.get(origin.partition.0 as usize).is_none_or(|next| origin.offset.0 >= *next);
-
-        self.parking.deliver_where(|id, parked| {
-            delivered.binary_search(&id).is_ok() || parked.origin().map_or(self.topic.is_some(), is_ahead)
-        });
-        self.parking.remove_delivered();
-    }
-
     /// Call this after choosing the LSN of a round, so that the round includes all retries that were requested before it.
     pub async fn read_requests(&mut self) -> Result<(), Fault> {
         self.check_owner_rights()?;
+        self.parking.end_pauses(std::time::Instant::now());
+
         let log = &self.connection.log;
         let applied = log.shard.applied();
         if std::mem::replace(&mut self.requests.seen, applied) == applied {
@@ -178,8 +120,8 @@ impl Writer {
 
     /// The erasures that the sink can handle at its position.
     pub fn take_follow_ups(&self) -> Option<FollowUps> {
-        let Connection { views, log, versions, .. } = &self.connection;
-        views.take_follow_ups(&log.name, *versions.get(&log.name)?, self.position.lsn)
+        let Connection { environment, log, versions, .. } = &self.connection;
+        environment.views.take_follow_ups(&log.name, *versions.get(&log.name)?, self.position.lsn)
     }
 
     /// Whether a caller waits for a later LSN than the sink has read.
@@ -188,12 +130,21 @@ impl Writer {
     }
 
     pub fn batch_rows_max(&self) -> usize {
-        self.connection.target.batch_rows_max().max(1)
+        self.connection.target.delivery().batch_rows_max.max(1)
     }
 
     pub fn batch(&self, rows: RecordBatch, lsn: Lsn) -> SinkBatch {
-        let (deletes, generation) = (vec![false; rows.num_rows()], self.progress.generation);
-        SinkBatch { rows, deletes, counts: Vec::new(), origins: Vec::new(), generation, lsn, version: self.version }
+        SinkBatch {
+            deletes: vec![false; rows.num_rows()],
+            is_new: vec![false; rows.num_rows()],
+            rows,
+            is_parked: Vec::new(),
+            counts: Vec::new(),
+            origins: Vec::new(),
+            generation: self.progress.generation,
+            lsn,
+            version: self.version,
+        }
     }
 
     pub fn next_version(&mut self) -> Result<WriteVersion, Fault> {
@@ -207,50 +158,107 @@ impl Writer {
     /// Writes the rows `chosen` of the batch, and parks those in `refused` and those that the target refuses.
     pub async fn write(
         &mut self,
+        table: usize,
         batch: &SinkBatch,
         chosen: &[usize],
-        mut refused: BTreeMap<usize, String>,
+        refused: BTreeMap<usize, String>,
     ) -> Result<(), Fault> {
         for chosen in chosen.chunks(self.batch_rows_max()) {
             self.announce(batch.lsn).await?;
-            let part = SinkBatch { version: self.next_version()?, ..select(batch, chosen)? };
-            assert!(part.lsn <= self.saved.sent, "a row is sent only after the log has announced its LSN");
-            let answer = self.connection.target.write(&part).await?;
-            if let Some(refusal) = answer.iter().find(|refusal| refusal.row >= chosen.len()) {
-                let problem = format!("the target has refused row {} of a batch of {} rows", refusal.row, chosen.len());
-                return Err(TargetError::Invalid(problem).into());
+            let mut part = SinkBatch { version: self.next_version()?, ..batch.select(chosen)? };
+            if !self.parking.is_empty() || self.parking.has_changes() {
+                part.is_parked = self.row_ids(table, &part)?.iter().map(|id| self.parking.contains(id)).collect();
+                part.is_new.iter_mut().zip(&part.is_parked).for_each(|(is_new, is_parked)| *is_new &= !is_parked);
             }
+            assert!(part.lsn <= self.saved.sent, "a row is sent only after the log has announced its LSN");
 
-            self.note_written(chosen.len().saturating_sub(answer.len()));
-            refused.extend(
-                answer
-                    .into_iter()
-                    .map(|refusal| (chosen[refusal.row], self.connection.options.redact(&refusal.reason))),
-            );
+            self.note_written(table, chosen.len());
+            let answer = self.connection.target.write(table, &part).await?;
+            self.park_refused(answer)?;
         }
 
         // A target that never waits must not keep the sink from being stopped.
         tokio::task::yield_now().await;
-        if refused.is_empty() { Ok(()) } else { self.park(batch, refused) }
+        self.park(table, batch, refused)
     }
 
-    pub fn has_uncommitted_writes(&self) -> bool {
-        self.uncommitted.is_some()
+    /// Waits until the target has written or refused all rows.
+    pub async fn flush(&mut self) -> Result<(), Fault> {
+        if self.uncommitted.is_none() {
+            return Ok(());
+        }
+        let answer = self.connection.target.flush().await?;
+        self.park_refused(answer)
     }
 
-    /// Makes a commit necessary.
-    pub fn note_written(&mut self, rows: usize) {
-        self.uncommitted.get_or_insert((Instant::now(), 0)).1 += rows as u64;
+    pub fn has_uncommitted_writes(&self, table: usize) -> bool {
+        self.uncommitted.as_ref().is_some_and(|writes| writes.tables.contains(&table))
     }
 
-    fn park(&mut self, batch: &SinkBatch, refused: BTreeMap<usize, String>) -> Result<(), Fault> {
-        let batch = select(batch, &Vec::from_iter(refused.keys().copied()))?;
-        let (keys, order_keys) = (self.connection.keys.of(&batch.rows)?, self.order_keys(&batch)?);
-        let (json, time) = (batch.json().ok(), self.connection.log.shard.now());
+    /// Whether a sink that sends each step should commit before the next one. A fault repeats all uncommitted steps.
+    pub fn is_full(&self) -> bool {
+        let target = &self.connection.target;
+        let has_batch = self.uncommitted.as_ref().is_some_and(|writes| writes.rows >= self.batch_rows_max() as u64);
+        target.is_full() || has_batch && target.delivery().needs_every_change
+    }
 
-        for (row, (key, reason)) in keys.into_iter().zip(refused.into_values()).enumerate() {
+    /// Makes a commit of `table` necessary.
+    pub fn note_written(&mut self, table: usize, rows: usize) {
+        self.writes_to(table).rows += rows as u64;
+    }
+
+    /// Records the state that the load of `table` has if the next commit succeeds.
+    pub fn note_load(&mut self, table: usize, state: LoadState) {
+        self.writes_to(table).loads.insert(table, state);
+    }
+
+    /// Records that `table` must be loaded. Until that is done, the sink has no position for which a user can wait.
+    pub fn require_load(&mut self, table: usize) {
+        assert!(!self.has_uncommitted_writes(table), "a load begins after a commit of its table");
+        self.tables.change(&self.connection.tables[table].id).load = LoadState::Required;
+        if let Some(committed) = self.progress.committed.take() {
+            self.progress.begin_generation(self.connection.epoch);
+            self.progress.partial = Some(committed);
+        }
+    }
+
+    fn writes_to(&mut self, table: usize) -> &mut Uncommitted {
+        let begin = || Uncommitted { since: Instant::now(), rows: 0, tables: BTreeSet::new(), loads: BTreeMap::new() };
+        let writes = self.uncommitted.get_or_insert_with(begin);
+        writes.tables.insert(table);
+        writes
+    }
+
+    fn park_refused(&mut self, answer: Vec<RefusedRows>) -> Result<(), Fault> {
+        for RefusedRows { table, batch, rows } in answer {
+            let count = batch.deletes.len();
+            if let Some(refusal) = rows.iter().find(|refusal| refusal.row >= count) {
+                let problem = format!("the target has refused row {} of a batch of {count} rows", refusal.row);
+                return Err(TargetError::Invalid(problem).into());
+            }
+
+            let writes = self.writes_to(table);
+            writes.rows = writes.rows.saturating_sub(rows.len() as u64);
+            let reasons = rows.iter().map(|refusal| (refusal.row, self.connection.options.redact(&refusal.reason)));
+            self.park(table, &batch, reasons.collect())?;
+        }
+        Ok(())
+    }
+
+    fn park(&mut self, table: usize, batch: &SinkBatch, refused: BTreeMap<usize, String>) -> Result<(), Fault> {
+        if refused.is_empty() {
+            return Ok(());
+        }
+
+        let batch = batch.select(&Vec::from_iter(refused.keys().copied()))?;
+        let ids = self.row_ids(table, &batch)?;
+        let order_keys = self.order_keys(&batch)?;
+        let json = batch.json().ok();
+        let time = self.connection.log.shard.now();
+
+        for (row, (id, reason)) in ids.into_iter().zip(refused.into_values()).enumerate() {
             let parked = Parked {
-                row: batch.origins.get(row).map_or(RowId::Upsert(key), |origin| RowId::Append(*origin)),
+                row: id,
                 order_key: order_keys[row],
                 is_waiting: reason == RefusedRow::WAITING,
                 is_delete: batch.deletes[row],
@@ -264,61 +272,97 @@ impl Writer {
         Ok(())
     }
 
+    fn row_ids(&self, table: usize, batch: &SinkBatch) -> Result<Vec<RowId>, Fault> {
+        if self.topic.is_some() {
+            return Ok(batch.origins.iter().copied().map(RowId::Append).collect());
+        }
+        let ClaimedTable { id, keys, .. } = &self.connection.tables[table];
+        Ok(keys.of(&batch.rows)?.into_iter().map(|key| RowId::upsert(id, key)).collect())
+    }
+
     /// For each row, a hash of its key if it is an append and has one.
     pub fn order_keys(&self, batch: &SinkBatch) -> Result<Vec<Option<u128>>, Fault> {
-        let keys = &self.connection.keys;
-        let has_key =
-            |row| self.topic.is_some() && keys.columns().iter().any(|column| batch.rows.column(*column).is_valid(row));
+        if self.topic.is_none() {
+            return Ok(vec![None; batch.deletes.len()]);
+        }
+
+        let keys = &self.connection.tables[0].keys;
+        let has_key = |row| keys.columns().iter().any(|column| batch.rows.column(*column).is_valid(row));
         let encoded = keys.of(&batch.rows)?.into_iter().enumerate();
         Ok(encoded.map(|(row, key)| has_key(row).then(|| xxhash_rust::xxh3::xxh3_128(&key))).collect())
     }
 
     /// Commits if that is due. `has_read` is whether the round has consumed any input.
     pub async fn end_round(&mut self, has_read: bool) -> Result<(), Fault> {
-        let committed = self.progress.committed.as_ref().map(|committed| committed.lsn);
+        let committed = self.progress.last_commit().map(|committed| committed.lsn);
         let is_requested = committed < Some(self.requests.flush) && !self.is_awaited();
         if is_requested || self.commit_time().map_or(has_read, |time| time <= Instant::now()) {
             self.commit().await?;
         }
 
         // Otherwise the next round stores it, with its announcement.
-        let has_written = self.saved.committed.as_ref().is_some_and(|saved| saved.version != self.position.version);
+        let has_written = self.saved.last_commit().is_some_and(|saved| saved.version != self.position.version);
         let is_recent = self.progress.committed_at.0 - self.saved.committed_at.0 < REQUEST_INTERVAL.as_millis() as i64;
         if is_requested || !has_read || !has_written || !is_recent {
             self.save().await?;
         }
-        self.report(SinkState::Running).await
+        Ok(())
     }
 
+    /// For upserts, the rows that were sent must be those at the LSN of the position.
     pub async fn commit(&mut self) -> Result<(), Fault> {
         self.stop_if_outdated().await;
-        (self.position.sink, self.position.generation) = (self.connection.sink, self.progress.generation);
+        self.position.sink = self.connection.sink;
+        self.position.generation = self.progress.generation;
         if let Some(committed) = &self.progress.committed {
             assert_not_before(&self.position, committed);
         }
 
-        if let Some((_, rows)) = self.uncommitted.take() {
-            self.position.version = self.next_version()?;
-            if self.parking.has_changes() {
-                self.progress.delivering = Some((self.position.version, self.parking.delivered()));
-                self.save().await?;
-            }
-
-            self.announce(self.position.lsn).await?;
-            assert!(
-                self.position.lsn <= self.saved.sent,
-                "a position is committed only after the log has announced it"
-            );
-            assert!(self.parking.is_saved(), "a refused row is in the log before the position passes it");
-            let position = SinkPosition { parked: self.parking.appends(), ..self.position.clone() };
-            self.connection.target.commit(&position).await?;
-            self.progress.rows_written += rows;
+        self.flush().await?;
+        if let Some(writes) = self.uncommitted.take() {
+            self.commit_writes(writes).await?;
         }
 
+        let is_loaded = |table: &ClaimedTable| self.tables.get(&table.id).load == LoadState::Complete;
+        let is_complete = self.progress.committed.is_some() || self.connection.tables.iter().all(is_loaded);
         self.parking.remove_delivered();
-        (self.progress.committed, self.progress.delivering) = (Some(self.position.clone()), None);
+        self.progress.delivering = None;
+        self.progress.committed = is_complete.then(|| self.position.clone());
+        self.progress.partial = (!is_complete).then(|| self.position.clone());
         self.progress.sent = self.progress.sent.max(self.position.lsn);
         self.progress.committed_at = self.connection.log.shard.now();
+        Ok(())
+    }
+
+    async fn commit_writes(&mut self, mut writes: Uncommitted) -> Result<(), Fault> {
+        self.position.version = self.next_version()?;
+        if self.parking.has_changes() {
+            self.progress.delivering = Some((self.position.version, self.parking.delivered()));
+            self.save().await?;
+        }
+
+        self.announce(self.position.lsn).await?;
+        assert!(self.position.lsn <= self.saved.sent, "a position is committed only after the log has announced it");
+        assert!(self.parking.is_saved(), "a refused row is in the log before the position passes it");
+
+        let position_of = |table: &usize| {
+            let load = writes.loads.get(table).unwrap_or(&self.tables.get(&self.connection.tables[*table].id).load);
+            let is_loading = self.topic.is_none() && *load != LoadState::Complete;
+            (*table, SinkPosition { parked: self.parking.appends(), is_loading, ..self.position.clone() })
+        };
+        let positions = Vec::from_iter(writes.tables.iter().map(position_of));
+        self.connection.target.commit(&positions).await?;
+
+        self.progress.rows_written += writes.rows;
+        for table in writes.tables.into_iter().filter(|_| self.topic.is_none()) {
+            self.connection.tables[table].has_commit = true;
+            let stored = self.tables.change(&self.connection.tables[table].id);
+            stored.version = self.position.version;
+            stored.lsn = self.position.lsn;
+            if let Some(load) = writes.loads.remove(&table) {
+                stored.load = load;
+            }
+        }
         Ok(())
     }
 
@@ -332,23 +376,27 @@ impl Writer {
 
     /// Call this after reading rows, and before sending them.
     fn check_owner_rights(&self) -> Result<(), Fault> {
-        check_owner_rights(self.connection.views.owner_verdict(self.connection.definition))
+        check_owner_rights(self.connection.environment.views.owner_verdict(self.connection.definition))
     }
 
     /// A row from after `PAUSE` or `ADD COLUMN` belongs to the next run. The supervisor is about to end this one.
-    async fn stop_if_outdated(&self) {
-        let definitions = self.connection.log.shard.definitions();
-        if self
-            .connection
-            .versions
-            .iter()
-            .any(|(name, lsn)| definitions.get(name).is_none_or(|found| found.altered != *lsn))
-        {
-            std::future::pending::<()>().await;
+    async fn stop_if_outdated(&mut self) {
+        let Connection { environment, log, versions, .. } = &self.connection;
+        loop {
+            let definitions = log.shard.definitions();
+            let is_checked =
+                self.checked_definitions.as_ref().is_some_and(|checked| Arc::ptr_eq(checked, &definitions));
+            if is_checked || environment.versions_of(&log.name, &definitions) == *versions {
+                self.checked_definitions = Some(definitions);
+                return;
+            }
+            // A new table can be dropped again before the supervisor has seen it.
+            sleep(REQUEST_INTERVAL).await;
         }
     }
 
     pub async fn save(&mut self) -> Result<(), Fault> {
+        self.progress.tables = self.tables.recent().clone();
         let parked = self.parking.take_changes();
         if parked.is_empty() && self.saved == self.progress {
             return Ok(());
@@ -357,7 +405,7 @@ impl Writer {
         let (epoch, progress) = (self.connection.epoch.0, to_json(&self.progress));
         self.connection.log.update(SinkChange::Advance { epoch, progress, needed: self.needed(), parked }).await?;
         self.saved = self.progress.clone();
-        Ok(())
+        self.tables.settle(&self.connection.log).await
     }
 
     fn needed(&self) -> Option<NeededRecords> {
@@ -371,8 +419,9 @@ impl Writer {
         Some(NeededRecords { topic, from })
     }
 
-    pub async fn report(&mut self, state: SinkState) -> Result<(), Fault> {
-        if std::mem::replace(&mut self.state, state) != state && self.connection.log.report(state, None).await? {
+    pub async fn report(&mut self, state: SinkState, remark: Option<String>) -> Result<(), Fault> {
+        let earlier = std::mem::replace(&mut self.reported, (state, remark.clone()));
+        if earlier != self.reported && self.connection.log.report(state, remark).await? && earlier.0 != state {
             tracing::info!(sink = self.connection.log.name, state = state.name(), "sink has changed its state");
         }
         Ok(())
@@ -406,24 +455,8 @@ impl Writer {
     }
 
     fn commit_time(&self) -> Option<Instant> {
-        self.uncommitted.map(|(since, _)| since + self.connection.target.commit_interval())
+        self.uncommitted.as_ref().map(|writes| writes.since + self.connection.target.commit_interval())
     }
-}
-
-/// A sink that continued after the end of a partition would skip its next records.
-fn check_offsets(offsets: &[i64], cut: &Cut) -> Result<(), TargetError> {
-    let ends = Vec::from_iter(cut.partitions().map(|(_, cut)| cut.end.0));
-    let is_within =
-        offsets.len() <= ends.len() && offsets.iter().zip(&ends).all(|(next, end)| (0..=*end).contains(next));
-
-    // A deleted topic has no partitions, and is reported when it is read.
-    if is_within || ends.is_empty() {
-        return Ok(());
-    }
-    Err(TargetError::Invalid(format!(
-        "the position in the target has the offsets {offsets:?}, but the topic ends at {ends:?}; correct the position, \
-         or send all records again with ALTER SINK … RELOAD"
-    )))
 }
 
 fn assert_not_before(next: &SinkPosition, committed: &SinkPosition) {
@@ -434,18 +467,4 @@ fn assert_not_before(next: &SinkPosition, committed: &SinkPosition) {
     let has_all_partitions = next.offsets.len() >= committed.offsets.len();
     let has_no_earlier_offset = next.offsets.iter().zip(&committed.offsets).all(|(next, committed)| next >= committed);
     assert!(has_all_partitions && has_no_earlier_offset, "the committed offsets of a sink never go back");
-}
-
-pub(crate) fn select(batch: &SinkBatch, chosen: &[usize]) -> Result<SinkBatch, Fault> {
-    if chosen.iter().copied().eq(0..batch.deletes.len()) {
-        return Ok(batch.clone());
-    }
-
-    Ok(SinkBatch {
-        rows: take_record_batch(&batch.rows, &UInt32Array::from_iter_values(chosen.iter().map(|row| *row as u32)))?,
-        deletes: chosen.iter().map(|row| batch.deletes[*row]).collect(),
-        counts: chosen.iter().filter_map(|row| batch.counts.get(*row).copied()).collect(),
-        origins: chosen.iter().filter_map(|row| batch.origins.get(*row).copied()).collect(),
-        ..*batch
-    })
 }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use daybook_types::{Lsn, Offset, PartitionIndex};
 use daybook_value::{Cells, JsonRows, JsonStyle, Zone};
@@ -17,8 +18,13 @@ pub struct SinkBatch {
     pub rows: RecordBatch,
     /// For each row, whether its key is deleted. The key may not exist in the target.
     pub deletes: Vec<bool>,
-    /// For each row of a changelog, how many rows have its key. Otherwise empty.
+    /// For each row of a changelog or a multiset, how many rows have its key. Otherwise empty.
     pub counts: Vec<usize>,
+    /// For each row, true if the sink has not written its key, or has deleted it since. False if that is not known. A target
+    /// can rely on this only if it discards the writes that were not committed.
+    pub is_new: Vec<bool>,
+    /// For each row, whether it or an earlier row with its key is parked. It can be empty if none is.
+    pub is_parked: Vec<bool>,
     /// For each row of appends, where it comes from. Empty for upserts.
     pub origins: Vec<Origin>,
     /// Increases with each load and after a restore, when LSNs and offsets can be used again.
@@ -52,6 +58,24 @@ impl RefusedRow {
 }
 
 impl SinkBatch {
+    /// A batch with the rows at the indexes `chosen`, in that order.
+    pub fn select(&self, chosen: &[usize]) -> Result<Self, TargetError> {
+        if chosen.iter().copied().eq(0..self.deletes.len()) {
+            return Ok(self.clone());
+        }
+
+        let indexes = UInt32Array::from_iter_values(chosen.iter().map(|row| *row as u32));
+        Ok(Self {
+            rows: take_record_batch(&self.rows, &indexes).map_err(TargetError::invalid)?,
+            deletes: chosen.iter().map(|row| self.deletes[*row]).collect(),
+            counts: chosen.iter().filter_map(|row| self.counts.get(*row).copied()).collect(),
+            is_new: chosen.iter().map(|row| self.is_new[*row]).collect(),
+            is_parked: chosen.iter().filter_map(|row| self.is_parked.get(*row).copied()).collect(),
+            origins: chosen.iter().filter_map(|row| self.origins.get(*row).copied()).collect(),
+            ..*self
+        })
+    }
+
     /// The columns with their PostgreSQL types.
     pub fn cells(&self) -> Result<Vec<Cells>, TargetError> {
         let columns = self.rows.schema_ref().fields().iter().zip(self.rows.columns());

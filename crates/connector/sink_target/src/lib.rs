@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! connect → claim → ( write* → commit )*
-//!                   ( [scan*] → begin_load → write* → [remove*] → end_load → commit )
+//!                   ( [scan*] → begin_load → ( write | commit )* → [remove*] → end_load → commit )
 //! ```
 //!
 //! After any error the runtime drops the target and connects again, so a target never retries. It also connects again
@@ -10,9 +10,11 @@
 
 mod batch;
 mod error;
+mod group;
 mod options;
 mod ownership;
 mod position;
+mod separate;
 mod tls;
 
 use std::path::PathBuf;
@@ -26,14 +28,20 @@ use uuid::Uuid;
 
 pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
 pub use daybook_net::http::{exchange, with_causes};
+pub use daybook_sink::{ColumnDescription, SinkTableName, TableDescription};
 pub use error::TargetError;
+pub use group::{Delivery, RefusedRows, TargetGroup};
 pub use options::TargetOptions;
 pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner};
 pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
+pub use separate::SeparateTargets;
 pub use tls::TLS_OPTIONS;
 
+/// The default of [`Target::load_commit_interval`].
+pub const LOAD_COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+
 /// A connection that is being made.
-pub type Connecting = BoxFuture<'static, Result<Box<dyn Target>, TargetError>>;
+pub type Connecting = BoxFuture<'static, Result<Box<dyn TargetGroup>, TargetError>>;
 
 /// A kind of target, as in `INTO POSTGRES (…)`.
 #[derive(Clone, Copy, Debug)]
@@ -47,12 +55,15 @@ pub struct TargetKind {
     pub address_options: &'static [&'static str],
     /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/options/src/hide.rs`).
     pub secret_options: &'static [&'static str],
+    /// For a sink with several tables, changes the options of one table so that they name its own target. The runtime calls
+    /// it before the functions below, and refuses two tables that then have equal `targets`.
+    pub name_target: fn(&mut TargetOptions, sink: &str, &SinkTableName) -> Result<(), TargetError>,
     /// The names of all that the sink writes, which its connection must allow. A name that ends with `*` is a prefix.
     /// Fails if the system could understand a name as another target.
     pub targets: fn(&TargetSpec) -> Result<Vec<String>, TargetError>,
     /// Connects, checks the rights and the types, and creates a missing table or column. `CREATE SINK` also calls this, so
-    /// it must not change rows or disturb a running writer.
-    pub connect: fn(TargetSpec) -> Connecting,
+    /// it must not change rows or disturb a running writer. It gets one spec for each table, and at least one.
+    pub connect: fn(Vec<TargetSpec>) -> Connecting,
 }
 
 impl TargetKind {
@@ -62,7 +73,7 @@ impl TargetKind {
     }
 }
 
-/// What a sink writes, and where.
+/// What a sink writes to one table, and where.
 #[derive(Clone, Debug)]
 pub struct TargetSpec {
     /// Differs from that of an earlier sink with the same name.
@@ -73,6 +84,10 @@ pub struct TargetSpec {
     /// For upserts, the columns that identify a row; without any, there is at most one row. For appends, the columns
     /// whose rows must stay in order, if any. They can contain NULL.
     pub key: Vec<usize>,
+    /// Whether the input of upserts has no key. `key` then has all columns, and [`SinkBatch::counts`] says how many copies
+    /// of a row the target must have.
+    pub is_multiset: bool,
+    pub table: TableDescription,
     /// Whether the rows are the records of a topic, with the columns of [`record_schema`].
     pub is_records: bool,
     pub options: TargetOptions,
@@ -83,7 +98,7 @@ pub struct TargetSpec {
     /// The names of the sinks of this cluster that are not paused.
     pub active_sinks: Vec<String>,
     pub cluster: SinkCluster,
-    /// For caches of this sink on this member, until it is dropped. The target creates it if needed.
+    /// For caches of this table on this member, until the sink is dropped. The target creates it if needed.
     pub scratch_directory: PathBuf,
 }
 
@@ -96,7 +111,7 @@ pub enum SinkMode {
     Append,
 }
 
-/// One connection of a sink to its target.
+/// One connection of a sink to the target of one table.
 #[async_trait]
 pub trait Target: Send {
     /// Makes the target refuse the writers of all lower epochs, and then returns the last committed position. Fails with
@@ -113,11 +128,20 @@ pub trait Target: Send {
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError>;
 
     /// For upserts: the writes up to [`Self::end_load`] are the whole contents, and can be of any size. All earlier writes
-    /// have a version below `version`. An interrupted load starts again, so parts of it may become visible.
+    /// have a version below `version`. Parts of a load may become visible.
     ///
     /// Changes are sent in between, so keys repeat and are deleted. With [`Self::contents`], equal rows are left out.
     async fn begin_load(&mut self, _version: WriteVersion) -> Result<(), TargetError> {
         Ok(())
+    }
+
+    /// How often a running load should commit. After a fault, the load then continues at its last commit: the next connection
+    /// gets the remaining rows and [`Self::end_load`], but no [`Self::begin_load`]. Asked after each batch.
+    ///
+    /// `None` if a commit would now hide rows that readers need. A load that compares its rows with the [`Self::contents`] of
+    /// a target that was not empty commits only at its end.
+    fn load_commit_interval(&self) -> Option<Duration> {
+        Some(LOAD_COMMIT_INTERVAL)
     }
 
     /// Removes the rows that the load did not write. If the target has [`Self::contents`], the runtime has done that.
@@ -138,9 +162,8 @@ pub trait Target: Send {
         None
     }
 
-    /// If false, the runtime ignores the result of [`Self::claim`] and continues from the position in the log.
-    fn stores_position(&self) -> bool {
-        true
+    fn delivery(&self) -> Delivery {
+        Delivery::default()
     }
 
     /// How long after its first write a commit is due. Asked after each write, so a full target can return zero.
@@ -152,18 +175,14 @@ pub trait Target: Send {
     fn is_full(&self) -> bool {
         false
     }
-
-    /// The largest number of rows in a batch.
-    fn batch_rows_max(&self) -> usize {
-        16_384
-    }
 }
 
 /// Reads the rows of an upsert target, to verify them and to remove stale ones.
 #[async_trait]
 pub trait Contents: Send {
     /// The next rows in any order, or `None` at the end. `restart` begins a new scan. If an id occurs again, its last
-    /// occurrence counts. No other method is called during a scan.
+    /// occurrence counts. All copies of a row in a multiset are one item, whose value includes their number. No other
+    /// method is called during a scan.
     async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError>;
 
     /// For each row, what a scan would return after it was written. `None` if the target cannot represent the row.
@@ -177,6 +196,11 @@ pub trait Contents: Send {
 
     /// Deletes rows that a scan has returned. A commit follows.
     async fn remove(&mut self, ids: &[Bytes], version: WriteVersion) -> Result<(), TargetError>;
+
+    /// Whether the target removes rows by itself after some time. A missing row is then not a difference.
+    fn rows_expire(&self) -> bool {
+        false
+    }
 }
 
 /// A row in a notation that the target chooses. Equal rows have equal bytes.

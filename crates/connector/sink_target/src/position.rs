@@ -29,6 +29,9 @@ pub struct SinkPosition {
     pub lsn: Lsn,
     /// The next offset of each partition, if the sink reads records.
     pub offsets: Vec<i64>,
+    /// Whether a load had not ended at this commit, so that rows are missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_loading: bool,
     /// Only in the copy that a target stores.
     #[serde(default, skip_serializing_if = "ParkedAppends::is_empty")]
     pub parked: ParkedAppends,

@@ -30,6 +30,9 @@ pub trait SinkControl: Send + Sync {
 
     async fn verify(&self, name: &str, repair: bool) -> Result<Verification, SqlError>;
 
+    /// Prepares the target for the writes of an application, such as its sequences. Returns notices.
+    async fn finish(&self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError>;
+
     /// Returns when every change up to `lsn` is written or parked. The caller limits the time.
     async fn wait(&self, name: &str, lsn: Lsn) -> Result<(), SqlError>;
 }
@@ -71,6 +74,8 @@ pub struct ParkedRow {
     pub id: u64,
     pub lsn: Lsn,
     pub parked_at: TimestampMs,
+    /// Set if the sink has several tables.
+    pub table: Option<String>,
     pub is_delete: bool,
     /// As a JSON object.
     pub row: String,

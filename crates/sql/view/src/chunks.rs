@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 
 use self::range_chunks::ChunksById;
 use self::ranges::ChunkRanges;
-pub use self::scan::{ColumnRows, ExplainError, ScanParts};
+pub use self::scan::{ColumnRows, ExplainError, ResumableRows, ScanParts, ScannedRows};
 pub(crate) use self::stored::CHUNKS;
 use crate::links::Role;
 use crate::row_codec::{EncodedRows, RowCodec};

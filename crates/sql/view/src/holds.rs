@@ -40,6 +40,7 @@ pub struct HeldBytes {
 #[serde(default)]
 struct SinkProgress {
     committed: Option<SinkCommit>,
+    partial: Option<SinkCommit>,
     sent: Lsn,
 }
 
@@ -139,15 +140,26 @@ impl Shared {
         loaded.ok_or_else(|| unavailable("are no longer held".to_owned()))
     }
 
+    fn has_no_change_after(&self, lsn: Lsn) -> bool {
+        let kept = self.kept.read();
+        let window = kept.as_ref().filter(|kept| kept.is_exact).map(|kept| &kept.window);
+        window.is_some_and(|window| window.pieces_after(lsn).is_ok_and(|mut later| later.next().is_none()))
+    }
+
     /// Reads the positions of the sinks, and removes the changes that are no longer needed. Returns whether the next
     /// checkpoint has stored ones to remove.
     pub fn trim_changes(&self, now: TimestampMs) -> bool {
         let known = self.holders.lock().sinks.clone();
         let position = |sink: &String| {
+            // A later position would release nothing. Reading it is costly if the sink has many tables.
+            if let Some(lsn) = known.get(sink).filter(|lsn| self.has_no_change_after(**lsn)) {
+                return (sink.clone(), *lsn);
+            }
+
             let stored = serde_json::from_slice(&self.shard.sink(sink.clone()).progress);
-            let SinkProgress { committed, sent } = stored.unwrap_or_default();
-            // A load sends the changes after its start, and has no commit before its end.
-            let lsn = committed.map(|commit| commit.lsn).or(known.get(sink).copied()).unwrap_or(sent);
+            let SinkProgress { committed, partial, sent } = stored.unwrap_or_default();
+            // A load sends the changes after its start, and need not commit before its end.
+            let lsn = committed.or(partial).map(|commit| commit.lsn).or(known.get(sink).copied()).unwrap_or(sent);
             (sink.clone(), lsn)
         };
         let sinks = self.links().sinks.iter().map(position).collect();

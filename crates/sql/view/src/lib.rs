@@ -63,7 +63,7 @@ pub use changelog::{
     ChangelogProgress, LSN_HEADER, POSITION_HEADER, changelog_of, create_output_topic, is_changelog_record,
 };
 pub use checkpoint::is_table_before;
-pub use chunks::{ColumnRows, ExplainError, ScanParts};
+pub use chunks::{ColumnRows, ExplainError, ResumableRows, ScanParts, ScannedRows};
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
 pub use draft::{Draft, DraftError, Replacement};

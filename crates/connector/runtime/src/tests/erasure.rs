@@ -13,13 +13,13 @@ use super::topics::records;
 /// It fits into one block of Arrow's row format.
 const SECRET: &str = "Ada-1815";
 
-fn plan(node: &Node, topic: &str, rebuild: &[&str], keep: &[&str]) -> ErasurePlan {
+pub fn plan(node: &Node, topic: &str, rebuild: &[&str], keep: &[&str]) -> ErasurePlan {
     let [rebuild, keep] = [rebuild, keep].map(|names| Vec::from_iter(names.iter().map(ToString::to_string)));
     let topics = vec![node.partition(topic).topic];
     node.views.plan_erasure(&ErasureRequest { topics, rebuild, keep, ..Default::default() }).unwrap()
 }
 
-async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
+pub async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
     let selector = Selector::Offset(PartitionIndex(0), Offset(offset));
     let rules = vec![ErasureRule::new(node.partition(topic).topic, topic, &[selector])];
     let erase = Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..choices });
@@ -30,7 +30,7 @@ async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
 }
 
 /// The places of views and sinks that have this state, sorted.
-fn places(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
+pub fn places(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
     let is_sql = |name: &String| {
         ["view", "changelog", "earlier", "tombstones", "sink", "target", "topic", "table", "rows of"]
             .iter()
@@ -42,7 +42,7 @@ fn places(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
     names
 }
 
-async fn until_waiting(node: &Node, lsn: Lsn, expected: &[&str]) {
+pub async fn until_waiting(node: &Node, lsn: Lsn, expected: &[&str]) {
     until(|| places(node, lsn, PlaceState::Waiting) == expected).await;
 }
 

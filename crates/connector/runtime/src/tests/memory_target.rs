@@ -7,24 +7,23 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_sink_target::{
-    Contents, Epoch, RefusedRow, SinkBatch, SinkPosition, StoredRow, Target, TargetError, TargetKind, TargetSpec,
-    WriteVersion,
+    Contents, Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, StoredRow, Target, TargetError,
+    TargetKind, TargetSpec, WriteVersion,
 };
+use daybook_types::Lsn;
 use parking_lot::Mutex;
 
 pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
-    options: &["table", "interval", "format"],
+    options: &["table", "interval", "format", "load", "changes"],
     address_options: &["store"],
     secret_options: &[],
     targets: |spec| Ok(Vec::from_iter(spec.options.get("table").map(str::to_owned))),
-    connect: |spec| {
-        Box::pin(async {
-            let table = spec.options.0.get("table").map_or("", String::as_str);
-            let store = store(&format!("{}{table}", spec.options.required("store")?));
-            Ok(Box::new(Memory { store, spec, pending: Vec::new() }) as _)
-        })
+    name_target: |options, _, name| {
+        options.0.insert("table".to_owned(), name.table.clone());
+        Ok(())
     },
+    connect: |specs| SeparateTargets::connect(specs, connect),
 }];
 
 static STORES: Mutex<BTreeMap<String, Arc<Mutex<Store>>>> = Mutex::new(BTreeMap::new());
@@ -37,6 +36,10 @@ pub struct Store {
     pub position: Option<SinkPosition>,
     pub loads: usize,
     pub written: usize,
+    /// The LSN and the rows of each commit.
+    pub commits: Vec<(Lsn, Vec<String>)>,
+    /// All upserts in their order.
+    pub upserted: Vec<String>,
     /// Rows that contain this text are refused.
     pub refuses: Option<&'static str>,
     pub is_down: bool,
@@ -65,6 +68,12 @@ struct Memory {
 
 pub fn store(name: &str) -> Arc<Mutex<Store>> {
     Arc::clone(STORES.lock().entry(name.to_owned()).or_default())
+}
+
+async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
+    let table = spec.options.get("table").unwrap_or_default();
+    let store = store(&format!("{}{table}", spec.options.required("store")?));
+    Ok(Box::new(Memory { store, spec, pending: Vec::new() }))
 }
 
 impl Store {
@@ -109,6 +118,7 @@ impl Target for Memory {
             } else if batch.deletes[row] {
                 store.rows.remove(&key);
             } else {
+                store.upserted.push(value.clone());
                 store.rows.insert(key, value);
             }
         }
@@ -120,6 +130,8 @@ impl Target for Memory {
         store.check()?;
         if store.crash != Some(Crash::BeforeCommit) {
             store.appended.append(&mut self.pending);
+            let rows = store.rows.values().cloned().collect();
+            store.commits.push((position.lsn, rows));
             store.position = Some(position.clone());
         }
         store.is_down = store.crash.take().is_some();
@@ -139,8 +151,17 @@ impl Target for Memory {
         self.spec.options.duration("interval").unwrap().unwrap_or_default()
     }
 
-    fn batch_rows_max(&self) -> usize {
-        10
+    fn load_commit_interval(&self) -> Option<Duration> {
+        Some(Duration::ZERO)
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery {
+            batch_rows_max: 10,
+            skips_load: self.spec.options.get("load") == Some("false"),
+            needs_every_change: self.spec.options.get("changes") == Some("all"),
+            ..Delivery::default()
+        }
     }
 }
 

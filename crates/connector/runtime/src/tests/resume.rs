@@ -1,10 +1,13 @@
 //! Where a sink continues when the log and the target disagree.
 
+use std::time::{Duration, Instant};
+
 use daybook_sink_target::{Epoch, Origin, ParkedAppend, SinkPosition, WriteVersion};
 use daybook_types::{Lsn, Offset, PartitionIndex, TimestampMs};
 
 use crate::parking::{Parked, Parking};
 use crate::progress::Progress;
+use crate::table_progress::{LoadState, TableProgress};
 
 fn at(step: u64) -> SinkPosition {
     SinkPosition {
@@ -22,9 +25,42 @@ fn progress() -> Progress {
 
 #[test]
 fn upserts_continue_only_from_the_last_or_the_announced_commit() {
-    let resumed = [4, 5, 6, 7].map(|step| progress().resume_upserts(Some(&at(step)), false));
-    assert_eq!(resumed, [None, Some(at(5)), Some(at(6)), None]);
-    assert_eq!(progress().resume_upserts(Some(&at(5)), true), None);
+    let resume = |step| {
+        let mut table = TableProgress { basis: None, version: WriteVersion(5), lsn: Lsn(5), load: LoadState::Complete };
+        (!progress().is_behind(&at(step)) && table.continue_at(&at(step))).then_some(table.lsn.0)
+    };
+    assert_eq!([4, 5, 6, 7].map(resume), [None, Some(5), Some(6), None]);
+}
+
+#[test]
+fn a_part_of_a_load_is_not_taken_for_its_end() {
+    let running = LoadState::Running { version: WriteVersion(5), cursor: None };
+    for (is_loading, expected) in [(true, running.clone()), (false, LoadState::Complete)] {
+        let mut table = TableProgress { basis: None, version: WriteVersion(0), lsn: Lsn(0), load: running.clone() };
+        assert!(table.continue_at(&SinkPosition { is_loading, ..at(6) }));
+        assert_eq!(table.load, expected);
+    }
+}
+
+#[test]
+fn the_pauses_between_the_retries_of_a_parked_row_double() {
+    let origin = Origin { partition: PartitionIndex(0), offset: Offset(0), ordinal: 0 };
+    let row = Parked::lost(ParkedAppend { origin, order_key: None, is_waiting: false }, Lsn(1), TimestampMs(1));
+    let mut parking = Parking::default();
+    parking.park(row.clone(), &mut 0).unwrap();
+    parking.take_changes();
+
+    let start = Instant::now();
+    let mut retried = Vec::new();
+    for second in 0..800 {
+        parking.end_pauses(start + Duration::from_secs(second));
+        if !parking.due().is_empty() {
+            retried.push(second);
+            parking.park(row.clone(), &mut 1).unwrap();
+        }
+    }
+    assert_eq!(retried, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 768]);
+    assert!(!parking.has_changes());
 }
 
 #[test]

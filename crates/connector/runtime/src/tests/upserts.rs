@@ -113,8 +113,9 @@ async fn a_refused_row_is_parked_until_it_is_replaced_skipped_or_retried() {
 
     let first = node.sinks.parked("s").unwrap().remove(0);
     assert_eq!(first.row, r#"{"id":2,"v":"bad"}"#);
-    node.store.lock().refuses = None;
     node.sql(&format!("ALTER SINK s SKIP {}", first.id)).await;
+    node.delivered().await;
+    node.store.lock().refuses = None;
     node.sql("ALTER SINK s RETRY").await;
     assert_eq!(node.delivered().await, ["1|b", "3|bad", "4|a"]);
     assert!(node.parked_reasons().is_empty());
@@ -138,7 +139,11 @@ async fn a_load_keeps_the_earlier_version_of_a_parked_row() {
     assert_eq!(node.parked_reasons(), ["not wanted"]);
 
     let found = node.sinks.verify("s", false).await.unwrap();
-    assert_eq!((found.missing, found.different, found.extra), (0, 0, 0));
+    assert_eq!((found.missing, found.different, found.extra), (0, 1, 0));
+
+    node.store.lock().refuses = None;
+    until(|| node.parked_reasons().is_empty()).await;
+    node.assert_equals("t").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -299,4 +304,60 @@ async fn a_backlog_with_many_keys_is_sent_in_parts() {
 
     node.assert_equals("t").await;
     assert_eq!(node.store.lock().loads, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_continues_at_its_cursor_after_a_crash() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t SELECT n, 'a' FROM generate_series(1, 300) AS g(n)").await;
+    node.store.lock().batches_left = Some(12);
+    node.create_sink("t", "").await;
+    until(|| node.store.lock().commits.len() == 12).await;
+    assert_eq!(node.sinks.statuses().unwrap()[0].lsn, None);
+
+    let mut node = node.crash(100).await;
+    node.sql("DELETE FROM t WHERE id IN (1, 299)").await;
+    node.sql("UPDATE t SET v = 'b' WHERE id IN (2, 300)").await;
+    node.store.lock().batches_left = None;
+    node.assert_equals("t").await;
+
+    // The log may lack the cursor of the last batch.
+    let store = node.store.lock();
+    assert_eq!(store.loads, 1);
+    assert!(store.written <= 314, "{}", store.written);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_can_skip_the_load_and_get_every_change_of_a_long_backlog() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t VALUES (1, 'old'), (2, 'old')").await;
+    node.create_sink("t", ", load = 'false', changes = 'all', paused = true").await;
+    for value in 0..150 {
+        node.sql(&format!("UPDATE t SET v = '{value}' WHERE id = 1")).await;
+    }
+
+    node.sql("ALTER SINK s RESUME").await;
+    assert_eq!(node.delivered().await, ["1|149"]);
+    let expected = Vec::from_iter((0..150).map(|value| format!(r#"{{"id":1,"v":"{value}"}}"#)));
+    assert_eq!(node.store.lock().upserted, expected);
+
+    node.sql("ALTER SINK s RELOAD").await;
+    node.assert_equals("t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_change_their_scale_are_all_deleted_before_any_is_written() {
+    let mut node = Node::start().await;
+    node.sql("CREATE TABLE n (id numeric PRIMARY KEY)").await;
+    node.sql("INSERT INTO n SELECT (i || '.00')::numeric FROM generate_series(1, 60) AS g(i)").await;
+    node.create_sink("n", "").await;
+    node.delivered().await;
+
+    node.store.lock().batches_left = Some(6);
+    node.sql("UPDATE n SET id = round(id, 1)").await;
+    until(|| node.store.lock().batches_left == Some(0)).await;
+    assert_eq!(node.store.lock().upserted.len(), 60);
+
+    node.store.lock().batches_left = None;
+    assert_eq!(node.delivered().await.len(), 60);
 }

@@ -17,6 +17,8 @@ fn sink(first: u64, restores: &[i64], take_over: u64) -> TargetSpec {
         mode: SinkMode::Upsert,
         schema: record_schema(),
         key: Vec::new(),
+        is_multiset: false,
+        table: crate::TableDescription::default(),
         is_records: false,
         options: [("overwrite", "true")].into_iter().collect(),
         files_directory: None,

@@ -31,6 +31,8 @@ use crate::snapshot::Snapshot;
 const PARTS_PER_CHUNK: usize = 8;
 /// Keys are not spread evenly, so each thread gets several parts.
 const PARTS_PER_THREAD: usize = 4;
+/// After an interruption, a chunk is read again from its start. That is too much for a reader with smaller batches.
+const CHUNK_READER_ROWS_MIN: usize = 1024;
 
 /// Makes the error for a client from the name of the relation and the cause.
 pub type ExplainError = fn(&str, SnapshotError) -> SqlError;
@@ -43,6 +45,20 @@ pub struct ScanParts(Vec<RangeRows>);
 pub struct ColumnRows {
     pub lsn: Lsn,
     batches: RowBatches,
+}
+
+/// The rows at one LSN, by ascending ranges of keys. Blocks while reading from disk.
+pub struct ResumableRows {
+    pub lsn: Lsn,
+    pub batches: Box<dyn Iterator<Item = Result<ScannedRows, SnapshotError>> + Send>,
+}
+
+/// A batch with at least one row.
+pub struct ScannedRows {
+    pub rows: RecordBatch,
+    /// Where a later scan can continue, on any member. This scan has returned every key before the cursor, unless the row
+    /// of that key has changed after the LSN of the scan.
+    pub cursor: Vec<u8>,
 }
 
 /// The rows of one range of keys.
@@ -102,11 +118,21 @@ impl ViewHandle {
         view.check_failure(at).map(|()| ScanParts(parts))
     }
 
-    /// Like [`Self::scan`], from the chunks that exist.
-    pub(crate) fn scan_chunks(&self, at: Lsn) -> Result<ColumnRows, SnapshotError> {
+    /// Like [`Self::scan`], for a reader that can be interrupted. It returns at least the rows from the cursor `from` on,
+    /// in batches of up to `rows_max`. The first cursor is empty.
+    pub(crate) fn scan_from(&self, at: Lsn, from: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let rows = view.scan_columns(at, Vec::from_iter(0..view.schema.fields().len()))?;
-        view.check_failure(at).map(|()| rows)
+        let chunks = view.readable(view.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
+        let set = chunks.set(&view).filter(|_| rows_max >= CHUNK_READER_ROWS_MIN);
+
+        // Only an undivided relation is read from memory, where its rows have no order.
+        let division = Bytes::copy_from_slice(if from.is_empty() { &[0] } else { from });
+        let mut ranges = view.scan_ranges(at, set.as_ref(), &[division])?;
+        ranges.retain(|range| range.places.end[..] > *from);
+        view.check_failure(at)?;
+
+        let batches = ranges.into_iter().flat_map(move |range| range.read_with_cursors(rows_max));
+        Ok(ResumableRows { lsn: at, batches: Box::new(batches) })
     }
 }
 
@@ -253,6 +279,29 @@ fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &
 }
 
 impl RangeRows {
+    fn read_with_cursors(self, rows_max: usize) -> impl Iterator<Item = Result<ScannedRows, SnapshotError>> {
+        let batches = self.read(&Vec::from_iter(0..self.view.schema.fields().len()));
+        batches.flat_map(move |batch| match batch {
+            Ok(rows) => {
+                let part = |first: usize| self.with_cursor(rows.slice(first, rows_max.min(rows.num_rows() - first)));
+                (0..rows.num_rows()).step_by(rows_max).map(part).collect()
+            }
+            Err(error) => vec![Err(error)],
+        })
+    }
+
+    /// The store returns its rows in the order of their keys. Chunks and their patches do not.
+    fn with_cursor(&self, rows: RecordBatch) -> Result<ScannedRows, SnapshotError> {
+        if self.cached().is_some() {
+            return Ok(ScannedRows { rows, cursor: self.places.start.to_vec() });
+        }
+
+        let last = self.codec.encode(&rows.slice(rows.num_rows() - 1, 1));
+        let mut cursor = last.map_err(|error| self.view.unreadable(error))?.place(0).into_owned();
+        cursor.push(0);
+        Ok(ScannedRows { rows, cursor })
+    }
+
     fn read(&self, columns: &[usize]) -> RowBatches {
         let Some(batches) = self.cached().and_then(|cached| self.read_chunks(cached, columns).ok()) else {
             return self.read_store(columns).unwrap_or_else(|error| Box::new(std::iter::once(Err(error))));

@@ -18,7 +18,7 @@ use crate::change_history::{HistoryGap, Piece};
 use crate::links::Role;
 use crate::row_codec::RowCodec;
 use crate::shared::Published;
-use crate::{ColumnRows, SnapshotError, ViewHandle};
+use crate::{ResumableRows, SnapshotError, ViewHandle};
 
 /// A lookup ends with the key that reaches this size.
 const LOOKUP_BYTES: usize = 8 * 1024 * 1024;
@@ -33,24 +33,32 @@ pub struct KeyedView {
     codec: RowCodec,
     uses_index: bool,
     copies: u64,
+    /// See [`Self::read_every_step`].
+    reads_every_step: bool,
+    /// The codec that the relation had when its changes were last read. It gets another whenever it opens its state.
+    opening: Option<Arc<RowCodec>>,
 }
 
 /// The keys that any step up to `lsn` has changed, even if a later one has changed them back.
+#[derive(Clone)]
 pub struct ChangedKeys {
     pub lsn: Lsn,
-    /// Those that [`KeyedView::read_keys`] has read, and that the caller has not taken.
-    pub keys: HashSet<RowKey>,
+    /// Those that [`KeyedView::read_keys`] has read, and that the caller has not taken. Each has the number of rows that
+    /// it has gained in the changes that were read since it was last taken.
+    pub keys: HashMap<RowKey, i64>,
     pub has_steps: bool,
     unread: std::vec::IntoIter<Piece>,
     /// For a changelog, the hashes of the keys of the earlier parts.
     earlier: HashSet<u128>,
+    /// Set if this one change has the new rows of all keys.
+    only_change: Option<Piece>,
 }
 
 /// One row for each of the first keys of a lookup.
 pub struct KeyRows {
     pub rows: RecordBatch,
-    /// How many different rows have the key. With none, the other columns are NULL. For a changelog, equal rows count
-    /// too, and the row is the one with the greatest JSON text.
+    /// How many different rows have the key. With none, the other columns are NULL. For a multiset or a changelog,
+    /// equal rows count too, and the row is the one with the greatest JSON text.
     pub counts: Vec<usize>,
 }
 
@@ -86,7 +94,49 @@ impl KeyedView {
         let codec = RowCodec::new(Arc::clone(keys.schema()), place)
             .map_err(|error| SqlError::unsupported(error.to_string()))?;
         let codec = if view.is_table() && !uses_index { codec.ignoring_scales() } else { codec };
-        Ok(Self { copies: view.shared.copies.load(Ordering::Acquire), view, keys, codec, uses_index })
+        let copies = view.shared.copies.load(Ordering::Acquire);
+        Ok(Self { view, keys, codec, uses_index, copies, reads_every_step: false, opening: None })
+    }
+
+    /// Makes [`Self::changed_keys`] return each step separately, however far the reader is behind.
+    pub fn read_every_step(&mut self) {
+        self.reads_every_step = true;
+    }
+
+    /// Asks the relation to become readable at exactly `lsn`, which must be applied.
+    pub fn request(&self, lsn: Lsn) {
+        self.view.shared.stop_at(lsn);
+        self.view.shared.request(lsn);
+    }
+
+    /// Whether it is a table that still has the rows of `lsn`, up to which [`Self::changed_keys`] has read. This does not
+    /// wake the table, so that a sink pays little for its idle tables.
+    pub fn is_unchanged_after(&self, lsn: Lsn) -> bool {
+        let shared = &self.view.shared;
+        let guard = shared.kept.read();
+        let Ok(kept) = self.readable(guard.as_ref(), lsn) else { return false };
+
+        let has_no_records =
+            kept.table.as_ref().is_some_and(|table| !shared.shard.may_have_changed(table.identity.topic, lsn));
+        let has_same_state = self.opening.as_ref().is_some_and(|codec| Arc::ptr_eq(codec, &kept.codec));
+        has_no_records && has_same_state && self.changes_after(kept, lsn).is_ok_and(|mut later| later.next().is_none())
+    }
+
+    /// Whether the relation has passed `lsn` within one step, so that it cannot be read there.
+    pub fn has_skipped(&self, lsn: Lsn) -> Result<bool, SnapshotError> {
+        let guard = self.view.shared.kept.read();
+        Ok(self.readable(guard.as_ref(), lsn)?.window.pieces_after(lsn).is_err())
+    }
+
+    /// The first LSN from `lsn_min` on after which all changes are available.
+    pub fn earliest(&self, lsn_min: Lsn) -> Result<Lsn, SnapshotError> {
+        let lsn_min = lsn_min.max(self.view.shared.named_since());
+        let guard = self.view.shared.kept.read();
+        Ok(match self.readable(guard.as_ref(), lsn_min)?.window.pieces_after(lsn_min).err() {
+            None => lsn_min,
+            Some(HistoryGap::Before { oldest }) => oldest,
+            Some(HistoryGap::Skipped { after, .. }) => after,
+        })
     }
 
     /// Whether the reader needs every step. It then also waits while the view has failing rows.
@@ -122,32 +172,40 @@ impl KeyedView {
         self.copies = self.view.shared.copies.load(Ordering::Acquire);
     }
 
-    /// All rows at an LSN that is at least `lsn_min`: the latest, or for a changelog the earliest that is retained.
-    pub fn scan(&self, lsn_min: Lsn) -> Result<ColumnRows, SnapshotError> {
+    /// The rows from `cursor` on, in batches of up to `rows_max`. Their LSN is at least `lsn_min`: the latest, or for a
+    /// changelog the earliest that is retained.
+    pub fn scan(&self, lsn_min: Lsn, cursor: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let (shared, latest) = (&self.view.shared, self.latest(lsn_min)?);
         if self.is_changelog() {
             let oldest = shared.kept.read().as_ref().map_or(latest, |kept| kept.window.oldest());
-            if let Ok(snapshot) = self.view.scan_chunks(oldest.max(lsn_min).max(shared.named_since())) {
+            if let Ok(snapshot) = self.view.scan_from(oldest.max(lsn_min).max(shared.named_since()), cursor, rows_max) {
                 return Ok(snapshot);
             }
         }
 
         self.check_failure(latest)?;
-        self.view.scan_chunks(latest)
+        self.view.scan_from(latest, cursor, rows_max)
     }
 
-    /// The keys that have changed after `after`: one item, or for a changelog one for each step that can be read. The
+    /// The keys that have changed after `after` and up to `lsn`: one item, or one for each step that can be read. The
     /// target may have rows of `sent` and of any LSN up to `sent_before`, so a step that skips one of those is a gap too.
-    pub fn changed_keys(&self, after: Lsn, [sent_before, sent]: [Lsn; 2]) -> Result<Vec<ChangedKeys>, SnapshotError> {
+    pub fn changed_keys(
+        &mut self,
+        after: Lsn,
+        lsn: Lsn,
+        [sent_before, sent]: [Lsn; 2],
+    ) -> Result<Vec<ChangedKeys>, SnapshotError> {
         let shared = &self.view.shared;
         let guard = shared.kept.read();
-        let kept = self.readable(guard.as_ref(), after.max(sent))?;
-        let (lsn, mut changes) = (kept.lsn, self.changes_after(kept, after)?.peekable());
+        let kept = self.readable(guard.as_ref(), lsn)?;
+        // If the view has failing rows at `lsn`, a changelog waits for a later step without them.
+        let lsn = if self.is_changelog() { kept.lsn } else { lsn };
+        let changes = Vec::from_iter(self.changes_after(kept, after)?.take_while(|piece| piece.lsn <= lsn));
+        self.opening = Some(Arc::clone(&kept.codec));
 
         // A changelog still gets the steps from before a failure.
-        let first = changes.peek().filter(|_| self.is_changelog()).map_or(lsn, |first| first.lsn);
+        let first = changes.first().filter(|_| self.is_changelog()).map_or(lsn, |first| first.lsn);
         self.check_failure(lsn).or_else(|_| self.check_failure(first))?;
-        let changes = Vec::from_iter(changes);
         drop(guard);
 
         let skips_sent = |step: &Piece| step.after < sent_before || step.after < sent && sent < step.lsn;
@@ -157,11 +215,14 @@ impl KeyedView {
 
         let ends = self.ends_of_steps(&changes, lsn);
         let mut pieces = changes.into_iter().peekable();
-        let step = |lsn: Lsn| {
-            let unread = Vec::from_iter(std::iter::from_fn(|| pieces.next_if(|piece| piece.lsn <= lsn)));
+        let has_new_rows = self.reads_every_step && !self.uses_index && !self.keys.counts_rows();
+        let step = |end: Lsn| {
+            let unread = Vec::from_iter(std::iter::from_fn(|| pieces.next_if(|piece| piece.lsn <= end)));
             ChangedKeys {
-                lsn,
-                keys: HashSet::new(),
+                lsn: end,
+                keys: HashMap::new(),
+                // The caller can add keys to the last step.
+                only_change: unread.first().filter(|_| has_new_rows && unread.len() == 1 && end < lsn).cloned(),
                 has_steps: !unread.is_empty(),
                 unread: unread.into_iter(),
                 earlier: HashSet::new(),
@@ -176,32 +237,36 @@ impl KeyedView {
         while changed.keys.len() < keys_max
             && let Some(piece) = changed.unread.next()
         {
-            let keys = self.load(&piece).and_then(|change| self.keys.of(&change.rows));
-            let keys = keys.map_err(|error| self.view.shared.unreadable(error))?.into_iter();
-            changed
-                .keys
-                .extend(keys.filter(|key| changed.earlier.is_empty() || !changed.earlier.contains(&xxh3_128(key))));
+            let unreadable = |error| self.view.shared.unreadable(error);
+            let change = self.load(&piece).map_err(unreadable)?;
+            for (key, weight) in self.keys.of(&change.rows).map_err(unreadable)?.into_iter().zip(change.weights.iter())
+            {
+                if changed.earlier.is_empty() || !changed.earlier.contains(&xxh3_128(&key)) {
+                    *changed.keys.entry(key).or_default() += weight;
+                }
+            }
         }
 
         if self.is_changelog() && !changed.unread.as_slice().is_empty() {
-            changed.earlier.extend(changed.keys.iter().map(|key| xxh3_128(key)));
+            changed.earlier.extend(changed.keys.keys().map(|key| xxh3_128(key)));
         }
         Ok(())
     }
 
     /// The LSNs up to `latest` at which the reader looks up its keys.
     fn ends_of_steps(&self, changes: &[Piece], latest: Lsn) -> Vec<Lsn> {
-        if !self.is_changelog() {
+        if !self.is_changelog() && !self.reads_every_step {
             return vec![latest];
         }
 
         let mut ends = Vec::from_iter(changes.iter().map(|piece| piece.lsn).chain([latest]));
         ends.dedup();
         ends.retain(|lsn| self.view.shared.failure_at(*lsn).is_none());
-        if ends.len() > STEPS_MAX { ends.split_off(ends.len() - 1) } else { ends }
+        if ends.len() > STEPS_MAX && !self.reads_every_step { ends.split_off(ends.len() - 1) } else { ends }
     }
 
-    fn check_failure(&self, lsn: Lsn) -> Result<(), SnapshotError> {
+    /// Fails if the view has failing rows at `lsn`.
+    pub fn check_failure(&self, lsn: Lsn) -> Result<(), SnapshotError> {
         let shared = &self.view.shared;
         shared.check_failure(lsn).map_err(|error| if self.is_changelog() { shared.refusal(lsn.next()) } else { error })
     }
@@ -215,10 +280,33 @@ impl KeyedView {
         self.assemble(keys, &deleted, found, later).map_err(unreadable)
     }
 
+    /// Like [`Self::rows`] at the LSN of `step`, for keys that it has changed.
+    pub fn rows_of_step(
+        &self,
+        step: &ChangedKeys,
+        keys: &[RowKey],
+        later: &mut LaterKeys,
+    ) -> Result<KeyRows, SnapshotError> {
+        match &step.only_change {
+            Some(change) => self.added_rows(change, keys).map_err(|error| self.view.shared.unreadable(error)),
+            None => self.rows(step.lsn, keys, later),
+        }
+    }
+
+    /// Takes the rows from the change itself, because a lookup would have to undo all later changes.
+    fn added_rows(&self, piece: &Piece, keys: &[RowKey]) -> Result<KeyRows, ArrowError> {
+        let change = self.load(piece)?;
+        let encoded = self.codec.encode(&change.rows)?;
+        let rows = change.weights.iter().enumerate().map(|(row, weight)| (encoded.row(row).into(), *weight));
+
+        let found = Found { rows: rows.collect(), counts: vec![0; keys.len()], later: Vec::new() };
+        self.assemble(keys, &self.keys.to_rows(keys)?, found, &LaterKeys::default())
+    }
+
     /// What a lookup of these scanned rows would return at the LSN of the scan. `None` if rows can share a key,
     /// or are too large for one batch.
     pub fn scanned(&self, rows: &RecordBatch) -> Option<KeyRows> {
-        if self.uses_index || self.is_changelog() {
+        if self.uses_index || self.keys.counts_rows() {
             return None;
         }
 
@@ -285,7 +373,7 @@ impl KeyedView {
             if source == 0 || self.is_changelog() && json_text(&present, row)? > json_text(&present, other)? {
                 picked[key] = (1, row);
             }
-            counts[key] += if self.is_changelog() { *rows[row].1 as usize } else { 1 };
+            counts[key] += if self.keys.counts_rows() { *rows[row].1 as usize } else { 1 };
         }
 
         let pairs = deleted.columns().iter().zip(present.columns());

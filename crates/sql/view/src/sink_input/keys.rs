@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
-use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Schema, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use daybook_dataflow::with_one_zero;
 use daybook_query::SqlError;
@@ -20,7 +20,14 @@ pub struct RowKeys {
     schema: SchemaRef,
     columns: Vec<usize>,
     codec: Arc<RowCodec>,
-    is_changelog: bool,
+    kind: KeyKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyKind {
+    Plain,
+    Changelog,
+    Multiset,
 }
 
 impl RowKeys {
@@ -45,17 +52,37 @@ impl RowKeys {
             codec: Arc::new(codec.map_err(|error| SqlError::unsupported(format!("key: {error}")))?),
             schema,
             columns,
-            is_changelog: false,
+            kind: KeyKind::Plain,
         })
     }
 
     /// In a changelog, several rows can have one key, and 0 and -0 are different keys.
     pub(super) fn for_changelog(self, is_changelog: bool) -> Self {
-        Self { is_changelog, ..self }
+        if is_changelog { Self { kind: KeyKind::Changelog, ..self } } else { self }
     }
 
     pub fn is_changelog(&self) -> bool {
-        self.is_changelog
+        self.kind == KeyKind::Changelog
+    }
+
+    /// For an input without a key. The whole row is then the key, and its copies are counted.
+    pub(super) fn of_multiset(schema: &Schema) -> Result<Self, SqlError> {
+        Ok(Self { kind: KeyKind::Multiset, ..Self::new(schema, (0..schema.fields().len()).collect())? })
+    }
+
+    pub fn is_multiset(&self) -> bool {
+        self.kind == KeyKind::Multiset
+    }
+
+    /// Whether a key can have several rows, whose number the target gets.
+    pub fn counts_rows(&self) -> bool {
+        self.kind != KeyKind::Plain
+    }
+
+    /// Whether a target can take two different keys for the same one, such as the numbers 1.0 and 1.00.
+    pub fn can_differ_in_scale(&self) -> bool {
+        let is_numeric = |column: &usize| *self.schema.field(*column).data_type() == DataType::LargeBinary;
+        !self.counts_rows() && self.columns.iter().any(is_numeric)
     }
 
     /// Every column is nullable.
@@ -69,7 +96,8 @@ impl RowKeys {
 
     /// The key of each row.
     pub fn of(&self, rows: &RecordBatch) -> Result<Vec<RowKey>, ArrowError> {
-        let comparable = |column: &ArrayRef| if self.is_changelog { Arc::clone(column) } else { with_one_zero(column) };
+        let comparable =
+            |column: &ArrayRef| if self.counts_rows() { Arc::clone(column) } else { with_one_zero(column) };
         let columns = self.columns.iter().map(|column| comparable(rows.column(*column))).collect();
         let encoded = self.codec.encode(&batch_of(self.codec.schema(), columns, rows.num_rows())?)?;
         Ok((0..rows.num_rows()).map(|row| encoded.row(row).into()).collect())
@@ -90,7 +118,7 @@ impl RowKeys {
     pub(super) fn include(&self, stored: Option<&[usize]>) -> bool {
         match stored {
             Some(stored) => stored.iter().all(|column| self.columns.contains(column)),
-            None => self.is_changelog && (0..self.schema.fields().len()).all(|column| self.columns.contains(&column)),
+            None => self.counts_rows() && (0..self.schema.fields().len()).all(|column| self.columns.contains(&column)),
         }
     }
 }

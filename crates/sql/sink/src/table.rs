@@ -1,0 +1,37 @@
+//! What a target can learn about one input of a sink, besides the types that its columns have in Daybook.
+
+/// Describes one table or view that a sink writes. The default describes a query, of which nothing more is known.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TableDescription {
+    /// Set if the sink has several tables. The target derives the name of its own table, index or topic from it.
+    pub name: Option<SinkTableName>,
+    /// Identifies the table through renames. Empty for a query.
+    pub id: String,
+    /// One for each column, or none.
+    pub columns: Vec<ColumnDescription>,
+}
+
+/// For a table that a sink reads `FROM SOURCE`, its name in the captured database. Otherwise its name in Daybook.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SinkTableName {
+    pub schema: String,
+    pub table: String,
+}
+
+/// Describes one column of a [`TableDescription`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ColumnDescription {
+    /// Whether the column is known never to contain NULL.
+    pub is_required: bool,
+    /// For a captured column, PostgreSQL's name of the type that it has in its database, such as `character(5)`. A target
+    /// need not have this type. The text comes from another system, and must not be put into a statement unchecked.
+    pub upstream_type: Option<String>,
+    /// The names that the column had before it was renamed, newest first.
+    pub former_names: Vec<String>,
+}
+
+impl std::fmt::Display for SinkTableName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}.{}", self.schema, self.table)
+    }
+}
