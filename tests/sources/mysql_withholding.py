@@ -1,7 +1,7 @@
 """Scenarios for MySQL and MariaDB in which values that begin with `hidden` must reach no topic."""
 
 from harness import wait_until
-from mysql_server import PASSWORD
+from mysql_server import PASSWORD, execute
 
 
 class Withholding:
@@ -47,6 +47,22 @@ class Withholding:
         self.alter("CREATE TABLES")
         wait_until(self.status, lambda: self.rows("backup") == [("1", "****")])
         assert self.topics_without_hidden_values() == ["backup", "marks", "old", "pay", "users"]
+
+    def check_exchange_during_copy(self):
+        self.sql("""CREATE TABLE old (id INT PRIMARY KEY, card TEXT); CREATE TABLE pay LIKE old; ALTER TABLE pay PARTITION BY HASH (id);
+            INSERT INTO pay VALUES (1, 'hidden')""")
+
+        # The copy of old opens its snapshot, and then waits for the lock.
+        with self.connect() as locker:
+            execute(locker, "LOCK TABLES old WRITE, pay WRITE")
+            self.create(mask=f"{self.database}.pay.card")
+            blocked = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table%' AND INFO LIKE '%`old`%'"
+            wait_until(self.status, lambda: self.sql(blocked))
+            execute(locker, "ALTER TABLE pay EXCHANGE PARTITION p0 WITH TABLE old; UNLOCK TABLES")
+
+        self.catch_up()
+        assert self.rows("old") == [("1", "****")]
+        self.topics_without_hidden_values()
 
     def check_column_grants(self):
         self.sql(f"""CREATE TABLE t (id INT PRIMARY KEY, secret TEXT, note TEXT, later TEXT); INSERT INTO t VALUES (1, 'hidden', 'a', 'x');

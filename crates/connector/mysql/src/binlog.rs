@@ -26,7 +26,7 @@ const CRC32_RESIDUE: u32 = 0x2144_df1c;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FilePosition {
     file: u64,
-    offset: u64,
+    pub offset: u64,
 }
 
 impl FilePosition {

@@ -20,6 +20,7 @@ use crate::input::hex;
 use crate::value::ColumnType;
 
 const CHANGED_KEYS_MAX: usize = 100_000;
+const LISTED_EVENTS_MAX: usize = 1000;
 
 #[derive(Debug)]
 pub(crate) struct Snapshot {
@@ -52,13 +53,40 @@ impl Snapshot {
         Ok(Self { table, end, visible, changed: HashSet::new(), is_unusable: false, definition: None })
     }
 
-    /// Locks the table, and returns whether its names have got another meaning since the view was opened. The binlog has
-    /// that statement only after `end`.
-    pub async fn is_renamed(&self, connection: &mut Connection) -> Result<bool, CaptureError> {
+    /// Locks the table, and returns whether it has got other names, or the rows of another table, since the view was
+    /// opened. The binlog has that statement only after `end`.
+    pub async fn is_replaced(&self, connection: &mut Connection) -> Result<bool, CaptureError> {
         let Some(before) = &self.definition else { return Ok(false) };
         // If the table cannot be read, the query for its rows reports why.
         let _ = connection.execute(&format!("SELECT 1 FROM {} LIMIT 0", quote_table(&self.table.name))).await;
-        Ok(definition(connection, &self.table.name).await? != *before)
+        Ok(definition(connection, &self.table.name).await? != *before || self.may_be_exchanged(connection).await?)
+    }
+
+    /// The catalog does not show that a partition was exchanged, so this looks for the statement in the rest of the binlog.
+    async fn may_be_exchanged(&self, connection: &mut Connection) -> Result<bool, CaptureError> {
+        let [file, offset, ..] = connection.binlog_status().await?;
+        let end = FilePosition::parse(&file, &offset)?;
+        if self.end < FilePosition::parse(&file, "0")? {
+            return Ok(true);
+        }
+
+        let file_literal = file.replace('\'', "''");
+        let moves_rows = |[_, _, kind, _, _, text]: &[String; 6]| {
+            kind.starts_with("Query") && text.to_ascii_uppercase().contains("PARTITION")
+        };
+        let mut next = self.end;
+        while next < end {
+            let query =
+                format!("SHOW BINLOG EVENTS IN '{file_literal}' FROM {} LIMIT {LISTED_EVENTS_MAX}", next.offset);
+            let events = connection.rows::<6>(&query).await?;
+            let Some([.., last_end, _]) = events.last() else { return Ok(true) };
+            let reached = FilePosition::parse(&file, last_end)?;
+            if reached <= next || events.iter().any(moves_rows) {
+                return Ok(true);
+            }
+            next = reached;
+        }
+        Ok(false)
     }
 
     /// Whether it includes all that was read. A server sends a transaction before it makes it visible.

@@ -97,7 +97,7 @@ impl Capture {
             table.is_some_and(|table| table.key != 0 && table.awaits_replacement())
         };
         if let Some(snapshot) = copier.snapshot.as_mut().filter(|snapshot| !snapshot.is_unusable) {
-            snapshot.is_unusable = snapshot.is_renamed(&mut connection).await?;
+            snapshot.is_unusable = snapshot.is_replaced(&mut connection).await?;
         }
         match copier.snapshot.take() {
             None => self.begin_chunk(&mut connection).await?,
