@@ -97,7 +97,10 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
     let warnings = [unused.warnings(), warnings(topic, &request.fields, &matches)].concat();
     let mut plan = Plan { warnings, unused, ..Plan::default() };
     if let Some(source) = shard.capturing_source(&request.topic) {
-        plan.warnings.push(format!("the source {source} captures this topic; change the rows in its database too"));
+        plan.warnings.push(format!(
+            "the source {source} captures this topic; delete or change the rows in its database first, or the erased \
+             values return when a row is updated, and when the source reads the table again after a failover or a migration"
+        ));
     }
     plan.erasure.id = Uuid::new_v4();
 
