@@ -7,6 +7,7 @@
 //! Invariant: the sum of all returned changes is the rows of the records that are stored now.
 
 mod hashed_deletions;
+mod incomplete;
 mod key_records;
 mod marked;
 mod omitted;
@@ -23,10 +24,11 @@ use daybook_record::{DecodedRecords, Record};
 use daybook_shards::{Cut, Erasures, ShardClient};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
+use self::incomplete::IncompleteChange;
 use self::key_records::KeyRecords;
 use self::omitted::Omitted;
 use crate::decode::{Change, Decoded, Decoder, Rejected};
-use crate::definition::TableDefinition;
+use crate::definition::{Envelope, TableDefinition};
 use crate::relation::{Relation, RelationError};
 use crate::scan_report::RecordCounts;
 
@@ -52,6 +54,8 @@ pub struct LastRecords {
     stored_decoder: Decoder,
     rows: LastRows,
     omitted: Omitted,
+    /// Only the row of a change event is kept with NULL for an invalid value.
+    has_change_events: bool,
     keys_of_rows: Option<KeysOfRows>,
     /// The changes since [`Self::take_outranked`] that have lost against another partition.
     outranked: Vec<KeyedChange>,
@@ -111,6 +115,7 @@ impl LastRecords {
             topic,
             rows: LastRows::open(tables, is_empty)?,
             omitted,
+            has_change_events: table.envelope == Envelope::Debezium,
             keys_of_rows: None,
             outranked: Vec::new(),
         })
@@ -324,6 +329,21 @@ impl LastRecords {
         self.omitted.counts(self.topic)
     }
 
+    /// The number of current change events whose rows lack a value, or are omitted.
+    pub fn unfit_rows(&self) -> u64 {
+        if self.has_change_events { self.omitted.rejected.count() } else { 0 }
+    }
+
+    /// Notes that the applied records are visible at `lsn`. Returns the last LSN at which an incomplete row was removed.
+    pub fn publish_corrections(&mut self, lsn: Lsn) -> Lsn {
+        self.omitted.incomplete.publish(lsn)
+    }
+
+    /// The indexes of the `rows` that had NULL in place of a value at `at`, with the reasons. `None` if `at` is too old.
+    pub fn incomplete_rows(&self, at: Lsn, rows: &RecordBatch) -> Result<Option<Vec<(usize, String)>>, RelationError> {
+        Ok(self.omitted.incomplete.find(at, rows)?)
+    }
+
     /// The number of rows that a record in another partition has replaced or deleted.
     pub fn superseded(&self) -> u64 {
         self.omitted.superseded.max(0).unsigned_abs()
@@ -406,6 +426,7 @@ impl LastRecords {
         let expected_keys = self.keys_of_rows.as_ref().map(|keys_of| keys_of(&decoded.rows));
 
         let mut weights = Vec::with_capacity(decoded.rows.num_rows());
+        let mut incomplete = Vec::new();
         for ((records, weight), (has_row, reason)) in replaced.iter().zip(decoded.outcomes) {
             let (last, _) = &records.records[0];
             let place = (records.partition, last.offset);
@@ -413,12 +434,17 @@ impl LastRecords {
             let is_misplaced =
                 expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[weights.len()]) != last.key.as_ref());
 
+            if let Some(reason) = reason.clone().filter(|_| has_row && self.has_change_events) {
+                incomplete.push(IncompleteChange { row: weights.len(), weight: *weight, reason });
+            }
+
             let Omitted { rejected, misplaced, .. } = &mut self.omitted;
             rejected.set(place, reason.filter(|_| *weight > 0)).map_err(DataflowError::State)?;
             misplaced.set(place, (is_misplaced && *weight > 0).then(String::new)).map_err(DataflowError::State)?;
             weights.extend(has_row.then_some(*weight));
         }
 
+        self.omitted.incomplete.apply(&decoded.rows, incomplete)?;
         self.omitted.find_first().map_err(DataflowError::State)?;
         Ok(ZBatch { rows: decoded.rows, weights })
     }

@@ -44,6 +44,10 @@ pub(crate) struct StoredTable {
     pub counts: RecordCounts,
     pub superseded: u64,
     pub has_respelled_keys: bool,
+    /// See [`LastRecords::unfit_rows`].
+    pub unfit_rows: u64,
+    /// The last LSN at which such a row was removed.
+    pub corrected_at: Lsn,
 }
 
 /// What the stored rows were made from.
@@ -74,8 +78,18 @@ impl StoredTable {
         records.forgotten_at = runner.shard.applied();
         let (counts, superseded) = (records.counts(), records.superseded());
         let has_respelled_keys = records.has_respelled_keys();
+        let unfit_rows = records.unfit_rows();
         let records = Arc::new(Mutex::new(records));
-        Ok(Some(Self { identity, decoding: decoding_of(table), records, counts, superseded, has_respelled_keys }))
+        Ok(Some(Self {
+            identity,
+            decoding: decoding_of(table),
+            records,
+            counts,
+            superseded,
+            has_respelled_keys,
+            unfit_rows,
+            corrected_at: Lsn(0),
+        }))
     }
 
     /// Records that the log has removed records which the table had not stored.
@@ -91,6 +105,8 @@ impl StoredTable {
         records.position = position.to_cut();
         (self.counts, self.superseded) = (records.counts(), records.superseded());
         self.has_respelled_keys = records.has_respelled_keys();
+        self.unfit_rows = records.unfit_rows();
+        self.corrected_at = records.publish_corrections(position.lsn);
     }
 }
 

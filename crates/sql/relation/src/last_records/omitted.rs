@@ -10,6 +10,7 @@ use daybook_dataflow::DataflowError;
 use daybook_kv::{Table, Tables, TablesBatch, TablesError};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
+use super::incomplete::IncompleteRows;
 use super::marked::MarkedRecords;
 use crate::decode::Rejected;
 use crate::relation::RelationError;
@@ -18,7 +19,7 @@ use crate::scan_report::RecordCounts;
 const COUNTS: &str = "record counts";
 const REJECTED: &str = "rejected records";
 const MISPLACED: &str = "misplaced records";
-/// The only key of [`COUNTS`].
+/// The other keys of [`COUNTS`] belong to [`IncompleteRows`].
 const KEY: &[u8] = b"counts";
 const FORMAT_VERSION: u8 = 1;
 
@@ -31,6 +32,8 @@ pub(super) struct Omitted {
     pub superseded: i64,
     /// The last records of keys whose rows are missing or incomplete, with the reasons.
     pub rejected: MarkedRecords,
+    /// The rows of those records.
+    pub incomplete: IncompleteRows,
     /// The last records whose keys are not those that SQL gives to their rows.
     pub misplaced: MarkedRecords,
     /// Whether a record has ever replaced one whose key has other bytes.
@@ -92,6 +95,7 @@ impl Omitted {
             has_respelled_keys,
             has_hashed_deletions,
             without_key,
+            incomplete: IncompleteRows::open(table.clone()),
             table,
         };
         Ok((omitted, is_empty))
@@ -147,7 +151,7 @@ impl Omitted {
     }
 
     pub fn dirty_bytes(&self) -> usize {
-        self.rejected.dirty_bytes() + self.misplaced.dirty_bytes()
+        self.rejected.dirty_bytes() + self.misplaced.dirty_bytes() + self.incomplete.dirty_bytes()
     }
 
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), TablesError> {
@@ -164,6 +168,7 @@ impl Omitted {
         batch.put(table, KEY, daybook_codec::encode(FORMAT_VERSION, |out| out.put(&counts)))?;
 
         self.rejected.commit_into(batch)?;
+        self.incomplete.commit_into(batch)?;
         self.misplaced.commit_into(batch)
     }
 }

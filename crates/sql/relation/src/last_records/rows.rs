@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::compute::interleave;
+use datafusion::arrow::datatypes::Schema;
 use daybook_dataflow::DataflowError;
-use daybook_record::Record;
+use daybook_record::{PARTIAL_HEADER, Record};
 use daybook_types::{Offset, PartitionId, PartitionIndex};
 
 use super::LastRecords;
@@ -58,7 +59,7 @@ impl LastRecords {
         let (mut places, mut outcomes) = (Vec::new(), Vec::new());
         for records in keys {
             let place = parts.row(records.partition, &records.records[0].0);
-            let reason = parts.inherit(records, |column, from| {
+            let reason = parts.inherit(records, schema, |column, from| {
                 inherited[column].extend(place.map(|_| (places.len(), from)));
             });
             places.extend(place);
@@ -93,7 +94,7 @@ impl<'d> DecodedParts<'d> {
 
     /// Calls `take` for each column that the last record omits, with the row that has its value. Returns why the row is
     /// missing or incomplete. A value that was invalid stays lost for as long as later records omit it.
-    fn inherit(&self, key: &KeyRecords, mut take: impl FnMut(usize, RowPlace)) -> Option<String> {
+    fn inherit(&self, key: &KeyRecords, schema: &Schema, mut take: impl FnMut(usize, RowPlace)) -> Option<String> {
         let rejection = |record: &Record| self.rejected.get(&(key.partition, record.offset));
         let (last, omitted) = &key.records[0];
         let mut reason = rejection(last).map(|rejected| rejected.reason.clone());
@@ -107,6 +108,17 @@ impl<'d> DecodedParts<'d> {
                 self.row(key.partition, earlier).into_iter().for_each(|from| take(column, from));
             }
         }
-        reason
+        let mut unknown = needed.iter().filter_map(|column| schema.fields().get(*column));
+        reason.or_else(|| unknown.find_map(|field| unavailable(last, field.name())))
     }
+}
+
+/// The reason for a column that no stored record has, if the record says that it has a value. A record also lacks the
+/// columns that were added after it.
+fn unavailable(record: &Record, column: &str) -> Option<String> {
+    let (_, names) = record.headers.iter().find(|(header, _)| header == PARTIAL_HEADER.as_bytes())?;
+    let names: Vec<String> = serde_json::from_slice(names.as_ref()?).ok()?;
+    names.iter().any(|name| name == column).then(|| {
+        format!("column \"{column}\" is NULL: an update has omitted its large value, and no earlier record has it")
+    })
 }
