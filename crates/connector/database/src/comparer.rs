@@ -143,6 +143,16 @@ impl Comparer {
         Ok(())
     }
 
+    /// The complete topics whose changes wait while those of other topics continue.
+    pub fn lagging_topics(&self) -> BTreeSet<String> {
+        let held = self.comparisons.iter().filter(|(topic, comparison)| comparison.is_complete && self.holds(topic));
+        let listed = self.listed.as_deref().unwrap_or_default();
+        if self.holds_all || listed.iter().all(|(topic, _)| self.holds(topic)) {
+            return BTreeSet::new();
+        }
+        held.map(|(topic, _)| topic.clone()).collect()
+    }
+
     /// A comparison ends early if its table stops or is dropped. That step can still have changes that were to be held.
     fn omit_changes_of_abandoned(&self, step: &mut Step) {
         if !self.comparisons.is_empty() {

@@ -48,6 +48,7 @@ impl Writer {
             };
 
             comparer.filter(&mut self, &mut step).await?;
+            follower.set_held(comparer.lagging_topics()).await?;
             self.context.count(step.records.len() as u64, step.events.len() as u64);
             let (mark, position) = (step.mark, std::mem::take(&mut step.position));
             if let Some(pending) = self.write(step).await? {

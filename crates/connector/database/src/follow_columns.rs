@@ -1,28 +1,33 @@
 //! Alters the SQL tables of a source when their upstream columns change.
 //!
 //! The columns always come from the current upstream catalog, as in `CREATE TABLE … FROM SOURCE`, so a source that is
-//! behind cannot return a table to an earlier definition.
+//! behind cannot return a table to an earlier definition. The definition can therefore be ahead of the rows. It then has a
+//! lag, which ends when the table has everything that the database had committed at that time (decision 203).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_capture::{CaptureError, SourceContext, Upstream, ensure_table_topic};
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange};
 use daybook_shards::{DefinitionKind, Definitions, ShardClient};
-use daybook_source::{CapturedTable, DatabaseSource, TableUsage};
+use daybook_source::{CapturedTable, CaughtUp, DatabaseSource, Polled, SourceTable, TableName, TableUsage};
 use daybook_sql_catalog::{CatalogItem, CatalogReader, SqlCatalog};
 use daybook_types::{Lsn, RulesVersion};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::info;
 
-use crate::{Changes, Step, Writer};
+use crate::{Changes, Step, Writer, tables_for_sinks};
 
 /// A migration can alter all tables, and each entry makes every reader of the definitions read them again.
 const TABLES_PER_ENTRY_MAX: usize = 100;
 
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// No step shows that a stopped table has continued.
+const NEW_TABLES_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct ColumnFollower<'a> {
     upstream: &'a dyn Upstream,
@@ -36,7 +41,19 @@ pub(crate) struct ColumnFollower<'a> {
     compared: Lsn,
     /// The new topics of renamed tables. A table moves to one only when it has all rows.
     awaited: Vec<String>,
+    /// The topics that those tables have until then.
+    former: BTreeSet<String>,
+    /// The topics whose changes wait for a comparison, while other topics continue.
+    held: BTreeSet<String>,
+    /// Waits for the end of lags. It is replaced whenever a table can have got a new reason for one.
+    catch_up: JoinSet<CaughtUp>,
+    new_tables_check: Interval,
+    /// The tables for sinks that it has tried to create since the definitions last changed.
+    attempted: BTreeSet<TableName>,
 }
+
+/// The current definition of a table, and its next one.
+type Alteration = (Arc<CatalogItem>, CapturedTable);
 
 impl<'a> ColumnFollower<'a> {
     pub fn new(upstream: &'a dyn Upstream, writer: &Writer) -> Self {
@@ -44,7 +61,23 @@ impl<'a> ColumnFollower<'a> {
         let mut definitions = context.shard().watch_definitions();
         definitions.mark_changed();
         let catalog = CatalogReader::new(context.shard().clone().into());
-        Self { upstream, context, source, definitions, catalog, progress, compared: Lsn(0), awaited: Vec::new() }
+        let mut new_tables_check = interval(NEW_TABLES_INTERVAL);
+        new_tables_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            upstream,
+            context,
+            source,
+            definitions,
+            catalog,
+            progress,
+            compared: Lsn(0),
+            awaited: Vec::new(),
+            former: BTreeSet::new(),
+            held: BTreeSet::new(),
+            catch_up: JoinSet::new(),
+            new_tables_check,
+            attempted: BTreeSet::new(),
+        }
     }
 
     /// Returns the next step of the capture, once the tables can read its records. Not cancel-safe.
@@ -57,6 +90,8 @@ impl<'a> ColumnFollower<'a> {
                     // A table can be created from columns that change at the same time.
                     Ok(()) = self.definitions.changed() => self.follow().await?,
                     () = any_copied(&self.context, &self.awaited), if !self.awaited.is_empty() => self.follow().await?,
+                    Some(caught_up) = self.catch_up.join_next() => self.update_lags(caught_up.ok()).await?,
+                    _ = self.new_tables_check.tick() => self.create_tables().await?,
                     step = &mut next => break step?,
                 }
             }
@@ -65,12 +100,71 @@ impl<'a> ColumnFollower<'a> {
             (self.progress, self.compared) = (progress, Lsn(0));
             self.follow().await?;
         }
+        if step.topics.is_some() {
+            self.create_tables().await?;
+        }
         Ok(step)
     }
 
-    /// Updates the tables that were not compared since the last change. Connects upstream only if there are any.
+    /// Gives the tables of these topics a lag. Call it before a step is written that lacks their changes.
+    pub async fn set_held(&mut self, held: BTreeSet<String>) -> Result<(), CaptureError> {
+        if held == self.held {
+            return Ok(());
+        }
+        self.held = held;
+        self.catch_up = JoinSet::new();
+        self.update_lags(None).await
+    }
+
     async fn follow(&mut self) -> Result<(), CaptureError> {
+        self.attempted.clear();
+        self.follow_columns().await?;
+        self.update_lags(None).await
+    }
+
+    async fn create_tables(&mut self) -> Result<(), CaptureError> {
+        let wanted = tables_for_sinks::wanted(&self.context, &self.source, &self.catalog.current());
+        if wanted.is_subset(&self.attempted) {
+            return Ok(());
+        }
+
+        let upstream = self.upstream.tables(&self.context, &self.progress).await?;
+        for table in upstream.iter().filter(|table| wanted.contains(&table.name)) {
+            tables_for_sinks::create(&self.context, &self.source, &self.catalog.current(), table).await?;
+        }
+        self.attempted = wanted;
+        Ok(())
+    }
+
+    /// Begins the lags of the tables that get no changes, and ends those of the tables that have `caught_up`.
+    async fn update_lags(&mut self, caught_up: Option<CaughtUp>) -> Result<(), CaptureError> {
+        let unfinished = caught_up.iter().flat_map(|round| &round.unfinished);
+        let unfinished = BTreeSet::from_iter(unfinished.map(|table| &table.topic));
+        let definitions = self.catalog.current();
+        let mut lagging = BTreeSet::new();
+        let mut alterations = Vec::new();
+        for (definition, table) in self.tables(&definitions).filter(|(_, table)| !table.is_missing) {
+            let is_waiting = self.held.contains(&table.topic) || self.former.contains(&table.topic);
+            let lag = match &caught_up {
+                _ if is_waiting => table.lag.lacking_changes(),
+                Some(round) if !unfinished.contains(&table.topic) => table.lag.ended_at(round.lsn.0),
+                _ => table.lag,
+            };
+            lagging.extend((lag.is_open() && !is_waiting).then(|| table.topic.clone()));
+            alterations.extend(table.with_lag(lag, definition.altered.0).map(|next| (Arc::clone(definition), next)));
+        }
+
+        self.alter(&alterations).await?;
+        if self.catch_up.is_empty() && !lagging.is_empty() {
+            self.catch_up.spawn(catch_up(self.context.clone(), lagging));
+        }
+        Ok(())
+    }
+
+    /// Updates the tables that were not compared since the last change. Connects upstream only if there are any.
+    async fn follow_columns(&mut self) -> Result<(), CaptureError> {
         self.awaited.clear();
+        self.former.clear();
         let newest = self.pending(&self.catalog.current()).iter().map(|(table, _)| table.created).max();
         let Some(newest) = newest else { return Ok(()) };
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
@@ -92,6 +186,7 @@ impl<'a> ColumnFollower<'a> {
                 found.filter(|found| found.topic != table.topic && is_being_copied(&self.context, &found.topic))
             {
                 self.awaited.push(found.topic.clone());
+                self.former.insert(table.topic.clone());
                 is_complete = false;
                 continue;
             }
@@ -110,47 +205,78 @@ impl<'a> ColumnFollower<'a> {
                     created => drop(created?),
                 }
             }
-            let alter = AlterDefinition {
-                kind: DefinitionKind::Table,
-                name: name.clone(),
-                text: definition.text_with(&next.text(name), definition.scope()),
-                uses: vec![],
-            };
-            let condition = DefinitionChange::ExpectId { name: name.clone(), id: definition.id };
-            let has_ids = self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS;
-            let changes = has_ids.then_some(condition).into_iter().chain([DefinitionChange::Alter(alter)]);
-            alterations.push((name.clone(), Vec::from_iter(changes)));
+            info!(source = self.source.name, table = name, "altering the table to match its upstream columns");
+            alterations.push((definition, next));
         }
 
-        for together in alterations.chunks(TABLES_PER_ENTRY_MAX) {
-            if self.alter(together).await? {
-                continue;
-            }
-            // A refusal means that a table was dropped or renamed meanwhile. That change starts the next comparison.
-            for alone in together.chunks(1) {
-                is_complete &= self.alter(alone).await?;
-            }
+        if !alterations.is_empty() {
+            self.catch_up = JoinSet::new();
         }
-        if is_complete {
+        if self.alter(&alterations).await? && is_complete {
             self.compared = newest;
         }
         Ok(())
     }
 
-    /// Applies the changes of all these tables, or of none. Returns which.
-    async fn alter(&self, tables: &[(String, Vec<DefinitionChange>)]) -> Result<bool, CaptureError> {
-        let changes = tables.iter().flat_map(|(_, changes)| changes).cloned().collect();
-        let is_applied = self.context.shard().propose(ChangeDefinitions { expected: vec![], changes }).await?.is_ok();
-        for (table, _) in tables.iter().filter(|_| is_applied) {
-            info!(source = self.source.name, table, "altered the table to match its upstream columns");
+    /// Returns `false` if a statement has changed one of the tables meanwhile. That change starts the next comparison.
+    async fn alter(&self, alterations: &[Alteration]) -> Result<bool, CaptureError> {
+        let mut is_complete = true;
+        for together in alterations.chunks(TABLES_PER_ENTRY_MAX) {
+            if self.alter_together(together).await? {
+                continue;
+            }
+            for alone in together.chunks(1) {
+                is_complete &= self.alter_together(alone).await?;
+            }
         }
-        Ok(is_applied)
+        Ok(is_complete)
+    }
+
+    /// Alters all these tables, or none. Returns which.
+    async fn alter_together(&self, alterations: &[Alteration]) -> Result<bool, CaptureError> {
+        let mut command = ChangeDefinitions { expected: Vec::new(), changes: Vec::new() };
+        for (definition, next) in alterations {
+            let name = definition.name.clone();
+            command.expected.push((name.clone(), definition.altered));
+            if self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS {
+                command.changes.push(DefinitionChange::ExpectId { name: name.clone(), id: definition.id });
+            }
+
+            let text = definition.text_with(&next.text(&name), definition.scope());
+            let alter = AlterDefinition { kind: DefinitionKind::Table, name, text, uses: vec![] };
+            command.changes.push(DefinitionChange::Alter(alter));
+        }
+        Ok(self.context.shard().propose(command).await?.is_ok())
     }
 
     fn pending(&self, definitions: &SqlCatalog) -> Vec<(Arc<CatalogItem>, CapturedTable)> {
-        let tables = definitions.of_kind(DefinitionKind::Table).filter(|table| table.created > self.compared);
-        let captured = tables.filter_map(|table| Some((Arc::clone(table), table.captured()?.clone())));
-        captured.filter(|(_, table)| table.source == self.source.first_name()).collect()
+        let pending = self.tables(definitions).filter(|(definition, _)| definition.created > self.compared);
+        pending.map(|(definition, table)| (Arc::clone(definition), table.clone())).collect()
+    }
+
+    fn tables<'d>(
+        &self,
+        definitions: &'d SqlCatalog,
+    ) -> impl Iterator<Item = (&'d Arc<CatalogItem>, &'d CapturedTable)> {
+        let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| Some((table, table.captured()?)));
+        captured.filter(|(_, table)| table.source == self.source.first_name())
+    }
+}
+
+/// Waits until one of the topics is neither being copied nor stopped, and then for all that the database has committed.
+async fn catch_up(context: SourceContext, topics: BTreeSet<String>) -> CaughtUp {
+    let is_current = |table: &SourceTable| table.is_current() && topics.contains(&table.topic);
+    while !context.status.borrow().tables.iter().any(is_current) {
+        tokio::time::sleep(COPY_POLL_INTERVAL).await;
+    }
+
+    let shard = ShardClient::from(context.shard().clone());
+    let asked = Instant::now();
+    loop {
+        match context.catch_ups.wait(asked.elapsed(), &context.status, || shard.applied()).await {
+            Polled::Reached(caught_up) => return caught_up,
+            Polled::NotYet(_) => tokio::time::sleep(COPY_POLL_INTERVAL).await,
+        }
     }
 }
 

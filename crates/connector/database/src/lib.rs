@@ -20,6 +20,7 @@ mod step;
 mod stopped_tables;
 mod stored_events;
 mod table;
+mod tables_for_sinks;
 mod tracked_tables;
 mod writer;
 

@@ -160,6 +160,13 @@ impl CatalogColumn {
             (selected_type(&declared, &charset), String::new(), Default::default());
         Self { name, is_key: false, column_type, charset, collation, declared, attributes }
     }
+
+    /// PostgreSQL's type for the same values, if the SQL type does not determine it. MySQL does not pad a `char`.
+    fn postgres_type(&self) -> Option<String> {
+        let length = self.declared.strip_prefix("varchar(").or_else(|| self.declared.strip_prefix("char("))?;
+        let length: u32 = length.strip_suffix(')')?.parse().ok()?;
+        (length > 0).then(|| format!("character varying({length})"))
+    }
 }
 
 impl CatalogTable {
@@ -207,6 +214,8 @@ impl CatalogTable {
                 listed.sql_type(has_collations)
             },
             is_key: column.is_key,
+            is_required: !listed.attributes.is_nullable && !column.is_masked,
+            upstream_type: listed.postgres_type().filter(|_| !column.is_masked),
             name: column.name,
         });
 

@@ -80,6 +80,8 @@ pub(crate) struct CatalogColumn {
     pub altered_by: u32,
     /// Whether the column was added with a default, which became its value in all existing rows.
     pub has_initial_value: bool,
+    /// Whether it has a valid NOT NULL constraint.
+    pub is_required: bool,
     /// The type name as written in a cast.
     pub type_name: String,
     /// The collation, if it differs from the default of the type.
@@ -161,7 +163,9 @@ const COLUMNS: &str = "SELECT a.attrelid, a.attname, a.atttypid, pg_catalog.form
          SELECT FROM pg_catalog.pg_attribute leaf
          WHERE leaf.attrelid = ANY (ARRAY(SELECT relid::oid FROM pg_catalog.pg_partition_tree(c.oid)))
            AND leaf.attname = a.attname AND leaf.atthasmissing)),
-       (SELECT NOT co.collisdeterministic FROM pg_catalog.pg_collation co WHERE co.oid = a.attcollation)
+       (SELECT NOT co.collisdeterministic FROM pg_catalog.pg_collation co WHERE co.oid = a.attcollation),
+       a.attnotnull AND (a.attrelid, a.attnum) NOT IN (
+         SELECT conrelid, conkey[1] FROM pg_catalog.pg_constraint WHERE contype = 'n' AND NOT convalidated)
 FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
 JOIN pg_catalog.pg_class c ON c.oid = a.attrelid AND c.relkind IN ('r', 'p')
   AND c.relnamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
@@ -211,8 +215,13 @@ pub(crate) fn table(connection: &mut Connection, oid: u32) -> Result<Option<Cata
     Ok(read(connection, &format!(" = {oid}"))?.remove(&oid))
 }
 
-/// The current [`CatalogTable::files`] of these tables. It takes no locks, so it is cheap enough for every step.
-pub(crate) fn files(connection: &mut Connection, oids: &BTreeSet<u32>) -> Result<Vec<(u32, String)>, CaptureError> {
+/// Whether the tables `oids` still have their `known` files and NOT NULL columns. It takes no locks, so it is cheap enough
+/// for every step.
+pub(crate) fn are_unchanged(
+    connection: &mut Connection,
+    oids: &BTreeSet<u32>,
+    known: &BTreeMap<u32, CatalogTable>,
+) -> Result<bool, CaptureError> {
     let oids = Vec::from_iter(oids.iter().map(u32::to_string)).join(",");
     let rows = connection.rows(&format!(
         "WITH RECURSIVE part(root, oid, file) AS (
@@ -220,13 +229,18 @@ pub(crate) fn files(connection: &mut Connection, oids: &BTreeSet<u32>) -> Result
            UNION SELECT part.root, c.oid, c.relfilenode
            FROM part JOIN pg_catalog.pg_inherits i ON i.inhparent = part.oid AND NOT i.inhdetachpending
            JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relpersistence <> 't'
-         ) SELECT root, sum(file::bigint) FROM part GROUP BY root"
+         ) SELECT root, sum(file::bigint),
+                  to_json(ARRAY(SELECT attnum FROM pg_catalog.pg_attribute WHERE attrelid = root AND NOT attnotnull))
+           FROM part GROUP BY root"
     ))?;
-    let files = |row: Vec<Option<String>>| {
-        let [Some(root), Some(files)] = &row[..] else { return None };
-        Some((root.parse().ok()?, files.clone()))
+    let is_unchanged = |row: Vec<Option<String>>| {
+        let [Some(root), Some(files), Some(nullable)] = &row[..] else { return None };
+        let table = known.get(&root.parse::<u32>().ok()?)?;
+        let nullable: Vec<u32> = serde_json::from_str(nullable).unwrap_or_default();
+        let mut required = table.columns.iter().filter(|column| column.is_required);
+        Some(table.files == *files && required.all(|column| !nullable.contains(&column.number)))
     };
-    Ok(rows.into_iter().filter_map(files).collect())
+    Ok(rows.into_iter().all(|row| is_unchanged(row).unwrap_or(true)))
 }
 
 /// The tables among `roots` to which a partition with rows was attached after `before`, and not after `now`.
@@ -328,7 +342,8 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
         let [of, name, type_oid, type_name, collation, in_primary_key, in_identity_index, more @ ..] = &row[..] else {
             continue;
         };
-        let [position, modifier, dimensions, altered_by, has_initial_value, is_nondeterministic] = more else {
+        let [position, modifier, dimensions, altered_by, has_initial_value, is_nondeterministic, is_required] = more
+        else {
             continue;
         };
         let Some(table) = number(of).and_then(|oid| tables.get_mut(&oid)) else { continue };
@@ -342,6 +357,7 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
             altered_by: number(altered_by).unwrap_or_default(),
             has_initial_value: flag(has_initial_value),
             is_nondeterministic: flag(is_nondeterministic),
+            is_required: flag(is_required),
             type_name: text(type_name),
             collation: collation.clone(),
             in_primary_key: number(in_primary_key),

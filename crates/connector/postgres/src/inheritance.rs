@@ -183,6 +183,7 @@ impl CatalogTable {
             dimensions: 0,
             altered_by: 0,
             has_initial_value: false,
+            is_required: true,
             type_name: "oid".to_owned(),
             collation: None,
             is_nondeterministic: false,

@@ -170,7 +170,15 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
             let comparison = types.comparison(column).filter(|_| sql_type.starts_with("TEXT") && !captured.is_masked);
             let sql_type =
                 comparison.map(|comparison| format!("{sql_type} COMPARED AS {comparison}")).unwrap_or(sql_type);
-            SourceColumn { number: column.number, name: column.name.clone(), sql_type, is_key: captured.is_key }
+            SourceColumn {
+                number: column.number,
+                name: column.name.clone(),
+                sql_type,
+                is_key: captured.is_key,
+                // A child need not have the constraint of its parent.
+                is_required: column.is_required && !captured.is_masked && table.children.is_empty(),
+                upstream_type: (!captured.is_masked).then(|| column.type_name.clone()),
+            }
         });
         let (columns, warning) = (columns.collect(), table.identity_warning(source));
         tables.push(UpstreamTable {

@@ -18,6 +18,9 @@ use crate::engine::Shared;
 /// How long the status of a streaming source is used again. It lists all tables, and so costs more than a lookup by key.
 const STATUS_AGE_MAX: Duration = Duration::from_millis(100);
 
+/// A source that is less behind than this finds within a moment whether a changed column needs a comparison.
+const CURRENT_BEHIND_MS_MAX: u64 = 1000;
+
 /// The captured tables behind each relation of a query.
 #[derive(Clone, Debug)]
 pub(crate) struct CapturedInputs {
@@ -108,12 +111,17 @@ fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<
     let status = shared.source_statuses.get(shared, &source.name, source.altered);
     let is_running = matches!(status.state, SourceState::Copying | SourceState::Streaming);
     let is_stopped = || status.stopped_tables().any(|(stopped, _)| stopped.topic == table.topic);
+    let is_current = status.state == SourceState::Streaming && status.behind_ms <= Some(CURRENT_BEHIND_MS_MAX);
     Some(match (is_complete, is_running) {
         (false, true) if is_stopped() => {
             "is out of date or incomplete: the capture of its table has stopped".to_owned()
         }
         (false, true) => "is incomplete: its source has not copied all rows yet".to_owned(),
         (false, false) => format!("is incomplete: its source has not copied all rows, and is {}", status.state.name()),
+        (true, _) if table.lag.lacks_values() && !is_current => {
+            "can be out of date, and have NULL in a changed column: its source has not read the new values yet"
+                .to_owned()
+        }
         (true, false) => format!("can be out of date: its source is {}", status.state.name()),
         (true, true) if status.holds(&table.topic) => {
             "can be out of date: its source is comparing a table with the database".to_owned()

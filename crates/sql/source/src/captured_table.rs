@@ -9,7 +9,7 @@ use daybook_text::{quote_identifier, sqlstate, words_of};
 use daybook_types::SchemaType;
 use serde::{Deserialize, Serialize};
 
-use crate::{SourceColumn, SqlError, TableName, UpstreamTable};
+use crate::{SourceColumn, SqlError, TableLag, TableName, UpstreamTable};
 
 /// Separates the statement from the JSON.
 const MARKER: &str = "\n-- captured: ";
@@ -34,6 +34,8 @@ pub struct CapturedTable {
     /// If the latest changes do not affect existing views: the LSN of the definition before them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extends: Option<u64>,
+    #[serde(default)]
+    pub lag: TableLag,
     /// That of the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<SchemaType>,
@@ -47,8 +49,9 @@ pub struct CapturedTable {
     dropped: BTreeSet<String>,
 }
 
+/// A column of a [`CapturedTable`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct CapturedColumn {
+pub struct CapturedColumn {
     #[serde(flatten)]
     upstream: SourceColumn,
     /// The type that the user chose instead of the upstream type.
@@ -94,6 +97,7 @@ impl CapturedTable {
             oid: table.oid,
             is_missing: false,
             extends: None,
+            lag: TableLag::default(),
             format: None,
             subject: None,
             topic: table.topic.clone(),
@@ -142,6 +146,22 @@ impl CapturedTable {
         self.columns.iter().map(|column| column.upstream.name.as_str()).collect()
     }
 
+    /// The column that has this name in the database.
+    pub fn column(&self, name: &str) -> Option<&CapturedColumn> {
+        self.columns.iter().find(|column| column.upstream.name == name)
+    }
+
+    /// Whether the rows at `lsn` can be a state that the database never had. `is_combined` says whether they are read
+    /// together with another captured table. Only the current definition knows this.
+    pub fn lags_at(&self, lsn: u64, is_combined: bool) -> bool {
+        self.lag.includes(lsn, is_combined)
+    }
+
+    /// The table with another lag, or `None` if it already has it. `altered` is the LSN of its current definition.
+    pub fn with_lag(&self, lag: TableLag, altered: u64) -> Option<Self> {
+        (lag != self.lag).then(|| Self { lag, extends: self.extends.or(Some(altered)), ..self.clone() })
+    }
+
     /// The table as a materialized view that was defined at `lsn` sees it.
     #[must_use]
     pub fn as_of(mut self, lsn: u64) -> Self {
@@ -157,6 +177,7 @@ impl CapturedTable {
     pub fn mark_missing(&self, usage: &TableUsage<'_>) -> Option<Self> {
         (!self.is_missing).then(|| Self {
             is_missing: true,
+            lag: self.lag.of_values_only(),
             extends: self.extends.or(Some(usage.altered)),
             ..self.clone()
         })
@@ -167,6 +188,9 @@ impl CapturedTable {
         let mut next = self.clone();
         for (column, new) in next.columns.iter_mut().zip(&table.columns) {
             column.follow_labels(&new.sql_type);
+            // Only sinks use these.
+            column.upstream.is_required = new.is_required;
+            column.upstream.upstream_type.clone_from(&new.upstream_type);
         }
         if next == *self {
             return self.follow_columns(table, usage);
@@ -190,7 +214,8 @@ impl CapturedTable {
             added_after: is_addition(column).then_some(usage.latest),
             ..CapturedColumn::new(column)
         };
-        let mut next = Self { is_missing: false, ..self.clone() };
+        let lag = if known == table.columns { self.lag } else { self.lag.lacking_values() };
+        let mut next = Self { is_missing: false, lag, ..self.clone() };
         if let Some(more) = table.columns.strip_prefix(&known[..])
             && is_same_table
             && more.iter().all(|new| is_addition(new) && self.columns.iter().all(|old| !old.former.contains(&new.name)))
@@ -217,6 +242,20 @@ impl CapturedTable {
 }
 
 impl CapturedColumn {
+    pub fn is_required(&self) -> bool {
+        self.upstream.is_required || self.upstream.is_key
+    }
+
+    /// See [`SourceColumn::upstream_type`]. Also `None` if the user has chosen another type.
+    pub fn upstream_type(&self) -> Option<&str> {
+        self.upstream.upstream_type.as_deref().filter(|_| self.declared.is_none())
+    }
+
+    /// Newest first, without those that remain as additional columns.
+    pub fn former_names(&self) -> impl Iterator<Item = &String> {
+        self.former.iter().filter(|name| !self.aliases.contains(name))
+    }
+
     fn new(upstream: &SourceColumn) -> Self {
         Self { upstream: upstream.clone(), ..Self::default() }
     }

@@ -39,6 +39,12 @@ pub struct SourceColumn {
     /// The column's type in Daybook SQL.
     pub sql_type: String,
     pub is_key: bool,
+    /// Whether its captured values are never NULL.
+    #[serde(default)]
+    pub is_required: bool,
+    /// PostgreSQL's name of its type in the database, with modifiers. `None` if it is masked, or has no such name.
+    #[serde(default)]
+    pub upstream_type: Option<String>,
 }
 
 /// The answer to a request that waits only briefly for a running source. The caller repeats it.

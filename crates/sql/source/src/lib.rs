@@ -16,9 +16,10 @@ mod scratch_tables;
 mod selection;
 mod statement;
 mod status;
+mod table_lag;
 mod topic_names;
 
-pub use captured_table::{CapturedTable, TableUsage};
+pub use captured_table::{CapturedColumn, CapturedTable, TableUsage};
 pub use check_selection::{TableOutline, check_selection};
 pub use comparison::{ComparisonReason, RowDifference, TableDifference};
 pub use control::{
@@ -36,6 +37,7 @@ pub use lineage::{ColumnFacts, Lineage, NameChange, TableFacts, Treatment};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
 pub use status::{CopyingRows, KnownDifference, SourceState, SourceStatus, SourceTable, TableStop};
+pub use table_lag::TableLag;
 
 #[cfg(test)]
 mod tests;

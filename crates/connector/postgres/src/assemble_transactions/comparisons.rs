@@ -24,14 +24,13 @@ impl Assembly {
     /// Whether the next step may be emitted without a check of the catalog.
     ///
     /// The stream omits a dropped partition and a rewritten column. If later changes reached the old rows, the result
-    /// would be a state that the table never had. Both give the table other files, which one query shows.
+    /// would be a state that the table never had. Both give the table other files, which one query shows. The stream
+    /// also omits DROP NOT NULL, which a sink must know before it gets the first NULL.
     pub fn is_catalog_current(&mut self) -> bool {
         let oids = std::mem::take(&mut self.unchecked);
         if !self.is_catalog_stale && !oids.is_empty() && self.source.snapshot != SnapshotMode::Never {
-            let is_known = |(oid, files): (u32, String)| self.tables.get(&oid).is_none_or(|known| known.files == files);
             // After an error, the check of the catalog reports it.
-            let files = catalog::files(&mut self.connection, &oids);
-            self.is_catalog_stale = !files.is_ok_and(|files| files.into_iter().all(is_known));
+            self.is_catalog_stale = !catalog::are_unchanged(&mut self.connection, &oids, &self.tables).unwrap_or(false);
         }
         !self.is_catalog_stale
     }

@@ -7,7 +7,7 @@ fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
         number,
         name: name.to_owned(),
         sql_type: "INT".to_owned(),
-        is_key: false,
+        ..SourceColumn::default()
     };
     let (name, columns) = (TableName::parse("t").unwrap(), columns.iter().map(column).collect());
     UpstreamTable { oid: 1, name, topic: "x".to_owned(), columns, warning: None }
@@ -35,6 +35,35 @@ fn only_later_views_see_an_added_column() {
     assert_eq!(table.extends, Some(5));
     assert_eq!(columns(&table.clone().as_of(7)), "a INT, b INT");
     assert_eq!(columns(&table.as_of(8)), "a INT, b INT, c INT");
+}
+
+#[test]
+fn facts_for_sinks_change_neither_views_nor_rows() {
+    let usage = TableUsage { altered: 5, latest: 7, views: vec![] };
+    let mut described = upstream(&[(1, "a"), (2, "b")]);
+    described.columns[0].is_required = true;
+    described.columns[0].upstream_type = Some("integer".to_owned());
+
+    let table = after(&[]).follow(&described, &usage).unwrap();
+    assert_eq!(table.extends, Some(5));
+    assert_eq!(table.statement("t"), after(&[]).statement("t"));
+    assert!(!table.lag.is_open());
+    assert_eq!(table.column("a").unwrap().upstream_type(), Some("integer"));
+}
+
+#[test]
+fn new_columns_lag_for_all_readers_and_held_changes_only_for_combined_ones() {
+    let added = after(&[&[(1, "a"), (2, "b"), (3, "c")]]);
+    assert!(added.lags_at(100, false));
+
+    let caught_up = added.with_lag(added.lag.ended_at(20), 9).unwrap();
+    assert!(caught_up.lags_at(19, false));
+    assert!(!caught_up.lags_at(20, true));
+
+    let held = caught_up.with_lag(caught_up.lag.lacking_changes(), 21).unwrap();
+    assert!(held.lags_at(30, true));
+    assert!(!held.lags_at(30, false));
+    assert_eq!(held.extends, Some(5));
 }
 
 #[test]

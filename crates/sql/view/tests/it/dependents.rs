@@ -169,7 +169,13 @@ async fn an_index_equals_a_scan_at_every_lsn_and_after_a_crash() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
     let captured = |name: &str, sql_type: &str| {
-        let columns = vec![SourceColumn { number: 1, name: "id".into(), sql_type: sql_type.into(), is_key: true }];
+        let columns = vec![SourceColumn {
+            number: 1,
+            name: "id".into(),
+            sql_type: sql_type.into(),
+            is_key: true,
+            ..Default::default()
+        }];
         let upstream = TableName { schema: "public".into(), table: "pages".into() };
         let table = UpstreamTable { oid: 1, name: upstream, topic: "pages".into(), columns, warning: None };
         CapturedTable::new("shop", &table, &[]).unwrap().text(name)

@@ -1,0 +1,94 @@
+//! Creates the SQL tables that a sink `FROM SOURCE` needs for the tables that appear in the database (decision 203).
+//!
+//! A stopped table gets none, because the sink would wait for it. The sink reports each table that has no SQL table.
+
+use std::collections::BTreeSet;
+
+use daybook_capture::{CaptureError, SourceContext, ensure_table_topic};
+use daybook_command::{ChangeDefinitions, CreateDefinition, DefinitionChange};
+use daybook_relation::TableDefinition;
+use daybook_shards::DefinitionKind;
+use daybook_source::{CapturedTable, DatabaseSource, TableName, UpstreamTable};
+use daybook_sql_catalog::SqlCatalog;
+use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
+use tracing::info;
+
+/// The tables that a sink includes, and that no SQL table follows.
+pub(crate) fn wanted(
+    context: &SourceContext,
+    source: &DatabaseSource,
+    definitions: &SqlCatalog,
+) -> BTreeSet<TableName> {
+    let sinks = Vec::from_iter(definitions.users(&source.name).filter_map(|user| user.sink().ok()));
+    if sinks.is_empty() {
+        return BTreeSet::new();
+    }
+
+    let followed = BTreeSet::from_iter(tables_of(source, definitions).map(|table| &table.upstream));
+    let is_included = |name: &TableName| sinks.iter().any(|sink| !sink.excludes(&name.schema, &name.table));
+    let status = context.status.borrow();
+    let running = status.tables.iter().filter(|table| table.stop.is_none()).map(|table| &table.name);
+    running.filter(|name| !followed.contains(name) && source.takes(name) && is_included(name)).cloned().collect()
+}
+
+/// Creates the SQL table of `upstream` for the owner of the source. Does nothing if its name is taken or reserved.
+pub(crate) async fn create(
+    context: &SourceContext,
+    source: &DatabaseSource,
+    definitions: &SqlCatalog,
+    upstream: &UpstreamTable,
+) -> Result<(), CaptureError> {
+    let TableName { schema, table } = &upstream.name;
+    let name = stored_name(Some(schema), table);
+    let is_renamed = tables_of(source, definitions).any(|known| known.oid == upstream.oid);
+    let Some(of_source) = definitions.get(&source.name) else { return Ok(()) };
+    if is_renamed || definitions.get(&name).is_some() || !is_ordinary(&upstream.name) {
+        return Ok(());
+    }
+
+    let topic = match ensure_table_topic(context.shard(), source, &upstream.topic, upstream.has_key()).await {
+        // The writer meets the same error, and stops the table.
+        Err(error) if error.concerns_table => return Ok(()),
+        topic => topic?,
+    };
+    let mut captured = CapturedTable::new(source.first_name(), upstream, &[])?;
+    captured.format = source.format;
+    captured.subject.clone_from(&topic.settings.value_schema.subject);
+    let text = captured.text(&name);
+    if TableDefinition::parse(&text).is_err() {
+        return Ok(());
+    }
+
+    let mut changes = Vec::new();
+    let mut add = |kind, name: String, text| {
+        changes.push(DefinitionChange::Create(CreateDefinition { kind, name: name.clone(), text, uses: vec![] }));
+        if of_source.owner.is_some() {
+            changes.push(DefinitionChange::SetOwner { name, owner: of_source.owner.clone(), must_exist: false });
+        }
+    };
+    if schema != PUBLIC && !definitions.has_schema(schema) {
+        let prefix = format!("{schema}.");
+        if definitions.members(&prefix).next().is_some() {
+            return Ok(());
+        }
+        add(DefinitionKind::Schema, prefix, format!("CREATE SCHEMA {}", quoted(schema)));
+    }
+    add(DefinitionKind::Table, name.clone(), text);
+
+    let expected = vec![(source.name.clone(), of_source.altered)];
+    if context.shard().propose(ChangeDefinitions { expected, changes }).await?.is_ok() {
+        info!(source = source.name, table = name, "created a table for a sink of the source");
+    }
+    Ok(())
+}
+
+fn tables_of<'d>(source: &DatabaseSource, definitions: &'d SqlCatalog) -> impl Iterator<Item = &'d CapturedTable> {
+    definitions.all().filter_map(|item| item.captured()).filter(|table| table.source == source.first_name())
+}
+
+/// The stored names of other kinds of definitions have a period or parentheses.
+fn is_ordinary(TableName { schema, table }: &TableName) -> bool {
+    let is_reserved = |part: &str| part.contains(['.', '(']) || part.starts_with("pg_");
+    let is_system_schema = schema.starts_with("daybook_") || SYSTEM_SCHEMAS.contains(&schema.as_str());
+    !is_reserved(schema) && !is_reserved(table) && !is_system_schema
+}

@@ -1,0 +1,51 @@
+//! The LSNs at which a captured table has all its rows, but is not in a state of its database (decision 203).
+
+use serde::{Deserialize, Serialize};
+
+/// In place of the end of a lag that continues.
+const OPEN: u64 = u64::MAX;
+
+/// Part of the definition of a table, so that it begins in the same entry as a change of the columns.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableLag {
+    /// Before this LSN, the rows can lack the values of new or changed columns.
+    values_until: u64,
+    /// Before this LSN, the table can lack the changes of transactions that other tables have.
+    changes_until: u64,
+}
+
+impl TableLag {
+    /// Whether it has not ended.
+    pub fn is_open(self) -> bool {
+        self.lacks_values() || self.changes_until == OPEN
+    }
+
+    /// Whether the latest rows can lack the values of new or changed columns.
+    pub fn lacks_values(self) -> bool {
+        self.values_until == OPEN
+    }
+
+    #[must_use]
+    pub fn lacking_changes(self) -> Self {
+        Self { changes_until: OPEN, ..self }
+    }
+
+    /// For a table that has caught up at `lsn`.
+    #[must_use]
+    pub fn ended_at(self, lsn: u64) -> Self {
+        Self { values_until: self.values_until.min(lsn), changes_until: self.changes_until.min(lsn) }
+    }
+
+    pub(crate) fn lacking_values(self) -> Self {
+        Self { values_until: OPEN, ..self }
+    }
+
+    /// For a table that gets no more changes.
+    pub(crate) fn of_values_only(self) -> Self {
+        Self { changes_until: 0, ..self }
+    }
+
+    pub(crate) fn includes(self, lsn: u64, is_combined: bool) -> bool {
+        lsn < self.values_until || (is_combined && lsn < self.changes_until)
+    }
+}
