@@ -117,7 +117,7 @@ impl Answers {
                 continue;
             }
 
-            let mut inputs = each.uses.iter().filter_map(|used| self.definitions.get(used));
+            let mut inputs = self.definitions.inputs_of(each);
             if has_inputs {
                 let loss = own_loss(shared, each, &self.definitions).or_else(|| inputs.find_map(|input| known(input)?));
                 self.by_id.lock().insert(each.id, loss);
@@ -154,7 +154,7 @@ impl Answers {
             if let Some(right) = owner.and_then(|owner| missing::for_definition(&owner, each, all)) {
                 return Some(Arc::new(Loss { definition: Arc::clone(each), right }));
             }
-            ahead.extend(each.uses.iter().filter(|used| seen.insert(*used)).filter_map(|used| all.get(used)));
+            ahead.extend(all.inputs_of(each).filter(|input| seen.insert(&input.name)));
         }
         None
     }

@@ -10,7 +10,7 @@ use daybook_options::{
 use daybook_text::{Scope, SqlError, parse_identifiers, quote_identifier, quoted};
 use uuid::Uuid;
 
-use crate::statement::parse_input;
+use crate::statement::{parse_excluded_tables, parse_input};
 use crate::{SinkAlteration, SinkOptions};
 
 /// At the start of the name, so that access rules for the prefixes of other views do not match it.
@@ -18,11 +18,14 @@ const VIEW_PREFIX: &str = "(sink) ";
 /// Targets use the name in their own identifiers. This is PostgreSQL's limit.
 const NAME_BYTES_MAX: usize = 63;
 /// The options of any target that decide only how it is written. Every other one can direct a secret or rows to another place.
-const TUNING_OPTIONS: [&str; 14] = [
+const TUNING_OPTIONS: [&str; 18] = [
+    "changes",
     "commit_interval",
     "compression",
     "concurrency",
+    "constraints",
     "format",
+    "load",
     "overwrite",
     "partition_by",
     "partitions",
@@ -33,6 +36,7 @@ const TUNING_OPTIONS: [&str; 14] = [
     "take_over",
     "timeout",
     "tls_certificate",
+    "ttl",
 ];
 
 /// What a sink reads, and where it writes. `Debug` hides secrets.
@@ -52,6 +56,8 @@ pub struct SinkDefinition {
     pub connection: Option<String>,
     pub mode: Option<SinkMode>,
     pub key: Option<Vec<String>>,
+    /// The option `exclude_tables`.
+    pub excluded_tables: Vec<ExcludedTable>,
     pub paused: bool,
     /// The number of `RELOAD` statements so far.
     pub reloads: u64,
@@ -65,6 +71,19 @@ pub enum SinkInput {
     Relation(String),
     Topic(String),
     Query(String),
+    /// The tables that follow a source, including later ones.
+    Source(String),
+    /// The tables and materialized views of a schema, including later ones.
+    Schema(String),
+    Tables(BTreeSet<String>),
+}
+
+/// A name in the option `exclude_tables`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExcludedTable {
+    /// `None` for every schema.
+    pub schema: Option<String>,
+    pub table: String,
 }
 
 /// The option `mode`.
@@ -113,6 +132,7 @@ impl SinkDefinition {
         };
         let invalid_key = || SqlError::invalid_parameter("key must list distinct columns, as in key = 'shop, id'");
         let key = options.remove("key").map(|key| read_key(&key).ok_or_else(invalid_key)).transpose()?;
+        let excluded_tables = options.remove("exclude_tables").map(|text| parse_excluded_tables(&text)).transpose()?;
         let paused = SinkOptions::from_iter(options.remove_entry("paused")).flag("paused", false)?;
 
         let connection = options.remove(USING_OPTION);
@@ -127,6 +147,7 @@ impl SinkDefinition {
             connection,
             mode,
             key,
+            excluded_tables: excluded_tables.unwrap_or_default(),
             paused,
             reloads: 0,
             options,
@@ -140,7 +161,37 @@ impl SinkDefinition {
                 "a sink INTO TOPIC writes to this cluster, and uses no connection",
             ));
         }
+        sink.check_input_options()?;
         Ok(sink)
+    }
+
+    fn check_input_options(&self) -> Result<(), SqlError> {
+        if !self.excluded_tables.is_empty() && !matches!(self.input, SinkInput::Source(_) | SinkInput::Schema(_)) {
+            return Err(SqlError::invalid_parameter("exclude_tables needs a sink FROM SOURCE or FROM SCHEMA"));
+        }
+        if !self.input.has_several_tables() {
+            return Ok(());
+        }
+
+        let (what, hint) = if self.key.is_some() {
+            (
+                "have the option key",
+                "each table is sent with its own key; for another key, give the table a sink of its own",
+            )
+        } else if self.mode == Some(SinkMode::Append) {
+            ("append", "it sends upserts; to append, create one sink for each table or topic")
+        } else if self.kind == "topic" {
+            ("write INTO TOPIC", "create one sink for each table, or write to another cluster with INTO KAFKA")
+        } else {
+            return Ok(());
+        };
+        Err(SqlError::unsupported(format!("a sink with several tables cannot {what}")).with_hint(hint))
+    }
+
+    /// Whether the option `exclude_tables` has this name.
+    pub fn excludes(&self, schema: &str, table: &str) -> bool {
+        let mut named = self.excluded_tables.iter().filter(|excluded| excluded.table == table);
+        named.any(|excluded| excluded.schema.as_ref().is_none_or(|own| own == schema))
     }
 
     pub fn with_new_id(&self) -> Self {
@@ -283,7 +334,9 @@ impl SinkDefinition {
             SinkMode::Append => "append",
             SinkMode::Changelog => "changelog",
         });
+        let excluded = Vec::from_iter(self.excluded_tables.iter().map(ToString::to_string));
         let own = [
+            ("exclude_tables", (!excluded.is_empty()).then(|| excluded.join(", "))),
             ("mode", mode.map(str::to_owned)),
             (USING_OPTION, self.connection.clone()),
             (FIRST_NAME_OPTION, self.former_name.clone()),
@@ -298,22 +351,41 @@ impl SinkDefinition {
 }
 
 impl SinkInput {
-    /// The query that returns the rows. `None` for the records of a topic.
+    /// Whether it is a source, a schema or a list, whatever the number of its tables is now.
+    pub fn has_several_tables(&self) -> bool {
+        matches!(self, Self::Source(_) | Self::Schema(_) | Self::Tables(_))
+    }
+
+    /// The query that returns the rows. `None` for the records of a topic, and for several tables.
     pub fn select(&self) -> Option<String> {
         match self {
             Self::Relation(name) => Some(format!("SELECT * FROM {}", quote_identifier(name))),
             Self::Query(select) => Some(select.clone()),
-            Self::Topic(_) => None,
+            Self::Topic(_) | Self::Source(_) | Self::Schema(_) | Self::Tables(_) => None,
         }
     }
 }
 
 impl fmt::Display for SinkInput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // `FROM source INTO` reads a relation with the name "source".
+        let after_keyword = |name: &str| if name == "into" { quote_identifier(name) } else { quoted(name) };
         match self {
             Self::Relation(name) => f.write_str(&quoted(name)),
             Self::Topic(name) => write!(f, "TOPIC '{}'", name.replace('\'', "''")),
             Self::Query(select) => write!(f, "({select})"),
+            Self::Source(name) => write!(f, "SOURCE {}", after_keyword(name)),
+            Self::Schema(name) => write!(f, "SCHEMA {}", after_keyword(name)),
+            Self::Tables(names) => write!(f, "({})", Vec::from_iter(names.iter().map(|name| quoted(name))).join(", ")),
+        }
+    }
+}
+
+impl fmt::Display for ExcludedTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.schema {
+            Some(schema) => write!(f, "{}.{}", quoted(schema), quoted(&self.table)),
+            None => f.write_str(&quoted(&self.table)),
         }
     }
 }

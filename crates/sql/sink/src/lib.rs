@@ -5,6 +5,7 @@
 mod control;
 mod definition;
 mod statement;
+mod table;
 mod written;
 
 pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, Verification};
@@ -12,8 +13,9 @@ pub use daybook_options::{
     ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, ConnectorOptions as SinkOptions,
     ConnectorPolicy, SecretReference, secret_names, secrets_in_files, unknown_connection, without_credentials,
 };
-pub use definition::{SinkDefinition, SinkInput, SinkMode, sink_of_view};
+pub use definition::{ExcludedTable, SinkDefinition, SinkInput, SinkMode, sink_of_view};
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
+pub use table::{ColumnDescription, SinkTableName, TableDescription};
 pub use written::WrittenPlaces;
 
 #[cfg(test)]

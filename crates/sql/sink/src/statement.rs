@@ -2,8 +2,10 @@
 //!
 //! ```sql
 //! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [CONNECTION c] [(option = value, …)];
+//! CREATE SINK [IF NOT EXISTS] name FROM SOURCE s | SCHEMA s | (relation, …) INTO …;
 //! ALTER SINK name PAUSE | RESUME | RELOAD | SET [CONNECTION c] (option = value, …) | RESET (option, …);
 //! ALTER SINK name RETRY [id | ALL] | SKIP id | SKIP ALL;
+//! ALTER SINK name FINISH [TIMEOUT milliseconds];
 //! DROP SINK [IF EXISTS] name;
 //! VERIFY SINK name [REPAIR];
 //! WAIT FOR SINK name [TOKEN 'token' | TOKEN $1] [TIMEOUT milliseconds];
@@ -15,7 +17,7 @@ use std::time::Duration;
 use daybook_options::{read_connector_options, read_option_names};
 use daybook_text::{QualifiedName, SqlError, Token, TokenCursor, tokenize};
 
-use crate::{SinkDefinition, SinkInput, SinkOptions};
+use crate::{ExcludedTable, SinkDefinition, SinkInput, SinkOptions};
 
 /// A statement about the sink `name`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,8 +31,8 @@ pub enum SinkAction {
     Create {
         definition: Box<SinkDefinition>,
         if_not_exists: bool,
-        /// The name after `FROM`, if the input is a relation.
-        relation: Option<QualifiedName>,
+        /// The names after `FROM`, if the input is a relation or a list.
+        relations: Vec<QualifiedName>,
     },
     Alter(SinkAlteration),
     Drop {
@@ -39,6 +41,9 @@ pub enum SinkAction {
     /// The id of a parked row, or `None` for all.
     Retry(Option<u64>),
     Skip(Option<u64>),
+    Finish {
+        timeout: Option<Duration>,
+    },
     Verify {
         repair: bool,
     },
@@ -77,8 +82,11 @@ impl SinkStatement {
             let definition = Box::new(read_definition(&mut words)?);
 
             input.identifier().and_then(|_| input.expect("FROM"))?;
-            let relation = matches!(definition.input, SinkInput::Relation(_)).then(|| input.name()).transpose()?;
-            (definition.name.clone(), SinkAction::Create { definition, if_not_exists, relation })
+            let relations = match definition.input {
+                SinkInput::Relation(_) => vec![input.name()?],
+                _ => accept_list(&mut input).unwrap_or_default(),
+            };
+            (definition.name.clone(), SinkAction::Create { definition, if_not_exists, relations })
         } else if words.accept(&["ALTER", "SINK"]) {
             (words.identifier()?, read_alteration(&mut words)?)
         } else if words.accept(&["DROP", "SINK"]) {
@@ -126,11 +134,22 @@ pub(crate) fn parse_input(text: &str) -> Result<SinkInput, SqlError> {
     read_input(&mut words).and_then(|input| words.expect_end().map(|()| input))
 }
 
+/// The value of the option `exclude_tables`.
+pub(crate) fn parse_excluded_tables(text: &str) -> Result<Vec<ExcludedTable>, SqlError> {
+    let invalid = || SqlError::invalid_parameter("exclude_tables must list tables, as in 'sessions, audit.log'");
+    let tokens = tokenize(text).map_err(|_| invalid())?;
+    let mut words = TokenCursor::new(text, &tokens);
+
+    let names = read_names(&mut words).ok().filter(|_| words.is_end()).ok_or_else(invalid)?;
+    Ok(names.into_iter().map(|name| ExcludedTable { schema: name.schema, table: name.name }).collect())
+}
+
 fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinition, SqlError> {
     let name = words.identifier()?;
     words.expect("FROM").map_err(|error| error.with_hint("write CREATE SINK name FROM …; the name has no schema"))?;
     let input = read_input(words)?;
-    words.expect("INTO").map_err(|error| error.with_hint("write FROM name, FROM TOPIC name, or FROM (SELECT …)"))?;
+    let inputs = "after FROM, write a name, (name, …), (SELECT …), TOPIC name, SOURCE name or SCHEMA name";
+    words.expect("INTO").map_err(|error| error.with_hint(inputs))?;
     let kind = words.identifier()?;
 
     let with_form =
@@ -141,6 +160,15 @@ fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinition, SqlErr
 }
 
 fn read_input(words: &mut TokenCursor<'_>) -> Result<SinkInput, SqlError> {
+    if let Some(names) = accept_list(words) {
+        return Ok(SinkInput::Tables(names.iter().map(QualifiedName::stored).collect()));
+    }
+    if let Some(name) = accept_named(words, "SOURCE") {
+        return Ok(SinkInput::Source(name));
+    }
+    if let Some(name) = accept_named(words, "SCHEMA") {
+        return Ok(SinkInput::Schema(name));
+    }
     if words.peek().is_some_and(|word| word.token == Token::LParen) {
         return Ok(SinkInput::Query(words.parenthesized()?.0.to_owned()));
     }
@@ -148,6 +176,37 @@ fn read_input(words: &mut TokenCursor<'_>) -> Result<SinkInput, SqlError> {
         return if words.peek_string().is_some() { words.string() } else { words.dotted() }.map(SinkInput::Topic);
     }
     words.relation_name().map(SinkInput::Relation)
+}
+
+/// Consumes `(name, …)`. Anything else in parentheses is a query.
+fn accept_list(words: &mut TokenCursor<'_>) -> Option<Vec<QualifiedName>> {
+    let mut rest = words.clone();
+    rest.expect_token(&Token::LParen).ok()?;
+    let names = read_names(&mut rest).ok()?;
+    rest.expect_token(&Token::RParen).ok()?;
+
+    *words = rest;
+    Some(names)
+}
+
+/// Consumes `keyword name`. If no name follows, the keyword is itself the name of a relation or of its schema.
+fn accept_named(words: &mut TokenCursor<'_>, keyword: &str) -> Option<String> {
+    let mut rest = words.clone();
+    if !rest.accept(&[keyword]) || rest.sees(&["INTO"]) {
+        return None;
+    }
+    let name = rest.identifier().ok()?;
+
+    *words = rest;
+    Some(name)
+}
+
+fn read_names(words: &mut TokenCursor<'_>) -> Result<Vec<QualifiedName>, SqlError> {
+    let mut names = vec![words.name()?];
+    while words.accept_token(&Token::Comma) {
+        names.push(words.name()?);
+    }
+    Ok(names)
 }
 
 fn read_alteration(words: &mut TokenCursor<'_>) -> Result<SinkAction, SqlError> {
@@ -165,8 +224,10 @@ fn read_alteration(words: &mut TokenCursor<'_>) -> Result<SinkAction, SqlError> 
         return if words.is_end() { Ok(None) } else { read_parked_row(words) }.map(SinkAction::Retry);
     } else if words.accept(&["SKIP"]) {
         return read_parked_row(words).map(SinkAction::Skip);
+    } else if words.accept(&["FINISH"]) {
+        return Ok(SinkAction::Finish { timeout: read_timeout(words)? });
     } else {
-        return Err(words.unexpected("PAUSE, RESUME, RELOAD, SET, RESET, RENAME TO, RETRY or SKIP"));
+        return Err(words.unexpected("PAUSE, RESUME, RELOAD, SET, RESET, RENAME TO, RETRY, SKIP or FINISH"));
     };
     Ok(SinkAction::Alter(alteration))
 }
@@ -177,9 +238,12 @@ fn read_wait(words: &mut TokenCursor<'_>) -> Result<SinkAction, SqlError> {
         true if words.accept_token(&Token::Placeholder("$1".to_owned())) => WaitToken::Parameter,
         true => WaitToken::Literal(words.string()?),
     };
+    Ok(SinkAction::Wait { token, timeout: read_timeout(words)? })
+}
 
+fn read_timeout(words: &mut TokenCursor<'_>) -> Result<Option<Duration>, SqlError> {
     let timeout_ms = words.accept(&["TIMEOUT"]).then(|| read_number::<u32>(words, "milliseconds")).transpose()?;
-    Ok(SinkAction::Wait { token, timeout: timeout_ms.map(|ms| Duration::from_millis(ms.into())) })
+    Ok(timeout_ms.map(|ms| Duration::from_millis(ms.into())))
 }
 
 fn read_parked_row(words: &mut TokenCursor<'_>) -> Result<Option<u64>, SqlError> {

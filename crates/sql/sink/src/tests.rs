@@ -80,6 +80,11 @@ fn invalid_statements_are_refused_without_quoting_a_secret() {
         ("CREATE SINK s FROM v INTO redis (key = 'a, a')", "distinct columns"),
         ("CREATE SINK s FROM v INTO TOPIC (topic_env = 'T')", "uses no secrets"),
         ("CREATE SINK \"../s\" FROM v INTO redis ()", "not a valid name"),
+        ("CREATE SINK s FROM (a, b) INTO redis (key = 'id')", "cannot have the option key"),
+        ("CREATE SINK s FROM SCHEMA a INTO redis (mode = append)", "cannot append"),
+        ("CREATE SINK s FROM SOURCE a INTO TOPIC", "cannot write INTO TOPIC"),
+        ("CREATE SINK s FROM (a, b) INTO redis (exclude_tables = 'a')", "needs a sink FROM SOURCE"),
+        ("CREATE SINK s FROM SOURCE a INTO redis (exclude_tables = 'a b')", "must list tables"),
         ("ALTER SINK s SKIP", "or ALL"),
         ("WAIT FOR SINK s TIMEOUT 99999999999999999", "milliseconds"),
     ] {
@@ -96,7 +101,39 @@ fn the_list_of_options_is_optional() {
     );
 }
 
+#[test]
+fn keywords_and_parentheses_after_from_keep_their_earlier_meanings() {
+    for (from, expected) in [
+        ("SOURCE Shop", SinkInput::Source("shop".to_owned())),
+        ("SCHEMA source", SinkInput::Schema("source".to_owned())),
+        ("(s.b, public.a)", SinkInput::Tables(["a".to_owned(), "s.b".to_owned()].into())),
+        ("source", SinkInput::Relation("source".to_owned())),
+        ("schema.t", SinkInput::Relation("schema.t".to_owned())),
+        ("(TABLE t)", SinkInput::Query("TABLE t".to_owned())),
+    ] {
+        assert_eq!(SinkDefinition::parse(&format!("CREATE SINK s FROM {from} INTO redis")).unwrap().input, expected);
+
+        let section = [("from".to_owned(), from.to_owned()), ("into".to_owned(), "redis".to_owned())];
+        assert_eq!(SinkDefinition::from_options("s", section.into()).unwrap().input, expected);
+    }
+}
+
 proptest! {
+    #[test]
+    fn several_tables_are_read_back_from_the_text(word in "[a-zA-Z '\".,)é-]{1,8}|source|into|select") {
+        let list = SinkInput::Tables([word.clone()].into());
+        let sink = SinkDefinition::new("s".to_owned(), list, "redis", [].into()).unwrap();
+        prop_assert_eq!(SinkDefinition::parse(&sink.text()), Ok(sink));
+
+        for input in [SinkInput::Source(word.clone()), SinkInput::Schema(word.clone())] {
+            let options = [("exclude_tables".to_owned(), format!("t1, s1.{}", quote_identifier(&word)))];
+            let sink = SinkDefinition::new("s".to_owned(), input, "redis", options.into()).unwrap();
+            prop_assert!(sink.options.is_empty());
+            prop_assert!(sink.excludes("s2", "t1") && sink.excludes("s1", &word) && !sink.excludes("s2", &word));
+            prop_assert_eq!(SinkDefinition::parse(&sink.text()), Ok(sink));
+        }
+    }
+
     #[test]
     fn a_definition_is_read_back_from_its_text(word in "[a-zA-Z '\"\\\\)é-]{1,8}|topic|into", form in 0..3_usize) {
         let query = SinkInput::Query(format!("SELECT ({}) -- )\n", quote_identifier(&word)));

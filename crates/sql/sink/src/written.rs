@@ -1,8 +1,8 @@
 //! Where a sink has written data that it no longer updates. An erasure cannot clean these places, so it names them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_types::Lsn;
+use daybook_types::{Lsn, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The target and the columns that a sink writes, and those that it has abandoned.
@@ -17,6 +17,10 @@ pub struct WrittenPlaces {
     has_former_target: bool,
     /// When the first of the abandoned places stopped receiving changes.
     abandoned_at: Option<Lsn>,
+    /// For a sink with several tables, each `schema.table` that it has written, with the topics of its rows. The names of
+    /// its columns begin with that name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tables: BTreeMap<String, BTreeSet<TopicId>>,
 }
 
 impl WrittenPlaces {
@@ -34,15 +38,30 @@ impl WrittenPlaces {
         self.abandoned_at = has_abandoned.then_some(self.abandoned_at.unwrap_or(now));
     }
 
-    /// If the sink has abandoned a target or columns: since when, and a description with what the user can do.
-    pub fn abandoned(&self) -> Option<(Lsn, String)> {
+    /// Records one of the tables of a sink with several tables.
+    pub fn note_table(&mut self, name: String, topics: &[TopicId]) {
+        self.tables.entry(name).or_default().extend(topics);
+    }
+
+    /// Everything that [`Self::note_table`] has recorded.
+    pub fn tables(&self) -> &BTreeMap<String, BTreeSet<TopicId>> {
+        &self.tables
+    }
+
+    /// When the sink first connected without one of its earlier places.
+    pub fn abandoned_at(&self) -> Option<Lsn> {
+        self.abandoned_at
+    }
+
+    /// If the sink has abandoned a target, or columns whose names begin with `prefix`: a description, and the remedy.
+    pub fn abandoned(&self, prefix: &str) -> Option<String> {
         let mut places = Vec::new();
         if self.has_former_target {
             places.push("the target that its options have named before".to_owned());
         }
-        places.extend(self.abandoned_columns.iter().map(|column| format!("column \"{column}\" of its target")));
+        let columns = self.abandoned_columns.range(prefix.to_owned()..).map_while(|name| name.strip_prefix(prefix));
+        places.extend(columns.map(|column| format!("column \"{column}\" of its target")));
 
-        let since = self.abandoned_at?;
-        Some((since, format!("the sink no longer updates {}; remove the data there", places.join(", "))))
+        (!places.is_empty()).then(|| format!("the sink no longer updates {}; remove the data there", places.join(", ")))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_relation::TableDefinition;
@@ -15,6 +15,7 @@ use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::CatalogItem;
+use crate::sink_tables::SinksByTable;
 
 /// The typed definitions by name. It dereferences to the stored ones, which answer the questions about names.
 #[derive(Clone, Debug, Default)]
@@ -22,6 +23,8 @@ pub struct SqlCatalog {
     stored: Arc<Definitions>,
     /// One for each of `stored`.
     items: BTreeMap<String, Arc<CatalogItem>>,
+    /// Computed when it is first needed.
+    pub(crate) sinks_by_table: OnceLock<Arc<SinksByTable>>,
 }
 
 /// Follows the definitions of a shard. Clones are cheap, and share what was parsed.
@@ -64,7 +67,7 @@ impl SqlCatalog {
     /// The catalog of `stored`. It shares the items that are the same in this one.
     fn followed_by(&self, stored: Arc<Definitions>) -> Self {
         let items = stored.all().map(|each| (each.name.clone(), self.item_in(&stored, each))).collect();
-        Self { stored, items }
+        Self { stored, items, sinks_by_table: OnceLock::new() }
     }
 
     /// This catalog with the temporary definitions of a session. They follow the inputs that other sessions have renamed.
@@ -193,6 +196,7 @@ impl SqlCatalog {
         time: TimestampMs,
     ) -> Result<Vec<String>, DefinitionRefusal> {
         let freed = Arc::make_mut(&mut self.stored).change(change, lsn, time)?;
+        self.sinks_by_table.take();
 
         // These can also change the definitions that depend on a name.
         use DefinitionChange::{Create, Move, Rename};

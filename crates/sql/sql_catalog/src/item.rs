@@ -54,7 +54,7 @@ struct Parts {
     binding: Option<Box<Binding>>,
 }
 
-/// The query that returns the rows of a sink. `None` for the records of a topic.
+/// The query that returns the rows of a sink. `None` for the records of a topic, and for several tables.
 pub fn query_of_sink(sink: &SinkDefinition) -> Option<StoredQuery> {
     Some(StoredQuery::new(&sink.input.select()?).with_scope(sink.scope.clone()))
 }
@@ -213,7 +213,7 @@ impl CatalogItem {
         parsed(&self.view, parse).map(Box::as_ref)
     }
 
-    /// The query of a view or a sink. `None` for a sink that reads the records of a topic.
+    /// The query of a view or a sink. `None` for a sink that reads the records of a topic, or several tables.
     pub fn query(&self) -> Result<Option<StoredQuery>, SqlError> {
         match self.kind {
             DefinitionKind::Sink => self.sink().map(query_of_sink),
@@ -287,11 +287,19 @@ impl CatalogItem {
     pub fn sink(&self) -> Result<&SinkDefinition, SqlError> {
         let parse = || {
             let mut sink = SinkDefinition::parse(self.statement())?.renamed(&self.name)?;
-            if let SinkInput::Relation(input) = &mut sink.input {
-                let current = self.scope().renamed.get(input);
-                *input = current.map_or_else(|| input.clone(), |(schema, name)| stored_name(Some(schema), name));
-            } else {
-                sink.scope = self.scope().clone();
+            let current = |written: &String| match self.scope().renamed.get(written) {
+                Some((schema, name)) => stored_name(Some(schema), name),
+                None => written.clone(),
+            };
+            match &mut sink.input {
+                SinkInput::Relation(name) | SinkInput::Source(name) => *name = current(name),
+                SinkInput::Tables(names) => *names = names.iter().map(current).collect(),
+                SinkInput::Schema(name) => {
+                    // The stored name of a schema ends with a period.
+                    *name = current(&format!("{name}."));
+                    name.pop();
+                }
+                SinkInput::Topic(_) | SinkInput::Query(_) => sink.scope = self.scope().clone(),
             }
             if let Some(current) = used_connection(self) {
                 sink.connection = Some(current.to_owned());

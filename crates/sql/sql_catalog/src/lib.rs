@@ -17,6 +17,7 @@ mod indexes;
 mod input_topics;
 mod item;
 mod policies;
+mod sink_tables;
 mod table_retain;
 
 pub use attributes::stored_text;

@@ -56,6 +56,7 @@ pub fn changelog_of(view: &CatalogItem) -> Option<SinkDefinition> {
         connection: None,
         mode: Some(SinkMode::Changelog),
         key: given.get("key").map(|key| parse_identifiers(key)).transpose().ok()?,
+        excluded_tables: Vec::new(),
         paused: false,
         reloads: 0,
         options,

@@ -114,6 +114,7 @@ impl Draft {
         self.pass_dependents(true)?;
         self.update_dependents()?;
         self.refuse_incomplete_replacements()?;
+        self.refuse_ended_exclusions()?;
         self.refuse_lost_names()
     }
 

@@ -1,5 +1,6 @@
 //! What a sink reads: the keys of a materialized view or a stored table, or a query without state over records (decision 95).
 
+mod description;
 mod keyed_view;
 mod keys;
 mod record_query;
@@ -10,8 +11,8 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_command::{AlterDefinition, ChangeDefinitions};
 use daybook_query::{SqlError, StoredQuery};
 use daybook_shards::DefinitionKind;
-use daybook_sink::{SinkDefinition, SinkInput, SinkMode};
-use daybook_sql_catalog::{Binding, SqlCatalog};
+use daybook_sink::{SinkDefinition, SinkInput, SinkMode, TableDescription};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
@@ -20,10 +21,12 @@ pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
 use crate::changelog::changelog_of;
 use crate::compiled::Shape;
+use crate::planner::Planner;
 use crate::{Draft, DraftError, ViewHandle, Views};
 
-/// The rows of a sink.
+/// The rows of a sink, or of one of its tables.
 pub struct SinkPlan {
+    pub table: TableDescription,
     pub keys: RowKeys,
     /// The topics from which the rows are computed.
     pub topics: Vec<TopicId>,
@@ -45,35 +48,70 @@ impl Views {
         let planner = self.planner(self.definitions());
         let stored = view_of(sink, &planner.definitions).and_then(|name| planner.definitions.get(&name));
         // A leader of release 0.1 needs a view for a table too.
-        if let Some(stored) = stored.filter(|stored| !stored.is_stored_table() || planner.reads_stored_tables) {
-            let shape = match stored.is_stored_table() {
-                true => planner.running_shape(&Binding::of_table(stored)).cloned(),
-                false => Some(planner.shape_of(&stored.name, false)?),
-            };
-            let (shape, view) = shape.zip(self.view_of_sink(sink)).ok_or_else(|| {
-                let message = format!("the stored rows of \"{}\" are not available", stored.name);
-                SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            })?;
+        let mut plan = match stored.filter(|stored| !stored.is_stored_table() || planner.reads_stored_tables) {
+            Some(stored) => self.plan_stored_rows(sink, stored, &planner)?,
+            None => self.plan_sink_query(sink, select, &planner)?,
+        };
 
-            // A table keeps running, with its earlier schema, if only the labels of an enum change.
-            let keys = upsert_keys(sink, &shape, if view.is_table() { &view.shared.schema } else { &shape.schema })?;
-            let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone())?));
-            return Ok(SinkPlan { keys, topics: self.topics_of(&shape)?, feed });
+        if let SinkInput::Relation(name) = &sink.input
+            && let Some(named) = planner.definitions.get(name)
+        {
+            plan.table = described(named, plan.keys.schema());
         }
+        Ok(plan)
+    }
 
+    /// Plans each table of a sink with several tables. The sink need not be in the log, and can have no tables yet.
+    pub fn plan_sink_tables(&self, sink: &SinkDefinition) -> Result<Vec<SinkPlan>, SqlError> {
+        let planner = self.planner(self.definitions());
+        let definitions = &planner.definitions;
+
+        let mut plans = Vec::new();
+        for table in definitions.tables_of_sink(sink) {
+            definitions.check_sink_table(sink, &table)?;
+            let name = definitions.name_in_sink(sink, &table);
+            let with_name = |error: SqlError| SqlError { message: format!("table {name}: {}", error.message), ..error };
+
+            let mut plan = self.plan_stored_rows(sink, &table, &planner).map_err(with_name)?;
+            plan.table = TableDescription { name: Some(name), ..described(&table, plan.keys.schema()) };
+            plans.push(plan);
+        }
+        Ok(plans)
+    }
+
+    fn plan_stored_rows(
+        &self,
+        sink: &SinkDefinition,
+        stored: &CatalogItem,
+        planner: &Planner,
+    ) -> Result<SinkPlan, SqlError> {
+        let shape = match stored.is_stored_table() {
+            true => planner.running_shape(&Binding::of_table(stored)).cloned(),
+            false => Some(planner.shape_of(&stored.name, false)?),
+        };
+        let (shape, view) = shape.zip(self.stored_rows(sink, stored)).ok_or_else(|| {
+            let message = format!("the stored rows of \"{}\" are not available", stored.name);
+            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        })?;
+
+        // A table keeps running, with its earlier schema, if only the labels of an enum change.
+        let keys = upsert_keys(sink, &shape, if view.is_table() { &view.shared.schema } else { &shape.schema })?;
+        let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone())?));
+        Ok(SinkPlan { table: TableDescription::default(), keys, topics: self.topics_of(&shape)?, feed })
+    }
+
+    fn plan_sink_query(&self, sink: &SinkDefinition, select: String, planner: &Planner) -> Result<SinkPlan, SqlError> {
         let (compiled, _) = planner.bind(&StoredQuery::new(&select).with_scope(sink.scope.clone()), "UTC")?;
         let shape = compiled.shape()?;
         let topics = self.topics_of(&shape)?;
+        let table = TableDescription::default();
         let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| !sink.requires_upserts()) else {
-            return Ok(SinkPlan {
-                keys: upsert_keys(sink, &shape, &shape.schema)?,
-                topics,
-                feed: SinkFeed::NewView(select),
-            });
+            let keys = upsert_keys(sink, &shape, &shape.schema)?;
+            return Ok(SinkPlan { table, keys, topics, feed: SinkFeed::NewView(select) });
         };
 
         let keys = RowKeys::named(&shape.schema, sink.key.as_deref().unwrap_or_default())?;
-        Ok(SinkPlan { keys, topics, feed: SinkFeed::Records(Some(Box::new(query))) })
+        Ok(SinkPlan { table, keys, topics, feed: SinkFeed::Records(Some(Box::new(query))) })
     }
 
     /// If a sink has its own view of a relation that has gained columns, the change that builds that view again with them.
@@ -102,16 +140,22 @@ impl Views {
         Ok(Some(ChangeDefinitions { expected, changes: draft.changes().cloned().collect() }))
     }
 
-    /// The materialized view or the stored table that a sink reads, if any.
-    pub fn view_of_sink(&self, sink: &SinkDefinition) -> Option<ViewHandle> {
-        let definitions = self.definitions();
-        let stored = definitions.get(&view_of(sink, &definitions)?)?;
+    /// The materialized views and the stored tables that a sink reads.
+    pub fn views_of_sink(&self, sink: &SinkDefinition) -> Vec<ViewHandle> {
+        stored_inputs(sink, &self.definitions()).iter().filter_map(|stored| self.stored_rows(sink, stored)).collect()
+    }
+
+    fn stored_rows(&self, sink: &SinkDefinition, stored: &CatalogItem) -> Option<ViewHandle> {
+        // Otherwise, after a change of the definitions, the lookup of each table would compare all of them.
+        if sink.input.has_several_tables() {
+            self.follow_definitions();
+        }
         if stored.is_stored_table() { self.table(stored).map(|table| table.rows) } else { self.view(&stored.name) }
     }
 
     /// Whether `sink` reads the records of its input, and not stored rows.
     pub fn reads_records(sink: &SinkDefinition, definitions: &SqlCatalog) -> bool {
-        view_of(sink, definitions).is_none()
+        !sink.input.has_several_tables() && view_of(sink, definitions).is_none()
     }
 
     fn topics_of(&self, shape: &Shape) -> Result<Vec<TopicId>, SqlError> {
@@ -129,8 +173,9 @@ pub(crate) fn sinks_of<'d>(
     definitions: &'d SqlCatalog,
 ) -> impl Iterator<Item = (&'d String, &'d SinkDefinition)> {
     let users = definitions.users(name).filter(|user| user.kind == DefinitionKind::Sink);
-    let sinks = users.filter_map(|user| Some((&user.name, user.sink().ok()?)));
-    sinks.filter(move |(_, sink)| view_of(sink, definitions).as_deref() == Some(name))
+    let reads_only_this = move |sink: &SinkDefinition| view_of(sink, definitions).as_deref() == Some(name);
+    let with_one_input = users.filter(move |user| user.sink().is_ok_and(reads_only_this));
+    with_one_input.chain(definitions.sinks_with_table(name)).filter_map(|user| Some((&user.name, user.sink().ok()?)))
 }
 
 /// The indexes through which the sinks and the changelog of the view `name` find the rows of a key.
@@ -141,7 +186,14 @@ pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCata
     keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
 }
 
-/// The name of the view or the table whose stored rows a sink reads.
+/// The views and the tables whose stored rows a sink reads.
+pub(crate) fn stored_inputs(sink: &SinkDefinition, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem>> {
+    let mut inputs = definitions.tables_of_sink(sink);
+    inputs.extend(view_of(sink, definitions).and_then(|name| definitions.get(&name).cloned()));
+    inputs
+}
+
+/// The name of the view or the table whose stored rows a sink with one input reads.
 pub(crate) fn view_of(sink: &SinkDefinition, definitions: &SqlCatalog) -> Option<String> {
     let named = if let SinkInput::Relation(name) = &sink.input { Some(name.clone()) } else { None };
     let is_stored = |name: &String| {
@@ -150,6 +202,11 @@ pub(crate) fn view_of(sink: &SinkDefinition, definitions: &SqlCatalog) -> Option
             .is_some_and(|found| found.kind == DefinitionKind::MaterializedView || found.is_stored_table())
     };
     [sink.view_name()].into_iter().chain(named).find(is_stored)
+}
+
+fn described(item: &CatalogItem, schema: &Schema) -> TableDescription {
+    let id = format!("{:x}_{:x}", item.id.created.0, item.id.number);
+    TableDescription { name: None, id, columns: description::columns_of(item, schema) }
 }
 
 fn upsert_keys(sink: &SinkDefinition, shape: &Shape, schema: &SchemaRef) -> Result<RowKeys, SqlError> {
@@ -164,6 +221,7 @@ fn upsert_keys(sink: &SinkDefinition, shape: &Shape, schema: &SchemaRef) -> Resu
         (Some(names), _) => RowKeys::named(schema, names),
         (None, Some(columns)) => RowKeys::new(schema, columns.clone()),
         (None, None) if sink.is_changelog() => RowKeys::new(schema, (0..schema.fields().len()).collect()),
+        (None, None) if sink.written_topic().is_none() => return RowKeys::of_multiset(schema),
         (None, None) => Err(SqlError::invalid_parameter("no columns are known to identify a row of the sink")
             .with_hint("name them, as in key = 'shop, id'")),
     };

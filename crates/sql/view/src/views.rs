@@ -300,6 +300,11 @@ impl Views {
         Some(TableHandle { rows, has_same_rows, topic: definition.topic.as_str().into() })
     }
 
+    /// Waits until all tables and views run with the current definitions.
+    pub(crate) fn follow_definitions(&self) {
+        self.inner.follow_definitions();
+    }
+
     /// By name, ascending, without replacements that are being built.
     pub fn all(&self) -> Vec<ViewHandle> {
         self.with_tables().into_iter().filter(|view| !view.shared.is_table).collect()

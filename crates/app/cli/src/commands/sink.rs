@@ -62,6 +62,14 @@ enum SinkCommand {
         #[arg(long, value_name = "MS", default_value_t = 60_000)]
         timeout_ms: u32,
     },
+    /// Complete a move to the target: wait for all changes, advance its sequences, and pause the sink.
+    Finish {
+        /// Name of the sink.
+        name: String,
+        /// Fail if the sink has not caught up after this time.
+        #[arg(long, value_name = "MS", default_value_t = 60_000)]
+        timeout_ms: u32,
+    },
 }
 
 pub fn run(session: &Session, arguments: SinkArguments) -> anyhow::Result<()> {
@@ -73,6 +81,7 @@ pub fn run(session: &Session, arguments: SinkArguments) -> anyhow::Result<()> {
         SinkCommand::Skip { name, id, all: _ } => resolve(session, client, &name, ("SKIP", "skipped"), id),
         SinkCommand::Verify { name, repair } => verify(session, client, &name, repair),
         SinkCommand::Wait { name, token, timeout_ms } => wait(session, client, &name, token.as_deref(), timeout_ms),
+        SinkCommand::Finish { name, timeout_ms } => finish(session, client, &name, timeout_ms),
     }
 }
 
@@ -89,7 +98,7 @@ fn parked(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<
     ensure!(!found.is_empty(), "sink \"{name}\" does not exist; `daybook sink list` shows the sinks");
 
     let mut columns = Vec::from(["ID", "LSN"].map(Column::Number));
-    columns.extend(["PARKED_AT", "OPERATION", "DATA", "REASON"].map(Column::Text));
+    columns.extend(["PARKED_AT", "TABLE_NAME", "OPERATION", "DATA", "REASON"].map(Column::Text));
     let from = format!("daybook.parked_rows WHERE sink = {} ORDER BY id", literal(name));
     print(session, &columns, &select(client, &columns, &from)?)
 }
@@ -134,6 +143,15 @@ fn verify(session: &Session, client: &mut Client, name: &str, repair: bool) -> a
         if repair { format!("see `daybook sink parked {name}`") } else { "--repair corrects it".to_owned() };
     ensure!(remaining == 0, "the target differs in {}; {next_step}", counted(remaining, "row"));
     Ok(())
+}
+
+fn finish(session: &Session, client: &mut Client, name: &str, timeout_ms: u32) -> anyhow::Result<()> {
+    // Unlike `execute`, this prints the notices.
+    client.rows(&format!("ALTER SINK {} FINISH TIMEOUT {timeout_ms}", quote_identifier(name)))?;
+    match session.is_json {
+        true => print_json(&json!({ "finished": name })),
+        false => print_line(&format!("finished sink {name}")),
+    }
 }
 
 fn wait(

@@ -51,6 +51,10 @@ impl SinkControl for MemberSinks {
         self.local.verify(name, repair).await
     }
 
+    async fn finish(&self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+        self.local.finish(sink).await
+    }
+
     async fn wait(&self, name: &str, lsn: Lsn) -> Result<(), SqlError> {
         self.local.wait(name, lsn).await
     }

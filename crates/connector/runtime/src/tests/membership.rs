@@ -111,9 +111,9 @@ async fn the_owner_needs_all_rows_of_a_later_table() {
     let administrator = PutUser { administrator: Some(true), ..PutUser::new("admin") };
     Access::open(node.log.handle()).internal().put_user(administrator).await.unwrap();
     node.create_sink("SCHEMA shop", "").await;
-    run(&mut node, "GRANT SELECT ON shop.a TO bob").await;
-    refuses(&mut node, "ALTER SINK s OWNER TO bob", "USAGE on schema").await;
-    run(&mut node, "GRANT USAGE ON SCHEMA shop TO bob; ALTER SINK s OWNER TO bob; WAIT FOR SINK s").await;
+    run(&mut node, "GRANT SELECT ON shop.a TO bob; ALTER SINK s OWNER TO bob").await;
+    assert!(failure(&mut node).await.contains("does not have USAGE on schema"));
+    run(&mut node, "GRANT USAGE ON SCHEMA shop TO bob; WAIT FOR SINK s").await;
 
     run(&mut node, "INSERT INTO t VALUES (1, 'private'); ALTER TABLE t SET SCHEMA shop").await;
     assert!(failure(&mut node).await.contains("does not have SELECT on every table of SCHEMA shop"));

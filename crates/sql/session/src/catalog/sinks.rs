@@ -12,6 +12,7 @@ use daybook_shards::DefinitionKind;
 use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkState, SinkStatus, Verification, WaitToken};
 use daybook_sql_catalog::{CatalogItem, query_of_sink};
 use daybook_types::Lsn;
+use daybook_view::Views;
 
 use super::system_table::{Row, SystemTable, batch, bigint, moment, number, text, texts, time};
 use crate::names::SessionNames;
@@ -47,6 +48,7 @@ pub(super) fn parked_rows(names: &SessionNames) -> SystemTable {
         text("operation"),
         text("data"),
         text("reason"),
+        text("table_name"),
     ];
 
     let names = names.unchecked();
@@ -69,6 +71,7 @@ pub(super) fn parked_rows(names: &SessionNames) -> SystemTable {
                     texts(if parked.is_delete { "delete" } else { "write" }),
                     texts(parked.row),
                     texts(parked.reason),
+                    ScalarValue::Utf8(parked.table),
                 ]
             }));
         }
@@ -128,6 +131,7 @@ fn row_of(
 ) -> Row {
     let status = statuses.into_iter().flatten().find(|status| status.name == sink.name).cloned().unwrap_or_default();
     let state = if stop_reason.is_some() && !sink.paused { SinkState::Failed } else { status.state };
+    let error = status.last_error.or_else(|| names.shared.omitted_tables(sink));
     let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
     let input = match sink.spelled().input {
         SinkInput::Relation(name) => name,
@@ -143,7 +147,7 @@ fn row_of(
         optional(status.lag_ms),
         number(status.rows_written),
         number(status.parked_rows),
-        ScalarValue::Utf8(stop_reason.or_else(|| Some(shown_error(names, sink, status.last_error?)))),
+        ScalarValue::Utf8(stop_reason.or_else(|| Some(shown_error(names, sink, error?)))),
     ]
 }
 
@@ -156,5 +160,6 @@ fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
 
     privileges.identity.is_administrator()
         || privileges.permits(Operation::Read, Resource::sink(&sink.name))
-            && (names.shared.views.view_of_sink(sink).is_some() || query_of_sink(sink).is_none_or(reads_inputs))
+            && (!Views::reads_records(sink, &names.shared.definitions())
+                || query_of_sink(sink).is_none_or(reads_inputs))
 }

@@ -120,6 +120,8 @@ impl Session {
                 .with_hint("drop them first, or use CASCADE"));
         }
 
+        users.iter().try_for_each(|user| self.refuse_sink_of_source(&user.name))?;
+
         let dropped = |found: &CatalogItem| {
             DefinitionChange::Drop(DropDefinition { kind: found.kind, name: found.name.clone(), cascade: false })
         };

@@ -265,7 +265,7 @@ impl Session {
                 other.uses.contains(name) && other.view().is_ok_and(|view| !view.has_invoker_rights)
             }
             DefinitionKind::MaterializedView | DefinitionKind::Sink => {
-                other.uses.contains(name) && !has_row_security(other)
+                definitions.inputs_of(other).any(|input| input.name == *name) && !has_row_security(other)
             }
             _ => false,
         };

@@ -2,6 +2,8 @@
 //!
 //! A sink and the materialized view that belongs to it are created in one entry, and dropped in one entry.
 
+mod tables;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,6 +92,10 @@ impl Session {
                 let control = self.audited_control("skip_parked_rows", name)?;
                 Ok(done(&format!("SKIP {}", control.skip(name, *id).await?)))
             }
+            SinkAction::Finish { timeout } => {
+                let notices = self.finish_sink(name, timeout.unwrap_or(self.settings.wait())).await?;
+                Ok(with_notices("ALTER SINK", &notices))
+            }
             SinkAction::Verify { repair } => {
                 let control = self.audited_control(if *repair { "repair_sink" } else { "verify_sink" }, name)?;
                 verified(&control.verify(name, *repair).await?)
@@ -97,7 +103,7 @@ impl Session {
             SinkAction::Wait { token, timeout } => {
                 let (started, timeout) = (Instant::now(), timeout.unwrap_or(self.settings.wait()));
                 let lsn = self.awaited_lsn(name, token, parameters, timeout).await?;
-                self.wait_for_sink(name, lsn, started, timeout).await
+                waited(lsn, self.wait_for_sink(name, lsn, started, timeout).await?.parked_rows)
             }
         }
     }
@@ -106,7 +112,9 @@ impl Session {
     pub(super) fn authorize_sink(&self, statement: &SinkStatement) -> Result<(), SqlError> {
         let needed: &[Operation] = match statement.action {
             SinkAction::Create { .. } => &[Operation::Create],
-            SinkAction::Alter(_) | SinkAction::Retry(_) | SinkAction::Skip(_) => &[Operation::Alter],
+            SinkAction::Alter(_) | SinkAction::Retry(_) | SinkAction::Skip(_) | SinkAction::Finish { .. } => {
+                &[Operation::Alter]
+            }
             SinkAction::Drop { .. } => &[Operation::Delete],
             SinkAction::Verify { repair: false } => &[Operation::Read],
             SinkAction::Verify { repair: true } => &[Operation::Read, Operation::Alter],
@@ -122,7 +130,7 @@ impl Session {
     ) -> Result<Vec<String>, SqlError> {
         let (sink, definitions) = (sink.with_new_id(), self.definitions());
         refuse_system_name(&sink.name)?;
-        if sink.is_changelog() && !self.shared.views.stores_attributes() {
+        if (sink.is_changelog() || sink.input.has_several_tables()) && !self.shared.views.stores_attributes() {
             return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
         }
         if let Some(found) = definitions.get(&sink.name) {
@@ -139,11 +147,14 @@ impl Session {
         let view = self.view_of_sink(&sink).map_err(without_position)?;
         let mut warnings = self.sink_control()?.check(&sink, true).await.map_err(without_position)?;
         warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
+        warnings.extend(self.warnings_about_tables(&sink));
         if self.settings.time_zone() != "UTC" && has_query(&sink, &definitions) {
             warnings.push(COMPUTED_IN_UTC.to_owned());
         }
 
-        let expected = uses.iter().filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
+        // A sink with several tables does not depend on their columns, which a source can change at any time.
+        let planned = uses.iter().filter(|_| !sink.input.has_several_tables());
+        let expected = planned.filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
         uses.extend(view.as_ref().map(|view| view.name.clone()));
         let text = stored_text(&sink.text(), &sink.scope);
         let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
@@ -190,11 +201,38 @@ impl Session {
             owners = self.check_new_text(stored, &alter)?;
             warnings = self.sink_control()?.check(sink, false).await.map_err(without_position)?;
             warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
+            warnings.extend(self.warnings_about_tables(sink));
         }
 
         let changes = condition.into_iter().chain([DefinitionChange::Alter(alter)]).chain(owners).collect();
         self.change_sink(vec![(sink.name.clone(), stored.altered)], changes).await?;
         Ok(warnings)
+    }
+
+    /// Completes a move to the target. Returns notices. After an error, the sink still runs.
+    async fn finish_sink(&mut self, name: &str, timeout: Duration) -> Result<Vec<String>, SqlError> {
+        let control = self.audited_control("finish_sink", name)?;
+        let (stored, sink) = self.defined_sink(name)?;
+        let refused = |cause: &str| {
+            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot finish sink \"{name}\": {cause}"))
+        };
+        if sink.paused {
+            return Err(refused("it is paused").with_hint("if it has not finished yet, run ALTER SINK … RESUME first"));
+        }
+        self.privileges.refuse_stopped(std::slice::from_ref(&sink.name), &self.definitions())?;
+
+        let started = Instant::now();
+        self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+        let lsn = self.lsn_of_sources(name, timeout).await?;
+        if self.wait_for_sink(name, lsn, started, timeout).await?.parked_rows > 0 {
+            return Err(refused("it has parked rows")
+                .with_hint("daybook.parked_rows has the reasons; correct them, and run ALTER SINK … RETRY"));
+        }
+
+        let mut notices = control.finish(&sink).await?;
+        self.alter_sink(&stored, &sink.altered(&SinkAlteration::Pause)?, false, None).await?;
+        notices.push(format!("sink \"{name}\" has written all changes up to LSN {lsn}, and is now paused"));
+        Ok(notices)
     }
 
     /// The target keeps its rows.
@@ -234,10 +272,13 @@ impl Session {
         let inputs = query_of_sink(sink).map(|select| self.check_select(&select)).transpose();
         let inputs = inputs.map_err(without_position)?.unwrap_or_default();
         crate::row_security::refuse_stored_result(&inputs.restricted)?;
-        Ok(inputs.definitions.into_iter().chain(connection).collect())
+        Ok(inputs.definitions.into_iter().chain(self.check_sink_tables(sink)?).chain(connection).collect())
     }
 
     fn view_of_sink(&self, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {
+        if sink.input.has_several_tables() {
+            return Ok(None);
+        }
         let Some(select) = self.sink_control()?.view_needed(sink)? else { return Ok(None) };
         let name = sink.view_name();
         let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
@@ -274,12 +315,17 @@ impl Session {
         if token != SOURCES_TOKEN {
             return token_lsn(&self.shared.shard, token);
         }
+        self.lsn_of_sources(name, timeout).await
+    }
 
-        let topics = match self.defined_sink(name)?.1.input {
-            SinkInput::Topic(topic) => vec![topic],
-            SinkInput::Relation(_) | SinkInput::Query(_) => vec![],
-        };
-        self.wait_for_sources(&[name.to_owned()], &topics, timeout).await?;
+    /// Waits for an LSN at which the input of a sink has everything that captured databases have committed.
+    async fn lsn_of_sources(&mut self, name: &str, timeout: Duration) -> Result<Lsn, SqlError> {
+        let (_, sink) = self.defined_sink(name)?;
+        match &sink.input {
+            SinkInput::Source(source) => self.wait_for_source_of_sink(&sink, source, timeout).await?,
+            SinkInput::Topic(topic) => _ = self.wait_for_sources(&[], std::slice::from_ref(topic), timeout).await?,
+            _ => _ = self.wait_for_sources(&[name.to_owned()], &[], timeout).await?,
+        }
         Ok(self.shared.shard.applied())
     }
 
@@ -289,7 +335,7 @@ impl Session {
         lsn: Lsn,
         started: Instant,
         timeout: Duration,
-    ) -> Result<Answer, SqlError> {
+    ) -> Result<SinkStatus, SqlError> {
         let (_, sink) = self.defined_sink(name)?;
         let control = self.sink_control()?;
         let reached = tokio::time::timeout_at(started + timeout, control.wait(name, lsn)).await;
@@ -297,12 +343,13 @@ impl Session {
         let status: SinkStatus = control.statuses()?.into_iter().find(|status| status.name == name).unwrap_or_default();
         reached.map_err(|_| {
             let message = format!("sink \"{name}\" has not reached LSN {lsn} after {} ms", timeout.as_millis());
-            let cause = status.last_error.map(|error| format!(": {}", shown_error(&self.names(), &sink, error)));
+            let cause =
+                status.last_error.clone().map(|error| format!(": {}", shown_error(&self.names(), &sink, error)));
             SqlError::new(sqlstate::QUERY_CANCELED, message)
                 .with_detail(format!("its state is {}{}", status.state.name(), cause.unwrap_or_default()))
                 .with_hint("daybook.sinks shows its position and its lag")
         })??;
-        waited(lsn, status.parked_rows)
+        Ok(status)
     }
 
     fn defined_sink(&self, name: &str) -> Result<(Arc<CatalogItem>, SinkDefinition), SqlError> {
@@ -343,6 +390,6 @@ pub(super) fn has_query(sink: &SinkDefinition, definitions: &SqlCatalog) -> bool
     match &sink.input {
         SinkInput::Query(_) => true,
         SinkInput::Relation(name) => definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::View),
-        SinkInput::Topic(_) => false,
+        SinkInput::Topic(_) | SinkInput::Source(_) | SinkInput::Schema(_) | SinkInput::Tables(_) => false,
     }
 }

@@ -184,6 +184,7 @@ impl Session {
     /// Keeps the data that the source wrote. If its database is unreachable, an operator must clean up there.
     pub(super) async fn drop_source(&mut self, name: &str) -> Result<Notices, SqlError> {
         let ((source, _), control) = (self.defined_source(name)?, self.source_control()?);
+        self.refuse_sink_of_source(name)?;
         let drop = DropDefinition { kind: DefinitionKind::Source, name: name.to_owned(), cascade: false };
         match self.propose(drop).await? {
             (lsn, Ok(_)) => self.saw(lsn).await,
@@ -192,6 +193,15 @@ impl Session {
 
         let removed = control.remove_upstream(&source).await;
         Ok(removed.unwrap_or_else(|error| vec![format!("its database could not be cleaned up: {error}")]))
+    }
+
+    /// Fails if a sink reads the source `name`, which is to be dropped.
+    pub(super) fn refuse_sink_of_source(&self, name: &str) -> Result<(), SqlError> {
+        let definitions = self.definitions();
+        let Some(sink) = definitions.users(name).next() else { return Ok(()) };
+
+        let message = format!("source \"{name}\" is used by sink \"{}\"", sink.name);
+        Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint("drop that sink first"))
     }
 
     async fn change_source(
@@ -220,7 +230,7 @@ impl Session {
     }
 
     /// Also returns the LSN of its last change.
-    fn defined_source(&self, name: &str) -> Result<(SourceDefinition, Lsn), SqlError> {
+    pub(super) fn defined_source(&self, name: &str) -> Result<(SourceDefinition, Lsn), SqlError> {
         match self.shared.definitions().get(name) {
             Some(found) if found.kind == DefinitionKind::Source => Ok((
                 found

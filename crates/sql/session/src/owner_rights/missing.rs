@@ -70,7 +70,8 @@ fn of_kind(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) 
         }
         DefinitionKind::Sink => {
             let named = definition.query()?.map(|select| DirectInputs::of_query(&select, &functions)).transpose()?;
-            let own = for_sink(owner, definition.sink()?);
+            let sink = definition.sink()?;
+            let own = for_tables_of_sink(owner, sink, all).or_else(|| for_sink(owner, sink));
             named.and_then(inputs).or(own).or_else(|| for_connector(&owner.identity, definition, all))
         }
         DefinitionKind::Source => for_connector(&owner.identity, definition, all),
@@ -141,6 +142,40 @@ fn for_topic(owner: &Privileges, topic: Option<&str>) -> Option<String> {
         Some(topic) => (!owner.allows_topic(Operation::Read, topic)).then(|| format!("READ on topic \"{topic}\"")),
         None => (!owner.allows(Operation::Read, &Readable::AllEvents)).then(|| "READ on all categories".to_owned()),
     }
+}
+
+fn for_tables_of_sink(owner: &Privileges, sink: &SinkDefinition, all: &SqlCatalog) -> Option<String> {
+    for table in all.tables_of_sink(sink) {
+        let missing = match sink.input {
+            SinkInput::Tables(_) => for_input(owner, &table),
+            _ => for_unnamed_table(owner, sink, &table, all),
+        };
+        if missing.is_some() {
+            return missing;
+        }
+        if is_restricted(&owner.identity, &table) {
+            return Some(format!("all rows of {}, because row policies apply", described(&table)));
+        }
+    }
+    None
+}
+
+/// For a table of a source or a schema, whose name the owner may not be allowed to see.
+fn for_unnamed_table(
+    owner: &Privileges,
+    sink: &SinkDefinition,
+    table: &CatalogItem,
+    all: &SqlCatalog,
+) -> Option<String> {
+    if let Some(right) = for_input(owner, table) {
+        return Some(if owner.sees(table) { right } else { format!("SELECT on every table of {}", sink.input) });
+    }
+
+    // Other definitions need USAGE only when they are created, but no statement has checked it for a later table.
+    let schema = all.schema(all.split_name(&table.name).0)?;
+    let as_in_statement = owner.committed();
+    let may_read = as_in_statement.uses_schema(schema) || for_input(&as_in_statement, table).is_none();
+    (!may_read).then(|| format!("USAGE on {}", described(schema)))
 }
 
 fn for_sink(owner: &Privileges, sink: &SinkDefinition) -> Option<String> {

@@ -55,10 +55,10 @@ impl Session {
                 name: path().new_name(&table.written_name, text)?,
                 ..table.clone()
             }),
-            Kind::Sink(SinkStatement { name, action: SinkAction::Create { definition, if_not_exists, relation } }) => {
-                let definition = Box::new(self.resolved_sink(definition, relation.as_ref()));
+            Kind::Sink(SinkStatement { name, action: SinkAction::Create { definition, if_not_exists, relations } }) => {
+                let definition = Box::new(self.resolved_sink(definition, relations));
                 refuse_temporary_input(&definition)?;
-                let action = SinkAction::Create { definition, if_not_exists: *if_not_exists, relation: None };
+                let action = SinkAction::Create { definition, if_not_exists: *if_not_exists, relations: Vec::new() };
                 Kind::Sink(SinkStatement { name: name.clone(), action })
             }
             Kind::Explain { analyze, verbose, statement } => {
@@ -116,12 +116,13 @@ impl Session {
         if self.can_store(function.scope()) { Ok(function) } else { function.spelled() }
     }
 
-    fn resolved_sink(&self, sink: &SinkDefinition, relation: Option<&QualifiedName>) -> SinkDefinition {
+    fn resolved_sink(&self, sink: &SinkDefinition, relations: &[QualifiedName]) -> SinkDefinition {
         let (path, mut sink) = (self.search_path(), sink.clone());
-        if let Some(relation) = relation {
-            sink.input = SinkInput::Relation(path.existing(relation, false));
-        } else if let SinkInput::Query(select) = &sink.input {
-            sink.scope = StoredQuery::new(select).scope_in(&path);
+        match (&mut sink.input, relations) {
+            (SinkInput::Relation(name), [written]) => *name = path.existing(written, false),
+            (SinkInput::Tables(names), [_, ..]) => *names = path.all_existing(relations, false).into_iter().collect(),
+            (SinkInput::Query(select), _) => sink.scope = StoredQuery::new(select).scope_in(&path),
+            _ => {}
         }
         if self.can_store(&sink.scope) { sink } else { sink.spelled() }
     }
@@ -133,7 +134,11 @@ impl Session {
 
 /// A sink is planned without the temporary objects, so this only gives a clearer error.
 fn refuse_temporary_input(sink: &SinkDefinition) -> Result<(), SqlError> {
-    let is_named = matches!(&sink.input, SinkInput::Relation(name) if is_temporary(name));
+    let is_named = match &sink.input {
+        SinkInput::Relation(name) => is_temporary(name),
+        SinkInput::Tables(names) => names.iter().any(|name| is_temporary(name)),
+        _ => false,
+    };
     if is_named || sink.scope.relations.values().any(|schema| schema == TEMPORARY) {
         return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, "a sink cannot read a temporary table or view")
             .with_hint("copy the rows into a permanent table"));

@@ -98,6 +98,7 @@ impl Statement {
                 | SinkAction::Drop { .. }
                 | SinkAction::Retry(_)
                 | SinkAction::Skip(_)
+                | SinkAction::Finish { .. }
                 | SinkAction::Verify { repair: true } => Effect::ChangesConnector,
             },
         }

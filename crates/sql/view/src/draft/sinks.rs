@@ -1,8 +1,10 @@
-//! Keeps the definitions of sinks valid when what they read is replaced.
+//! Keeps the definitions of sinks valid when what they read is replaced or renamed.
 
 use datafusion::sql::sqlparser::ast::{Expr, SelectItem, Value};
-use daybook_query::build;
+use daybook_query::{SqlError, build};
+use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::CatalogItem;
+use daybook_text::sqlstate;
 
 use super::{Draft, DraftError};
 
@@ -10,6 +12,10 @@ impl Draft {
     /// Fails if the query of the sink can no longer be planned, or has lost a column of the key.
     pub(super) fn update_sink(&mut self, stored: &CatalogItem) -> Result<(), DraftError> {
         let sink = stored.sink()?;
+        for table in self.definitions.tables_of_sink(sink) {
+            self.definitions.check_sink_table(sink, &table)?;
+        }
+
         let Some(select) = stored.query()? else { return Ok(()) };
         let key = sink.key.iter().flatten().map(|column| SelectItem::UnnamedExpr(build::column("input", column)));
 
@@ -19,5 +25,22 @@ impl Draft {
         uses.extend(stored.uses.iter().find(|used| **used == sink.view_name()).cloned());
         uses.extend(sink.connection.as_deref().map(daybook_shards::connection_name));
         self.store(stored, stored.current_text().to_owned(), uses)
+    }
+
+    /// Fails if a sink would begin to send a table that it excludes by its former name.
+    pub(super) fn refuse_ended_exclusions(&self) -> Result<(), SqlError> {
+        for stored in self.base.of_kind(DefinitionKind::Sink) {
+            let Some(sink) = stored.sink().ok().filter(|sink| !sink.excluded_tables.is_empty()) else { continue };
+
+            for former in self.base.excluded_tables(sink) {
+                let Some(table) = self.definitions.by_id(former.id) else { continue };
+                if self.definitions.sinks_with_table(&table.name).iter().any(|sender| sender.id == stored.id) {
+                    let message = format!("a sink excludes \"{}\", and would send it after the rename", former.name);
+                    return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                        .with_hint("first add the new name to the option exclude_tables of that sink"));
+                }
+            }
+        }
+        Ok(())
     }
 }

@@ -26,7 +26,7 @@ pub async fn daybook(server: &Server) -> Client {
     client
 }
 
-async fn connect(to: &str) -> Result<Client, tokio_postgres::Error> {
+pub async fn connect(to: &str) -> Result<Client, tokio_postgres::Error> {
     let (client, connection) = tokio_postgres::connect(to, NoTls).await?;
     tokio::spawn(connection);
     Ok(client)

@@ -50,11 +50,7 @@ impl Session {
     /// `WAIT FOR SOURCE`. It waits for all copies, but only counts the stopped tables.
     pub(super) async fn wait_for_database(&mut self, name: &str, limit: Duration) -> Result<Answer, SqlError> {
         self.refuse_mirror(name, "WAIT FOR SOURCE")?;
-        let patience = Patience { since: Instant::now(), limit };
-        let caught_up = self.catch_up_source(name, patience, |table| !table.is_stopped()).await?;
-        let caught_up = caught_up.map_err(|obstacle| {
-            self.blocked(&format!("source \"{name}\" has not caught up with its database"), &obstacle, patience)
-        })?;
+        let caught_up = self.wait_for_tables(name, limit, |table| !table.is_stopped()).await?;
 
         if self.transaction.snapshot.is_some() {
             let notice = SqlError::new(sqlstate::WARNING, "this transaction continues to read an earlier state");
@@ -64,6 +60,19 @@ impl Session {
         }
         self.last_lsn = Some(caught_up.lsn);
         waited(&caught_up, self.shared.shard.token(caught_up.lsn).to_string())
+    }
+
+    /// Like [`Self::catch_up_source`], for a statement that may name the source in its error.
+    pub(crate) async fn wait_for_tables(
+        &mut self,
+        name: &str,
+        limit: Duration,
+        is_needed: impl Fn(&SourceTable) -> bool,
+    ) -> Result<CaughtUp, SqlError> {
+        let patience = Patience { since: Instant::now(), limit };
+        self.catch_up_source(name, patience, is_needed).await?.map_err(|obstacle| {
+            self.blocked(&format!("source \"{name}\" has not caught up with its database"), &obstacle, patience)
+        })
     }
 
     /// Whether queries must call [`Self::wait_for_inputs`].
@@ -163,7 +172,7 @@ impl Session {
             let mut ahead = vec![relation];
             while let Some(name) = ahead.pop() {
                 let Some(item) = definitions.get(name).filter(|_| seen.insert(name)) else { continue };
-                ahead.extend(&item.uses);
+                ahead.extend(definitions.inputs_of(item).map(|input| &input.name));
 
                 if let Some(table) = item.captured() {
                     let source = definitions.source_of(table).filter(|_| !table.is_missing);

@@ -94,6 +94,10 @@ impl Session {
 
         let mut users = Vec::new();
         for user in before.users(&table.name).filter(|user| user.future_name().is_none()) {
+            // Such a sink sends the columns that its tables have at any time.
+            if before.sinks_with_table(&table.name).iter().any(|sink| sink.id == user.id) {
+                continue;
+            }
             let has_query =
                 matches!(user.kind, DefinitionKind::View | DefinitionKind::MaterializedView | DefinitionKind::Sink);
             let query = has_query.then(|| user.query().ok().flatten()).flatten();

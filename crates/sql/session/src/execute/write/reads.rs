@@ -85,7 +85,9 @@ impl Session {
         });
         for status in sinks {
             let sink = shared.definitions().get(&status.name).cloned();
-            views.extend(sink.and_then(|sink| shared.views.view_of_sink(sink.sink().ok()?)));
+            if let Some(Ok(sink)) = sink.as_ref().map(|sink| sink.sink()) {
+                views.extend(shared.views.views_of_sink(sink));
+            }
 
             let catalog = shared.shard.catalog();
             if let Some(topic) =

@@ -27,7 +27,7 @@ use crate::execute::pending::Change;
 use crate::running_statement::check_interruption;
 use crate::session::Session;
 
-const USE_UPSERTS: &str = "drop the sink, and create it again with mode = 'upsert' and a key";
+const USE_UPSERTS: &str = "drop the sink, and create it again with mode = 'upsert'";
 
 /// Whether a user who may alter the table has accepted that its topic gets records which remove rows.
 #[derive(Clone, Copy, PartialEq, Eq)]

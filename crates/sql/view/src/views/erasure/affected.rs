@@ -113,6 +113,11 @@ impl Survey {
         self.views.iter().filter(|(_, view)| !view.is_replacement)
     }
 
+    /// A materialized view, or a table with stored rows.
+    pub fn relation(&self, name: &str) -> Option<&SurveyedView> {
+        self.views.get(name).or(self.tables.get(name))
+    }
+
     pub fn topics_of(&self, input: &Relation) -> Vec<TopicId> {
         input.topics(&self.catalog).unwrap_or_default()
     }

@@ -15,7 +15,7 @@ use super::follow_ups::{FollowUps, follow_up_id, is_follow_up_of};
 use super::{before, erasures_of, place};
 use crate::Views;
 use crate::changelog::{first_records, is_changelog_record};
-use crate::sink_input::view_of;
+use crate::sink_input::{stored_inputs, view_of};
 
 /// An output handles all erasures at once. If there are more than this, the earliest get no follow-up of their own.
 const FOLLOW_UPS_MAX: usize = 100;
@@ -23,8 +23,10 @@ const FOLLOW_UPS_MAX: usize = 100;
 const ANCESTORS_MAX: usize = 1000;
 /// The kinds of targets that still have a row after it was updated or deleted.
 const KINDS_WITH_HISTORY: [&str; 4] = ["files", "iceberg", "kafka", "webhook"];
+const TABLE_HAS_LEFT: &str =
+    "the sink no longer has a table with this name; if its target still has that table, remove the data there";
 
-/// A changelog or a sink.
+/// A changelog, a sink, or one table of a sink with several tables.
 pub(super) struct Output<'s> {
     pub place: String,
     /// Of the view with the changelog, or of the sink.
@@ -38,6 +40,26 @@ pub(super) struct Output<'s> {
     pub topic: Option<(TopicId, String)>,
     /// What remains in the target of a sink.
     pub remains: Option<String>,
+}
+
+/// Data in the target of a sink that the sink no longer updates.
+pub(super) struct AbandonedData {
+    pub place: String,
+    pub topics: BTreeSet<TopicId>,
+    pub reason: String,
+    /// It has no record that was erased up to this LSN.
+    done: Lsn,
+}
+
+/// The erasures that the outputs of one definition have not handled. One follow-up stands for all its outputs.
+#[derive(Default)]
+struct Unhandled {
+    /// Those that the input of an output has applied, by their LSNs.
+    ready: BTreeMap<Lsn, Arc<Erasure>>,
+    /// Those that the input of an output has not applied yet.
+    blocked: BTreeSet<Lsn>,
+    /// The outputs must first be written up to here.
+    lsn: Lsn,
 }
 
 /// The part of the stored report of a sink that concerns erasures.
@@ -54,17 +76,20 @@ impl Views {
         all.remove(sink)?.1.remaining(self.shard())
     }
 
-    /// The LSN at which an erasure gave the view or the table of a sink its current state.
+    /// The last LSN at which an erasure gave a view or a table of a sink its current state.
     pub fn sink_rebuilt_at(&self, sink: &SinkDefinition) -> Option<Lsn> {
-        let definitions = self.definitions();
-        let stored = definitions.get(&view_of(sink, &definitions)?)?;
-        let Ok(table) = stored.table() else { return Binding::of(stored).rebuilt_at() };
-        let topic = self.shard().catalog().topic(&table.topic)?.id;
-        Some(self.shard().erasures().last_of(topic)).filter(|last| *last > Lsn(0))
+        let catalog = self.shard().catalog();
+        let erasures = self.shard().erasures();
+        let rebuilt_at = |stored: &Arc<CatalogItem>| {
+            let Ok(table) = stored.table() else { return Binding::of(stored).rebuilt_at() };
+            Some(erasures.last_of(catalog.topic(&table.topic)?.id)).filter(|last| *last > Lsn(0))
+        };
+        stored_inputs(sink, &self.definitions()).iter().filter_map(rebuilt_at).max()
     }
 
     pub(super) fn clean_outputs(&self, survey: &Survey) -> Vec<PlaceReport> {
-        let (mut places, mut of_sinks) = (Vec::new(), BTreeMap::new());
+        let mut places = Vec::from_iter(self.abandoned_tables(survey).into_iter().map(AbandonedData::report));
+        let mut by_definition = BTreeMap::new();
         for output in self.outputs(survey) {
             let (condition, since) = (output.view.map_or(Condition::Clean, |view| view.condition), output.since());
             let last = erasures_of(&survey.erasures, &output.inputs).next().map(|last| last.lsn);
@@ -84,11 +109,8 @@ impl Views {
                 places.push(out_of_reach(format!("target of {}", output.place), reason));
             }
 
-            let mut parents = output.unhandled(survey);
-            if let Some((abandoned_at, name, reason)) = self.abandoned_data(&output) {
-                let done = output.last_handled(survey, abandoned_at).unwrap_or(before(since));
-                places.push(PlaceReport { done, ..out_of_reach(name, &reason) });
-            }
+            let parents = output.unhandled(survey);
+            places.extend(self.abandoned_data(survey, &output).map(AbandonedData::report));
             if let Some(reason) = parents.first().and_then(|_| self.foreign_records(&output)) {
                 places.push(out_of_reach(output.place, &reason));
                 continue;
@@ -98,30 +120,69 @@ impl Views {
             places
                 .push(PlaceReport { rewrites, ..place(output.place.clone(), topics, done, output.reason(condition)) });
 
-            // With frequent erasures, a view can be outdated again as soon as it is rebuilt.
-            parents.retain(|parent| output.view.is_none_or(|view| parent.lsn <= view.done));
-            parents.drain(..parents.len().saturating_sub(FOLLOW_UPS_MAX));
-            let lsn = output.view.filter(|view| !view.shared.is_table).map_or(last, |view| view.shared.named_since());
-            let due = FollowUps { lsn, parents, output: output.id, topic: output.topic.clone() };
-            if !due.parents.is_empty() {
-                of_sinks.insert(output.definition.name.clone(), (output.definition.altered, due));
-            }
+            let view = output.view;
+            let (_, unhandled) = by_definition.entry(output.definition.id).or_insert((output, Unhandled::default()));
+            unhandled.add(parents, view, last);
         }
 
-        *self.inner.sink_follow_ups.lock() = of_sinks;
+        let due = by_definition.into_values().filter_map(|(output, unhandled)| {
+            Some((output.definition.name.clone(), (output.definition.altered, unhandled.due(output)?)))
+        });
+        *self.inner.sink_follow_ups.lock() = due.collect();
         places
     }
 
-    /// If a sink has abandoned a target or columns that it would otherwise clean: since when, the place, and the reason.
-    pub(super) fn abandoned_data(&self, output: &Output<'_>) -> Option<(Lsn, String, String)> {
+    /// The target or the columns that a sink with one input has abandoned, and would otherwise clean.
+    pub(super) fn abandoned_data(&self, survey: &Survey, output: &Output<'_>) -> Option<AbandonedData> {
         // A topic records by itself who has written it.
         if output.view.is_none() || output.topic.is_some() || output.remains.is_some() {
             return None;
         }
+        let sink = output.definition.sink().ok().filter(|sink| !sink.input.has_several_tables())?;
+        let written = self.written_places(sink)?;
 
-        let stored = self.shard().sink(output.definition.name.clone()).report;
-        let (since, reason) = serde_json::from_slice::<SinkReport>(&stored).ok()?.written.abandoned()?;
-        Some((since, format!("earlier data of {}", output.place), reason))
+        Some(AbandonedData {
+            reason: written.abandoned("")?,
+            place: format!("earlier data of {}", output.place),
+            topics: output.inputs.clone(),
+            done: last_handled(survey, sink, &output.inputs, &written).unwrap_or(before(output.since())),
+        })
+    }
+
+    /// The same for all sinks with several tables. It includes the tables that have left a sink, which are not outputs.
+    pub(super) fn abandoned_tables(&self, survey: &Survey) -> Vec<AbandonedData> {
+        let definitions = &survey.definitions;
+        let mut found = Vec::new();
+        for definition in definitions.of_kind(DefinitionKind::Sink) {
+            let Some(sink) = definition.sink().ok().filter(|sink| sink.input.has_several_tables()) else { continue };
+            let Some(written) = self.written_places(sink) else { continue };
+
+            let mut current = BTreeMap::new();
+            for table in definitions.tables_of_sink(sink) {
+                current.insert(definitions.name_in_sink(sink, &table).to_string(), survey.relation(&table.name));
+            }
+
+            // A place without topics would concern every erasure.
+            for (name, topics) in written.tables().iter().filter(|(_, topics)| !topics.is_empty()) {
+                let reason = match current.get(name) {
+                    Some(Some(_)) => written.abandoned(&format!("{name}.")),
+                    _ => Some(TABLE_HAS_LEFT.to_owned()),
+                };
+                let handled = || last_handled(survey, sink, topics, &written).filter(|_| remains(sink, true).is_none());
+                found.extend(reason.map(|reason| AbandonedData {
+                    place: format!("earlier data of sink {}, table {name}", sink.name),
+                    topics: topics.clone(),
+                    reason,
+                    done: handled().unwrap_or(before(definition.created)),
+                }));
+            }
+        }
+        found
+    }
+
+    fn written_places(&self, sink: &SinkDefinition) -> Option<WrittenPlaces> {
+        let stored = self.shard().sink(sink.name.clone()).report;
+        Some(serde_json::from_slice::<SinkReport>(&stored).ok()?.written)
     }
 
     /// Why the earlier records of a changelog topic must stay.
@@ -150,9 +211,8 @@ impl Views {
         });
 
         let sinks = survey.definitions.of_kind(DefinitionKind::Sink).filter_map(|definition| {
-            let sink = definition.sink().ok()?;
-            let view = view_of(sink, &survey.definitions)
-                .and_then(|name| survey.views.get(&name).or(survey.tables.get(&name)));
+            let sink = definition.sink().ok().filter(|sink| !sink.input.has_several_tables())?;
+            let view = view_of(sink, &survey.definitions).and_then(|name| survey.relation(&name));
             let inputs = match view {
                 Some(view) => view.all_topics.clone(),
                 None => BTreeSet::from([self.shard().sink(sink.name.clone()).needed?.topic]),
@@ -162,7 +222,37 @@ impl Views {
             let (id, remains) = (topic.as_ref().map_or(sink.id, |(topic, _)| topic.0), remains(sink, view.is_some()));
             Some(Output { place: format!("sink {}", sink.name), definition, id, view, inputs, topic, remains })
         });
-        changelogs.chain(sinks).collect()
+        let tables = survey.definitions.of_kind(DefinitionKind::Sink).flat_map(|sink| outputs_of_tables(survey, sink));
+        changelogs.chain(sinks).chain(tables).collect()
+    }
+}
+
+impl AbandonedData {
+    fn report(self) -> PlaceReport {
+        let topics = self.topics.into_iter().collect();
+        PlaceReport { is_out_of_reach: true, ..place(self.place, topics, self.done, &self.reason) }
+    }
+}
+
+impl Unhandled {
+    /// Adds the erasures of an output that reads `view`. `last` is the latest erasure of its topics.
+    fn add(&mut self, erasures: Vec<Arc<Erasure>>, view: Option<&SurveyedView>, last: Lsn) {
+        let needed = view.filter(|view| !view.shared.is_table).map_or(last, |view| view.shared.named_since());
+        for erasure in erasures {
+            // With frequent erasures, a view can be outdated again as soon as it is rebuilt.
+            if view.is_none_or(|view| erasure.lsn <= view.done) {
+                self.lsn = self.lsn.max(needed);
+                self.ready.insert(erasure.lsn, erasure);
+            } else {
+                self.blocked.insert(erasure.lsn);
+            }
+        }
+    }
+
+    fn due(self, output: Output<'_>) -> Option<FollowUps> {
+        let mut parents = Vec::from_iter(self.ready.into_values().filter(|parent| !self.blocked.contains(&parent.lsn)));
+        parents.drain(..parents.len().saturating_sub(FOLLOW_UPS_MAX));
+        (!parents.is_empty()).then_some(FollowUps { lsn: self.lsn, parents, output: output.id, topic: output.topic })
     }
 }
 
@@ -199,12 +289,6 @@ impl Output<'_> {
         found
     }
 
-    /// The last erasure that it had handled at the LSN `at`.
-    fn last_handled(&self, survey: &Survey, at: Lsn) -> Option<Lsn> {
-        let is_handled = |id: Uuid| survey.erasures.get(follow_up_id(id, self.id)).is_some_and(|own| own.lsn <= at);
-        erasures_of(&survey.erasures, &self.inputs).find(|erasure| is_handled(erasure.id)).map(|erasure| erasure.lsn)
-    }
-
     fn reason(&self, condition: Condition) -> &'static str {
         match self.view {
             Some(view) if condition != Condition::Clean && view.shared.is_table => "its table is written again first",
@@ -214,6 +298,38 @@ impl Output<'_> {
             _ => "it must catch up; see daybook.sinks",
         }
     }
+}
+
+/// Empty unless the sink has several tables.
+fn outputs_of_tables<'s>(survey: &'s Survey, definition: &'s CatalogItem) -> Vec<Output<'s>> {
+    let Ok(sink) = definition.sink() else { return Vec::new() };
+    let output = |table: &Arc<CatalogItem>| {
+        let view = survey.relation(&table.name)?;
+        Some(Output {
+            place: format!("sink {}, table {}", sink.name, survey.definitions.name_in_sink(sink, table)),
+            definition,
+            id: sink.id,
+            view: Some(view),
+            inputs: view.all_topics.clone(),
+            topic: None,
+            remains: remains(sink, true),
+        })
+    };
+    survey.definitions.tables_of_sink(sink).iter().filter_map(output).collect()
+}
+
+/// The last erasure of `topics` that the sink has handled before it abandoned a place.
+fn last_handled(
+    survey: &Survey,
+    sink: &SinkDefinition,
+    topics: &BTreeSet<TopicId>,
+    written: &WrittenPlaces,
+) -> Option<Lsn> {
+    let is_handled = |id: Uuid| {
+        let follow_up = survey.erasures.get(follow_up_id(id, sink.id));
+        follow_up.is_some_and(|own| written.abandoned_at().is_none_or(|at| own.lsn <= at))
+    };
+    erasures_of(&survey.erasures, topics).find(|erasure| is_handled(erasure.id)).map(|erasure| erasure.lsn)
 }
 
 fn remains(sink: &SinkDefinition, upserts: bool) -> Option<String> {

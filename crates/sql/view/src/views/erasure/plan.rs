@@ -81,7 +81,7 @@ impl Views {
                 let step = if is_kept { "keeps the erased data" } else { "is built again" };
                 plan.steps.push((format!("view {name}"), step.to_owned()));
             } else if let Some(output) = output.map(|at| outputs.remove(at)) {
-                plan.unreached.extend(self.abandoned_data(&output).map(|(_, place, reason)| (place, reason)));
+                plan.unreached.extend(self.abandoned_data(&survey, &output).map(|data| (data.place, data.reason)));
                 let remains = self.foreign_records(&output).or(output.remains);
                 let cleaned = output.topic.filter(|_| remains.is_none());
                 let effect = match (&cleaned, output.view) {
@@ -110,6 +110,8 @@ impl Views {
             }
         }
 
+        let abandoned = self.abandoned_tables(&survey).into_iter().filter(|data| !data.topics.is_disjoint(&erased));
+        plan.unreached.extend(abandoned.map(|data| (data.place, data.reason)));
         plan.unreached.extend(self.unreached(&survey, &erased, &rewritten));
         for name in rebuilt.into_iter().filter(|name| !request.rebuild.contains(name)) {
             plan.refusals.extend(self.loss(&survey, &survey.views[name], &rewritten)?.map(|cause| {
