@@ -51,6 +51,10 @@ pub enum Fault {
     SourceError,
     /// A source runs, but some of its tables are not captured.
     StoppedTables,
+    /// The last attempt of a sink has failed.
+    SinkError,
+    /// A sink runs, but does not send some tables of its source.
+    OmittedTables,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

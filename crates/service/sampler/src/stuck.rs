@@ -27,7 +27,7 @@ pub(crate) fn of_reader(reader: &Observation, blocked: &[Blocked], catalog: &Cat
             list.extend(blocked.iter().take(PARTITIONS_MAX).filter_map(|at| poison_record(reader, at, catalog)));
         }
         (_, Some(blocked)) => list.push(Stuck { seconds: Some(blocked.seconds), ..failed(reader) }),
-        (ReaderKind::Source, None) if reader.fault.is_some() => list.push(failed(reader)),
+        (ReaderKind::Source | ReaderKind::Sink, None) if reader.fault.is_some() => list.push(failed(reader)),
         (ReaderKind::Source, None) if reader.activity == Activity::Paused && reader.retained_bytes.is_some() => {
             list.push(failed(reader));
         }
@@ -128,6 +128,9 @@ fn failed(reader: &Observation) -> Stuck {
             "the source has failed and is retrying; correct the cause that the command shows, and it continues",
             show("reason, remedy"),
         ),
+        (ReaderKind::Sink, _) if reader.fault == Some(Fault::OmittedTables) => {
+            ("the sink does not send some tables of its source; the command shows what to do", show("last_error"))
+        }
         (ReaderKind::Sink, _) => (
             "the sink has failed and is retrying; correct the cause that the command shows, and it continues",
             show("last_error"),

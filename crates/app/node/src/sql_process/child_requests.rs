@@ -28,7 +28,7 @@ daybook_ipc::requests! {
     child: &ChildServices;
 
     Metrics fn metrics() -> String = child.metrics.render() + &of_views_and_sinks(&child.views, &child.sink_statuses());
-    Readers fn readers() -> SqlReaders = readers::observe(&child.shard, &child.views, &child.sink_statuses());
+    Readers fn readers() -> SqlReaders = readers::observe(&child.shard, &child.views, &child.sql, &child.sink_statuses());
 
     VerifySink fn verify_sink(name: String, repair: bool) -> Result<Verification, SqlError> =
         child.verify_sink(&name, repair);

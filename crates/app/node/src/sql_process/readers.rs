@@ -2,16 +2,17 @@
 
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_sampler::{Activity, Counted, Fault, Hold, Observation, Place, Progress, SqlReaders};
+use daybook_session::Sql;
 use daybook_shards::ShardClient;
 use daybook_sink::{SinkState, SinkStatus, sink_of_view};
 use daybook_sql_catalog::has_row_security;
 use daybook_types::PartitionId;
 use daybook_view::{HeldBytes, ViewHandle, Views};
 
-pub(super) fn observe(shard: &ShardClient, views: &Views, sinks: &[SinkStatus]) -> SqlReaders {
+pub(super) fn observe(shard: &ShardClient, views: &Views, sql: &Sql, sinks: &[SinkStatus]) -> SqlReaders {
     let mut flows = Vec::new();
     let mut readers = Vec::from_iter(views.with_tables().iter().filter_map(|view| of_view(shard, view, &mut flows)));
-    readers.extend(sinks.iter().filter_map(|status| of_sink(shard, views, status, &mut flows)));
+    readers.extend(sinks.iter().filter_map(|status| of_sink(shard, views, sql, status, &mut flows)));
     SqlReaders { readers, flows }
 }
 
@@ -57,14 +58,21 @@ fn subject_of(view: &ViewHandle, name: &str) -> Option<Subject> {
     Some(Subject::Table { name: name.to_owned(), topic, has_row_security: has_row_security(table) })
 }
 
-fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut Vec<Flow>) -> Option<Observation> {
+fn of_sink(
+    shard: &ShardClient,
+    views: &Views,
+    sql: &Sql,
+    status: &SinkStatus,
+    flows: &mut Vec<Flow>,
+) -> Option<Observation> {
     let definitions = views.definitions();
     let sink = definitions.get(&status.name)?.sink().ok()?;
-    let read = views.view_of_sink(sink);
-    let input = read.as_ref().map(|read| FlowEnd::Reader(kind_of(read), read.name()));
-    let hold = read.and_then(|read| read.held_by_sink(&sink.name)).map(hold_of);
+    let read = views.views_of_sink(sink);
+    let inputs = read.iter().map(|read| FlowEnd::Reader(kind_of(read), read.name()));
+    let holds = read.iter().filter_map(|read| read.held_by_sink(&sink.name));
+    let hold = holds.max_by_key(|held| (held.is_lost, held.bytes)).map(hold_of);
     connect(
-        input,
+        inputs,
         FlowEnd::Reader(ReaderKind::Sink, sink.name.clone()),
         sink.written_topic().map(str::to_owned),
         flows,
@@ -85,9 +93,14 @@ fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut 
         SinkState::Retrying => Activity::Retrying,
         SinkState::Failed => Activity::Failed,
     };
+    let fault = match activity {
+        Activity::Retrying | Activity::Failed => Some(Fault::SinkError),
+        Activity::Running if sql.omits_tables(sink) => Some(Fault::OmittedTables),
+        _ => None,
+    };
     let (subject, progress) = (Subject::Sink(sink.name.clone()), places.unwrap_or(Progress::Counted(counted)));
     let observation = Observation::new(ReaderKind::Sink, sink.name.clone(), subject, activity, progress);
-    Some(Observation { parked: status.parked_rows, hold, ..observation })
+    Some(Observation { parked: status.parked_rows, fault, hold, ..observation })
 }
 
 fn connect(inputs: impl IntoIterator<Item = FlowEnd>, reader: FlowEnd, output: Option<String>, flows: &mut Vec<Flow>) {

@@ -23,6 +23,16 @@ fn a_source_is_listed_from_its_first_error_and_resumed_only_if_it_has_stopped() 
 }
 
 #[test]
+fn a_sink_is_listed_from_its_first_error() {
+    for (fault, expected) in [(None, 0), (Some(Fault::SinkError), 1)] {
+        let sink = reader(ReaderKind::Sink, Subject::Sink("r".to_owned()), Activity::Retrying, fault);
+        let mut list = Vec::new();
+        of_reader(&sink, &[], &Catalog::default(), &mut list);
+        assert_eq!(list.len(), expected);
+    }
+}
+
+#[test]
 fn a_view_is_told_to_skip_rows_only_if_it_can() {
     let fix = |subject, fault| failed(&reader(ReaderKind::View, subject, Activity::Failed, fault)).command;
 
