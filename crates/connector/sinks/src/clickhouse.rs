@@ -6,37 +6,42 @@
 mod client;
 mod row_binary;
 mod table;
+mod widening;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{BufMut, BytesMut};
 use daybook_sink_target::{
-    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, Target, TargetError, TargetKind, TargetSpec, WriteVersion,
+    Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, Target, TargetError, TargetGroup,
+    TargetKind, TargetSpec, WriteVersion,
 };
 use daybook_value::Cells;
 use sha2::{Digest, Sha256};
 
 use self::client::{Client, literal};
 use self::table::{DELETED, Table, VERSION};
+use crate::target_names::{fill_template, qualified_table};
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["clickhouse"],
     options: &["database", "table", "commit_interval", "overwrite"],
     address_options: &["url", "user"],
     secret_options: &["password"],
+    name_target: |options, _, name| fill_template(options, "table", "{table}", name),
     targets,
-    connect: |spec| Box::pin(ClickHouse::connect(spec)),
+    connect: |specs| Box::pin(connect(specs)),
 };
 
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
     let (database, table) = table::names_in(spec);
-    Ok(vec![crate::target_names::qualified_table(database, table)?])
+    Ok(vec![qualified_table(database, table)?])
 }
 
 /// Each insert creates a part, which ClickHouse must merge.
 const COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
-const BUFFER_BYTES_MAX: usize = 8 << 20;
+const TABLE_BUFFER_BYTES_MAX: usize = 8 << 20;
+const SINK_BUFFER_BYTES_MAX: usize = 32 << 20;
 /// The digests of this many keys fit into the default `max_query_size` of 256 KiB.
 const STATEMENT_KEYS_MAX: usize = 3000;
 
@@ -48,6 +53,13 @@ struct ClickHouse {
     epoch: Epoch,
     /// Encoded rows that are not yet sent.
     buffer: BytesMut,
+    buffer_bytes_max: usize,
+}
+
+async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    let client = Client::new(&specs[0].options)?;
+    let buffer_bytes_max = TABLE_BUFFER_BYTES_MAX.min(SINK_BUFFER_BYTES_MAX / specs.len());
+    SeparateTargets::connect(specs, move |spec| ClickHouse::connect(spec, client.clone(), buffer_bytes_max)).await
 }
 
 #[async_trait]
@@ -77,7 +89,7 @@ impl Target for ClickHouse {
         if self.table.has_constraints {
             refused.extend(self.flush_valid_rows(&starts).await?);
             refused.sort_by_key(|refused| refused.row);
-        } else if self.buffer.len() >= BUFFER_BYTES_MAX {
+        } else if self.buffer.len() >= self.buffer_bytes_max {
             self.flush().await?;
         }
         Ok(refused)
@@ -108,14 +120,25 @@ impl Target for ClickHouse {
 }
 
 impl ClickHouse {
-    async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
+    async fn connect(
+        spec: TargetSpec,
+        client: Client,
+        buffer_bytes_max: usize,
+    ) -> Result<Box<dyn Target>, TargetError> {
         let commit_interval = spec.options.duration("commit_interval")?.unwrap_or(COMMIT_INTERVAL_DEFAULT);
-        let client = Client::new(&spec.options)?;
         let table = Table::prepare(&client, &spec).await?;
 
         // An insert without rows checks the right to insert.
         client.insert(&table, &[]).await?;
-        Ok(Box::new(Self { spec, client, table, commit_interval, epoch: Epoch::default(), buffer: BytesMut::new() }))
+        Ok(Box::new(Self {
+            spec,
+            client,
+            table,
+            commit_interval,
+            epoch: Epoch::default(),
+            buffer: BytesMut::new(),
+            buffer_bytes_max,
+        }))
     }
 
     fn encode(&mut self, batch: &SinkBatch, cells: &[Cells], row: usize) -> Result<(), String> {

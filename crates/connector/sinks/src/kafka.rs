@@ -1,4 +1,5 @@
-//! Another Kafka cluster. Each transaction writes records and the position (`docs/sinks/kafka.md`, decision 97).
+//! Another Kafka cluster. Each transaction writes the records and positions of all tables (`docs/sinks/kafka.md`,
+//! decisions 97 and 201).
 //!
 //! The transactional id stops the previous writer. The epoch in the position keeps an old leader from taking the id back.
 
@@ -7,13 +8,15 @@ mod position;
 mod records;
 mod schema;
 mod send;
+mod session;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use daybook_kafka_client::{ClientError, Cluster, TopicPartition, TopicView, TransactionalProducer};
+use daybook_kafka_client::{ClientError, Cluster, TopicPartition, TopicView};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_relation::RecordEncoder;
 use daybook_sink_target::{
@@ -21,9 +24,11 @@ use daybook_sink_target::{
     TargetSpec, WriteVersion, check_owner,
 };
 use daybook_types::{FaultKind, Offset, PartitionIndex};
+use tokio::sync::Mutex;
 
 use self::position::StoredPosition;
 use self::records::{OutgoingRecord, now, records_of};
+use self::session::Session;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["kafka"],
@@ -39,8 +44,9 @@ pub(crate) const KIND: TargetKind = TargetKind {
     ],
     address_options: &["brokers", "tls", "sasl_mechanism", "user", "registry_url", "registry_user"],
     secret_options: &["password", "token", "registry_password"],
+    name_target: connect::name_target,
     targets,
-    connect: |spec| Box::pin(connect::connect(spec)),
+    connect: |specs| Box::pin(connect::connect(specs)),
 };
 
 /// A transactional id counts as a target, because using it stops the producer that has it now.
@@ -49,40 +55,38 @@ fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
     Ok([spec.options.required("topic")?].into_iter().chain(given).map(str::to_owned).collect())
 }
 
-/// Readers wait this long for the transaction of a sink that has no successor. It is Kafka's default.
-const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+/// Begins every default transactional id.
+const ID_PREFIX: &str = "daybook-";
 
+/// The topic of one table.
 struct Kafka {
     spec: TargetSpec,
-    cluster: Cluster,
+    session: Arc<Mutex<Session>>,
     topic: TopicView,
     /// How many partitions receive records.
     partitions: i32,
     positions: TopicPartition,
-    transactional_id: String,
     compression: Compression,
     encoder: RecordEncoder,
-    /// Both are set by `claim`.
-    producer: Option<TransactionalProducer>,
+    /// Set by `claim`.
     epoch: Epoch,
-    /// A load can take longer than a transaction may, so each of its writes is committed.
-    is_loading: bool,
     unscanned: Vec<(TopicPartition, Range<Offset>)>,
 }
 
 #[async_trait]
 impl Target for Kafka {
     async fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>, TargetError> {
-        let started = TransactionalProducer::start(&mut self.cluster, &self.transactional_id, TRANSACTION_TIMEOUT_MS);
-        self.producer = Some(started.await.map_err(failure)?);
         self.epoch = epoch;
+        let mut session = self.session.lock().await;
+        session.start().await?;
 
-        let stored = StoredPosition::read(&mut self.cluster, &self.positions, &self.topic.name).await?;
-        if let Some(newer) = stored.as_ref().filter(|stored| stored.epoch > epoch) {
-            return Err(TargetError::Fenced(newer.epoch));
+        let mut stored = self.claimable_position(&mut session.cluster).await?;
+        if let Some(id) =
+            stored.as_ref().and_then(|stored| stored.other_writer(&self.spec.owner(), &session.transactional_id))
+        {
+            session.fence(id).await?;
+            stored = self.claimable_position(&mut session.cluster).await?;
         }
-
-        let stored = self.check_owner(stored).await?;
 
         // Added partitions are not used: a key that moved would keep its old value in its old partition.
         if let Some(stored) = stored.as_ref().filter(|_| self.spec.mode == SinkMode::Upsert) {
@@ -90,7 +94,8 @@ impl Target for Kafka {
         }
 
         let position = stored.and_then(|stored| stored.position);
-        self.commit_with(position.clone()).await?;
+        self.send_position(&mut session, position.clone()).await?;
+        session.commit().await?;
         Ok(position)
     }
 
@@ -98,20 +103,22 @@ impl Target for Kafka {
         self.send(records_of(&self.spec, &self.encoder, batch, self.partitions)?).await
     }
 
+    /// The transaction ends after all tables have added their positions.
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
         self.check_idle().await?;
-        self.is_loading = false;
-        self.commit_with(Some(position.clone())).await
+        let mut session = self.session.lock().await;
+        self.send_position(&mut session, Some(position.clone())).await
     }
 
     async fn begin_load(&mut self, _version: WriteVersion) -> Result<(), TargetError> {
-        self.is_loading = true;
-        self.commit_with(None).await
+        let mut session = self.session.lock().await;
+        self.send_position(&mut session, None).await
     }
 
     async fn check_idle(&mut self) -> Result<(), TargetError> {
         let TopicView { name, id, .. } = &self.topic;
-        if self.cluster.topic(name, false).await.map_err(failure)?.id != *id {
+        let mut session = self.session.lock().await;
+        if session.cluster.topic(name, false).await.map_err(failure)?.id != *id {
             return Err(TargetError::Unavailable(format!("topic {name} was created again")));
         }
         Ok(())
@@ -125,24 +132,24 @@ impl Target for Kafka {
 #[async_trait]
 impl Contents for Kafka {
     async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError> {
+        let mut session = self.session.lock().await;
+        session.commit_long_load().await?;
         if restart {
-            self.unscanned.clear();
-            for index in 0..self.partitions {
-                let partition = TopicPartition::new(&self.topic.name, PartitionIndex(index));
-                let offsets = self.cluster.offset_range(&partition).await.map_err(failure)?;
-                self.unscanned.push((partition, offsets));
-            }
+            self.unscanned = self.offset_ranges(&mut session.cluster).await?;
         }
 
         self.unscanned.retain(|(_, offsets)| !offsets.is_empty());
         let Some((partition, offsets)) = self.unscanned.last_mut() else { return Ok(None) };
-        let records = self.cluster.read_committed(partition, &mut offsets.start).await.map_err(failure)?;
+        let records = session.cluster.read_committed(partition, &mut offsets.start).await.map_err(failure)?;
         Ok(Some(
             records.into_iter().filter_map(|record| Some(StoredRow { id: record.key?, value: record.value })).collect(),
         ))
     }
 
     async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
+        // A load that finds only equal rows calls no other method.
+        self.session.lock().await.commit_long_load().await?;
+
         let records = records_of(&self.spec, &self.encoder, batch, self.partitions)?
             .into_iter()
             .map(|outgoing| outgoing.record.ok());
@@ -163,21 +170,52 @@ impl Contents for Kafka {
 }
 
 impl Kafka {
-    /// Returns `stored`, unless it describes an earlier topic with the same name.
-    async fn check_owner(&mut self, stored: Option<StoredPosition>) -> Result<Option<StoredPosition>, TargetError> {
-        let stored = stored.filter(|stored| stored.topic_id == self.topic.id.0.to_string());
-        let (spec, place) = (self.spec.clone(), format!("topic {}", self.topic.name));
+    /// Reads the position, and fails unless this epoch of this sink may write the topic.
+    async fn claimable_position(&self, cluster: &mut Cluster) -> Result<Option<StoredPosition>, TargetError> {
+        let stored = StoredPosition::read(cluster, &self.positions, &self.topic.name).await?;
+        if let Some(newer) = stored.as_ref().filter(|stored| stored.epoch > self.epoch) {
+            return Err(TargetError::Fenced(newer.epoch));
+        }
+        self.check_owner(cluster, stored).await
+    }
 
-        let has_records = async { Ok(self.scan(true).await?.is_some()) };
-        check_owner(&spec, &place, stored.as_ref().map(|stored| stored.sink.as_str()), has_records).await?;
+    /// Returns `stored`, unless it describes an earlier topic with the same name.
+    async fn check_owner(
+        &self,
+        cluster: &mut Cluster,
+        stored: Option<StoredPosition>,
+    ) -> Result<Option<StoredPosition>, TargetError> {
+        let stored = stored.filter(|stored| stored.topic_id == self.topic.id.0.to_string());
+        let place = format!("topic {}", self.topic.name);
+
+        let has_records = async { Ok(self.offset_ranges(cluster).await?.iter().any(|(_, range)| !range.is_empty())) };
+        check_owner(&self.spec, &place, stored.as_ref().map(|stored| stored.sink.as_str()), has_records).await?;
         Ok(stored)
     }
 
-    async fn commit_with(&mut self, position: Option<SinkPosition>) -> Result<(), TargetError> {
+    async fn offset_ranges(&self, cluster: &mut Cluster) -> Result<Vec<(TopicPartition, Range<Offset>)>, TargetError> {
+        let mut ranges = Vec::new();
+        for index in 0..self.partitions {
+            let partition = TopicPartition::new(&self.topic.name, PartitionIndex(index));
+            let offsets = cluster.offset_range(&partition).await.map_err(failure)?;
+            ranges.push((partition, offsets));
+        }
+        Ok(ranges)
+    }
+
+    /// Adds the position to the open transaction.
+    async fn send_position(&self, session: &mut Session, position: Option<SinkPosition>) -> Result<(), TargetError> {
+        if self.spec.mode == SinkMode::Upsert && position.as_ref().is_none_or(|position| position.is_loading) {
+            session.loading_topics.insert(self.topic.name.clone());
+        } else {
+            session.loading_topics.remove(&self.topic.name);
+        }
+
         let topic_id = self.topic.id.0.to_string();
         let stored = StoredPosition {
             sink: self.spec.owner(),
             epoch: self.epoch,
+            transactional_id: session.transactional_id.clone(),
             topic_id,
             partitions: self.partitions,
             position,
@@ -186,18 +224,10 @@ impl Kafka {
         let mut batch = BatchBuilder::new(Compression::None);
         batch.push(now(), Some(self.topic.name.as_bytes()), Some(&value), &[]);
 
-        let producer = self.producer.as_mut().ok_or_else(not_claimed)?;
         let batches = BTreeMap::from([(self.positions.partition, batch)]);
-        let mut refused = producer.send(&mut self.cluster, &self.positions.topic, batches).await.map_err(failure)?;
-        match refused.pop_first() {
-            Some((_, error)) => Err(failure(error)),
-            None => producer.commit(&mut self.cluster).await.map_err(failure),
-        }
+        let mut refused = session.send(&self.positions.topic, batches).await?;
+        refused.pop_first().map_or(Ok(()), |(_, error)| Err(failure(error)))
     }
-}
-
-fn not_claimed() -> TargetError {
-    TargetError::unavailable("the sink has not claimed its transactional id")
 }
 
 /// A fenced producer connects again, because a timeout also fences it. `claim` then finds out whether it was replaced.

@@ -11,8 +11,8 @@ mod position;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_sink_target::{
-    Contents, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError, TargetKind,
-    TargetSpec, WriteVersion,
+    Contents, Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, SinkTableName,
+    StoredRow, Target, TargetError, TargetGroup, TargetKind, TargetOptions, TargetSpec, WriteVersion,
 };
 use daybook_value::JsonRows;
 use reqwest::Method;
@@ -25,15 +25,23 @@ use self::client::{Client, Shards};
 use self::index::Index;
 use self::position::PositionDocument;
 use crate::row_text::RowText;
+use crate::target_names::fill_template;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["opensearch", "elasticsearch"],
     options: &["index", "refresh", "overwrite"],
     address_options: &["url", "user", "position_index"],
     secret_options: &["password", "api_key", "token"],
+    name_target,
     targets,
-    connect: |spec| Box::pin(connect(spec)),
+    connect: |specs| Box::pin(connect(specs)),
 };
+
+/// The name of an index cannot have capital letters.
+fn name_target(options: &mut TargetOptions, sink: &str, name: &SinkTableName) -> Result<(), TargetError> {
+    let name = SinkTableName { schema: name.schema.to_ascii_lowercase(), table: name.table.to_ascii_lowercase() };
+    fill_template(options, "index", &format!("{}-{{table}}", sink.to_lowercase()), &name)
+}
 
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
     Ok(vec![index_name(spec)?])
@@ -45,6 +53,7 @@ fn index_name(spec: &TargetSpec) -> Result<String, TargetError> {
 
 /// A longer id fails the whole request.
 const ID_BYTES_MAX: usize = 512;
+const BATCH_ROWS_MAX: usize = 4096;
 const SCAN_ROWS_MAX: usize = 500;
 const SCROLL_LIFETIME: &str = "2m";
 
@@ -78,17 +87,31 @@ struct Hit {
     _source: Option<Box<RawValue>>,
 }
 
-async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
+async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    let client = Client::connect(&specs[0].options, &index_name(&specs[0])?).await?;
+    SeparateTargets::connect(specs, move |spec| connect_table(spec, client.clone())).await
+}
+
+async fn connect_table(spec: TargetSpec, client: Client) -> Result<Box<dyn Target>, TargetError> {
     let refreshes = spec.options.parsed("refresh")?.unwrap_or(false);
     let name = index_name(&spec)?;
     let positions = index::name_in(&spec, "position_index", "daybook-sinks")?;
+    if name == positions {
+        return Err(TargetError::Invalid(format!("{name} stores the positions of sinks; choose another index")));
+    }
 
-    let client = Client::connect(&spec.options, &name).await?;
     let document = PositionDocument::open(&client, &positions, &name).await?;
     let index = Index::prepare(&client, &spec, name, document.state.sink.as_deref()).await?;
 
-    let (has_uncommitted_writes, scroll_id) = (false, None);
-    Ok(Box::new(OpenSearchTarget { spec, client, index, document, refreshes, has_uncommitted_writes, scroll_id }))
+    Ok(Box::new(OpenSearchTarget {
+        spec,
+        client,
+        index,
+        document,
+        refreshes,
+        has_uncommitted_writes: false,
+        scroll_id: None,
+    }))
 }
 
 #[async_trait]
@@ -156,8 +179,8 @@ impl Target for OpenSearchTarget {
         if self.spec.mode == SinkMode::Upsert { Some(self) } else { None }
     }
 
-    fn batch_rows_max(&self) -> usize {
-        4096
+    fn delivery(&self) -> Delivery {
+        Delivery { batch_rows_max: BATCH_ROWS_MAX, ..Delivery::default() }
     }
 }
 

@@ -10,13 +10,14 @@ mod owners;
 mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ::redis::{Cmd, Value, cmd};
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_sink_target::{
-    Contents, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError, TargetKind,
-    TargetSpec, WriteVersion, check_owner,
+    Contents, Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, StoredRow, Target,
+    TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion, check_owner,
 };
 
 use self::layout::{Command, Layout};
@@ -25,11 +26,12 @@ use self::slots::Slot;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["redis", "valkey"],
-    options: &["prefix", "stream", "stream_length_max", "format", "overwrite"],
+    options: &["prefix", "stream", "stream_length_max", "format", "ttl", "overwrite"],
     address_options: &["url", "user"],
     secret_options: &["password"],
+    name_target: layout::name_target,
     targets,
-    connect: |spec| Box::pin(connect(spec)),
+    connect: |specs| Box::pin(connect(specs)),
 };
 
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
@@ -40,11 +42,13 @@ fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
 /// The server does nothing else while a script runs.
 const SCRIPT_ROWS_MAX: usize = 1024;
 const SCAN_KEYS: usize = 512;
+/// The value of `ttl` in the state while keys can have an earlier lifetime.
+const MIXED_TTL: &str = "mixed";
 
 struct RedisTarget {
     spec: TargetSpec,
     layout: Layout,
-    nodes: Nodes,
+    nodes: Arc<Nodes>,
     epoch: Epoch,
     /// The number of writes of each slot that the sink can use.
     writes: BTreeMap<Slot, u64>,
@@ -58,11 +62,19 @@ struct RedisTarget {
     pending: BTreeMap<Slot, Vec<Command>>,
     /// The nodes that a scan has not finished, with their cursors.
     cursors: Vec<(usize, String)>,
+    /// Whether keys were written with another `ttl`. They then equal no row, so a load writes all of them again.
+    has_earlier_ttl: bool,
 }
 
-async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
+async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    // A wrong option is also reported if the server is unavailable.
+    Layout::new(&specs[0])?;
+    let nodes = Arc::new(Nodes::connect(&specs[0].options).await?);
+    SeparateTargets::connect(specs, move |spec| connect_table(spec, Arc::clone(&nodes))).await
+}
+
+async fn connect_table(spec: TargetSpec, nodes: Arc<Nodes>) -> Result<Box<dyn Target>, TargetError> {
     let layout = Layout::new(&spec)?;
-    let nodes = Nodes::connect(&spec.options).await?;
     let slots = if nodes.is_cluster { layout.slots() } else { 0..=0 };
     let mut target = RedisTarget {
         spec: spec.clone(),
@@ -73,6 +85,7 @@ async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
         uncommitted: BTreeSet::new(),
         pending: BTreeMap::new(),
         cursors: Vec::new(),
+        has_earlier_ttl: false,
         layout,
         nodes,
     };
@@ -115,7 +128,8 @@ impl Target for RedisTarget {
         // The next commit corrects every recorded number, whether writes were lost or only not committed.
         let others = self.writes.iter().filter(|(slot, writes)| **slot != self.home && **writes != committed(slot));
         self.uncommitted = others.map(|(slot, _)| *slot).collect();
-        if self.writes.iter().any(|(slot, writes)| *writes < committed(slot)) {
+        self.has_earlier_ttl = state.get("ttl").filter(|ttl| !ttl.is_empty()) != self.layout.ttl_ms.as_ref();
+        if self.has_earlier_ttl || self.writes.iter().any(|(slot, writes)| *writes < committed(slot)) {
             // New writes will hide the loss, so the position is removed first.
             self.store_position(String::new(), Vec::new()).await?;
             return Ok(None);
@@ -142,6 +156,11 @@ impl Target for RedisTarget {
         self.store_position(position.encode(), with_position).await
     }
 
+    async fn end_load(&mut self, _version: WriteVersion, _parked: &SinkBatch) -> Result<(), TargetError> {
+        self.has_earlier_ttl = false;
+        Ok(())
+    }
+
     async fn check_idle(&mut self) -> Result<(), TargetError> {
         self.flush_and_probe().await
     }
@@ -150,8 +169,8 @@ impl Target for RedisTarget {
         if self.layout.mode == SinkMode::Upsert { Some(self) } else { None }
     }
 
-    fn batch_rows_max(&self) -> usize {
-        SCRIPT_ROWS_MAX
+    fn delivery(&self) -> Delivery {
+        Delivery { batch_rows_max: SCRIPT_ROWS_MAX, ..Delivery::default() }
     }
 }
 
@@ -175,11 +194,17 @@ impl Contents for RedisTarget {
             let reads = keys.iter().map(|key| self.layout.read(key)).collect();
             let mut rows = Vec::new();
             for (key, answer) in keys.into_iter().zip(self.nodes.send(node, reads).await?) {
-                rows.push(StoredRow { id: key.into(), value: self.layout.stored(answer)? });
+                let value = if self.has_earlier_ttl { Some(Bytes::new()) } else { self.layout.stored(answer)? };
+                rows.push(StoredRow { id: key.into(), value });
             }
             if !rows.is_empty() {
                 return Ok(Some(rows));
             }
+        }
+
+        if restart {
+            // The prefix has no keys.
+            self.has_earlier_ttl = false;
         }
         Ok(None)
     }
@@ -198,6 +223,10 @@ impl Contents for RedisTarget {
             ids.iter().for_each(|id| self.queue(Command::new("DEL", id.to_vec(), Vec::new())));
         }
         Ok(())
+    }
+
+    fn rows_expire(&self) -> bool {
+        self.layout.ttl_ms.is_some()
     }
 }
 
@@ -243,6 +272,8 @@ impl RedisTarget {
     async fn store_position(&mut self, position: String, mut commands: Vec<Command>) -> Result<(), TargetError> {
         let counts = std::mem::take(&mut self.uncommitted).into_iter();
         let mut fields = Vec::from_iter(counts.flat_map(|slot| [slot.to_string(), self.writes[&slot].to_string()]));
+        let ttl = if self.has_earlier_ttl { MIXED_TTL } else { self.layout.ttl_ms.as_deref().unwrap_or_default() };
+        fields.extend(["ttl".to_owned(), ttl.to_owned()]);
         fields.extend(["position".to_owned(), position]);
 
         // Lua limits the number of arguments.

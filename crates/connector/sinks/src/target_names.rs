@@ -2,7 +2,7 @@
 //!
 //! A system can accept several spellings of one name. Only the spellings whose meaning is certain are accepted here.
 
-use daybook_sink_target::TargetError;
+use daybook_sink_target::{SinkTableName, TargetError, TargetOptions};
 
 /// Where PostgreSQL and ClickHouse have the positions of all sinks of a schema.
 const POSITIONS_TABLE: &str = "daybook_sinks";
@@ -48,7 +48,11 @@ pub(crate) fn qualified_table(schema: &str, table: &str) -> Result<String, Targe
 /// All files below the directory or URL in the option `option`.
 pub(crate) fn files_below(option: &str, url: &str) -> Result<String, TargetError> {
     let url = url.trim_end_matches('/');
-    let path = ["s3://", "file://", "file:"].iter().find_map(|scheme| url.strip_prefix(scheme)).unwrap_or(url);
+    let schemes = ["s3://", "gs://", "az://", "file://", "file:"];
+    let path = match url.strip_prefix("abfss://") {
+        Some(container_and_rest) => &container_and_rest.replacen('@', "/", 1),
+        None => schemes.iter().find_map(|scheme| url.strip_prefix(scheme)).unwrap_or(url),
+    };
     check_path(option, path.strip_prefix('/').unwrap_or(path))?;
     Ok(format!("{url}/*"))
 }
@@ -64,6 +68,38 @@ pub(crate) fn check_path(option: &str, path: &str) -> Result<(), TargetError> {
         "the option {option} must consist of names with / between them; a name has ASCII letters, digits, -, _, = \
          and periods, but not only periods"
     )))
+}
+
+/// Sets `option` for one table of a sink with several. In its value, or else in `default`, it replaces `{table}` and
+/// `{schema}`. An empty `default` makes the option required.
+pub(crate) fn fill_template(
+    options: &mut TargetOptions,
+    option: &str,
+    default: &str,
+    name: &SinkTableName,
+) -> Result<(), TargetError> {
+    let template = options.get(option).unwrap_or(default);
+    if !template.contains("{table}") {
+        let example = if default.contains("{table}") { default } else { "…{table}" };
+        return Err(TargetError::Invalid(format!(
+            "the sink has several tables, so the option {option} must contain {{table}}, as in {option} = '{example}'"
+        )));
+    }
+
+    let schema = plain_name(&name.schema);
+    let parts = Vec::from_iter(template.split("{table}").map(|part| part.replace("{schema}", &schema)));
+    options.0.insert(option.to_owned(), parts.join(&plain_name(&name.table)));
+    Ok(())
+}
+
+/// Whether [`fill_template`] can put this byte into a template. No system takes such a byte for a separator or a pattern.
+pub(crate) fn is_name_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_'
+}
+
+fn plain_name(name: &str) -> String {
+    let plain = |byte| if is_name_byte(byte) { char::from(byte).to_string() } else { format!("_{byte:02x}") };
+    name.bytes().map(plain).collect()
 }
 
 #[cfg(test)]

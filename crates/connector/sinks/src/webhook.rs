@@ -5,62 +5,81 @@
 
 mod endpoint;
 
-use std::collections::BTreeMap;
-use std::num::NonZeroU8;
+use std::collections::HashMap;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_sink_target::{
-    Epoch, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, TargetKind, TargetSpec, WriteVersion,
+    Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, SinkTableName, Target, TargetError,
+    TargetGroup, TargetKind, TargetOptions, TargetSpec, WriteVersion,
 };
 use daybook_types::PartitionIndex;
 use daybook_value::{EncodeError, JsonRows};
 use futures::{StreamExt, TryStreamExt, stream};
+use serde_json::json;
 use uuid::Uuid;
 
 use self::endpoint::{Endpoint, Message};
+use crate::target_names::fill_template;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["webhook"],
-    options: &["path", "concurrency", "timeout"],
+    options: &["path", "concurrency", "timeout", "load", "changes"],
     address_options: &["url"],
     secret_options: &["secret", "authorization"],
+    name_target,
     targets,
-    connect: |spec| Box::pin(connect(spec)),
+    connect: |specs| Box::pin(connect(specs)),
 };
+
+/// Each event names its table, so all tables can share a path.
+fn name_target(options: &mut TargetOptions, _sink: &str, name: &SinkTableName) -> Result<(), TargetError> {
+    let is_template = options.get("path").is_some_and(|path| path.contains('{'));
+    if is_template { fill_template(options, "path", "", name) } else { Ok(()) }
+}
 
 /// The URL itself is always allowed.
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
     Ok(Vec::from_iter(endpoint::path_in(&spec.options)?.map(str::to_owned)))
 }
 
-const DEFAULT_CONCURRENCY: usize = 8;
 /// A failure repeats the whole batch.
 const BATCH_ROWS_MAX: usize = 256;
 
 struct Webhook {
     spec: TargetSpec,
     endpoint: Endpoint,
-    concurrency: usize,
+    delivery: Delivery,
 }
 
 /// Rows that must arrive in order, each with its index in the batch.
 type Sequence = Vec<(usize, Result<Message, String>)>;
 
 /// What the rows of a sequence have in common. A refused row delays only those with its key.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, Hash)]
 enum SequenceId {
     Key(String),
     Partition(PartitionIndex),
 }
 
-async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
-    let concurrency =
-        spec.options.parsed::<NonZeroU8>("concurrency")?.map_or(DEFAULT_CONCURRENCY, |count| count.get().into());
-    let webhook = Webhook { endpoint: Endpoint::new(&spec.options)?, concurrency, spec };
+async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    let TargetSpec { name, options, .. } = &specs[0];
+    let endpoint = Endpoint::new(options)?;
+    let delivery = Delivery {
+        stores_position: false,
+        batch_rows_max: BATCH_ROWS_MAX,
+        skips_load: options.parsed("load")? == Some(false),
+        needs_every_change: options.choice("changes", &["latest", "all"])? == "all",
+    };
 
-    // A receiver may refuse the types that it does not know.
-    webhook.endpoint.send(&webhook.message("sink.ping", &Uuid::new_v4().to_string(), "")).await?;
-    Ok(Box::new(webhook))
+    let ping = Message::new(Uuid::new_v4(), "sink.ping", name, "");
+    endpoint.with_path(options)?.ping(&ping).await?;
+
+    let connect_table = move |spec: TargetSpec| {
+        let endpoint = endpoint.with_path(&spec.options);
+        async move { Ok(Box::new(Webhook { spec, endpoint: endpoint?, delivery }) as Box<dyn Target>) }
+    };
+    SeparateTargets::connect(specs, connect_table).await
 }
 
 #[async_trait]
@@ -70,8 +89,9 @@ impl Target for Webhook {
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
-        let sending = Vec::from_iter(self.sequences(batch)?.into_iter().map(|(id, rows)| self.send_in_order(id, rows)));
-        let mut refused = stream::iter(sending).buffer_unordered(self.concurrency).try_concat().await?;
+        let sending =
+            Vec::from_iter(self.sequences(batch)?.into_iter().map(|(id, rows)| self.send_in_order(batch, id, rows)));
+        let mut refused = stream::iter(sending).buffer_unordered(self.endpoint.concurrency).try_concat().await?;
 
         refused.sort_by_key(|refused| refused.row);
         Ok(refused)
@@ -87,24 +107,26 @@ impl Target for Webhook {
 
         let identity = version_field(version);
         let fields = format!(r#"{identity},"kept":[{}]"#, kept.join(","));
-        self.endpoint.deliver(&self.message("load.completed", &identity, &fields)).await.map(drop)
+        self.endpoint.deliver_notice(&self.message("load.completed", &identity, &fields)).await
     }
 
-    fn stores_position(&self) -> bool {
-        false
+    fn load_commit_interval(&self) -> Option<Duration> {
+        Some(Duration::ZERO)
     }
 
-    fn batch_rows_max(&self) -> usize {
-        BATCH_ROWS_MAX
+    fn delivery(&self) -> Delivery {
+        self.delivery
     }
 }
 
 impl Webhook {
     /// By key or, without one, by the partition that the rows come from.
-    fn sequences(&self, batch: &SinkBatch) -> Result<BTreeMap<SequenceId, Sequence>, TargetError> {
+    ///
+    /// Their order is random. Rows that fail often have adjacent keys, and many failures in succession count as an outage.
+    fn sequences(&self, batch: &SinkBatch) -> Result<HashMap<SequenceId, Sequence>, TargetError> {
         let (keys, rows) = (batch.json_of(&self.spec.key)?, batch.json()?);
 
-        let mut sequences = BTreeMap::<_, Sequence>::new();
+        let mut sequences = HashMap::<_, Sequence>::new();
         for row in 0..batch.rows.num_rows() {
             let has_key = self.spec.key.iter().any(|column| batch.rows.column(*column).is_valid(row));
             let sequence = match batch.origins.get(row).filter(|_| !has_key) {
@@ -130,23 +152,31 @@ impl Webhook {
         })
     }
 
-    /// Each of `fields` starts with a comma. The name of a sink needs no escapes.
+    /// Each of `fields` starts with a comma.
     fn message(&self, event_type: &str, identity: &str, fields: &str) -> Message {
-        Message {
-            id: format!("msg_{}", Uuid::new_v5(&self.spec.id, identity.as_bytes()).simple()),
-            body: format!(r#"{{"type":"{event_type}","sink":"{}"{fields}}}"#, self.spec.name).into(),
-        }
+        let table_fields = match &self.spec.table.name {
+            Some(name) => format!(r#","schema":{},"table":{}"#, json!(name.schema), json!(name.table)),
+            None => String::new(),
+        };
+        let id = Uuid::new_v5(&self.spec.id, format!("{table_fields}{identity}").as_bytes());
+        Message::new(id, event_type, &self.spec.name, &format!("{table_fields}{fields}"))
     }
 
-    async fn send_in_order(&self, id: SequenceId, rows: Sequence) -> Result<Vec<RefusedRow>, TargetError> {
+    async fn send_in_order(
+        &self,
+        batch: &SinkBatch,
+        id: SequenceId,
+        rows: Sequence,
+    ) -> Result<Vec<RefusedRow>, TargetError> {
         let shares_key = matches!(id, SequenceId::Key(_));
 
         let mut refused = Vec::new();
         for (row, message) in rows {
+            let is_parked = batch.is_parked.get(row) == Some(&true);
             let reason = match message {
                 Err(reason) => Some(reason),
                 Ok(_) if shares_key && !refused.is_empty() => Some(RefusedRow::WAITING.to_owned()),
-                Ok(message) => self.endpoint.deliver(&message).await?,
+                Ok(message) => self.endpoint.deliver_row(&message, is_parked).await?,
             };
             refused.extend(reason.map(|reason| RefusedRow { row, reason }));
         }

@@ -7,7 +7,7 @@ use reqwest::{RequestBuilder, StatusCode, Url};
 use serde::de::DeserializeOwned;
 
 use super::table::Table;
-use crate::lake::s3::http_url;
+use crate::lake::bucket::http_url;
 
 /// These override the user's profile: an answer must mean that all columns of all rows are stored.
 const SETTINGS: [(&str, &str); 4] = [
@@ -24,6 +24,8 @@ const VIOLATED_CONSTRAINT: &str = "Code: 469.";
 /// ACCESS_DENIED and AUTHENTICATION_FAILED, for which some versions use the status 500.
 const REFUSALS: [&str; 2] = ["Code: 497.", "Code: 516."];
 
+/// Clones share their connections.
+#[derive(Clone)]
 pub(super) struct Client {
     http: reqwest::Client,
     url: Url,

@@ -101,7 +101,8 @@ pub(super) fn write_uuid(out: &mut BytesMut, uuid: Uuid) {
     out.put_u64_le(low);
 }
 
-fn argument<'a>(wrapper: &str, data_type: &'a str) -> Option<&'a str> {
+/// For a type `wrapper(X)`, returns `X`.
+pub(super) fn argument<'a>(wrapper: &str, data_type: &'a str) -> Option<&'a str> {
     data_type.strip_prefix(wrapper)?.strip_prefix('(')?.strip_suffix(')')
 }
 

@@ -1,4 +1,6 @@
 //! Creates the table and its missing columns, and checks that an existing table replaces rows by the sink's key.
+//!
+//! In a table that a sink has created, it also renames and widens columns. ClickHouse allows neither for the sorting key.
 
 use arrow::array::new_empty_array;
 use bytes::BytesMut;
@@ -8,6 +10,7 @@ use serde::Deserialize;
 
 use super::client::{Client, identifier, literal};
 use super::row_binary::{self, Encoding};
+use super::widening::is_wider;
 
 pub(super) const VERSION: &str = "_daybook_version";
 pub(super) const DELETED: &str = "_daybook_deleted";
@@ -17,6 +20,8 @@ const OWN_COLUMNS: [(&str, &str); 3] =
     [(VERSION, "UInt64"), (DELETED, "UInt8"), (ORIGIN, "Tuple(UUID, UInt64, Int64, Int64, UInt32)")];
 /// Always 0. It is the sorting key of a table with one row, since the engine needs one.
 const SINGLE: &str = "_daybook_single";
+/// The comment that marks a table whose columns a sink may change.
+const CREATED_BY_SINK: &str = "Created by a Daybook sink";
 const POSITIONS: &str = "daybook_sinks";
 const POSITIONS_CLAUSES: &str = "(target String, uuid String, sink String, version UInt64, position String) \
     ENGINE = ReplacingMergeTree(version) ORDER BY target";
@@ -45,6 +50,7 @@ struct Definition {
     engine: String,
     sorting_key: String,
     statement: String,
+    comment: String,
 }
 
 #[derive(Deserialize)]
@@ -70,6 +76,10 @@ pub(super) fn names_in(spec: &TargetSpec) -> (&str, &str) {
 impl Table {
     pub(super) async fn prepare(client: &Client, spec: &TargetSpec) -> Result<Self, TargetError> {
         let (database, table) = names_in(spec);
+        if table == POSITIONS {
+            return Err(TargetError::Invalid(format!("{table} stores the positions of sinks; choose another table")));
+        }
+
         let table = Named { client, database, table };
         let fields = spec.schema.fields();
         let cells = fields.iter().map(|field| Cells::of(field, &new_empty_array(field.data_type())));
@@ -83,12 +93,14 @@ impl Table {
         let mut columns: Vec<_> = names.zip(cells.iter().map(row_binary::default_type)).collect();
         columns.extend(own.iter().map(|&(name, data_type)| (name, data_type.to_owned())));
 
-        let definition = table.create(&table_clauses(&columns, &key)).await?;
-        let existing = table.columns().await?;
+        let clauses = table_clauses(&columns, &key);
+        let definition = table.create(&format!("{clauses} COMMENT {}", literal(CREATED_BY_SINK))).await?;
+        let mut existing = table.columns().await?;
         if !replaces_by(&key, spec.mode, &definition, &existing) {
-            let (name, clauses) = (table.quoted(), table_clauses(&columns, &key));
             return Err(TargetError::Invalid(format!(
-                "the table {name} does not replace rows by the sink's key; use another table, or define it as {clauses}"
+                "the table {} does not replace rows by the sink's key; rename it so that the sink creates a new one, or \
+                 define it as {clauses}",
+                table.quoted()
             )));
         }
 
@@ -97,6 +109,11 @@ impl Table {
         let query = format!("SELECT sink FROM {} FINAL WHERE target = {target}", positions.quoted());
         let owner = client.select::<(String,)>(query).await?.pop().map(|(name,)| name);
         check_owner(spec, &table.quoted(), owner.as_deref(), table.has_rows()).await?;
+
+        if definition.comment == CREATED_BY_SINK {
+            table.rename_columns(spec, &mut existing).await?;
+            table.widen_columns(&columns, &mut existing).await?;
+        }
 
         let mut encodings = Vec::new();
         for ((name, data_type), cells) in columns.iter_mut().zip(&cells) {
@@ -109,7 +126,7 @@ impl Table {
             })?);
 
             if found.is_none() {
-                table.add_column(name, &actual).await?;
+                table.alter(format!("ADD COLUMN IF NOT EXISTS {} {actual}", identifier(name))).await?;
             }
             *data_type = actual;
         }
@@ -153,8 +170,9 @@ impl Named<'_> {
     /// Needs the right to create the table only if it is missing.
     async fn create(&self, clauses: &str) -> Result<Definition, TargetError> {
         let condition = self.condition("name");
-        let query =
-            format!("SELECT uuid, engine_full, sorting_key, create_table_query FROM system.tables WHERE {condition}");
+        let query = format!(
+            "SELECT uuid, engine_full, sorting_key, create_table_query, comment FROM system.tables WHERE {condition}"
+        );
         if let Some(definition) = self.client.select(query.clone()).await?.pop() {
             return Ok(definition);
         }
@@ -175,9 +193,44 @@ impl Named<'_> {
         Ok(!self.client.select::<(u8,)>(format!("SELECT 1 FROM {} LIMIT 1", self.quoted())).await?.is_empty())
     }
 
-    async fn add_column(&self, name: &str, data_type: &str) -> Result<(), TargetError> {
-        let (table, name) = (self.quoted(), identifier(name));
-        self.client.execute(format!("ALTER TABLE {table} ADD COLUMN IF NOT EXISTS {name} {data_type}")).await
+    async fn rename_columns(&self, spec: &TargetSpec, existing: &mut [Column]) -> Result<(), TargetError> {
+        for (field, description) in spec.schema.fields().iter().zip(&spec.table.columns) {
+            let index_of = |name: &String| existing.iter().position(|column| column.name == *name);
+            if index_of(field.name()).is_some() {
+                continue;
+            }
+            let is_unused = |name: &String| spec.schema.index_of(name).is_err();
+            let found = description.former_names.iter().filter(|name| is_unused(name)).find_map(index_of);
+            let Some(index) = found else { continue };
+
+            let former_name = std::mem::replace(&mut existing[index].name, field.name().clone());
+            self.alter(format!("RENAME COLUMN {} TO {}", identifier(&former_name), identifier(field.name()))).await?;
+        }
+        Ok(())
+    }
+
+    async fn widen_columns(&self, wanted: &[(&str, String)], existing: &mut [Column]) -> Result<(), TargetError> {
+        for column in existing {
+            let Some((name, data_type)) = wanted.iter().find(|(name, _)| *name == column.name) else { continue };
+            if *data_type == column.data_type || !is_wider(data_type, &column.data_type) {
+                continue;
+            }
+            if column.is_in_sorting_key != 0 {
+                return Err(TargetError::Invalid(format!(
+                    "ClickHouse cannot change the key column {name} to {data_type}; rename the table {} so that the sink \
+                     creates a new one",
+                    self.quoted()
+                )));
+            }
+
+            self.alter(format!("MODIFY COLUMN {} {data_type}", identifier(name))).await?;
+            column.data_type.clone_from(data_type);
+        }
+        Ok(())
+    }
+
+    async fn alter(&self, action: String) -> Result<(), TargetError> {
+        self.client.execute_long(format!("ALTER TABLE {} {action}", self.quoted())).await
     }
 }
 

@@ -1,32 +1,70 @@
 //! Reads the options, creates missing topics, and checks the rights.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_kafka_client::{Cluster, ClusterOptions, KafkaCode, NewTopic, TopicPartition, TopicView, WireOptions};
 use daybook_record::Compression;
 use daybook_relation::RecordEncoder;
-use daybook_sink_target::{Epoch, SinkMode, Target, TargetError, TargetSpec};
+use daybook_sink_target::{
+    Epoch, SeparateTargets, SinkMode, SinkTableName, Target, TargetError, TargetGroup, TargetOptions, TargetSpec,
+};
 use daybook_types::PartitionIndex;
+use tokio::sync::Mutex;
 
 use super::position::StoredPosition;
 use super::schema::encoder_of;
-use super::{Kafka, failure};
+use super::session::Session;
+use super::{ID_PREFIX, Kafka, failure};
+use crate::target_names::fill_template;
 
+/// Keeps the option `topic` as it was before [`name_target`]. Users cannot give this option.
+const TOPIC_TEMPLATE: &str = "topic_template";
 const POSITION_TIMEOUT: Duration = Duration::from_secs(5);
 const CLEANUP_POLICY: &str = "cleanup.policy";
 /// A broker learns of a new topic shortly after the controller has answered.
 const NEW_TOPIC_ATTEMPTS_MAX: usize = 100;
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
+pub(super) fn name_target(options: &mut TargetOptions, sink: &str, name: &SinkTableName) -> Result<(), TargetError> {
+    let default = format!("{sink}.{{table}}");
+    let template = options.get("topic").unwrap_or(&default).to_owned();
+    options.0.insert(TOPIC_TEMPLATE.to_owned(), template);
+    fill_template(options, "topic", &default, name)
+}
+
+pub(super) async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    let options = &specs[0].options;
+    let id = transactional_id(&specs[0])?;
+    let settings = ClusterOptions { wire: WireOptions::of_connector(options)?, ..ClusterOptions::default() };
+    let cluster = Cluster::connect(options.required("brokers")?, settings).await.map_err(failure)?;
+
+    let session = Arc::new(Mutex::new(Session::new(cluster, id.clone())));
+    let tables = SeparateTargets::open(specs, |spec| connect_table(spec, Arc::clone(&session))).await?;
+    session.lock().await.cluster.check_transactional_id(&id).await.map_err(failure)?;
+
+    Ok(Box::new(tables.with_transaction(move || {
+        let session = Arc::clone(&session);
+        Box::pin(async move { session.lock().await.commit().await })
+    })))
+}
+
+/// The id must stay the same when tables are added or removed. Sinks with different tables can have the same template.
+fn transactional_id(spec: &TargetSpec) -> Result<String, TargetError> {
+    let topic = spec.options.required("topic")?;
+    Ok(match ["transactional_id", TOPIC_TEMPLATE, "position_topic"].map(|name| spec.options.get(name)) {
+        [Some(given), ..] => given.to_owned(),
+        [_, Some(template), _] => format!("{ID_PREFIX}{template}-{}", spec.name),
+        [.., Some(position_topic)] => format!("{ID_PREFIX}{topic}-{position_topic}"),
+        _ => format!("{ID_PREFIX}{topic}"),
+    })
+}
+
+async fn connect_table(spec: TargetSpec, shared: Arc<Mutex<Session>>) -> Result<Box<dyn Target>, TargetError> {
     let options = &spec.options;
     let name = options.required("topic")?;
     let compression = options.choice("compression", &["lz4", "none", "gzip", "snappy", "zstd"])?;
-    let (position_topic, default_id) = match options.get("position_topic") {
-        Some(given) => (given.to_owned(), format!("daybook-{name}-{given}")),
-        None => (format!("{name}-daybook-position"), format!("daybook-{name}")),
-    };
-    let transactional_id = options.get("transactional_id").map_or(default_id, str::to_owned);
+    let position_topic = options.get("position_topic").map_or(format!("{name}-daybook-position"), str::to_owned);
     if position_topic == name {
         return Err(TargetError::invalid("position_topic must differ from topic"));
     }
@@ -37,39 +75,41 @@ pub(super) async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetE
         NewTopic { name: name.to_owned(), partitions, replication, configs }
     };
 
-    let settings = ClusterOptions { wire: WireOptions::of_connector(options)?, ..ClusterOptions::default() };
-    let mut cluster = Cluster::connect(options.required("brokers")?, settings).await.map_err(failure)?;
-    let topic = ensure_topic(&mut cluster, &new_topic(name, options.parsed("partitions")?, is_upsert)).await?;
-    ensure_topic(&mut cluster, &new_topic(&position_topic, Some(1), true)).await?;
-    check_compacted(&mut cluster, &position_topic).await?;
+    let mut session = shared.lock().await;
+    let cluster = &mut session.cluster;
+    let topic = ensure_topic(cluster, &new_topic(name, options.parsed("partitions")?, is_upsert)).await?;
+    ensure_topic(cluster, &new_topic(&position_topic, Some(1), true)).await?;
+    check_compacted(cluster, &position_topic).await?;
 
     cluster.check_topic_rights(name, is_upsert).await.map_err(failure)?;
     cluster.check_topic_rights(&position_topic, true).await.map_err(failure)?;
-    cluster.check_transactional_id(&transactional_id).await.map_err(failure)?;
 
     let mut kafka = Kafka {
-        cluster,
+        session: Arc::clone(&shared),
         partitions: topic.partitions.len().max(1) as i32,
         topic,
         positions: TopicPartition::new(&position_topic, PartitionIndex(0)),
-        transactional_id,
         compression: Compression::ALL
             .into_iter()
             .find(|known| known.name() == compression)
             .unwrap_or(Compression::None),
         encoder: RecordEncoder::default(),
-        producer: None,
         epoch: Epoch::default(),
-        is_loading: false,
         unscanned: Vec::new(),
         spec,
     };
 
     // An open transaction can hide the position until `claim`, which repeats this check.
-    let stored = StoredPosition::read(&mut kafka.cluster, &kafka.positions, &kafka.topic.name);
-    if let Ok(Ok(stored)) = tokio::time::timeout(POSITION_TIMEOUT, stored).await {
-        kafka.check_owner(stored).await?;
+    if !session.has_hidden_position {
+        let reading = StoredPosition::read(&mut session.cluster, &kafka.positions, &kafka.topic.name);
+        let result = tokio::time::timeout(POSITION_TIMEOUT, reading).await;
+        if let Ok(Ok(stored)) = result {
+            kafka.check_owner(&mut session.cluster, stored).await?;
+        } else {
+            session.has_hidden_position = true;
+        }
     }
+    drop(session);
 
     kafka.encoder = encoder_of(&kafka.spec, &kafka.topic.name).await?;
     Ok(Box::new(kafka))

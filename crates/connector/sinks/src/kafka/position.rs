@@ -5,7 +5,7 @@ use daybook_sink_target::{Epoch, SinkPosition, TargetError};
 use daybook_types::Offset;
 use serde::{Deserialize, Serialize};
 
-use super::failure;
+use super::{ID_PREFIX, failure};
 
 /// The search starts with this many offsets at the end, because the newest segment is not compacted.
 const FIRST_SEARCH_OFFSETS: i64 = 16;
@@ -15,13 +15,23 @@ pub(super) struct StoredPosition {
     /// The name of the sink that owns the topic.
     pub sink: String,
     pub epoch: Epoch,
+    /// Empty in the records of earlier releases.
+    #[serde(default)]
+    pub transactional_id: String,
     pub topic_id: String,
     pub partitions: i32,
-    /// `None` before the first commit and during a load.
+    /// `None` before the first commit, and from the start of a load until its first commit.
     pub position: Option<SinkPosition>,
 }
 
 impl StoredPosition {
+    /// The transactional id that a new owner must also take to stop the previous one. The record could be forged, so only
+    /// the id of a sink is returned.
+    pub fn other_writer(&self, owner: &str, own_id: &str) -> Option<&str> {
+        let id = self.transactional_id.as_str();
+        (self.sink != owner && id != own_id && id.starts_with(ID_PREFIX)).then_some(id)
+    }
+
     /// The last committed record with this key.
     pub async fn read(cluster: &mut Cluster, from: &TopicPartition, key: &str) -> Result<Option<Self>, TargetError> {
         let mut unread = cluster.offset_range(from).await.map_err(failure)?;

@@ -6,8 +6,8 @@ use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_sink_target::{RefusedRow, TargetError};
 use daybook_types::PartitionIndex;
 
+use super::Kafka;
 use super::records::OutgoingRecord;
-use super::{Kafka, failure, not_claimed};
 
 /// Half of Kafka's default limit, because the last record of a batch can exceed this size.
 const BATCH_BYTES: usize = 512 * 1024;
@@ -31,11 +31,11 @@ impl Kafka {
             }
         }
 
-        let producer = self.producer.as_mut().ok_or_else(not_claimed)?;
+        let mut session = self.session.lock().await;
         while !queues.is_empty() {
             let batches =
                 queues.iter_mut().map(|(partition, queue)| (*partition, queue.next_batch(self.compression))).collect();
-            let errors = producer.send(&mut self.cluster, &self.topic.name, batches).await.map_err(failure)?;
+            let errors = session.send(&self.topic.name, batches).await?;
 
             for (partition, queue) in &mut queues {
                 match errors.get(partition) {
@@ -47,9 +47,7 @@ impl Kafka {
             queues.retain(|_, queue| !queue.records.is_empty());
         }
 
-        if self.is_loading {
-            producer.commit(&mut self.cluster).await.map_err(failure)?;
-        }
+        session.commit_long_load().await?;
         refused.sort_by_key(|refused| refused.row);
         Ok(refused)
     }

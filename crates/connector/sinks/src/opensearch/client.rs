@@ -12,6 +12,8 @@ const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// A reason can quote a whole value.
 const REASON_CHARACTERS_MAX: usize = 300;
 
+/// Clones share their connections.
+#[derive(Clone)]
 pub(super) struct Client {
     http: reqwest::Client,
     url: String,

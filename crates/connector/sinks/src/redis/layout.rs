@@ -6,12 +6,15 @@ use std::ops::RangeInclusive;
 
 use ::redis::{Cmd, Value, cmd};
 use bytes::{BufMut, Bytes};
-use daybook_sink_target::{RefusedRow, SinkBatch, SinkMode, StoredRow, TargetError, TargetSpec};
+use daybook_sink_target::{
+    RefusedRow, SinkBatch, SinkMode, SinkTableName, StoredRow, TargetError, TargetOptions, TargetSpec,
+};
 use daybook_value::JsonRows;
 
 use super::nodes::parsed;
 use super::slots::{self, SLOTS, Slot};
 use crate::row_text::RowText;
+use crate::target_names::{fill_template, is_name_byte};
 
 pub(super) const STATE_PREFIX: &str = "daybook:sink:";
 
@@ -19,6 +22,8 @@ pub(super) struct Layout {
     pub mode: SinkMode,
     /// The prefix of the keys, or the key of the stream.
     pub name: String,
+    /// How long a key remains after its last write, as the argument of a command.
+    pub ttl_ms: Option<String>,
     key: Vec<usize>,
     is_json: bool,
     /// The arguments of XADD before the fields.
@@ -32,6 +37,17 @@ pub(super) struct Command {
     pub arguments: Vec<String>,
 }
 
+/// Gives a table its own prefix. Names contain no separators, so if one follows them, no prefix begins with another.
+pub(super) fn name_target(options: &mut TargetOptions, sink: &str, name: &SinkTableName) -> Result<(), TargetError> {
+    let template = options.get("prefix").unwrap_or_default().replace("{schema}", "{table}");
+    if template.rsplit_once("{table}").is_some_and(|(_, end)| end.bytes().all(is_name_byte)) {
+        return Err(TargetError::invalid(
+            "the keys of two tables could overlap; end the option prefix with a separator, as in 'shop:{table}:'",
+        ));
+    }
+    fill_template(options, "prefix", &format!("{sink}:{{table}}:"), name)
+}
+
 impl Command {
     pub fn new(name: &'static str, key: impl Into<Vec<u8>>, arguments: Vec<String>) -> Self {
         Self { name, key: key.into(), arguments }
@@ -43,7 +59,7 @@ impl Layout {
         let options = &spec.options;
         let (option, default, others, other_mode) = match spec.mode {
             SinkMode::Upsert => ("prefix", format!("{}:", spec.name), &["stream", "stream_length_max"][..], "append"),
-            SinkMode::Append => ("stream", spec.name.clone(), &["prefix"][..], "upsert"),
+            SinkMode::Append => ("stream", spec.name.clone(), &["prefix", "ttl"][..], "upsert"),
         };
         if let Some(other) = others.iter().find(|other| options.get(other).is_some()) {
             return Err(TargetError::Invalid(format!("the option {other} needs mode = '{other_mode}'")));
@@ -59,6 +75,12 @@ impl Layout {
             )));
         }
 
+        let ttl = options.duration("ttl")?;
+        if ttl.is_some_and(|ttl| ttl.is_zero()) {
+            return Err(TargetError::invalid("the option ttl must be above zero; without it, keys do not expire"));
+        }
+        let ttl_ms = ttl.map(|ttl| ttl.as_millis().to_string());
+
         let is_json = options.choice("format", &["json", "hash"])? == "json";
         let mut entry_head = Vec::new();
         if let Some(length) = options.parsed::<std::num::NonZeroU32>("stream_length_max")? {
@@ -66,7 +88,7 @@ impl Layout {
         }
         entry_head.push("*".to_owned());
         entry_head.extend(is_json.then(|| "row".to_owned()));
-        Ok(Self { mode: spec.mode, name, key: spec.key.clone(), is_json, entry_head })
+        Ok(Self { mode: spec.mode, name, ttl_ms, key: spec.key.clone(), is_json, entry_head })
     }
 
     /// The slots of a cluster in which the keys can be.
@@ -95,6 +117,7 @@ impl Layout {
         match self.mode {
             SinkMode::Append => &["XADD"],
             SinkMode::Upsert if self.is_json => &["SET", "DEL", "GET"],
+            SinkMode::Upsert if self.ttl_ms.is_some() => &["HSET", "DEL", "HGETALL", "PEXPIRE"],
             SinkMode::Upsert => &["HSET", "DEL", "HGETALL"],
         }
     }
@@ -113,10 +136,17 @@ impl Layout {
                 (Ok(key), Ok(value)) if self.mode == SinkMode::Append => {
                     commands.push(Command::new("XADD", key, self.entry_head.iter().cloned().chain(value).collect()));
                 }
-                (Ok(key), Ok(value)) if self.is_json => commands.push(Command::new("SET", key, value)),
+                (Ok(key), Ok(mut arguments)) if self.is_json => {
+                    if let Some(ttl_ms) = &self.ttl_ms {
+                        arguments.extend(["PX".to_owned(), ttl_ms.clone()]);
+                    }
+                    commands.push(Command::new("SET", key, arguments));
+                }
                 // The delete removes the fields that have become NULL.
                 (Ok(key), Ok(value)) => {
-                    commands.extend([Command::new("DEL", key.clone(), Vec::new()), Command::new("HSET", key, value)]);
+                    commands.push(Command::new("DEL", key.clone(), Vec::new()));
+                    commands.push(Command::new("HSET", key.clone(), value));
+                    commands.extend(self.ttl_ms.clone().map(|ttl_ms| Command::new("PEXPIRE", key, vec![ttl_ms])));
                 }
             }
         }

@@ -4,7 +4,7 @@ local owner, stored_epoch, writes = unpack(redis.call('HMGET', state, 'sink', 'e
 
 -- Takes a key and the commands that will be used for it. Returns the owner. Redis 6 cannot check rights in advance.
 if operation == 'check' then
-    local arguments = {SET = {'v'}, HSET = {'f', 'v'}, XADD = {'*', 'f', 'v'}}
+    local arguments = {SET = {'v'}, HSET = {'f', 'v'}, PEXPIRE = {'1'}, XADD = {'*', 'f', 'v'}}
     for at = 4, #ARGV do
         if redis.acl_check_cmd and not redis.acl_check_cmd(ARGV[at], ARGV[3], unpack(arguments[ARGV[at]] or {})) then
             return redis.error_reply('NOPERM the user may not run ' .. ARGV[at] .. ' on ' .. ARGV[3] .. '; grant it with ACL SETUSER')

@@ -1,6 +1,8 @@
 //! A name that a connection allows cannot stand for another target.
 
-use super::{check_path, files_below, postgres_table, qualified_table};
+use daybook_sink_target::{SinkTableName, TargetOptions};
+
+use super::{check_path, files_below, fill_template, postgres_table, qualified_table};
 
 #[test]
 fn a_table_has_the_name_that_postgresql_gives_it() {
@@ -35,4 +37,18 @@ fn a_path_cannot_leave_its_directory() {
         assert!(check_path("path", path).is_err(), "{path}");
         assert!(files_below("path", path).is_err(), "{path}");
     }
+}
+
+#[test]
+fn the_name_of_a_table_cannot_leave_its_template() {
+    let filled = |template: &str, schema: &str, table: &str| {
+        let mut options = TargetOptions::from_iter([("path", template)]);
+        let name = SinkTableName { schema: schema.to_owned(), table: table.to_owned() };
+        fill_template(&mut options, "path", "", &name).map(|()| options.0["path"].clone())
+    };
+
+    assert_eq!(filled("a/{schema}/{table}", "public", "Order_2").unwrap(), "a/public/Order_2");
+    assert_eq!(filled("a/{schema}/{table}", "..", "b/*:é").unwrap(), "a/_2e_2e/b_2f_2a_3a_c3_a9");
+    assert_eq!(filled("{{schema}}:{{table}}:", "table", "schema").unwrap(), "{table}:{schema}:");
+    assert!(filled("a/{schema}", "public", "orders").is_err());
 }

@@ -1,5 +1,12 @@
 //! Signs and sends requests as in Standard Webhooks 1.0, and interprets the answers.
+//!
+//! The status 500 can mean a fault of one row, or an outage. Such rows are parked while the receiver accepts others. If
+//! too many fail without an accepted row between them, it is an outage (decision 201).
 
+use std::num::NonZeroU8;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, UNIX_EPOCH};
 
 use aws_lc_rs::hmac;
@@ -9,9 +16,11 @@ use bytes::Bytes;
 use daybook_sink_target::{TargetError, TargetOptions};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Client, Response, Url};
+use uuid::Uuid;
 
 /// The minimum of the specification.
 const SECRET_BYTES_MIN: usize = 24;
+const DEFAULT_CONCURRENCY: usize = 8;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pauses between the attempts for one message. Without them, a receiver that fails one request in a hundred would
 /// rarely complete a batch, and never a load.
@@ -19,8 +28,17 @@ const PAUSES_MS: [u64; 4] = [50, 250, 1000, 3000];
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// How much of a refusal is stored with the parked row.
 const REASON_BYTES_MAX: usize = 500;
+/// How many rows can be parked for the status 500 after an accepted row, besides those that were being sent with it.
+const FAILED_ROWS_MAX: usize = 8;
+/// The same before the first accepted row. It is low because a sink connects repeatedly during an outage.
+const FIRST_FAILED_ROWS_MAX: usize = 1;
 
+/// Clones share their connections, and their count of failed rows.
+#[derive(Clone)]
 pub(super) struct Endpoint {
+    pub concurrency: usize,
+    /// How many more rows can be parked for the status 500.
+    failed_rows_left: Arc<AtomicUsize>,
     client: Client,
     url: Url,
     /// Several while a secret is being replaced.
@@ -30,19 +48,38 @@ pub(super) struct Endpoint {
 }
 
 pub(super) struct Message {
-    pub id: String,
-    pub body: Bytes,
+    id: String,
+    body: Bytes,
+}
+
+/// An answer that can depend on the message.
+enum Answer {
+    Accepted,
+    Refused(String),
+    /// The status 500, with the reason.
+    Failed(String),
+}
+
+impl Message {
+    /// Each of `fields` starts with a comma. The name of a sink needs no escapes.
+    pub fn new(id: Uuid, event_type: &str, sink: &str, fields: &str) -> Self {
+        let body = format!(r#"{{"type":"{event_type}","sink":"{sink}"{fields}}}"#);
+        Self { id: format!("msg_{}", id.simple()), body: body.into() }
+    }
+}
+
+impl Answer {
+    /// For a message without a row. A receiver may refuse the types that it does not know.
+    fn check_available(self) -> Result<(), TargetError> {
+        if matches!(self, Self::Failed(_)) { Err(outage()) } else { Ok(()) }
+    }
 }
 
 impl Endpoint {
     pub fn new(options: &TargetOptions) -> Result<Self, TargetError> {
         let url = Url::parse(options.required("url")?).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-        let mut url = url
+        let url = url
             .ok_or_else(|| TargetError::invalid("the option url must be a URL that starts with https:// or http://"))?;
-        if let Some(path) = path_in(options)? {
-            let whole = format!("{}/{path}", url.path().trim_end_matches('/'));
-            url.set_path(&whole);
-        }
 
         let keys: Option<Vec<_>> = options.required("secret")?.split_whitespace().map(key_of).collect();
         let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
@@ -52,28 +89,66 @@ impl Endpoint {
             ))
         })?;
 
-        let timeout = options.duration("timeout")?.unwrap_or(DEFAULT_TIMEOUT);
-        let authorization = options.get("authorization").map(str::to_owned);
-        Ok(Self { client: options.http_client()?, url, keys, authorization, timeout })
+        let concurrency = options.parsed::<NonZeroU8>("concurrency")?;
+        Ok(Self {
+            concurrency: concurrency.map_or(DEFAULT_CONCURRENCY, |count| count.get().into()),
+            failed_rows_left: Arc::new(AtomicUsize::new(FIRST_FAILED_ROWS_MAX)),
+            client: options.http_client()?,
+            url,
+            keys,
+            authorization: options.get("authorization").map(str::to_owned),
+            timeout: options.duration("timeout")?.unwrap_or(DEFAULT_TIMEOUT),
+        })
     }
 
-    /// Like [`Self::send`], with a few more attempts after a temporary failure.
-    pub async fn deliver(&self, message: &Message) -> Result<Option<String>, TargetError> {
+    /// A clone whose URL ends with the option `path`.
+    pub fn with_path(&self, options: &TargetOptions) -> Result<Self, TargetError> {
+        let mut endpoint = self.clone();
+        if let Some(path) = path_in(options)? {
+            endpoint.url.set_path(&format!("{}/{path}", self.url.path().trim_end_matches('/')));
+        }
+        Ok(endpoint)
+    }
+
+    pub async fn ping(&self, message: &Message) -> Result<(), TargetError> {
+        answer_in(self.post(message).await).await?.check_available()
+    }
+
+    /// Sends a message that has no row, and so cannot be parked.
+    pub async fn deliver_notice(&self, message: &Message) -> Result<(), TargetError> {
+        self.deliver(message, false).await?.check_available()
+    }
+
+    /// Returns the reason if the row must be parked.
+    pub async fn deliver_row(&self, message: &Message, is_parked: bool) -> Result<Option<String>, TargetError> {
+        match self.deliver(message, is_parked).await? {
+            Answer::Accepted => {
+                self.failed_rows_left.store(self.concurrency + FAILED_ROWS_MAX, Relaxed);
+                Ok(None)
+            }
+            Answer::Refused(reason) => Ok(Some(reason)),
+            Answer::Failed(reason) if is_parked => Ok(Some(reason)),
+            Answer::Failed(reason) => {
+                let counted = self.failed_rows_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+                if counted.is_ok() { Ok(Some(reason)) } else { Err(outage()) }
+            }
+        }
+    }
+
+    /// Makes a few more attempts after a failure. A parked row that fails again gets none, because they delay other rows.
+    async fn deliver(&self, message: &Message, is_parked: bool) -> Result<Answer, TargetError> {
         for pause in PAUSES_MS.map(Duration::from_millis) {
             let response = self.post(message).await;
             let requested = response.as_ref().ok().and_then(retry_after).unwrap_or_default();
 
-            match outcome(response).await {
-                Err(TargetError::Unavailable(_)) => tokio::time::sleep(requested.clamp(pause, RETRY_AFTER_MAX)).await,
+            match answer_in(response).await {
+                Ok(Answer::Failed(_)) if !is_parked => {}
+                Err(TargetError::Unavailable(_)) => {}
                 other => return other,
             }
+            tokio::time::sleep(requested.clamp(pause, RETRY_AFTER_MAX)).await;
         }
-        self.send(message).await
-    }
-
-    /// Returns the reason if the receiver refuses this message.
-    pub async fn send(&self, message: &Message) -> Result<Option<String>, TargetError> {
-        outcome(self.post(message).await).await
+        answer_in(self.post(message).await).await
     }
 
     async fn post(&self, Message { id, body }: &Message) -> reqwest::Result<Response> {
@@ -110,7 +185,12 @@ fn retry_after(response: &Response) -> Option<Duration> {
     response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
 }
 
-async fn outcome(response: reqwest::Result<Response>) -> Result<Option<String>, TargetError> {
+/// Omits the body of the answer, which can quote a row.
+fn outage() -> TargetError {
+    TargetError::unavailable("the receiver answered 500 Internal Server Error")
+}
+
+async fn answer_in(response: reqwest::Result<Response>) -> Result<Answer, TargetError> {
     // The connection is used again only if the body was read.
     let (mut response, mut body) = (response?, Vec::new());
     while body.len() < REASON_BYTES_MAX
@@ -120,10 +200,12 @@ async fn outcome(response: reqwest::Result<Response>) -> Result<Option<String>, 
     }
 
     let answered = format!("the receiver answered {}", response.status());
+    let reason = || format!("{answered}: {}", String::from_utf8_lossy(&body));
     match response.status().as_u16() {
-        200..300 => Ok(None),
-        400 | 413 | 422 => Ok(Some(format!("{answered}: {}", String::from_utf8_lossy(&body)))),
-        408 | 409 | 425 | 429 | 500.. => Err(TargetError::Unavailable(answered)),
+        200..300 => Ok(Answer::Accepted),
+        400 | 413 | 422 => Ok(Answer::Refused(reason())),
+        500 => Ok(Answer::Failed(reason())),
+        408 | 409 | 425 | 429 | 501.. => Err(TargetError::Unavailable(answered)),
         401 | 403 => Err(TargetError::Invalid(format!("{answered}; check the options secret and authorization"))),
         _ => Err(TargetError::Invalid(format!("{answered}; check the option url"))),
     }
