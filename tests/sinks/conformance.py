@@ -35,7 +35,9 @@ class Test:
                 for name in dir(target):
                     if name.startswith("check_"):
                         self.run_scenario(name.removeprefix("check_"), getattr(target, name), [target], 1)
-            for name, (function, needs, members) in scenarios.items():
+            for name, (function, needs, members, long_only) in scenarios.items():
+                if long_only and not (self.options.long or self.options.scenario):
+                    continue
                 self.run_scenario(name, function, [target for target in self.all_targets if not needs or getattr(target, needs)], members)
             if self.daybook:
                 self.daybook.cluster.stop()
@@ -46,6 +48,8 @@ class Test:
     def run_scenario(self, name, function, targets, members):
         if not (self.options.long or self.options.only):
             targets = [target for target in targets if name in (target.short_scenarios or [name])]
+        if not (self.options.long or self.options.scenario):
+            targets = [target for target in targets if name not in target.long_scenarios]
         if not targets or name not in (self.options.scenario or [name]):
             return
         self.scenario, self.targets, self.sinks, begin = name, targets, [], time.monotonic()
@@ -172,8 +176,14 @@ class Sink:
     def create(self, **replaced):
         mode = {"mode": "upsert", "key": ", ".join(self.key)} if self.key else {"mode": "append"}
         mode |= self.target.options_of_mode(self.name, self.key)
+        source = self.table.view if self.key else self.table.name
+        if self.columns() != self.table.columns:
+            source = f"(SELECT {', '.join(self.columns())} FROM {source})"
+        self.create_from(source, mode | self.target.options(self.name) | replaced)
+
+    def create_from(self, source, options):
         listed = []
-        for option, value in (mode | self.target.options(self.name) | replaced).items():
+        for option, value in options.items():
             if isinstance(value, Secret):
                 path = self.test.secrets / f"{self.name}.{option}"
                 path.write_text(value)
@@ -181,9 +191,6 @@ class Sink:
             if value is not None:
                 listed.append("{} = '{}'".format(option, str(value).replace("'", "''")))
 
-        source = self.table.view if self.key else self.table.name
-        if self.columns() != self.table.columns:
-            source = f"(SELECT {', '.join(self.columns())} FROM {source})"
         self.daybook.flush()
         self.daybook.sql(f"CREATE SINK {self.name} FROM {source} INTO {self.target.kind} ({', '.join(listed)})")
 

@@ -56,12 +56,12 @@ class ControlChecks:
         with self.answering(lambda id, event: 422 if event.get("key") in ({"id": 1}, {"id": 2}) else 200):
             sink = test.sink(self, table)
             assert run("wait", sink.name)["parked_rows"] == 2
-        assert [(row["name"], row["parked_rows"]) for row in run("list")] == [(sink.name, 2)]
-        assert "422" in daybook.command("sink", "parked", sink.name).stdout
-        assert f'daybook_sink_parked_rows{{sink="{sink.name}"}} 2' in daybook.member.get("/metrics")
+            assert [(row["name"], row["parked_rows"]) for row in run("list")] == [(sink.name, 2)]
+            assert "422" in daybook.command("sink", "parked", sink.name).stdout
+            assert f'daybook_sink_parked_rows{{sink="{sink.name}"}} 2' in daybook.member.get("/metrics")
 
-        ids = {json.loads(row["data"])["id"]: row["id"] for row in run("parked", sink.name)}
-        assert run("skip", sink.name, str(ids[1])) == {"skipped": 1} and run("retry", sink.name) == {"retrying": 1}
+            ids = {json.loads(row["data"])["id"]: row["id"] for row in run("parked", sink.name)}
+            assert run("skip", sink.name, str(ids[1])) == {"skipped": 1} and run("retry", sink.name) == {"retrying": 1}
         wait_until(sink.parked, lambda: not sink.parked())
         assert sorted(row["id"] for row in self.rows(sink.name, ["id"])) == [2, 3]
 

@@ -15,9 +15,9 @@ from values import COLUMNS, EXTREMES, differences
 SCENARIOS = {}
 
 
-def scenario(needs=None, members=1):
+def scenario(needs=None, members=1, long_only=False):
     """Registers a scenario for the targets whose attribute `needs` is true."""
-    return lambda function: SCENARIOS.setdefault(function.__name__, (function, needs, members))
+    return lambda function: SCENARIOS.setdefault(function.__name__, (function, needs, members, long_only))
 
 
 @scenario()
@@ -159,7 +159,7 @@ def load_with_parked_row(test):
             sink.wait()
             found = differences(earlier, sink.target.rows(sink.name, sink.key), sink.columns())
             assert not found and len(sink.parked()) == 1, (found, sink.parked())
-        assert not sink.target.verifies or sink.verify()
+        assert not sink.target.verifies or not sink.verify(), "a parked row is a difference"
 
         sink.table.fill([1])
         sink.compare()

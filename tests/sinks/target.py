@@ -1,5 +1,7 @@
 """What the conformance test needs from a target. Each file in targets/ defines one subclass of Target, or several."""
 
+import re
+
 from harness import Server
 
 
@@ -25,12 +27,20 @@ class Target(Adapter):
     kind = None
     # If set, only the long form runs the scenarios other than these.
     short_scenarios = None
+    # Its own scenarios that only the long form runs, unless --scenario selects them.
+    long_scenarios = ()
     # The modes that it supports.
     upserts = appends = True
     # Whether `daybook sink verify` supports it. Then it also has `damage`, `erase` and `disown`.
     verifies = False
     # Whether it removes the rows that a restore of Daybook has lost.
     removes_stale_rows = True
+    # Whether a sink with several tables needs {table} in the name of its target.
+    has_templates = True
+    # Whether it takes part in the scenario `continued_load`.
+    continues_loads = True
+    # Whether it is the PostgreSQL server in which replica.Replica creates its databases.
+    replicates = False
     # The columns of values.COLUMNS whose types it does not accept.
     unsupported = ()
     # The rows of values.EXTREMES that it parks. All others must arrive unchanged.
@@ -52,6 +62,16 @@ class Target(Adapter):
         A value is a Python object, or its form in JSON or text; see values.normalized. A missing column is NULL.
         """
         raise NotImplementedError
+
+    def options_of_group(self, sink):
+        """The options of a sink with several tables."""
+        template = f"{sink}_{{table}}"
+        return self.options(template) | self.options_of_mode(template, ["id"])
+
+    def rows_in_group(self, sink, table, key):
+        """Like `rows`, for one table of such a sink."""
+        escaped = re.sub(r"\W", lambda found: f"_{ord(found[0]):02x}", table)
+        return self.rows(f"{sink}_{escaped}", key)
 
     def damage(self, table):
         """Removes the row with id 1, sets `n` to -1 in the row with id 2, and adds a row with id -5."""

@@ -7,6 +7,7 @@ import os
 import confluent_kafka
 import harness
 from confluent_kafka import TopicPartition, admin
+from conformance import Sink
 from harness import WAIT_SECONDS_MAX, free_port, wait_until
 from target import Secret, Target
 
@@ -97,6 +98,27 @@ class KafkaCluster(Target):
         test.daybook.sql(f"CREATE SINK copies FROM TOPIC {topic} INTO KAFKA ({options}); WAIT FOR SINK copies TIMEOUT 120000; DROP SINK copies")
         found = [(record.partition(), record.timestamp()[1], record.key(), record.value(), record.headers()) for record in self.records(topic)]
         assert sorted(found, key=lambda record: record[0]) == sent, found
+
+    def check_shared_transaction(self, test):
+        """All topics have one producer, which a new owner of one of them stops."""
+        tables = [test.table(), test.table()]
+        tables[0].fill([1])
+        group = Sink(test, self, None, [], "joint")
+        group.create_from(f"({tables[0].view}, {tables[1].view})", self.options_of_group("joint"))
+        group.wait()
+        test.daybook.sql("DROP SINK joint")
+        positions = [self.records(f"joint_{table.view}-daybook-position")[-1] for table in tables]
+        [id] = {json.loads(position.value())["transactional_id"] for position in positions}
+
+        earlier = self.client(confluent_kafka.Producer, transactional_id=id)
+        earlier.init_transactions(WAIT_SECONDS_MAX)
+        successor = test.sink(self, tables[0], name=f"joint_{tables[0].view}", overwrite="true")
+        successor.wait()
+        with contextlib.suppress(confluent_kafka.KafkaException, SystemError):
+            earlier.begin_transaction()
+            earlier.produce(successor.name, '{"id":-1}', '{"id":-1}')
+            earlier.commit_transaction(WAIT_SECONDS_MAX)
+        successor.compare()
 
     def check_large_record(self, test):
         """Only the record that exceeds the limit of the topic is parked."""

@@ -4,12 +4,14 @@ import contextlib
 import json
 
 import redis
+from conformance import Sink
+from control import refuses
 from harness import free_port, wait_until
 from harness.install import conda
 from target import Secret, Target
 
 # The rights that docs/sinks/redis.md lists.
-RIGHTS = "~app:* ~daybook:sink:* +evalsha +script|load +cluster|slots +select +scan +get +set +del +hset +hmget +hgetall +hincrby +xadd +xlen"
+RIGHTS = "~app:* ~daybook:sink:* +evalsha +script|load +cluster|slots +select +scan +get +set +del +hset +hmget +hgetall +hincrby +xadd +xlen +pexpire"
 
 
 class Valkey(Target):
@@ -117,6 +119,35 @@ class Valkey(Target):
         wait_until(first.status, lambda: "overlaps" in (first.status()["last_error"] or ""))
         assert self.command("EXISTS", "app:{user}:stats:1")
 
+    def check_prefix_without_separator(self, test):
+        """The prefix of the table a would include the keys of the table ab."""
+        sink = Sink(test, self, None, [], "unseparated")
+        source = f"({test.table().view}, {test.table().view})"
+        refuses(lambda prefix: sink.create_from(source, self.options(None) | {"prefix": prefix}), "app:{table}_", "separator")
+
+    def check_expiry(self, test):
+        """A new ttl reaches unchanged keys. An expired key is not a difference, and returns only when its row changes."""
+        def lifetimes():
+            sink.wait()
+            return self.for_keys("app:{expiring}:*", "TTL")
+
+        table = test.table()
+        table.fill([1, 2])
+        sink = test.sink(self, table, prefix="app:{expiring}:")
+        assert lifetimes() == [-1, -1]
+        sink.alter("SET (ttl = '1 day')")
+        assert [3600 < seconds <= 86400 for seconds in lifetimes()] == [True, True]
+
+        self.command("PEXPIRE", "app:{expiring}:1", 0)
+        sink.alter("PAUSE")
+        sink.alter("RESUME")
+        assert len(lifetimes()) == 1 and sink.verify()
+        table.fill([1])
+        assert [seconds > 0 for seconds in lifetimes()] == [True, True]
+
+        sink.alter("RESET (ttl)")
+        assert lifetimes() == [-1, -1]
+
     def check_fencing(self, test):
         """A writer whose epoch is too low must claim again. With a hash tag, a cluster has only one state key too."""
         table = test.table()
@@ -166,7 +197,7 @@ class Valkey(Target):
 class ValkeyCluster(Valkey):
     name, format, size = "valkey-cluster", "hash", 2
     # In a development build, it is expensive to claim all slots.
-    short_scenarios = ("fencing", "older_snapshot", "types", "verify")
+    short_scenarios = ("expiry", "fencing", "older_snapshot", "types", "verify")
 
     def start(self):
         is_new = not (self.directory / f"{self.port}.nodes").exists()

@@ -19,11 +19,16 @@ from side_effects import GuideChecks
 from target import Secret, Target
 
 BODY_BYTES_MAX = 500_000
+BATCH_ROWS = 256
 
 
 class Webhook(ControlChecks, GuideChecks, Target):
     name = kind = "webhook"
     parks = ("large_text",)
+    long_scenarios = ("interrupted_load",)
+    has_templates = False
+    # This receiver is too slow for that scenario. check_interrupted_load replaces it.
+    continues_loads = False
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
@@ -51,8 +56,17 @@ class Webhook(ControlChecks, GuideChecks, Target):
         return {"url": f"https://127.0.0.1:{self.port}/{table}", "secret": Secret(self.secret), "authorization": Secret("Bearer sesame"),
                 "tls_ca_file": "ca.pem"}
 
+    def options_of_group(self, sink):
+        return self.options(sink)
+
+    def events(self, sink):
+        return [event for event in list(self.accepted[f"/{sink}"].values()) if event["type"] != "sink.ping"]
+
     def rows(self, table, key):
-        events = list(self.accepted[f"/{table}"].values())
+        return self.rows_in_group(table, None, key)
+
+    def rows_in_group(self, sink, table, key):
+        events = [event for event in self.events(sink) if event.get("table") == table]
         if not key:
             return [event["data"] for event in events if event["type"] == "row.appended"]
 
@@ -152,6 +166,72 @@ class Webhook(ControlChecks, GuideChecks, Target):
             test.daybook.flush()
             test.daybook.member.kill()
         test.daybook.cluster.settle()
+        sink.compare()
+
+    def check_failing_rows(self, test):
+        """Rows that always get 500 are parked, and no other row is repeated. Their retries do not stop a new connection."""
+        def answer(id, event):
+            key = event.get("key", {}).get("id")
+            attempts[key] += 1
+            return 500 if key in (1, 2, 3) else 200
+
+        attempts = collections.Counter()
+        table = test.table()
+        table.fill(range(20))
+        with self.answering(answer):
+            sink = test.sink(self, table)
+            sink.parked_ids = {1, 2, 3}
+            sink.compare()
+            assert {key for key in range(20) if attempts[key] != 1} == sink.parked_ids, attempts
+
+            attempts.clear()
+            sink.alter("SET (concurrency = 2)")
+            sink.alter("RETRY ALL")
+            wait_until("a retry", lambda: attempts[1])
+            sink.compare()
+
+        wait_until(sink.parked, lambda: not sink.parked())
+        sink.parked_ids = set()
+        sink.compare()
+
+    def check_interrupted_load(self, test):
+        """An outage with the status 500 parks few rows. After a kill, the load continues with its second batch."""
+        def answer(id, event):
+            return 500 if "data" in event and len(self.events("interrupted")) >= BATCH_ROWS else 200
+
+        table = test.table()
+        table.fill(range(BATCH_ROWS + 100))
+        with self.answering(answer):
+            sink = test.sink(self, table, name="interrupted", concurrency=32)
+            wait_until(sink.status, lambda: "500" in (sink.status()["last_error"] or ""))
+            assert not sink.parked()
+            test.daybook.member.kill()
+        test.daybook.cluster.settle()
+        sink.compare()
+        assert sum("data" in event for event in self.events(sink.name)) == BATCH_ROWS + 100
+
+    def check_only_changes(self, test):
+        """Without a load, existing rows are sent only by RELOAD. With changes = 'all', no value of a key is left out."""
+        table = test.table()
+        appended = test.table(upserts=False)
+        table.fill([1])
+        appended.fill([1])
+        sink = test.sink(self, table, load="false", changes="all")
+        appends = test.sink(self, appended, load="false")
+        appended.fill([2])
+        appends.wait()
+        assert [row["id"] for row in self.rows(appends.name, [])] == [2]
+
+        sink.wait()
+        sink.alter("PAUSE")
+        for n in (5, 6, None, 5):
+            table.delete(2) if n is None else table.put(2, n=n)
+            test.daybook.flush()
+        sink.alter("RESUME")
+        sink.wait()
+        assert [event.get("data", {}).get("n") for event in self.events(sink.name)] == [5, 6, None, 5], self.events(sink.name)
+
+        sink.alter("RELOAD")
         sink.compare()
 
     def answering(self, answer):
