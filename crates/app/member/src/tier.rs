@@ -10,11 +10,21 @@ use daybook_tier::{Tier, TierDirectory, TierOptions};
 use daybook_types::ShardId;
 
 pub fn tier_options(settings: &TierSettings) -> TierOptions {
-    let TierSettings { url, endpoint, region, access_key_id, secret_access_key, encryption, kms_key_id, .. } =
-        settings.clone();
+    let bucket = BucketOptions {
+        endpoint: settings.endpoint.clone(),
+        region: settings.region.clone(),
+        access_key_id: settings.access_key_id.clone(),
+        secret_access_key: settings.secret_access_key.clone(),
+        encryption: settings.encryption,
+        kms_key_id: settings.kms_key_id.clone(),
+        google_credentials_file: settings.google_credentials_file.clone(),
+        azure_account: settings.azure_account.clone(),
+        azure_account_key: settings.azure_account_key.clone(),
+        ..BucketOptions::default()
+    };
     TierOptions {
-        url,
-        bucket: BucketOptions { endpoint, region, access_key_id, secret_access_key, encryption, kms_key_id },
+        url: settings.url.clone(),
+        bucket,
         local_bytes_max: settings.local_bytes_max.0,
         cache_bytes_max: settings.cache_bytes_max.0,
         share: Default::default(),

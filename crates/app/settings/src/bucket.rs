@@ -1,14 +1,16 @@
 //! The values of the section `[tier]`. They become parts of HTTP requests, so their characters are restricted.
 
+use daybook_bucket::Provider;
 pub use daybook_bucket::{BucketUrl, Encryption, Endpoint, SigningText};
 
 use crate::value::{Address, SettingValue};
 
 impl SettingValue for BucketUrl {
     fn read(text: &str) -> Option<Self> {
-        let path = text.strip_prefix("s3://")?.trim_end_matches('/');
+        let (provider, path) = Provider::of_url(text)?;
+        let path = path.trim_end_matches('/');
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
-        path.split('/').all(is_name).then(|| Self { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
+        path.split('/').all(is_name).then(|| Self { provider, bucket: bucket.to_owned(), prefix: prefix.to_owned() })
     }
 
     fn print(&self) -> String {
@@ -16,7 +18,8 @@ impl SettingValue for BucketUrl {
     }
 
     fn accepted() -> String {
-        "s3://BUCKET or s3://BUCKET/PREFIX, with letters, digits, dots, hyphens and underscores".to_owned()
+        "s3://BUCKET[/PREFIX] or the same with gs:// or az://, with letters, digits, dots, hyphens and underscores"
+            .to_owned()
     }
 }
 

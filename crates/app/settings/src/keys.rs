@@ -303,9 +303,9 @@ settings! {
 
     /// Object storage for closed segments, restore points and the log.
     tier: TierSettings {
-        /// An existing S3 bucket and an optional prefix; the same on all members. If empty, everything is stored locally.
+        /// An existing bucket and an optional prefix; the same on all members. If empty, everything is stored locally.
         url: Option<BucketUrl> = "";
-        /// URL of a server other than Amazon S3.
+        /// URL of a server other than that of Amazon, Google or Azure.
         endpoint: Option<Endpoint> = "";
         /// Region of the bucket. If empty, AWS_REGION or us-east-1 is used.
         region: Option<SigningText> = "";
@@ -317,6 +317,12 @@ settings! {
         encryption: Option<Encryption> = "";
         /// Id or ARN of the key for aws:kms and aws:kms:dsse. If empty, the default key of the account is used.
         kms_key_id: Option<SigningText> = "";
+        /// For gs://, the JSON key of a service account. If empty, GOOGLE_ variables or the account of the machine are used.
+        google_credentials_file: Option<PathBuf> = "";
+        /// For az://, the storage account. If empty, AZURE_STORAGE_ACCOUNT_NAME is used.
+        azure_account: Option<SigningText> = "";
+        /// The key of tier.azure_account. If empty, AZURE_ variables or the identity of the machine are used.
+        azure_account_key: Option<SigningText> = "";
         /// Bytes of closed segments on the local disk, above which the oldest are kept only in the bucket.
         local_bytes_max: ByteSize = "10GiB" in 0 ..= 1125899906842624;
         /// Disk space for data that was read from the bucket.
@@ -459,8 +465,8 @@ settings! {
     sinks: SinkSettings for sql_process {
         /// Directory of the local files of sinks, of COPY TO, and of functions such as read_parquet. Empty: no file is allowed.
         directory: Option<PathBuf> = "";
-        /// Whether a sink without an access key uses this server's AWS role or AWS_ variables for S3, and a source or
-        /// sink for RDS. Every user who may create a sink can then write to the buckets and databases of that role.
+        /// Whether a sink without credentials uses this server's identity at AWS, Google Cloud or Azure, and a source
+        /// does for RDS. Every user who may create a sink can then write to the buckets and databases of that identity.
         use_aws_role: bool = "false";
         /// Whether users other than administrators need a connection (CREATE CONNECTION) for a sink into another system.
         /// If not, every user who may create a sink can make the server send requests to any address.

@@ -1,12 +1,16 @@
-//! Requests to an S3 bucket. [`S3`] sends them, and [`Bucket`] is its blocking form for one directory of the tier.
+//! Requests to a bucket in S3, Google Cloud Storage or Azure. [`ObjectClient`] sends them, and [`Bucket`] is its
+//! blocking form for one directory of the tier.
 //!
 //! The requests of a [`Bucket`] run on a runtime of their own, so that signing and TLS do not delay clients.
 //!
-//! [`RdsSignIn`] uses the same credentials to sign in to a database.
+//! [`RdsSignIn`] uses the credentials of AWS to sign in to a database, and [`AwsSigner`] for the requests to a catalog.
 
+mod aws_signer;
+mod client;
+mod connect;
 mod options;
 mod rds_token;
-mod s3;
+mod sas_deletes;
 #[cfg(test)]
 mod tests;
 
@@ -21,9 +25,11 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-pub use crate::options::{BucketOptions, BucketUrl, Encryption, Endpoint, SigningText};
+pub use crate::aws_signer::AwsSigner;
+pub use crate::client::{ObjectClient, ObjectError, PART_BYTES};
+pub use crate::connect::Identity;
+pub use crate::options::{BucketOptions, BucketUrl, Encryption, Endpoint, Provider, SigningText};
 pub use crate::rds_token::{RdsError, RdsSignIn};
-pub use crate::s3::{PART_BYTES, S3, S3Error, S3Identity};
 
 const THREADS: usize = 2;
 /// Callers repeat their whole work, so a request is retried only briefly.
@@ -32,7 +38,7 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 /// Clones share the connections.
 #[derive(Clone)]
 pub struct Bucket {
-    s3: S3,
+    client: ObjectClient,
     url: BucketUrl,
     pub runtime: Handle,
     owner: Arc<RuntimeOwner>,
@@ -63,9 +69,9 @@ pub enum BucketError {
 impl Bucket {
     /// Sends no request.
     pub fn connect(url: &BucketUrl, options: &BucketOptions) -> Result<Self, ConnectError> {
-        let s3 = S3::connect(&url.bucket, options, S3Identity::Server, RETRY_TIME_MAX);
-        let S3(store) = s3.map_err(|cause| ConnectError::Options { url: url.clone(), cause })?;
-        Self::over(store, url.clone())
+        let client = ObjectClient::connect(url.provider, &url.bucket, options, Identity::Server, RETRY_TIME_MAX);
+        let client = client.map_err(|cause| ConnectError::Options { url: url.clone(), cause })?;
+        Self::over(client.store, url.clone())
     }
 
     /// Uses any store, for example one in memory.
@@ -73,7 +79,8 @@ impl Bucket {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("bucket").enable_all().build();
         let runtime = runtime.map_err(ConnectError::Threads)?;
         let handle = runtime.handle().clone();
-        Ok(Self { s3: S3(store), url, runtime: handle, owner: Arc::new(RuntimeOwner(Mutex::new(Some(runtime)))) })
+        let client = ObjectClient { store, provider: url.provider, sas_deletes: None };
+        Ok(Self { client, url, runtime: handle, owner: Arc::new(RuntimeOwner(Mutex::new(Some(runtime)))) })
     }
 
     pub fn url(&self) -> BucketUrl {
@@ -92,25 +99,26 @@ impl Bucket {
 
     pub fn put(&self, name: &str, bytes: Bytes) -> Result<(), BucketError> {
         let count = bytes.len() as u64;
-        self.request("put", name, |s3, path| async move { s3.put(&path, bytes).await })?;
+        self.request("put", name, |client, path| async move { client.put(&path, bytes).await })?;
         metrics::counter!("daybook_tier_uploaded_bytes_total").increment(count);
         Ok(())
     }
 
     /// An object above `bytes_max` is reported as damaged, and is not downloaded.
     pub fn get(&self, name: &str, bytes_max: u64) -> Result<Bytes, BucketError> {
-        let bytes = self.request("get", name, |s3, path| async move { s3.get(&path, None, bytes_max).await })?;
+        let bytes =
+            self.request("get", name, |client, path| async move { client.get(&path, None, bytes_max).await })?;
         metrics::counter!("daybook_tier_downloaded_bytes_total").increment(bytes.len() as u64);
         Ok(bytes)
     }
 
     /// The sorted names of the objects in `directory`, without the directory.
     pub fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
-        self.request("list", directory, |s3, path| async move { s3.list(&path, None).await })
+        self.request("list", directory, |client, path| async move { client.list(&path, None).await })
     }
 
     pub fn directories(&self) -> Result<Vec<String>, BucketError> {
-        self.request("list", "", |s3, path| async move { s3.directories(&path).await })
+        self.request("list", "", |client, path| async move { client.directories(&path).await })
     }
 
     /// Objects that do not exist are ignored.
@@ -118,7 +126,7 @@ impl Bucket {
         let paths: Vec<_> = names.into_iter().map(|name| self.path(&name)).collect();
         let count = paths.len() as u64;
         if count > 0 {
-            self.request("delete", "", |s3, _| async move { s3.delete(paths).await })?;
+            self.request("delete", "", |client, _| async move { client.delete(paths).await })?;
         }
         metrics::counter!("daybook_tier_deleted_objects_total").increment(count);
         Ok(())
@@ -133,22 +141,22 @@ impl Bucket {
         ObjectPath::from(format!("{}/{name}", self.url.prefix))
     }
 
-    fn request<T: Send + 'static, F: Future<Output = Result<T, S3Error>> + Send + 'static>(
+    fn request<T: Send + 'static, F: Future<Output = Result<T, ObjectError>> + Send + 'static>(
         &self,
         operation: &'static str,
         name: &str,
-        send: impl FnOnce(S3, ObjectPath) -> F,
+        send: impl FnOnce(ObjectClient, ObjectPath) -> F,
     ) -> Result<T, BucketError> {
-        let (request, (sender, answer)) = (send(self.s3.clone(), self.path(name)), mpsc::sync_channel(1));
+        let (request, (sender, answer)) = (send(self.client.clone(), self.path(name)), mpsc::sync_channel(1));
         self.runtime.spawn(async move { sender.send(request.await).is_ok() });
         metrics::counter!("daybook_tier_requests_total", "operation" => operation).increment(1);
         let url = || self.below(name).to_string();
         let cause = match answer.recv() {
             Ok(Ok(value)) => return Ok(value),
-            Ok(Err(S3Error::Missing(_))) if operation == "get" => {
+            Ok(Err(ObjectError::Missing(_))) if operation == "get" => {
                 return Err(BucketError::Missing { url: url() });
             }
-            Ok(Err(error @ S3Error::TooLarge(_))) => return Err(self.damaged(name, &error.to_string())),
+            Ok(Err(error @ ObjectError::TooLarge(_))) => return Err(self.damaged(name, &error.to_string())),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "it was cancelled".to_owned(),
         };

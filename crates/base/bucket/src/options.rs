@@ -1,10 +1,21 @@
 //! Where a bucket is, and how requests to it are signed.
 
 use std::fmt;
+use std::path::PathBuf;
 
-/// `s3://BUCKET[/PREFIX]`.
+/// The protocol of an object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Provider {
+    S3,
+    Google,
+    /// Its containers are called buckets here.
+    Azure,
+}
+
+/// `s3://BUCKET[/PREFIX]`, or the same with the scheme of another provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketUrl {
+    pub provider: Provider,
     pub bucket: String,
     /// Without a slash at either end; may be empty.
     pub prefix: String,
@@ -27,15 +38,53 @@ pub enum Encryption {
     KmsDualLayer,
 }
 
-/// Values that are `None` are taken from the `AWS_…` environment variables.
+/// For [`crate::Identity::Server`], values that are `None` are taken from the environment variables of the provider.
 #[derive(Clone, Debug, Default)]
 pub struct BucketOptions {
     pub endpoint: Option<Endpoint>,
     pub region: Option<SigningText>,
     pub access_key_id: Option<SigningText>,
     pub secret_access_key: Option<SigningText>,
+    pub session_token: Option<SigningText>,
     pub encryption: Option<Encryption>,
     pub kms_key_id: Option<SigningText>,
+    /// The JSON key of a service account.
+    pub google_credentials: Option<SigningText>,
+    /// A file with such a key. It is read only for [`crate::Identity::Server`].
+    pub google_credentials_file: Option<PathBuf>,
+    /// An access token of OAuth 2.
+    pub google_token: Option<SigningText>,
+    pub azure_account: Option<SigningText>,
+    pub azure_account_key: Option<SigningText>,
+    pub azure_sas_token: Option<SigningText>,
+}
+
+impl Provider {
+    pub const ALL: [Self; 3] = [Self::S3, Self::Google, Self::Azure];
+
+    /// The provider of a URL, and the text after its scheme.
+    pub fn of_url(url: &str) -> Option<(Self, &str)> {
+        Self::ALL.into_iter().find_map(|provider| Some((provider, url.strip_prefix(provider.scheme())?)))
+    }
+
+    pub fn scheme(self) -> &'static str {
+        match self {
+            Self::S3 => "s3://",
+            Self::Google => "gs://",
+            Self::Azure => "az://",
+        }
+    }
+}
+
+impl BucketOptions {
+    /// Whether a client needs no credentials of the server.
+    pub fn has_credentials(&self, provider: Provider) -> bool {
+        match provider {
+            Provider::S3 => self.access_key_id.is_some(),
+            Provider::Google => self.google_credentials.is_some() || self.google_token.is_some(),
+            Provider::Azure => self.azure_account_key.is_some() || self.azure_sas_token.is_some(),
+        }
+    }
 }
 
 impl Encryption {
@@ -54,7 +103,7 @@ impl Encryption {
 impl fmt::Display for BucketUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let separator = if self.prefix.is_empty() { "" } else { "/" };
-        write!(f, "s3://{}{separator}{}", self.bucket, self.prefix)
+        write!(f, "{}{}{separator}{}", self.provider.scheme(), self.bucket, self.prefix)
     }
 }
 

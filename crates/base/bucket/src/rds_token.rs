@@ -12,8 +12,8 @@ use chrono::{DateTime, Utc};
 use object_store::aws::AwsCredential;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::BucketOptions;
-use crate::s3::{describe, from_environment};
+use crate::aws_signer::server_credentials;
+use crate::client::describe;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The longest time that RDS accepts. It limits only the sign-in, so an open connection needs no new token.
@@ -101,10 +101,7 @@ fn region_of(host: &str) -> Option<&str> {
 
 async fn credentials_of_server(region: &str) -> Result<Arc<AwsCredential>, RdsError> {
     let failed = |error: object_store::Error| RdsError::Credentials(describe(&error));
-
-    // The library offers its credentials only through a client for a bucket. No request is sent to that bucket.
-    let builder = from_environment(&BucketOptions::default()).with_bucket_name("unused").with_region(region);
-    let provider = Arc::clone(builder.build().map_err(failed)?.credentials());
+    let provider = server_credentials(region).map_err(failed)?;
     provider.get_credential().await.map_err(failed)
 }
 

@@ -1,6 +1,6 @@
 //! The text of errors.
 
-use crate::s3::describe;
+use crate::client::describe;
 
 #[test]
 fn an_error_does_not_repeat_the_signed_request() {

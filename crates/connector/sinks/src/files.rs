@@ -1,4 +1,4 @@
-//! `INTO FILES`: Parquet or JSON Lines, in a local directory or in S3. See docs/sinks/files.md.
+//! `INTO FILES`: Parquet or JSON Lines, in a local directory or in a bucket. See docs/sinks/files.md.
 //!
 //! Files never change, so upserts are written as a log of changes. [`commits`] makes each row appear exactly once.
 
@@ -19,6 +19,7 @@ use daybook_value::{JsonRows, JsonStyle, Zone};
 
 use self::commits::Commits;
 use crate::lake::blocking::{self, BlockingTarget, Requests};
+use crate::lake::bucket::BucketName;
 use crate::lake::columns::{self, Refusals};
 use crate::lake::parquet_file::ParquetWriter;
 use crate::lake::partitioning::{self, Partition, Partitioning};
@@ -29,8 +30,16 @@ use crate::lake::{Result, scratch_failed, temporary_file};
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["files"],
     options: &["path", "format", "partition_by", "commit_interval", "overwrite"],
-    address_options: &["endpoint", "region", "access_key_id"],
-    secret_options: &["secret_access_key", "session_token"],
+    address_options: &["endpoint", "region", "access_key_id", "azure_account"],
+    secret_options: &[
+        "secret_access_key",
+        "session_token",
+        "google_credentials",
+        "google_token",
+        "azure_account_key",
+        "azure_sas_token",
+    ],
+    name_target: |options, _, table| crate::target_names::fill_template(options, "path", "", table),
     targets,
     connect: blocking::connect::<Files>,
 };
@@ -47,7 +56,7 @@ struct Files {
     schema: SchemaRef,
     is_json: bool,
     partitioning: Option<Partitioning>,
-    spool: Spool,
+    spool: Spool<Partition>,
     commits: Commits,
 }
 
@@ -62,6 +71,12 @@ impl BlockingTarget for Files {
         }
 
         let path = spec.options.required("path")?.trim_end_matches('/');
+        // Statements that write files recognize the path of a sink only in this form.
+        if BucketName::split(path).is_some_and(|(name, _)| name.azure_account.is_some()) {
+            return Err(TargetError::invalid(
+                "write the path as az://CONTAINER/PATH, and add the option azure_account",
+            ));
+        }
         let commits = Commits::open(Storage::connect(path, &spec, &spec.options, &requests)?, path)?;
         requests.wait(check_owner(&spec, path, commits.owner()?.as_deref(), async { Ok(false) }))??;
 
@@ -69,7 +84,7 @@ impl BlockingTarget for Files {
             schema: Arc::new(schema.finish()),
             is_json: spec.options.choice("format", &["parquet", "json"])? == "json",
             partitioning: Partitioning::of_option(&spec)?,
-            spool: Spool::new(&spec.scratch_directory)?,
+            spool: Spool::new(&spec)?,
             commits,
             spec,
         })
@@ -79,10 +94,11 @@ impl BlockingTarget for Files {
         self.commits.claim(&self.spec.owner(), epoch)
     }
 
-    fn begin_load(&mut self, version: WriteVersion) -> Result<()> {
+    fn begin_load(&mut self, version: WriteVersion) -> Result<bool> {
         let nulls = self.spec.schema.fields().iter().map(|field| new_null_array(field.data_type(), 1));
         let reset = self.changes(nulls.collect(), vec!["reset"], version)?;
-        self.push(&reset).map(drop)
+        self.push(&reset)?;
+        Ok(!self.commits.is_empty())
     }
 
     fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>> {
@@ -128,7 +144,7 @@ impl Files {
     }
 
     fn store_files(&mut self) -> Result<()> {
-        for partition in self.spool.partitions() {
+        for &partition in self.spool.partitions() {
             let directory = self.partitioning.as_ref().map(|by| by.directory(partition));
             let url = self.commits.add_file(directory, if self.is_json { "jsonl" } else { "parquet" });
             if self.is_json { self.store_json(partition, &url) } else { self.store_parquet(partition, &url) }?;
@@ -139,13 +155,13 @@ impl Files {
     fn store_parquet(&self, partition: Partition, url: &str) -> Result<()> {
         let mut writer = ParquetWriter::new(&columns::stored_schema(&self.schema)?, &self.spec.scratch_directory)?;
         writer.keep_types(&self.schema);
-        self.spool.batches(partition).try_for_each(|rows| writer.write(&rows?))?;
+        self.spool.batches(&partition).try_for_each(|rows| writer.write(&rows?))?;
         writer.store(&self.commits.storage, url).map(drop)
     }
 
     fn store_json(&self, partition: Partition, url: &str) -> Result<()> {
         let mut file = BufWriter::new(temporary_file(&self.spec.scratch_directory)?);
-        for lines in self.spool.batches(partition) {
+        for lines in self.spool.batches(&partition) {
             for line in lines?.column(0).as_string::<i64>().iter().flatten() {
                 writeln!(file, "{line}").map_err(scratch_failed)?;
             }

@@ -14,29 +14,37 @@ mod live_files;
 mod manifest;
 mod merge;
 mod metadata;
+mod partition;
 mod schema;
 mod snapshot;
 mod table;
 #[cfg(test)]
 mod tests;
+mod transform;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use daybook_sink_target::{
-    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, TargetError, TargetKind, TargetSpec, WriteVersion,
+    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, SinkTableName, TargetError, TargetKind, TargetOptions,
+    TargetSpec, WriteVersion,
 };
 
 use self::data_file::{DataFile, FileId};
 use self::deletes::Positions;
 use self::key_index::{KeyIndex, Location};
+use self::partition::{Partition, PartitionTerm};
 use self::snapshot::Change;
 use self::table::Table;
+use self::transform::Transform;
 use crate::lake::blocking::{self, BlockingTarget, Requests};
 use crate::lake::parquet_file::ParquetWriter;
-use crate::lake::partitioning::{self, Partition, Partitioning};
 use crate::lake::spool::Spool;
 use crate::lake::{Result, columns};
+use crate::target_names::fill_template;
+
+/// Each partition needs a file, whose description stays in memory until the commit.
+const COMMIT_PARTITIONS_MAX: usize = 10_000;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["iceberg"],
@@ -50,11 +58,32 @@ pub(crate) const KIND: TargetKind = TargetKind {
         "endpoint",
         "region",
         "access_key_id",
+        "azure_account",
+        "auth",
+        "signing_name",
     ],
-    secret_options: &["token", "client_secret", "secret_access_key", "session_token"],
+    secret_options: &[
+        "token",
+        "client_secret",
+        "secret_access_key",
+        "session_token",
+        "google_credentials",
+        "google_token",
+        "azure_account_key",
+        "azure_sas_token",
+    ],
+    name_target,
     targets,
     connect: blocking::connect::<Iceberg>,
 };
+
+fn name_target(options: &mut TargetOptions, _sink: &str, name: &SinkTableName) -> Result<()> {
+    fill_template(options, "table", "{schema}.{table}", name)?;
+    if options.get("location").is_some() {
+        fill_template(options, "location", "", name)?;
+    }
+    Ok(())
+}
 
 fn targets(spec: &TargetSpec) -> Result<Vec<String>> {
     // The catalog derives a path from the name.
@@ -68,18 +97,20 @@ fn targets(spec: &TargetSpec) -> Result<Vec<String>> {
 
 struct Iceberg {
     table: Table,
-    partitioning: Option<Partitioning>,
+    partitioning: Vec<PartitionTerm>,
     snapshot_retention: Option<Duration>,
     /// For upserts, from the first write.
     index: Option<KeyIndex>,
-    spool: Spool,
+    spool: Spool<Partition>,
     pending: Pending,
 }
 
 /// What the next commit contains.
 #[derive(Default)]
 struct Pending {
-    is_load: bool,
+    /// Whether the commit removes all earlier files.
+    is_replacing: bool,
+    partitions: BTreeSet<Partition>,
     /// The URL and the number of rows of each file in the spool.
     spooled: BTreeMap<Partition, (String, u64)>,
     stored: Vec<DataFile>,
@@ -91,7 +122,7 @@ struct Pending {
 impl BlockingTarget for Iceberg {
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self> {
         let snapshot_retention = spec.options.duration("snapshot_retention")?;
-        let spool = Spool::new(&spec.scratch_directory)?;
+        let spool = Spool::new(&spec)?;
         let table = Table::open(spec, requests)?;
 
         let partitioning = table.metadata.partitioning()?;
@@ -105,12 +136,16 @@ impl BlockingTarget for Iceberg {
         Ok(self.table.state.position.clone())
     }
 
-    fn begin_load(&mut self, version: WriteVersion) -> Result<()> {
+    fn begin_load(&mut self, version: WriteVersion) -> Result<bool> {
+        // Into an empty table, a load is a series of ordinary upserts.
+        self.table.refresh()?;
+        let is_replacing = !self.table.files.data.is_empty();
+
         self.spool.clear()?;
-        self.pending = Pending { is_load: true, ..Pending::default() };
+        self.pending = Pending { is_replacing, ..Pending::default() };
         self.table.state.load = version;
         self.index = None;
-        Ok(())
+        Ok(is_replacing)
     }
 
     fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>> {
@@ -118,10 +153,11 @@ impl BlockingTarget for Iceberg {
         let (rows, mut refusals) = columns::convert(&columns::without_deleted_values(batch, &self.table.spec.key)?)?;
         schema::refuse_nulls(&rows, &self.table.schema, &batch.deletes, &mut refusals);
 
-        let is_added = |row: usize| !batch.deletes[row] && !refusals.contains_key(&row);
         let mut locations = vec![None; rows.num_rows()];
-        for (partition, indexes) in partitioning::split(self.partitioning.as_ref(), &rows, is_added)? {
-            let (url, count) = self.pending.spooled.entry(partition).or_insert_with(|| (self.table.new_data_url(), 0));
+        for (partition, indexes) in partition::split(&self.partitioning, &rows, &batch.deletes, &mut refusals)? {
+            self.count_partition(&partition)?;
+            let (url, count) =
+                self.pending.spooled.entry(partition.clone()).or_insert_with(|| (self.table.new_data_url(), 0));
             let file = FileId::of(url);
             for (&row, position) in indexes.iter().zip(*count..) {
                 locations[row] = Some(Location { file, position });
@@ -161,9 +197,9 @@ impl BlockingTarget for Iceberg {
     fn commit(&mut self, position: &SinkPosition) -> Result<()> {
         self.store_files()?;
         self.table.state.position = Some(position.clone());
-        let Pending { is_load, stored, ids, deletes, .. } = std::mem::take(&mut self.pending);
+        let Pending { is_replacing, stored, ids, deletes, .. } = std::mem::take(&mut self.pending);
 
-        let removed = if is_load { self.table.files.all().map(DataFile::id).collect() } else { HashSet::new() };
+        let removed = if is_replacing { self.table.files.all().map(DataFile::id).collect() } else { HashSet::new() };
         let mut change = Change { added: stored, removed, keeps_rows: false };
         deletes::write_files(&mut self.table, deletes, &mut change)?;
         if change.added.is_empty() && change.removed.is_empty() {
@@ -181,11 +217,28 @@ impl BlockingTarget for Iceberg {
 
     fn check_idle(&mut self) -> Result<()> {
         self.refresh()?;
+        self.index.as_ref().map_or(Ok(()), KeyIndex::end_thread)?;
         expire::expire_snapshots(&mut self.table, self.snapshot_retention)
     }
 }
 
 impl Iceberg {
+    /// Fails if the table is partitioned by a column with too many values, such as its key.
+    fn count_partition(&mut self, partition: &Partition) -> Result<()> {
+        if self.partitioning.iter().all(|term| matches!(term.transform, Transform::Time(_))) {
+            return Ok(());
+        }
+
+        self.pending.partitions.insert(partition.clone());
+        if self.pending.partitions.len() > COMMIT_PARTITIONS_MAX {
+            return Err(TargetError::Invalid(format!(
+                "the rows of one commit belong to more than {COMMIT_PARTITIONS_MAX} partitions; set partition_by to \
+                 fewer values, as in bucket(16, c)"
+            )));
+        }
+        Ok(())
+    }
+
     fn open_index(&mut self) -> Result<()> {
         if self.index.is_some() || self.table.spec.mode == SinkMode::Append {
             return Ok(());
@@ -198,7 +251,7 @@ impl Iceberg {
     /// Follows the commits of other programs, and renews the credentials that the catalog has issued.
     fn refresh(&mut self) -> Result<()> {
         self.table.refresh()?;
-        if self.pending.is_load {
+        if self.pending.is_replacing {
             return Ok(());
         }
 
@@ -217,7 +270,7 @@ impl Iceberg {
         let table = &self.table;
         for (partition, (url, _)) in std::mem::take(&mut self.pending.spooled) {
             let mut writer = ParquetWriter::new(&table.schema, &table.spec.scratch_directory)?;
-            for rows in self.spool.batches(partition) {
+            for rows in self.spool.batches(&partition) {
                 writer.write(&schema::by_name(&rows?, &table.schema)?)?;
             }
             self.pending.stored.push(DataFile::store(writer, table, url, (table.metadata.default_spec_id, partition))?);

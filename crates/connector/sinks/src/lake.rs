@@ -3,10 +3,10 @@
 //! All of this code blocks. [`blocking`] runs it outside the threads of the asynchronous runtime.
 
 pub(crate) mod blocking;
+pub(crate) mod bucket;
 pub(crate) mod columns;
 pub(crate) mod parquet_file;
 pub(crate) mod partitioning;
-pub(crate) mod s3;
 pub(crate) mod spool;
 pub(crate) mod storage;
 #[cfg(test)]

@@ -15,7 +15,7 @@ mod target_names;
 
 use daybook_sink_target::TargetKind;
 
-pub use crate::lake::s3::connect_bucket;
+pub use crate::lake::bucket::connect_bucket;
 
 /// All targets outside this node.
 pub const KINDS: &[TargetKind] = &[

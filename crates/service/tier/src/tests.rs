@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_bucket::{Bucket, BucketUrl};
+use daybook_bucket::{Bucket, BucketUrl, Provider};
 use daybook_types::{LeaderEpoch, Lsn, Offset, ShardId, Term, TimestampMs};
 use daybook_upkeep::rewrite::Stop;
 use daybook_wal::Record;
@@ -69,7 +69,8 @@ fn open(bucket: &Bucket, node: u32, dir: &Path) -> Uploader {
 }
 
 fn bucket() -> Bucket {
-    Bucket::over(Arc::new(InMemory::new()), BucketUrl { bucket: "test".into(), prefix: String::new() }).unwrap()
+    let url = BucketUrl { provider: Provider::S3, bucket: "test".into(), prefix: String::new() };
+    Bucket::over(Arc::new(InMemory::new()), url).unwrap()
 }
 
 fn unneeded(bucket: &Bucket) -> Vec<Chunk> {

@@ -9,8 +9,8 @@ use crate::address::Address;
 
 pub(crate) const HIDDEN: &str = "****";
 /// The whole value is a secret if the name of the option contains one of these.
-const SECRET_WORDS: [&str; 8] =
-    ["password", "secret", "token", "credential", "authorization", "api_key", "tls_key", "headers"];
+const SECRET_WORDS: [&str; 9] =
+    ["password", "secret", "token", "credential", "authorization", "api_key", "account_key", "tls_key", "headers"];
 
 /// An option's value for display. A secret is hidden, and an address has only its scheme, host and port.
 pub fn shown_option(name: &str, value: &str) -> String {

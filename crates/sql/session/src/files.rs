@@ -27,7 +27,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
-use daybook_bucket::S3;
+use daybook_bucket::ObjectClient;
 use daybook_query::FileCall;
 use daybook_sink::ConnectorPolicy;
 use daybook_text::sqlstate;
@@ -43,8 +43,8 @@ use crate::privileges::Privileges;
 /// The limit of a table.
 const COLUMNS_MAX: usize = 1600;
 
-/// Makes a client from the name of a bucket, the options of a connection, and whether the server's role may be used.
-pub type ConnectBucket = fn(&str, &BTreeMap<String, String>, bool) -> Result<S3, String>;
+/// Makes a client from the URL of a bucket, the options of a connection, and whether the server's role may be used.
+pub type ConnectBucket = fn(&str, &BTreeMap<String, String>, bool) -> Result<ObjectClient, String>;
 
 /// Which files statements can use. `Default` allows none.
 #[derive(Clone, Debug, Default)]

@@ -73,7 +73,7 @@ pub fn run(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()
         return from_bucket(session, arguments, &url);
     }
     let dir = arguments.backup.display();
-    ensure!(arguments.bucket == BucketArguments::default(), "{dir} is a directory; these flags need an s3:// URL");
+    ensure!(arguments.bucket == BucketArguments::default(), "{dir} is a directory; these flags need a bucket's URL");
     let backup = Backup::open(&arguments.backup)?;
     let mut warnings = Vec::from_iter(arguments.erasures.is_none().then(|| WITHOUT_ERASURES.to_owned()));
     let erasures = read_erasures(arguments, &backup.origin().cluster_id, &mut warnings)?.erasures;

@@ -24,6 +24,9 @@ struct Manifest {
     sink: Option<String>,
     epoch: Epoch,
     position: Option<SinkPosition>,
+    /// Whether no commit up to this one has had a file.
+    #[serde(default)]
+    is_empty: bool,
     /// The temporary name and the final path of each file.
     files: Vec<(String, String)>,
 }
@@ -39,7 +42,7 @@ impl Commits {
 
         if overwrites {
             return Err(TargetError::Invalid(format!(
-                "{path} ignores If-None-Match; use a store with conditional writes"
+                "{path} has replaced a file that it should only create; use a store with conditional writes"
             )));
         }
         Ok(commits)
@@ -59,11 +62,16 @@ impl Commits {
         self.publish(&last)?;
 
         self.number = number;
-        self.next = Manifest { sink: Some(sink.to_owned()), epoch, position: last.position, files: Vec::new() };
+        self.next = Manifest { sink: Some(sink.to_owned()), epoch, files: Vec::new(), ..last };
         self.create_manifest()?;
 
         self.delete_before("pending", &self.storage.list(&self.own("pending"), "")?, self.number + 1)?;
         Ok(self.next.position.clone())
+    }
+
+    /// Whether readers have never been given a file.
+    pub(super) fn is_empty(&self) -> bool {
+        self.next.is_empty
     }
 
     /// Returns the URL under which the file must be stored before the commit.
@@ -78,6 +86,7 @@ impl Commits {
 
     pub(super) fn commit(&mut self, position: &SinkPosition) -> Result<()> {
         self.next.position = Some(position.clone());
+        self.next.is_empty &= self.next.files.is_empty();
         self.create_manifest()?;
 
         self.publish(&self.next)?;
@@ -104,7 +113,7 @@ impl Commits {
     fn last_manifest(&self) -> Result<(u64, Manifest)> {
         let number = last_number(&self.storage.list(&self.own("commits"), "")?);
         if number == 0 {
-            return Ok((0, Manifest::default()));
+            return Ok((0, Manifest { is_empty: true, ..Manifest::default() }));
         }
 
         let url = self.manifest_url(number);

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use daybook_sink_target::{SinkCluster, Target};
+use daybook_sink_target::{SinkCluster, TableDescription, Target};
 use daybook_types::Lsn;
 
 use super::*;
@@ -15,6 +15,8 @@ fn batch(id: i64) -> SinkBatch {
         rows: rows.unwrap(),
         deletes: vec![false],
         counts: Vec::new(),
+        is_new: vec![false],
+        is_parked: Vec::new(),
         origins: Vec::new(),
         generation: 1,
         lsn: Lsn(1),
@@ -22,13 +24,15 @@ fn batch(id: i64) -> SinkBatch {
     }
 }
 
-async fn connect(root: &Path, path: &str) -> Result<Box<dyn Target>> {
-    let spec = TargetSpec {
+fn spec(root: &Path, path: &str) -> TargetSpec {
+    TargetSpec {
         id: uuid::Uuid::nil(),
         name: "archive".to_owned(),
         mode: SinkMode::Append,
         schema: batch(0).rows.schema(),
         key: Vec::new(),
+        is_multiset: false,
+        table: TableDescription::default(),
         is_records: false,
         options: [("path", path), ("format", "json")].into_iter().collect(),
         files_directory: Some(root.join("allowed")),
@@ -36,8 +40,11 @@ async fn connect(root: &Path, path: &str) -> Result<Box<dyn Target>> {
         active_sinks: Vec::new(),
         cluster: SinkCluster::default(),
         scratch_directory: root.join("scratch"),
-    };
-    (KIND.connect)(spec).await
+    }
+}
+
+async fn connect(root: &Path, path: &str) -> Result<Box<dyn Target>> {
+    blocking::connect_table::<Files>(spec(root, path)).await
 }
 
 async fn claim(root: &Path, epoch: u32) -> (Box<dyn Target>, Option<Lsn>) {
@@ -99,5 +106,21 @@ async fn a_sink_reaches_neither_other_directories_nor_the_credentials_of_the_ser
     for path in ["../out", "new/../../out", "link/out", &absolute, "s3://bucket/out"] {
         let error = connect(root.path(), path).await.err().expect(path).to_string();
         assert!(error.contains(if path.starts_with("s3") { "access_key_id" } else { "outside" }), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_load_into_an_empty_directory_commits_in_parts() {
+    let root = tempfile::tempdir().unwrap();
+    for (epoch, is_in_parts) in [(1, true), (2, false)] {
+        let upserts = TargetSpec { mode: SinkMode::Upsert, key: vec![0], ..spec(root.path(), "out") };
+        let mut target = blocking::connect_table::<Files>(upserts).await.unwrap();
+        target.claim(Epoch(epoch)).await.unwrap();
+        target.commit(&SinkPosition::default()).await.unwrap();
+
+        target.begin_load(WriteVersion(1)).await.unwrap();
+        assert_eq!(target.load_commit_interval().is_some(), is_in_parts);
+        target.end_load(WriteVersion(1), &batch(1)).await.unwrap();
+        commit(&mut *target, 1).await.unwrap();
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use daybook_sink_target::{TargetError, TargetOptions, exchange};
+use daybook_bucket::{AwsSigner, Provider};
+use daybook_sink_target::{TargetError, TargetOptions, TargetSpec, exchange};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
@@ -12,18 +13,27 @@ use serde_json::{Value, json};
 use super::metadata::Metadata;
 use crate::lake::Result;
 use crate::lake::blocking::Requests;
-use crate::lake::s3::http_url;
+use crate::lake::bucket::{BucketName, bucket_options, checked, has_credentials, http_url, is_host_name};
 use crate::lake::storage::METADATA_BYTES_MAX;
 
 type Properties = BTreeMap<String, String>;
 
 /// The sink's options, and the properties with which a catalog supplies them.
-const S3_LOCATION: [(&str, &str); 3] =
-    [("endpoint", "s3.endpoint"), ("region", "s3.region"), ("region", "client.region")];
-const S3_CREDENTIALS: [(&str, &str); 3] = [
+type Supplied = &'static [(&'static str, &'static str)];
+
+const S3_LOCATION: Supplied = &[("endpoint", "s3.endpoint"), ("region", "s3.region"), ("region", "client.region")];
+const S3_CREDENTIALS: Supplied = &[
     ("access_key_id", "s3.access-key-id"),
     ("secret_access_key", "s3.secret-access-key"),
     ("session_token", "s3.session-token"),
+];
+/// An endpoint receives a token that it could use itself. So the catalog chooses it only for a token of its own.
+const GOOGLE_CREDENTIALS: Supplied = &[("google_token", "gcs.oauth2.token"), ("endpoint", "gcs.service.host")];
+const AZURE_CREDENTIALS: Supplied = &[
+    ("azure_sas_token", "adls.sas-token.{account}.dfs.core.windows.net"),
+    ("azure_sas_token", "adls.sas-token.{account}.blob.core.windows.net"),
+    ("azure_sas_token", "adls.sas-token.{account}"),
+    ("azure_sas_token", "adls.sas-token"),
 ];
 
 pub(super) struct Catalog {
@@ -31,6 +41,9 @@ pub(super) struct Catalog {
     requests: Requests,
     options: TargetOptions,
     token: Option<String>,
+    signer: Option<AwsSigner>,
+    /// Whether the sink has no credentials of its own for the files.
+    wants_credentials: bool,
     /// Ends with `/v1`.
     base: String,
     properties: Properties,
@@ -70,7 +83,8 @@ struct Answer {
 }
 
 impl Catalog {
-    pub(super) fn connect(options: &TargetOptions, requests: &Requests) -> Result<Self> {
+    pub(super) fn connect(spec: &TargetSpec, requests: &Requests) -> Result<Self> {
+        let options = &spec.options;
         let table = options.required("table")?;
         let (namespace, name) =
             table.rsplit_once('.').filter(|_| !table.split('.').any(str::is_empty)).ok_or_else(|| {
@@ -81,6 +95,8 @@ impl Catalog {
             requests: requests.clone(),
             options: options.clone(),
             token: options.get("token").map(str::to_owned),
+            signer: signer(spec)?,
+            wants_credentials: !has_credentials(&bucket_options(options)?),
             base: format!("{}/v1", http_url(options, "catalog")?.as_str().trim_end_matches('/')),
             properties: Properties::new(),
             namespace: namespace.split('.').map(str::to_owned).collect(),
@@ -132,7 +148,7 @@ impl Catalog {
         Ok(self.send(&self.table_url(), Some(&request))?.parsed::<LoadedTable>()?.metadata)
     }
 
-    /// The sink's options, completed with what the catalog supplies for S3.
+    /// The sink's options, completed with what the catalog supplies for the bucket.
     pub(super) fn storage_options(&self, table: &LoadedTable) -> TargetOptions {
         let directory = format!("{}/", table.metadata.directory());
         let issued = table.storage_credentials.iter().flatten().filter(|issued| directory.starts_with(&issued.prefix));
@@ -140,16 +156,24 @@ impl Catalog {
         let sources = [issued, table.config.as_ref(), Some(&self.properties)];
 
         let mut options = self.options.clone();
-        for (option, property) in S3_LOCATION.iter().chain(S3_CREDENTIALS.iter().filter(|_| self.wants_credentials())) {
-            if let Some(value) = sources.iter().flatten().find_map(|source| source.get(*property)) {
+        let Some((bucket, _)) = BucketName::split(&directory) else { return options };
+        let account = bucket.azure_account.as_deref().or(self.options.get("azure_account")).unwrap_or_default();
+        let (location, credentials): (Supplied, Supplied) = match bucket.provider {
+            Provider::S3 => (S3_LOCATION, S3_CREDENTIALS),
+            Provider::Google => (&[], GOOGLE_CREDENTIALS),
+            Provider::Azure => (&[], AZURE_CREDENTIALS),
+        };
+
+        for (option, property) in location.iter().chain(credentials.iter().filter(|_| self.wants_credentials)) {
+            let property = property.replace("{account}", account);
+            if let Some(value) = sources.iter().flatten().find_map(|source| source.get(&property)) {
                 options.0.entry((*option).to_owned()).or_insert_with(|| value.clone());
             }
         }
+        if let Some(signer) = &self.signer {
+            options.0.entry("region".to_owned()).or_insert_with(|| signer.region.clone());
+        }
         options
-    }
-
-    fn wants_credentials(&self) -> bool {
-        self.options.get("access_key_id").is_none()
     }
 
     fn table_url(&self) -> String {
@@ -176,7 +200,7 @@ impl Catalog {
 
     fn request(&self, url: &str, body: Option<&Value>) -> RequestBuilder {
         let mut request = body.map_or_else(|| self.http.get(url), |body| self.http.post(url).json(body));
-        if self.wants_credentials() {
+        if self.wants_credentials {
             request = request.header("X-Iceberg-Access-Delegation", "vended-credentials");
         }
         self.token.iter().fold(request, RequestBuilder::bearer_auth)
@@ -205,6 +229,12 @@ impl Catalog {
     }
 
     fn exchange(&self, request: RequestBuilder) -> Result<Answer> {
+        let mut request = request.build()?;
+        if let Some(signer) = &self.signer {
+            self.requests.wait(signer.sign(&mut request))?.map_err(TargetError::Unavailable)?;
+        }
+
+        let request = RequestBuilder::from_parts(self.http.clone(), request);
         let (status, body) = self.requests.wait(exchange(request, METADATA_BYTES_MAX as usize))??;
         Ok(Answer { status, body })
     }
@@ -219,15 +249,32 @@ impl Answer {
         }
 
         let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
-        let cause =
-            [&body["error"]["message"], &body["error_description"], &body["error"]].into_iter().find_map(Value::as_str);
+        let causes = [&body["error"]["message"], &body["error_description"], &body["error"], &body["message"]];
+        // After the first line, AWS repeats the signed request with its session token.
+        let cause = causes.into_iter().find_map(Value::as_str).and_then(|cause| cause.lines().next());
         let text = format!("the catalog answered {}: {:.500}", self.status, cause.unwrap_or("no details"));
         Err(match self.status.as_u16() {
-            401 | 403 | 419 => TargetError::Invalid(format!("{text}; check the token or the client, and its rights")),
+            401 | 403 | 419 => TargetError::Invalid(format!("{text}; check the credentials and their rights")),
             408 | 409 | 429 | 500.. => TargetError::Unavailable(text),
             _ => TargetError::Invalid(text),
         })
     }
+}
+
+/// `None` unless the sink has `auth = 'aws_iam'`.
+fn signer(spec: &TargetSpec) -> Result<Option<AwsSigner>> {
+    let options = &spec.options;
+    let service = checked(options, "signing_name", is_host_name)?.map(|name| name.0);
+    if options.choice("auth", &["oauth", "aws_iam"])? == "oauth" {
+        return service.map_or(Ok(None), |_| Err(TargetError::invalid("signing_name needs auth = 'aws_iam'")));
+    }
+    if let Some(name) = ["token", "client_id", "client_secret"].into_iter().find(|name| options.get(name).is_some()) {
+        return Err(TargetError::Invalid(format!("auth = 'aws_iam' does not use the option {name}; remove it")));
+    }
+
+    let keys = bucket_options(options)?;
+    let signer = AwsSigner::new(&http_url(options, "catalog")?, service.as_deref(), &keys, spec.may_use_aws_role);
+    signer.map(Some).map_err(TargetError::Invalid)
 }
 
 fn escaped(text: &str) -> String {

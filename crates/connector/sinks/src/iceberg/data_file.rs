@@ -10,10 +10,10 @@ use parquet::file::statistics::Statistics;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::manifest::{int_map, record};
+use super::partition::Partition;
 use super::schema;
 use super::table::Table;
 use crate::lake::parquet_file::{self, ParquetWriter};
-use crate::lake::partitioning::Partition;
 use crate::lake::{Result, unreadable};
 
 /// A hash of the URL.

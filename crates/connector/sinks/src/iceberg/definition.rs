@@ -1,14 +1,15 @@
 //! Creates the table, and adapts the columns and the partitioning of an existing one.
 
+use arrow::datatypes::Schema;
 use daybook_sink_target::{TargetError, TargetSpec, check_owner};
 use serde_json::{Value, json};
 
 use super::catalog::{Catalog, LoadedTable};
 use super::metadata::{Metadata, PartitionField};
+use super::partition::{self, PartitionTerm};
 use super::schema::TableSchema;
 use super::table::OWNER_PROPERTY;
 use crate::lake::blocking::Requests;
-use crate::lake::partitioning::Partitioning;
 use crate::lake::{Result, columns};
 
 const FIRST_PARTITION_FIELD_ID: i32 = 1000;
@@ -16,36 +17,49 @@ const FIRST_PARTITION_FIELD_ID: i32 = 1000;
 const LAST_ADDED: i32 = -1;
 
 pub(super) fn prepare(catalog: &mut Catalog, spec: &TargetSpec, requests: &Requests) -> Result<LoadedTable> {
-    let (wanted, partitioning) = (columns::stored_schema(&spec.schema)?, Partitioning::of_option(spec)?);
+    let wanted = columns::stored_schema(&spec.schema)?;
+    let partitioning = partition::of_option(spec)?;
     let mut table = match catalog.load()? {
         Some(table) => table,
-        None => {
-            catalog.create(new_table(spec, &TableSchema::empty().evolved(&wanted, &mut 0)?, partitioning.as_ref()))?
-        }
+        None => catalog.create(new_table(spec, &TableSchema::empty().evolved(&wanted, &mut 0)?, &partitioning))?,
     };
-    let metadata = &table.metadata;
-    check(metadata, spec, requests)?;
+    check(&table.metadata, spec, requests)?;
 
-    let (mut updates, mut last_id) = (Vec::new(), metadata.last_column_id);
-    let mut schema = metadata.schema()?.evolved(&wanted, &mut last_id)?;
-    if schema != *metadata.schema()? {
-        schema.schema_id = unused_id(metadata.schemas.iter().map(|schema| schema.schema_id));
-        updates.push(json!({"action": "add-schema", "schema": schema, "last-column-id": last_id}));
-        updates.push(json!({"action": "set-current-schema", "schema-id": LAST_ADDED}));
-    }
-
-    if partitioning != metadata.partitioning()? && partitioning.is_some() {
-        updates.push(json!({"action": "add-spec", "spec": partition_spec(metadata, &schema, partitioning.as_ref())}));
-        updates.push(json!({"action": "set-default-spec", "spec-id": LAST_ADDED}));
-    }
-
+    let updates = column_updates(&table.metadata, spec, &wanted)?;
     if !updates.is_empty() {
+        table.metadata = catalog.commit(&table.metadata, updates)?;
+    }
+
+    let metadata = &table.metadata;
+    if !partitioning.is_empty() && partitioning != metadata.partitioning()? {
+        let updates = vec![
+            json!({"action": "add-spec", "spec": partition_spec(metadata, metadata.schema()?, &partitioning)}),
+            json!({"action": "set-default-spec", "spec-id": LAST_ADDED}),
+        ];
         table.metadata = catalog.commit(metadata, updates)?;
     }
     Ok(table)
 }
 
-fn new_table(spec: &TargetSpec, schema: &TableSchema, partitioning: Option<&Partitioning>) -> Value {
+fn column_updates(metadata: &Metadata, spec: &TargetSpec, wanted: &Schema) -> Result<Vec<Value>> {
+    let mut updates = Vec::new();
+    let mut schema = metadata.schema()?.clone();
+
+    for (field, column) in wanted.fields().iter().zip(&spec.table.columns) {
+        schema.rename(field.name(), &column.former_names, wanted);
+    }
+
+    let mut last_id = metadata.last_column_id;
+    let mut schema = schema.evolved(wanted, &mut last_id)?;
+    if schema != *metadata.schema()? {
+        schema.schema_id = unused_id(metadata.schemas.iter().map(|schema| schema.schema_id));
+        updates.push(json!({"action": "add-schema", "schema": schema, "last-column-id": last_id}));
+        updates.push(json!({"action": "set-current-schema", "schema-id": LAST_ADDED}));
+    }
+    Ok(updates)
+}
+
+fn new_table(spec: &TargetSpec, schema: &TableSchema, partitioning: &[PartitionTerm]) -> Value {
     let mut definition = json!({
         "schema": schema,
         "partition-spec": partition_spec(&Metadata::default(), schema, partitioning),
@@ -70,22 +84,23 @@ fn check(metadata: &Metadata, spec: &TargetSpec, requests: &Requests) -> Result<
     requests.wait(check_owner(spec, "the Iceberg table", owner, async { Ok(has_rows) }))?
 }
 
-fn partition_spec(metadata: &Metadata, schema: &TableSchema, partitioning: Option<&Partitioning>) -> Value {
-    let field = partitioning.and_then(|by| {
-        let source_id = schema.fields.iter().find(|column| column.name == by.column)?.id;
-        let field_id = metadata.last_partition_id.saturating_add(1).max(FIRST_PARTITION_FIELD_ID);
-        let new = PartitionField { name: by.name(), transform: by.period.name().to_owned(), source_id, field_id };
+fn partition_spec(metadata: &Metadata, schema: &TableSchema, partitioning: &[PartitionTerm]) -> Value {
+    let mut last_id = metadata.last_partition_id.max(FIRST_PARTITION_FIELD_ID - 1);
+    let fields = partitioning.iter().filter_map(|term| {
+        let source_id = schema.fields.iter().find(|column| column.name == term.column)?.id;
+        let transform = term.transform.to_string();
 
         // The specification requires that an equivalent field keeps its id.
         let mut earlier = metadata.partition_specs.iter().flat_map(|spec| &spec.fields);
-        Some(
-            earlier
-                .find(|field| field.source_id == source_id && field.transform == new.transform)
-                .cloned()
-                .unwrap_or(new),
-        )
+        if let Some(field) = earlier.find(|field| field.source_id == source_id && field.transform == transform) {
+            return Some(field.clone());
+        }
+        last_id = last_id.saturating_add(1);
+        Some(PartitionField { name: term.name(), transform, source_id, field_id: last_id })
     });
-    json!({"spec-id": unused_id(metadata.partition_specs.iter().map(|spec| spec.spec_id)), "fields": field.as_slice()})
+
+    let spec_id = unused_id(metadata.partition_specs.iter().map(|spec| spec.spec_id));
+    json!({"spec-id": spec_id, "fields": Vec::from_iter(fields)})
 }
 
 fn unused_id(used: impl Iterator<Item = i32>) -> i32 {

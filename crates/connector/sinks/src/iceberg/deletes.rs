@@ -116,6 +116,6 @@ fn write_file(table: &Table, data: &DataFile, new: &Positions, url: &str) -> Res
         ("upper_bounds", bound),
         ("referenced_data_file", data.url.as_str().into()),
     ]);
-    let file = DataFile::store(writer, table, url.to_owned(), data.partition)?;
+    let file = DataFile::store(writer, table, url.to_owned(), data.partition.clone())?;
     Ok(DataFile { content: Content::PositionDeletes, deletes_from: Some(data.id()), metrics, ..file })
 }

@@ -22,6 +22,10 @@ const RETENTION_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
 /// `option` is the sink's `snapshot_retention`.
 pub(super) fn expire_snapshots(table: &mut Table, option: Option<Duration>) -> Result<()> {
+    if table.storage.is_maintained_by_service() {
+        return Ok(());
+    }
+
     let retention = retention(&table.metadata, option);
     let older_than = |age: Duration| {
         let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);

@@ -19,7 +19,7 @@ pub(super) fn copy(table: &mut Table, index: &KeyIndex, mut wanted: HashSet<Vec<
 
         if let Some(writer) = take_rows(table, index, &data, &mut wanted)? {
             let url = table.new_data_url();
-            copies.push(DataFile::store(writer, table, url, data.partition)?);
+            copies.push(DataFile::store(writer, table, url, data.partition.clone())?);
         }
     }
     Ok(copies)

@@ -9,12 +9,12 @@
 use std::collections::HashSet;
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow::row::{RowConverter, SortField};
-use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
+use daybook_kv::{BlockCache, Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_sink_target::TargetError;
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_64;
@@ -26,6 +26,11 @@ use crate::lake::{Result, scratch_failed};
 
 /// From this length, a key is replaced by its SHA-256.
 const HASH_BYTES: usize = 32;
+/// The write buffer of each table of a sink with several.
+const SHARED_BUFFER_BYTES_MAX: u64 = 1 << 20;
+
+/// One for all indexes, so that its memory does not grow with the number of tables.
+static CACHE: LazyLock<BlockCache> = LazyLock::new(|| BlockCache::new(32 << 20));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Location {
@@ -63,8 +68,13 @@ impl KeyIndex {
             fs::remove_dir_all(&parent).map_err(scratch_failed)?;
         }
 
+        let mut options = TablesOptions { cache: CACHE.clone(), ..TablesOptions::default() };
+        if spec.table.name.is_some() {
+            options.memtable_bytes_max = SHARED_BUFFER_BYTES_MAX;
+        }
+
         let open = || {
-            let store = Tables::open(&directory, TablesOptions::default())?;
+            let store = Tables::open(&directory, options)?;
             let (keys, marks) = (store.table("keys")?, store.table("marks")?);
             let mut indexed = HashSet::new();
             for mark in marks.scan(&[]) {
@@ -73,6 +83,11 @@ impl KeyIndex {
             Ok(Self { columns, indexed, directory: directory.clone(), store, keys, marks, _lock: lock })
         };
         open().map_err(|error| discard(&directory, &error))
+    }
+
+    /// The store starts a thread when its buffer is full. This ends it, so that only busy tables have one.
+    pub(super) fn end_thread(&self) -> Result<()> {
+        self.store.end_thread().map_err(|error| discard(&self.directory, &error))
     }
 
     /// Adapts the index to the current snapshot. The keys of the files `written` are already in it.

@@ -28,7 +28,7 @@ impl LiveFiles {
         let Some(snapshot) = metadata.current()? else { return Ok(()) };
 
         for manifest in manifest::read_list(storage, snapshot)? {
-            metadata.partition_field(manifest.group.1)?;
+            metadata.partition_fields(manifest.group.1)?;
             let files = match known.remove(&manifest.url) {
                 Some(files) => files,
                 None => manifest.files(storage)?.into_iter().map(Arc::new).collect(),

@@ -5,12 +5,14 @@
 
 use apache_avro::types::Value;
 use apache_avro::{Codec, DeflateSettings, Reader, Schema, Writer};
+use arrow::datatypes::DataType;
 use daybook_sink_target::TargetError;
 use serde_json::{Value as Json, json};
 
 use super::data_file::{Content, DataFile, FileId};
 use super::deletes::FILE_PATH_ID;
-use super::metadata::{Metadata, PartitionField, Snapshot};
+use super::metadata::{Metadata, PartitionField, Snapshot, TypedField};
+use super::transform::PartitionValue;
 use crate::lake::storage::Storage;
 use crate::lake::{Result, unreadable};
 
@@ -92,7 +94,9 @@ impl Manifest {
         snapshot: &Snapshot,
     ) -> Result<(Self, Vec<u8>)> {
         let ((content, spec_id), &Snapshot { snapshot_id, sequence_number, .. }) = (group, snapshot);
-        let partition = metadata.partition_field(spec_id)?;
+        let partition = &metadata.partition_fields(spec_id)?;
+        let summaries =
+            partition.iter().enumerate().map(|(index, typed)| partition_summary(&entries, index, &typed.value_type));
         let live = entries.iter().filter(|entry| entry.status != Status::Deleted);
         let mut fields = named([
             ("manifest_path", url.as_str().into()),
@@ -101,7 +105,7 @@ impl Manifest {
             ("sequence_number", sequence_number.into()),
             ("min_sequence_number", live.map(|entry| entry.sequence_number).min().unwrap_or(sequence_number).into()),
             ("added_snapshot_id", snapshot_id.into()),
-            ("partitions", Value::Array(Vec::from_iter(partition.map(|_| partition_summary(&entries))))),
+            ("partitions", Value::Array(summaries.collect())),
         ]);
         for (status, name) in STATUS_NAMES {
             let rows = entries.iter().filter(|entry| entry.status == status).map(|entry| entry.file.rows as i64);
@@ -112,7 +116,7 @@ impl Manifest {
         let properties = [
             ("schema", json!(metadata.schema()?).to_string()),
             ("schema-id", metadata.current_schema_id.to_string()),
-            ("partition-spec", json!(partition.as_slice()).to_string()),
+            ("partition-spec", json!(Vec::from_iter(partition.iter().map(|typed| typed.field))).to_string()),
             ("partition-spec-id", spec_id.to_string()),
             ("content", if content == Content::Data { "data" } else { "deletes" }.to_owned()),
         ];
@@ -151,7 +155,8 @@ impl Manifest {
         let file = field(record, "data_file")?;
         text(file, "file_format").filter(|format| format.eq_ignore_ascii_case("parquet"))?;
         let partition @ Value::Record(values) = field(file, "partition")? else { return None };
-        let partition = values.first().and_then(|(name, _)| number(partition, name)).map(|value| value as i32);
+        let partition =
+            values.iter().map(|(name, _)| decode_partition_value(partition, name)).collect::<Option<_>>()?;
 
         let only_path = path_bound(file, "lower_bounds").filter(|&path| Some(path) == path_bound(file, "upper_bounds"));
         Some(Entry {
@@ -174,14 +179,16 @@ impl Manifest {
 }
 
 impl Entry {
-    fn into_record(self, partition: Option<&PartitionField>) -> Value {
+    fn into_record(self, partition: &[TypedField<'_>]) -> Value {
         let file = self.file;
-        let value = file.partition.1.map_or(Value::Null, Value::Int);
+        let values = partition.iter().zip(file.partition.1);
+        let values =
+            values.map(|(typed, value)| (avro_name(typed.field), encode_partition_value(value, &typed.value_type)));
         let mut fields = named([
             ("content", (file.content as i32).into()),
             ("file_path", file.url.into()),
             ("file_format", "PARQUET".into()),
-            ("partition", record(partition.map(|field| (field.name.as_str(), value)))),
+            ("partition", Value::Record(values.collect())),
             ("record_count", (file.rows as i64).into()),
             ("file_size_in_bytes", (file.bytes as i64).into()),
         ]);
@@ -213,15 +220,54 @@ fn named<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Vec<(String,
     fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-fn partition_summary(entries: &[Entry]) -> Value {
-    let values = || entries.iter().map(|entry| entry.file.partition.1);
-    let bound = |value: Option<i32>| value.map_or(Value::Null, |value| Value::Bytes(value.to_le_bytes().to_vec()));
+/// Lets readers skip the manifest by the values that its files have in the partition field `index`.
+fn partition_summary(entries: &[Entry], index: usize, value_type: &DataType) -> Value {
+    let values = entries.iter().filter_map(|entry| entry.file.partition.1.get(index));
+    let present = values.clone().filter(|value| **value != PartitionValue::Null);
+
+    // "Binary single-value serialization" in the specification.
+    let bound = |value: Option<&PartitionValue>| match value {
+        None | Some(PartitionValue::Null) => Value::Null,
+        Some(PartitionValue::Boolean(flag)) => Value::Bytes(vec![u8::from(*flag)]),
+        Some(PartitionValue::Long(long)) if *value_type == DataType::Int64 => Value::Bytes(long.to_le_bytes().into()),
+        Some(PartitionValue::Long(int)) => Value::Bytes((*int as i32).to_le_bytes().into()),
+        Some(PartitionValue::Text(text)) => Value::Bytes(text.clone().into_bytes()),
+    };
     record([
-        ("contains_null", values().any(|value| value.is_none()).into()),
+        ("contains_null", (present.clone().count() < values.count()).into()),
         ("contains_nan", false.into()),
-        ("lower_bound", bound(values().flatten().min())),
-        ("upper_bound", bound(values().flatten().max())),
+        ("lower_bound", bound(present.clone().min())),
+        ("upper_bound", bound(present.max())),
     ])
+}
+
+fn encode_partition_value(value: PartitionValue, value_type: &DataType) -> Value {
+    match value {
+        PartitionValue::Null => Value::Null,
+        PartitionValue::Boolean(flag) => Value::Boolean(flag),
+        PartitionValue::Long(long) if *value_type == DataType::Int64 => Value::Long(long),
+        PartitionValue::Long(int) => Value::Int(int as i32),
+        PartitionValue::Text(text) => Value::String(text),
+    }
+}
+
+fn decode_partition_value(partition: &Value, name: &str) -> Option<PartitionValue> {
+    match field(partition, name)? {
+        Value::Null => Some(PartitionValue::Null),
+        Value::Boolean(flag) => Some(PartitionValue::Boolean(*flag)),
+        Value::String(text) => Some(PartitionValue::Text(text.clone())),
+        _ => number(partition, name).map(PartitionValue::Long),
+    }
+}
+
+/// Avro allows fewer names than Iceberg. Readers find the field by its id.
+fn avro_name(field: &PartitionField) -> String {
+    let escaped = |character: char| match character {
+        'a'..='z' | 'A'..='Z' | '0'..='9' | '_' => character.to_string(),
+        _ => format!("_x{:X}", u32::from(character)),
+    };
+    let name: String = field.name.chars().map(escaped).collect();
+    if name.starts_with(|first: char| first.is_ascii_digit()) { format!("_{name}") } else { name }
 }
 
 fn encode(schema: &Json, properties: &[(&str, String)], records: impl Iterator<Item = Value>) -> Result<Vec<u8>> {
@@ -298,16 +344,22 @@ fn list_schema() -> Json {
     record_type("manifest_file", &fields)
 }
 
-fn entry_schema(partition: Option<&PartitionField>) -> Json {
-    let partition = partition.map(|field| match field.transform.as_str() {
-        "day" => optional(field.field_id, &field.name, json!({"type": "int", "logicalType": "date"})),
-        _ => optional(field.field_id, &field.name, "int"),
+fn entry_schema(partition: &[TypedField<'_>]) -> Json {
+    let partition = partition.iter().map(|typed| {
+        let avro_type = match typed.value_type {
+            DataType::Boolean => json!("boolean"),
+            DataType::Int64 => json!("long"),
+            DataType::Date32 => json!({"type": "int", "logicalType": "date"}),
+            DataType::Utf8 => json!("string"),
+            _ => json!("int"),
+        };
+        optional(typed.field.field_id, &avro_name(typed.field), avro_type)
     });
     let file = [
         required(134, "content", "int"),
         required(100, "file_path", "string"),
         required(101, "file_format", "string"),
-        required(102, "partition", record_type("r102", partition.as_slice())),
+        required(102, "partition", record_type("r102", &Vec::from_iter(partition))),
         required(103, "record_count", "long"),
         required(104, "file_size_in_bytes", "long"),
         optional(108, "column_sizes", map_type(117, 118, "long")),

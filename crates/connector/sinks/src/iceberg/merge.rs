@@ -52,7 +52,7 @@ pub(super) fn plan(files: impl Iterator<Item = (Arc<DataFile>, u64)>) -> Vec<Vec
         if deleted >= DELETED_ROWS_MIN.max(file.rows / 3) {
             groups.push(vec![file]);
         } else if let Some(class) = SIZE_CLASSES.iter().position(|&end| file.bytes < end) {
-            classes.entry((class, file.partition)).or_default().push(file);
+            classes.entry((class, file.partition.clone())).or_default().push(file);
         }
     }
     groups.extend(classes.into_values().filter(|files| files.len() >= FILES_MIN));
@@ -100,5 +100,5 @@ fn rewrite(table: &Table, index: Option<&KeyIndex>, group: &[Arc<DataFile>], url
         }
     }
 
-    (next.position > 0).then(|| DataFile::store(writer, table, url, group[0].partition)).transpose()
+    (next.position > 0).then(|| DataFile::store(writer, table, url, group[0].partition.clone())).transpose()
 }

@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use arrow::datatypes::DataType;
 use daybook_sink_target::TargetError;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
 
+use super::partition::{self, PartitionTerm};
 use super::schema::TableSchema;
 use super::table::POSITION_PROPERTY;
+use super::transform::Transform;
 use crate::lake::Result;
-use crate::lake::partitioning::{Partitioning, Period};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
@@ -49,6 +51,13 @@ pub(super) struct PartitionField {
     pub field_id: i32,
 }
 
+/// A field of a partition spec that the sink can write.
+pub(super) struct TypedField<'a> {
+    pub field: &'a PartitionField,
+    pub term: PartitionTerm,
+    pub value_type: DataType,
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(super) struct Snapshot {
@@ -58,6 +67,7 @@ pub(super) struct Snapshot {
     pub sequence_number: i64,
     pub timestamp_ms: i64,
     pub manifest_list: String,
+    #[serde(deserialize_with = "used_summary")]
     pub summary: BTreeMap<String, String>,
     pub schema_id: Option<i32>,
 }
@@ -127,29 +137,38 @@ impl Metadata {
             .ok_or_else(|| incomplete("schema"))
     }
 
-    /// Fails unless the spec is empty or has one transform of a time.
-    pub(super) fn partition_field(&self, spec_id: i32) -> Result<Option<&PartitionField>> {
+    /// Fails unless the sink can write all fields of the spec.
+    pub(super) fn partition_fields(&self, spec_id: i32) -> Result<Vec<TypedField<'_>>> {
         let spec = self.partition_specs.iter().find(|spec| spec.spec_id == spec_id);
-        match &spec.ok_or_else(|| incomplete("partition spec"))?.fields[..] {
-            [] => Ok(None),
-            [field] if Period::named(&field.transform).is_some() => Ok(Some(field)),
-            _ => Err(unsupported_partitioning()),
-        }
+        let fields = &spec.ok_or_else(|| incomplete("partition spec"))?.fields;
+        fields.iter().map(|field| self.typed(field)).collect()
     }
 
-    pub(super) fn partitioning(&self) -> Result<Option<Partitioning>> {
-        let Some(field) = self.partition_field(self.default_spec_id)? else { return Ok(None) };
-        let column = self.schema()?.fields.iter().find(|column| column.id == field.source_id);
-
-        let (period, column) = Period::named(&field.transform).zip(column).ok_or_else(unsupported_partitioning)?;
-        Ok(Some(Partitioning { period, column: column.name.clone() }))
+    /// How new files are partitioned.
+    pub(super) fn partitioning(&self) -> Result<Vec<PartitionTerm>> {
+        Ok(self.partition_fields(self.default_spec_id)?.into_iter().map(|field| field.term).collect())
     }
+
+    fn typed<'a>(&self, field: &'a PartitionField) -> Result<TypedField<'a>> {
+        let unsupported = || partition::unsupported(&field.transform, &field.name);
+
+        // The column of an earlier spec may have been dropped since.
+        let schemas = [self.schema()?].into_iter().chain(self.schemas.iter().rev());
+        let column = schemas.flat_map(|schema| &schema.fields).find(|column| column.id == field.source_id);
+        let (transform, column) = Transform::named(&field.transform).zip(column).ok_or_else(unsupported)?;
+
+        let value_type = transform.result_type(column.to_arrow()?.data_type()).ok_or_else(unsupported)?;
+        Ok(TypedField { field, term: PartitionTerm { transform, column: column.name.clone() }, value_type })
+    }
+}
+
+/// A table can have thousands of snapshots, and a sink many tables. So only the entries that it reads stay in memory.
+fn used_summary<'de, D: Deserializer<'de>>(input: D) -> std::result::Result<BTreeMap<String, String>, D::Error> {
+    let mut summary = BTreeMap::<String, String>::deserialize(input)?;
+    summary.retain(|name, _| [POSITION_PROPERTY, "total-records", "source-snapshot-id"].contains(&name.as_str()));
+    Ok(summary)
 }
 
 fn incomplete(part: &str) -> TargetError {
     TargetError::Invalid(format!("the table's metadata lacks its {part}; check the catalog"))
-}
-
-fn unsupported_partitioning() -> TargetError {
-    TargetError::invalid("a sink can partition only by the year, month, day or hour of one column; use another table")
 }

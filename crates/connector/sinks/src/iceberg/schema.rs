@@ -38,6 +38,17 @@ impl TableSchema {
         Self { schema_id: 0, fields: Vec::new(), other: Map::from_iter([("type".to_owned(), json!("struct"))]) }
     }
 
+    /// If no column has `name`, gives it to the column with the newest of `former_names` that is not in `wanted`. That
+    /// column keeps its id, and so its values in all files.
+    pub(super) fn rename(&mut self, name: &str, former_names: &[String], wanted: &Schema) {
+        let position = |name: &str| self.fields.iter().position(|column| column.name == name);
+        let mut unused = former_names.iter().filter(|former| wanted.column_with_name(former).is_none());
+
+        if let Some(index) = position(name).or_else(|| unused.find_map(|former| position(former))) {
+            name.clone_into(&mut self.fields[index].name);
+        }
+    }
+
     /// Adds and widens columns until rows of `wanted` fit. Never removes a column.
     pub(super) fn evolved(&self, wanted: &Schema, last_id: &mut i32) -> Result<Self> {
         let mut schema = self.clone();
@@ -76,7 +87,7 @@ impl Column {
         Self { id, name, required: false, data_type: iceberg_type(field.data_type(), last_id), other: Map::new() }
     }
 
-    fn to_arrow(&self) -> Result<Field> {
+    pub(super) fn to_arrow(&self) -> Result<Field> {
         let Self { name, data_type, .. } = self;
         let data_type = arrow_type(data_type).ok_or_else(|| {
             TargetError::Invalid(format!(

@@ -55,14 +55,16 @@ pub(super) struct State {
 
 impl Table {
     pub(super) fn open(spec: TargetSpec, requests: Requests) -> Result<Self> {
-        let mut catalog = Catalog::connect(&spec.options, &requests)?;
+        let mut catalog = Catalog::connect(&spec, &requests)?;
         let loaded = definition::prepare(&mut catalog, &spec, &requests)?;
         let (storage_options, metadata) = (catalog.storage_options(&loaded), loaded.metadata);
 
         let storage = Storage::connect(metadata.directory(), &spec, &storage_options, &requests)?;
-        let probe = format!("{}/data/{}.check", metadata.directory(), Uuid::new_v4());
-        storage.put(&probe, Cursor::new(b"1"))?;
-        storage.delete([probe])?;
+        if !storage.is_maintained_by_service() {
+            let probe = format!("{}/data/{}.check", metadata.directory(), Uuid::new_v4());
+            storage.put(&probe, Cursor::new(b"1"))?;
+            storage.delete([probe])?;
+        }
 
         let (schema, files, state) = (metadata.schema()?.to_arrow()?, LiveFiles::default(), State::default());
         Ok(Self { spec, catalog, metadata, schema, files, state, storage, storage_options, requests })
@@ -77,6 +79,9 @@ impl Table {
             self.state.position = snapshot.and_then(|own| SinkPosition::decode(&own.summary[POSITION_PROPERTY]).ok());
         }
         self.commit(Change::default())?;
+        if self.storage.is_maintained_by_service() {
+            return Ok(());
+        }
 
         let directory = self.data_directory(&earlier);
         let uncommitted = self.storage.list(&directory, &file_name(earlier.files))?;

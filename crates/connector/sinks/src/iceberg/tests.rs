@@ -4,17 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apache_avro::types::Value;
+use arrow::array::{
+    ArrayRef, BinaryArray, Date32Array, Decimal128Array, Int32Array, Int64Array, StringArray, TimestampMicrosecondArray,
+};
 use arrow::datatypes::{DataType, Field, Schema};
+use daybook_value::Cells;
 use serde_json::json;
 
 use super::data_file::{Content, DataFile};
 use super::manifest::{self, Entry, Manifest, Status};
 use super::metadata::Metadata;
 use super::schema::TableSchema;
+use super::transform::{self, PartitionValue};
 use super::{expire, merge};
 
 fn file(day: i32, bytes: u64) -> DataFile {
-    let (url, partition) = (format!("s3://lake/{}", uuid::Uuid::new_v4()), (0, Some(day)));
+    let url = format!("s3://lake/{}", uuid::Uuid::new_v4());
+    let partition =
+        (0, vec![PartitionValue::Long(day.into()), PartitionValue::Text("é".to_owned()), PartitionValue::Null]);
     DataFile { content: Content::Data, url, partition, rows: 9000, bytes, deletes_from: None, metrics: Value::Null }
 }
 
@@ -23,9 +30,13 @@ fn metadata() -> Metadata {
     let summary = json!({"daybook.position": ""});
     let snapshot = |id: i64| json!({"snapshot-id": id, "parent-snapshot-id": id - 1, "sequence-number": id, "timestamp-ms": id * 10, "summary": summary});
     let day = json!({"name": "at_day", "transform": "day", "source-id": 1, "field-id": 1000});
+    let identity = json!({"name": "1st place", "transform": "identity", "source-id": 2, "field-id": 1001});
+    let bucket = json!({"name": "at_bucket", "transform": "bucket[4]", "source-id": 1, "field-id": 1002});
+    let columns =
+        Schema::new(vec![Field::new("at", DataType::Date32, true), Field::new("1st place", DataType::Utf8, true)]);
     let metadata = json!({
-        "schemas": [TableSchema::empty()],
-        "partition-specs": [{"spec-id": 0, "fields": [day]}],
+        "schemas": [TableSchema::empty().evolved(&columns, &mut 0).unwrap()],
+        "partition-specs": [{"spec-id": 0, "fields": [day, identity, bucket]}],
         "snapshots": Vec::from_iter((1..=5).map(snapshot)),
         "current-snapshot-id": 5,
         "refs": {"audit": {"snapshot-id": 2}},
@@ -139,4 +150,35 @@ fn columns_are_added_and_widened_but_keep_their_ids() {
         |id: i32, name: &str, data_type: &str| json!({"id": id, "name": name, "required": false, "type": data_type});
     assert_eq!(json!(schema.fields), json!([column(1, "a", "long"), column(2, "b", "string")]));
     assert!(schema.evolved(&columns("a", DataType::Float64), &mut last_id).is_err());
+}
+
+#[test]
+fn hashes_equal_the_examples_of_the_specification() {
+    let time = TimestampMicrosecondArray::from(vec![1_510_871_468_000_000]);
+    let examples: [(ArrayRef, i32); 8] = [
+        (Arc::new(Int32Array::from(vec![34])), 2_017_239_379),
+        (Arc::new(Int64Array::from(vec![34])), 2_017_239_379),
+        (Arc::new(Decimal128Array::from(vec![1420]).with_precision_and_scale(9, 2).unwrap()), -500_754_589),
+        (Arc::new(Date32Array::from(vec![17_486])), -653_330_422),
+        (Arc::new(time.clone()), -2_047_944_441),
+        (Arc::new(time.with_timezone("UTC")), -2_047_944_441),
+        (Arc::new(StringArray::from(vec!["iceberg"])), 1_210_000_089),
+        (Arc::new(BinaryArray::from_vec(vec![&[0, 1, 2, 3]])), -188_683_207),
+    ];
+    for (array, expected) in examples {
+        let cells = Cells::of(&Field::new("c", array.data_type().clone(), true), &array).unwrap();
+        assert_eq!(transform::hash(&cells, 0), Some(expected), "{array:?}");
+    }
+}
+
+#[test]
+fn a_column_is_renamed_unless_the_new_name_exists_or_the_old_one_is_still_written() {
+    let columns =
+        |names: &str| Schema::new(Vec::from_iter(names.chars().map(|name| Field::new(name, DataType::Int32, true))));
+
+    for (stored, wanted, expected) in [("ax", "cx", "cx"), ("ab", "c", "ac"), ("ac", "c", "ac"), ("a", "ca", "a")] {
+        let mut schema = TableSchema::empty().evolved(&columns(stored), &mut 0).unwrap();
+        schema.rename("c", &["b".to_owned(), "a".to_owned()], &columns(wanted));
+        assert_eq!(String::from_iter(schema.fields.into_iter().map(|column| column.name)), expected);
+    }
 }

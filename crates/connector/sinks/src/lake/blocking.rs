@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use daybook_sink_target::{
-    Connecting, Epoch, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, TargetSpec, WriteVersion,
+    Connecting, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, Target, TargetError, TargetSpec,
+    WriteVersion,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -14,11 +15,12 @@ use tokio::task::spawn_blocking;
 
 use super::{COMMIT_INTERVAL_DEFAULT, Result};
 
-/// Like [`Target`]. Nothing is visible before a commit, and a load ends with its commit.
+/// Like [`Target`]. Nothing is visible before a commit.
 pub(crate) trait BlockingTarget: Sized + Send + 'static {
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self>;
     fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>>;
-    fn begin_load(&mut self, version: WriteVersion) -> Result<()>;
+    /// Returns whether the next commit removes earlier rows. If not, the load can be committed in parts.
+    fn begin_load(&mut self, version: WriteVersion) -> Result<bool>;
     fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>>;
     /// Makes the load keep the earlier rows of these keys. There is at least one.
     fn keep(&mut self, keys: &SinkBatch) -> Result<()>;
@@ -41,20 +43,29 @@ struct Adapter<T> {
     /// `None` during a call, and after one that was cancelled.
     target: Option<T>,
     commit_interval: Duration,
+    /// Whether a load that replaces earlier rows is running.
+    is_replacing: bool,
     last_call: Instant,
     _exists: watch::Sender<()>,
 }
 
-pub(crate) fn connect<T: BlockingTarget>(spec: TargetSpec) -> Connecting {
-    Box::pin(async move {
-        let commit_interval = spec.options.duration("commit_interval")?.unwrap_or(COMMIT_INTERVAL_DEFAULT);
-        let (exists, target_exists) = watch::channel(());
-        let requests = Requests { runtime: Handle::current(), target_exists };
+pub(crate) fn connect<T: BlockingTarget>(specs: Vec<TargetSpec>) -> Connecting {
+    SeparateTargets::connect(specs, connect_table::<T>)
+}
 
-        let target = spawn_blocking(|| T::connect(spec, requests)).await.map_err(TargetError::unavailable)??;
-        Ok(Box::new(Adapter { target: Some(target), commit_interval, last_call: Instant::now(), _exists: exists })
-            as Box<dyn Target>)
-    })
+pub(crate) async fn connect_table<T: BlockingTarget>(spec: TargetSpec) -> Result<Box<dyn Target>> {
+    let commit_interval = spec.options.duration("commit_interval")?.unwrap_or(COMMIT_INTERVAL_DEFAULT);
+    let (exists, target_exists) = watch::channel(());
+    let requests = Requests { runtime: Handle::current(), target_exists };
+
+    let target = spawn_blocking(|| T::connect(spec, requests)).await.map_err(TargetError::unavailable)??;
+    Ok(Box::new(Adapter {
+        target: Some(target),
+        commit_interval,
+        is_replacing: false,
+        last_call: Instant::now(),
+        _exists: exists,
+    }))
 }
 
 impl Requests {
@@ -96,7 +107,12 @@ impl<T: BlockingTarget> Target for Adapter<T> {
     }
 
     async fn begin_load(&mut self, version: WriteVersion) -> Result<()> {
-        self.call(move |target| target.begin_load(version)).await
+        self.is_replacing = self.call(move |target| target.begin_load(version)).await?;
+        Ok(())
+    }
+
+    fn load_commit_interval(&self) -> Option<Duration> {
+        (!self.is_replacing).then_some(self.commit_interval)
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>> {
@@ -105,7 +121,8 @@ impl<T: BlockingTarget> Target for Adapter<T> {
     }
 
     async fn end_load(&mut self, _version: WriteVersion, parked: &SinkBatch) -> Result<()> {
-        if parked.rows.num_rows() == 0 {
+        let has_replaced = std::mem::take(&mut self.is_replacing);
+        if !has_replaced || parked.rows.num_rows() == 0 {
             return Ok(());
         }
 
@@ -114,6 +131,7 @@ impl<T: BlockingTarget> Target for Adapter<T> {
     }
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<()> {
+        assert!(!self.is_replacing, "a commit during this load would hide rows from readers");
         let position = position.clone();
         self.call(move |target| target.commit(&position)).await
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::{DataType, Schema};
+use arrow::datatypes::{DataType, Field};
 use daybook_sink_target::{TargetError, TargetSpec};
 use daybook_types::calendar::{HOUR_MICROS, civil};
 use daybook_value::Cells;
@@ -31,27 +31,23 @@ pub(crate) enum Period {
 impl Partitioning {
     pub(crate) fn of_option(spec: &TargetSpec) -> Result<Option<Self>> {
         let Some(text) = spec.options.get("partition_by") else { return Ok(None) };
-        Self::parse(text, &spec.schema).map(Some).ok_or_else(|| {
+        let invalid = || {
             TargetError::Invalid(format!(
                 "partition_by = '{text}' is invalid; use year(c), month(c) or day(c) with a date or timestamp column c, \
                  or hour(c) with a timestamp column"
             ))
-        })
-    }
+        };
 
-    fn parse(text: &str, schema: &Schema) -> Option<Self> {
-        let (period, column) = text.trim_ascii().strip_suffix(')')?.split_once('(')?;
-        let (period, column) = (Period::named(period.trim_ascii())?, column.trim_ascii().trim_matches('"').to_owned());
-
-        match schema.field_with_name(&column).ok()?.data_type() {
-            DataType::Timestamp(..) => Some(Self { period, column }),
-            DataType::Date32 if period != Period::Hour => Some(Self { period, column }),
-            _ => None,
+        let (period, column) = split_call(text).filter(|(_, column)| !column.contains("),")).ok_or_else(invalid)?;
+        let period = Period::named(period).ok_or_else(invalid)?;
+        match find_column(spec, column)? {
+            Some(field) if !period.accepts(field.data_type()) => Err(invalid()),
+            field => Ok(field.map(|field| Self { period, column: field.name().clone() })),
         }
     }
 
-    /// Valid as a name in Avro and in a path.
-    pub(crate) fn name(&self) -> String {
+    /// Valid as a name in a path.
+    fn name(&self) -> String {
         let column = self.column.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
         // Readers ignore directories whose names begin with an underscore.
         let name = format!("{column}_{}", self.period.name());
@@ -90,7 +86,11 @@ impl Period {
         }
     }
 
-    fn of(self, times: &Cells, row: usize) -> Partition {
+    pub(crate) fn accepts(self, data_type: &DataType) -> bool {
+        matches!(data_type, DataType::Timestamp(..)) || (*data_type == DataType::Date32 && self != Self::Hour)
+    }
+
+    pub(crate) fn of(self, times: &Cells, row: usize) -> Partition {
         let hours = match times {
             _ if times.is_null(row) => return None,
             Cells::Date(days) => i64::from(days.value(row)) * 24,
@@ -108,6 +108,25 @@ impl Period {
         };
         number.try_into().ok()
     }
+}
+
+/// The name and the arguments in `name(arguments)`.
+pub(crate) fn split_call(text: &str) -> Option<(&str, &str)> {
+    let (name, arguments) = text.trim_ascii().strip_suffix(')')?.split_once('(')?;
+    Some((name.trim_ascii(), arguments))
+}
+
+/// The column that `partition_by` names, also after it was renamed. The tables of a sink with several share the option, so
+/// for one of them that lacks the column, the result is `None`.
+pub(crate) fn find_column<'a>(spec: &'a TargetSpec, written: &str) -> Result<Option<&'a Field>> {
+    let name = written.trim_ascii().trim_matches('"').to_owned();
+    let renamed = spec.table.columns.iter().position(|column| column.former_names.contains(&name));
+    let index = spec.schema.index_of(&name).ok().or(renamed);
+
+    if index.is_none() && spec.table.name.is_none() {
+        return Err(TargetError::Invalid(format!("partition_by names the column {name}, which does not exist")));
+    }
+    Ok(index.map(|index| spec.schema.field(index)))
 }
 
 /// The indexes of the wanted rows in each partition.

@@ -5,31 +5,35 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
-use std::path::Path;
 
 use arrow::array::RecordBatch;
 use arrow::ipc::reader::StreamReader;
 use arrow::ipc::writer::StreamWriter;
+use daybook_sink_target::TargetSpec;
 
-use super::partitioning::Partition;
 use super::{Result, scratch_failed, temporary_file};
 
 /// Before compression. This also limits the size of a file.
 const SPOOL_BYTES_MAX: u64 = 512 << 20;
+/// For each table of a sink with several.
+const SHARED_SPOOL_BYTES_MAX: u64 = 128 << 20;
 
-pub(crate) struct Spool {
+/// `P` identifies a partition.
+pub(crate) struct Spool<P> {
     file: File,
     bytes: u64,
+    bytes_max: u64,
     /// Where the batches of each partition start.
-    starts: BTreeMap<Partition, Vec<u64>>,
+    starts: BTreeMap<P, Vec<u64>>,
 }
 
-impl Spool {
-    pub(crate) fn new(directory: &Path) -> Result<Self> {
-        Ok(Self { file: temporary_file(directory)?, bytes: 0, starts: BTreeMap::new() })
+impl<P: Ord> Spool<P> {
+    pub(crate) fn new(spec: &TargetSpec) -> Result<Self> {
+        let bytes_max = if spec.table.name.is_some() { SHARED_SPOOL_BYTES_MAX } else { SPOOL_BYTES_MAX };
+        Ok(Self { file: temporary_file(&spec.scratch_directory)?, bytes: 0, bytes_max, starts: BTreeMap::new() })
     }
 
-    pub(crate) fn push(&mut self, partition: Partition, rows: &RecordBatch) -> Result<()> {
+    pub(crate) fn push(&mut self, partition: P, rows: &RecordBatch) -> Result<()> {
         let start = self.file.seek(SeekFrom::End(0)).map_err(scratch_failed)?;
         self.starts.entry(partition).or_default().push(start);
 
@@ -40,16 +44,16 @@ impl Spool {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.bytes >= SPOOL_BYTES_MAX
+        self.bytes >= self.bytes_max
     }
 
-    pub(crate) fn partitions(&self) -> impl Iterator<Item = Partition> {
-        self.starts.keys().copied()
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = &P> {
+        self.starts.keys()
     }
 
     /// In the order in which they were pushed.
-    pub(crate) fn batches(&self, partition: Partition) -> impl Iterator<Item = Result<RecordBatch>> {
-        self.starts.get(&partition).into_iter().flatten().map(|&start| {
+    pub(crate) fn batches(&self, partition: &P) -> impl Iterator<Item = Result<RecordBatch>> {
+        self.starts.get(partition).into_iter().flatten().map(|&start| {
             (&self.file).seek(SeekFrom::Start(start)).map_err(scratch_failed)?;
             let mut reader = StreamReader::try_new_buffered(&self.file, None).map_err(scratch_failed)?;
             reader.next().ok_or_else(|| scratch_failed("it is truncated"))?.map_err(scratch_failed)

@@ -1,4 +1,4 @@
-//! Files by their URL, in a local directory or in S3.
+//! Files by their URL, in a local directory or in a bucket.
 //!
 //! A file is complete and durable when the call that writes it returns. Every local path is checked against
 //! `sinks.directory`, because a catalog or a manifest can name any path.
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use daybook_sink_target::{TargetError, TargetOptions, TargetSpec};
 
 use super::blocking::Requests;
-use super::s3::SinkBucket;
+use super::bucket::SinkBucket;
 use super::{Result, scratch_failed};
 
 /// The largest file that is read into memory. Iceberg's own manifests have about 8 MB.
@@ -21,7 +21,7 @@ pub(crate) const METADATA_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) enum Storage {
     Local(Directory),
-    S3(SinkBucket),
+    Bucket(SinkBucket),
 }
 
 pub(crate) struct Directory {
@@ -31,10 +31,10 @@ pub(crate) struct Directory {
 }
 
 impl Storage {
-    /// The storage that contains `url`. The S3 settings are those of `options`.
+    /// The storage that contains `url`. The endpoint and the credentials are those of `options`.
     pub(crate) fn connect(url: &str, spec: &TargetSpec, options: &TargetOptions, requests: &Requests) -> Result<Self> {
         if url.contains("://") && !url.starts_with("file:") {
-            return SinkBucket::connect(url, spec, options, requests).map(Self::S3);
+            return SinkBucket::connect(url, spec, options, requests).map(Self::Bucket);
         }
 
         let root = spec.files_directory.as_ref().ok_or_else(|| {
@@ -47,11 +47,17 @@ impl Storage {
         Ok(Self::Local(Directory { root, requests: requests.clone() }))
     }
 
+    /// Whether this is a table of Amazon S3 Tables. That service removes unused files itself, and does not offer listing or
+    /// deleting to clients. AWS reserves the suffix for it.
+    pub(crate) fn is_maintained_by_service(&self) -> bool {
+        matches!(self, Self::Bucket(bucket) if bucket.name.bucket.ends_with("--table-s3"))
+    }
+
     /// Writes a file under a name that no other writer uses, and returns its size.
     pub(crate) fn put(&self, url: &str, mut contents: impl Read + Seek) -> Result<u64> {
         contents.rewind().map_err(scratch_failed)?;
         match self {
-            Self::S3(bucket) => bucket.wait(url, bucket.s3.put_in_parts(&bucket.path(url)?, contents)),
+            Self::Bucket(bucket) => bucket.wait(url, bucket.client.put_in_parts(&bucket.path(url)?, contents)),
             Self::Local(directory) => directory.at(url, |path| {
                 create_directories(parent(path))?;
                 let mut file = File::create(path)?;
@@ -65,7 +71,7 @@ impl Storage {
     /// Writes a file atomically. Returns false if it exists.
     pub(crate) fn create(&self, url: &str, contents: Vec<u8>) -> Result<bool> {
         match self {
-            Self::S3(bucket) => bucket.wait(url, bucket.s3.create(&bucket.path(url)?, contents.into())),
+            Self::Bucket(bucket) => bucket.wait(url, bucket.client.create(&bucket.path(url)?, contents.into())),
             Self::Local(directory) => directory.at(url, |path| {
                 let temporary = path.with_extension(format!("{}.tmp", uuid::Uuid::new_v4()));
                 create_directories(parent(path))?;
@@ -82,7 +88,7 @@ impl Storage {
 
     pub(crate) fn get(&self, url: &str) -> Result<Bytes> {
         match self {
-            Self::S3(bucket) => bucket.wait(url, bucket.s3.get(&bucket.path(url)?, None, METADATA_BYTES_MAX)),
+            Self::Bucket(bucket) => bucket.wait(url, bucket.client.get(&bucket.path(url)?, None, METADATA_BYTES_MAX)),
             Self::Local(directory) => directory.at(url, |path| match fs::metadata(path)?.len() {
                 0..=METADATA_BYTES_MAX => fs::read(path).map(Bytes::from),
                 _ => Err(ErrorKind::FileTooLarge.into()),
@@ -92,7 +98,9 @@ impl Storage {
 
     pub(crate) fn get_range(&self, url: &str, range: Range<u64>) -> Result<Bytes> {
         match self {
-            Self::S3(bucket) => bucket.wait(url, bucket.s3.get(&bucket.path(url)?, Some(range), METADATA_BYTES_MAX)),
+            Self::Bucket(bucket) => {
+                bucket.wait(url, bucket.client.get(&bucket.path(url)?, Some(range), METADATA_BYTES_MAX))
+            }
             Self::Local(directory) => directory.at(url, |path| {
                 let mut bytes = vec![0; (range.end - range.start) as usize];
                 File::open(path)?.read_exact_at(&mut bytes, range.start)?;
@@ -104,9 +112,9 @@ impl Storage {
     /// The sorted names of the files in a directory that are greater than `after`.
     pub(crate) fn list(&self, url: &str, after: &str) -> Result<Vec<String>> {
         let mut names = match self {
-            Self::S3(bucket) => {
+            Self::Bucket(bucket) => {
                 let after = (!after.is_empty()).then(|| bucket.path(&format!("{url}/{after}"))).transpose()?;
-                bucket.wait(url, bucket.s3.list(&bucket.path(url)?, after.as_ref()))?
+                bucket.wait(url, bucket.client.list(&bucket.path(url)?, after.as_ref()))?
             }
             Self::Local(directory) => directory.at(url, |path| {
                 let entries = unless(ErrorKind::NotFound, fs::read_dir(path))?.into_iter().flatten();
@@ -122,7 +130,7 @@ impl Storage {
     /// Does nothing if `from` does not exist, so that it can be repeated.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<()> {
         match self {
-            Self::S3(bucket) => bucket.wait(to, bucket.s3.rename(&bucket.path(from)?, &bucket.path(to)?)),
+            Self::Bucket(bucket) => bucket.wait(to, bucket.client.rename(&bucket.path(from)?, &bucket.path(to)?)),
             Self::Local(directory) => {
                 let from = directory.path(from)?;
                 directory.at(to, |to| {
@@ -137,9 +145,9 @@ impl Storage {
     /// Ignores files that do not exist.
     pub(crate) fn delete(&self, urls: impl IntoIterator<Item = String>) -> Result<()> {
         match self {
-            Self::S3(bucket) => {
+            Self::Bucket(bucket) => {
                 let paths = urls.into_iter().map(|url| bucket.path(&url)).collect::<Result<_>>()?;
-                bucket.wait(&bucket.url(), bucket.s3.delete(paths))
+                bucket.wait(&bucket.url(), bucket.client.delete(paths))
             }
             Self::Local(directory) => urls.into_iter().try_for_each(|url| {
                 directory.at(&url, |path| unless(ErrorKind::NotFound, fs::remove_file(path)).map(drop))

@@ -1,4 +1,4 @@
-//! The files in the S3 bucket of a connection.
+//! The files in the bucket of a connection.
 //!
 //! Invariants: no error contains a secret, and the objects of the server's own tier are neither read nor written.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use datafusion::object_store::path::Path;
 use datafusion::object_store::{self, GetOptions, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt};
-use daybook_bucket::{PART_BYTES, S3, S3Error};
+use daybook_bucket::{ObjectClient, ObjectError, PART_BYTES};
 use daybook_sink::SinkOptions;
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
@@ -49,8 +49,8 @@ struct Upload {
 }
 
 impl Bucket {
-    pub fn new(s3: S3, options: SinkOptions, own_prefix: Option<String>) -> Self {
-        Self { objects: s3.0, options: Arc::new(options), own_prefix, runtime: Handle::current() }
+    pub fn new(client: ObjectClient, options: SinkOptions, own_prefix: Option<String>) -> Self {
+        Self { objects: client.store, options: Arc::new(options), own_prefix, runtime: Handle::current() }
     }
 
     fn key(&self, path: &str) -> io::Result<Path> {
@@ -78,7 +78,7 @@ impl Bucket {
         if matches!(error, object_store::Error::Precondition { .. }) {
             return changed();
         }
-        let error = SqlError::new(sqlstate::IO_ERROR, self.options.redact(&S3Error::from(error).to_string()));
+        let error = SqlError::new(sqlstate::IO_ERROR, self.options.redact(&ObjectError::from(error).to_string()));
         io::Error::other(error.with_hint("check the bucket, and the endpoint and the access key of the connection"))
     }
 }

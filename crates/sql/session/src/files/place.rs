@@ -1,11 +1,12 @@
 //! Decides whether a user may read or write a path.
 //!
-//! An administrator may use all files below `sinks.directory`. Other users, and all paths in S3, need a connection whose
+//! An administrator may use all files below `sinks.directory`. Other users, and all paths in buckets, need a connection whose
 //! option `reads` or `targets` allows the path. So only an administrator chooses the hosts that receive requests.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use daybook_bucket::Provider;
 use daybook_command::DefinitionKind;
 use daybook_sink::{ConnectionDefinition, ConnectionKind, SinkDefinition};
 use daybook_text::sqlstate;
@@ -20,7 +21,8 @@ use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, permission_denied};
 
 /// The limit of a key in S3.
 const PATH_BYTES_MAX: usize = 1024;
-const S3_SCHEME: &str = "s3://";
+/// The beginnings of the options that only a connection to an object store has.
+const BUCKET_OPTIONS: [&str; 5] = ["access_key_id", "endpoint", "region", "google_", "azure_"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
@@ -42,7 +44,7 @@ pub(super) struct Place {
     pub store: Box<dyn Store>,
     /// Within the store, without `/` at its ends. It can have wildcards.
     pub path: String,
-    /// `s3://BUCKET/`, or nothing for local files.
+    /// `SCHEME://BUCKET/`, or nothing for local files.
     url_prefix: String,
     may_be_file: bool,
     may_be_directory: bool,
@@ -87,8 +89,8 @@ impl Place {
             refuse_files_of_sink(privileges, &url_prefix, path)?;
         }
 
-        let store: Box<dyn Store> = match url_prefix.strip_prefix(S3_SCHEME) {
-            Some(bucket) => Box::new(connect(bucket.trim_end_matches('/'), connection, options)?),
+        let store: Box<dyn Store> = match Provider::of_url(&url_prefix) {
+            Some(_) => Box::new(connect(&url_prefix, connection, options)?),
             None => Box::new(open_directory(options, access)?),
         };
         Ok(Self { store, path: path.to_owned(), url_prefix, may_be_file, may_be_directory })
@@ -134,16 +136,16 @@ fn check_kind(
     access: Access,
     options: &FileOptions,
 ) -> Result<(), SqlError> {
-    let is_s3_option = |name: &String| ["access_key_id", "endpoint", "region"].iter().any(|own| name.starts_with(own));
-    // A connection that uses the server's role needs no option for S3.
-    let is_for_s3 = connection.options.keys().any(is_s3_option)
+    let is_bucket_option = |name: &String| BUCKET_OPTIONS.iter().any(|own| name.starts_with(own));
+    // A connection that uses the server's role needs no such option.
+    let is_for_buckets = connection.options.keys().any(is_bucket_option)
         || (options.policy.may_use_aws_role && access.check(connection, "*").is_ok());
 
     let message = if connection.kind != "files" {
         format!("connection \"{}\" is for {}, not for files", connection.name, connection.kind)
-    } else if is_for_s3 && !path.starts_with(S3_SCHEME) {
+    } else if is_for_buckets && Provider::of_url(path).is_none() {
         // The administrator does not expect that its pattern `*` also allows local files.
-        format!("connection \"{}\" is for S3, so the path must begin with {S3_SCHEME}", connection.name)
+        format!("connection \"{}\" is for buckets, so the path must begin with s3://, gs:// or az://", connection.name)
     } else {
         return Ok(());
     };
@@ -155,6 +157,11 @@ fn refuse_files_of_sink(privileges: &Privileges, url_prefix: &str, path: &str) -
     let contains_path = |sink: &SinkDefinition| {
         let Some(url) = sink.options.get("path").filter(|_| sink.kind == "files") else { return false };
         let url = ["file://", "file:"].iter().find_map(|scheme| url.strip_prefix(scheme)).unwrap_or(url);
+        // A sink with several tables can later write any directory that its template can name.
+        let url = match url.split_once('{') {
+            Some((fixed, _)) => fixed.rsplit_once('/').map_or("", |(parent, _)| parent),
+            None => url,
+        };
         split(url, &privileges.shared.options.files).is_ok_and(|(directory, sink_prefix, _)| {
             let directory = Path::new(directory);
             sink_prefix == url_prefix && Path::new(path).starts_with(directory.strip_prefix(".").unwrap_or(directory))
@@ -171,19 +178,21 @@ fn refuse_files_of_sink(privileges: &Privileges, url_prefix: &str, path: &str) -
 
 /// The path within its store, and what precedes it in its shown form and in its absolute form.
 fn split<'p>(written: &'p str, options: &FileOptions) -> Result<(&'p str, String, String), SqlError> {
-    if let Some(url) = written.strip_prefix(S3_SCHEME) {
+    if let Some((provider, url)) = Provider::of_url(written) {
+        let scheme = provider.scheme();
         let (bucket, path) = url.split_once('/').unwrap_or((url, ""));
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
         if !bucket.bytes().all(is_name) || bucket.bytes().all(|byte| byte == b'.') {
-            return Err(SqlError::invalid_parameter("the path does not have a valid name of a bucket")
-                .with_hint("write s3://BUCKET/PATH; the credentials and the endpoint belong to the connection"));
+            return Err(SqlError::invalid_parameter("the path does not have a valid name of a bucket").with_hint(
+                format!("write {scheme}BUCKET/PATH; the credentials and the endpoint belong to the connection"),
+            ));
         }
-        let prefix = format!("{S3_SCHEME}{bucket}/");
+        let prefix = format!("{scheme}{bucket}/");
         return Ok((path.trim_end_matches('/'), prefix.clone(), prefix));
     }
     if written.contains("://") {
         return Err(SqlError::unsupported("this kind of URL is not supported")
-            .with_hint("use s3://BUCKET/PATH, or a path below sinks.directory"));
+            .with_hint("use s3://, gs:// or az:// with BUCKET/PATH, or a path below sinks.directory"));
     }
 
     let root = format!("{}/", root(options)?.to_string_lossy().trim_end_matches('/'));
@@ -248,21 +257,21 @@ fn open_directory(options: &FileOptions, access: Access) -> Result<Directory, Sq
     })
 }
 
-/// Sends no request.
-fn connect(bucket: &str, connection: Option<&ConnectionDefinition>, options: &FileOptions) -> Result<Bucket, SqlError> {
+/// Sends no request. `url` is `SCHEME://BUCKET/`.
+fn connect(url: &str, connection: Option<&ConnectionDefinition>, options: &FileOptions) -> Result<Bucket, SqlError> {
     let Some((connection, connect_bucket)) = connection.zip(options.connect_bucket) else {
-        return Err(SqlError::invalid_parameter("a path in S3 needs the option connection").with_hint(
+        return Err(SqlError::invalid_parameter("a path in a bucket needs the option connection").with_hint(
             "create one with CREATE CONNECTION name TO FILES (access_key_id = …, reads = 's3://BUCKET/*')",
         ));
     };
 
     let kind = ConnectionKind { names: &["files"], options: Vec::new() };
     let resolved = connection.options_with(&kind, &BTreeMap::new())?.resolve(&options.policy)?;
-    let s3 = connect_bucket(bucket, resolved.values(), options.policy.may_use_aws_role).map_err(|cause| {
+    let client = connect_bucket(url, resolved.values(), options.policy.may_use_aws_role).map_err(|cause| {
         SqlError::invalid_parameter(format!("connection \"{}\": {}", connection.name, resolved.redact(&cause)))
     })?;
 
     let own = options.own_bucket.as_ref().map(|url| format!("{url}/"));
-    let own_prefix = own.and_then(|own| Some(own.strip_prefix(&format!("{S3_SCHEME}{bucket}/"))?.to_owned()));
-    Ok(Bucket::new(s3, resolved, own_prefix))
+    let own_prefix = own.and_then(|own| Some(own.strip_prefix(url)?.to_owned()));
+    Ok(Bucket::new(client, resolved, own_prefix))
 }
