@@ -98,22 +98,16 @@ class SeaweedFs(harness.SeaweedFs, Target):
         return True
 
 
-class ParquetInS3(SeaweedFs, Parquet):
-    # SeaweedFS delays writes for 15 seconds after each start.
-    name, long_only, kills_max = "parquet-s3", True, 3
-    kill = Target.kill
+class ParquetInBucket(Parquet):
+    """A subclass provides the bucket `lake`: its `scheme`, its `system` for PyArrow, and the options for `access` to it."""
+
+    name, long_only, kills_max = None, True, 3
 
     def options(self, table):
-        return super().options(table) | {"path": f"s3://lake/{table}", "endpoint": f"https://127.0.0.1:{self.port}", "tls_ca_file": "ca.pem",
-                                         "access_key_id": ACCESS_KEY, "secret_access_key": Secret(SECRET_KEY)}
+        return super().options(table) | {"path": f"{self.scheme}://lake/{table}"} | self.access()
 
     def location(self):
         return self.system, "lake"
-
-    def check_sign_in(self, test):
-        table = test.table()
-        test.refused("signature", self, table, secret_access_key=Secret("wrong"))
-        test.refused("certificate", self, table, tls_ca_file="other-ca.pem")
 
     def check_large_file(self, test):
         """The file is uploaded in several parts."""
@@ -123,6 +117,20 @@ class ParquetInS3(SeaweedFs, Parquet):
         test.daybook.flush()
         test.daybook.sql(f"SELECT count(*) FROM {table.view}")
 
-        sink = test.sink(self, table)
+        sink = test.sink(self, table, commit_interval="1 hour")
         sink.compare()
         assert max(file.size for file in self.system.get_file_info(list(self.files(sink.name)))) > 8 << 20
+
+
+class ParquetInS3(SeaweedFs, ParquetInBucket):
+    # SeaweedFS delays writes for 15 seconds after each start.
+    name, scheme = "parquet-s3", "s3"
+    kill = Target.kill
+
+    def access(self):
+        return {"endpoint": f"https://127.0.0.1:{self.port}", "tls_ca_file": "ca.pem", "access_key_id": ACCESS_KEY, "secret_access_key": Secret(SECRET_KEY)}
+
+    def check_sign_in(self, test):
+        table = test.table()
+        test.refused("signature", self, table, secret_access_key=Secret("wrong"))
+        test.refused("certificate", self, table, tls_ca_file="other-ca.pem")

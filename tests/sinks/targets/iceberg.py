@@ -9,15 +9,18 @@ import subprocess
 
 import confluent_kafka
 import pyarrow
+import pyarrow.parquet
 from harness import free_port, install, wait_until
 from harness.install import jars
 from harness.seaweedfs import ACCESS_KEY, SECRET_KEY
 from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.partitioning import partition_record_value
 from target import Secret, Target
 from values import COLUMNS, differences
 
 from targets.files import SeaweedFs
 from targets.postgres import Postgres
+from targets.proxies import SignatureCheck
 
 CATALOG, SPARK = (pathlib.Path(__file__).parent / name for name in ("iceberg-catalog", "iceberg-spark"))
 CLIENT_SECRET = "a secret&more"
@@ -158,6 +161,61 @@ class Iceberg(Catalog):
                 disturb(self.load(sink.name), sink)
             change([id, id + 20])
 
+    def check_partitions(self, test):
+        """Rows move between partitions, and each is in the partition that PyIceberg computes for it."""
+        table = test.table(["id", "n", "note", "flag", "big", "born", "price", "moment", "raw", "ratio"])
+        test.refused("cannot partition", self, table, partition_by="ratio")
+        test.refused("is invalid", self, table, partition_by="bucket(0, id)")
+        test.refused("does not exist", self, table, partition_by="region")
+
+        def put(id, number):
+            table.put(id, n=number, note="é/" + "x" * (number % 4), flag=number > 0, big=number << 33, born=f"{1970 + number}-02-03",
+                      price=f"{number * 0.64:.2f}", moment=f"{1970 + number}-02-03T04:05:06Z", raw="\\x" + "ff" * (number % 5))
+
+        for id in range(6):
+            put(id, id - 3)
+        buckets = ", ".join(f"bucket(1000, {column})" for column in ["id", "n", "note", "born", "price", "moment", "raw"])
+        sink = test.sink(self, table, partition_by=f"n, identity(note), flag, big, born, year(moment), {buckets}")
+        sink.wait()
+
+        put(0, 2)
+        table.put(1)
+        table.delete(2)
+        self.compare_partitions(sink, 13)
+
+        sink.alter("SET (partition_by = 'note, bucket(2, id)')")
+        put(1, -2)
+        table.put(3)
+        table.put(9, note="x" * 2000)
+        sink.parked_ids = {9}
+        self.compare_partitions(sink, 2)
+
+    def compare_partitions(self, sink, field_count):
+        sink.compare()
+        loaded = self.load(sink.name)
+        assert len(loaded.spec().fields) == field_count, loaded.spec()
+        for task in loaded.scan().plan_files():
+            rows = pyarrow.parquet.ParquetFile(task.file.file_path.removeprefix("file://")).read()
+            for at, field in enumerate(loaded.specs()[task.file.spec_id].fields):
+                column = loaded.schema().find_field(field.source_id)
+                transform = field.transform.transform(column.field_type)
+                expected = {transform(partition_record_value(field, value, loaded.schema())) for value in rows[column.name].to_pylist()}
+                assert expected == {task.file.partition[at]}, (field, expected, task.file.partition)
+
+        for condition in ["id = 0", "n = 2", "n IS NULL", "note = 'é/xx'", "flag = true", "big > 0", "born = '1971-02-03'", "price = 1.28"]:
+            expected = self.daybook.sql(f"SELECT * FROM {sink.table.view} WHERE id <> 9 AND {condition}")
+            found = differences(expected, loaded.scan(condition).to_arrow().to_pylist(), sink.columns())
+            assert expected and not found, (condition, found)
+
+    def check_signing(self, test):
+        """The proxy accepts only requests for which botocore computes the same signature."""
+        with SignatureCheck(self.plain_port) as proxy:
+            table = test.table()
+            table.fill(range(3))
+            test.refused("403", self, table, **proxy.options() | {"secret_access_key": Secret("wrong")})
+            test.refused("sinks.use_aws_role", self, table, **proxy.options() | {"access_key_id": None, "secret_access_key": None})
+            test.sink(self, table, **proxy.options()).compare()
+
     def check_records(self, test):
         topic = test.table(upserts=False).name
         producer = confluent_kafka.Producer({"bootstrap.servers": test.daybook.bootstrap})
@@ -181,7 +239,9 @@ class Iceberg(Catalog):
                 if step == 2:
                     postgres.sql("ALTER TABLE orders ADD COLUMN big bigint; UPDATE orders SET big = id WHERE id % 2 = 0")
                 if step == 3:
-                    test.daybook.sql("ALTER SINK orders_lake SET (partition_by = 'day(moment)')")
+                    test.daybook.sql("ALTER SINK orders_lake SET (partition_by = 'day(moment), flag, bucket(2, id)')")
+                if step == 7:
+                    postgres.sql("ALTER TABLE orders RENAME n TO other; ALTER TABLE orders RENAME small TO n; ALTER TABLE orders RENAME other TO small")
                 if step == 5:
                     [result] = spark("CALL lake.system.rewrite_data_files(table => 'shop.orders_lake', options => map('rewrite-all', 'true'))")
                     assert result["rewritten_data_files_count"] > 0
@@ -216,7 +276,7 @@ class Iceberg(Catalog):
         self.daybook.sql("WAIT FOR SINK orders_lake TIMEOUT 60000")
 
         # With a condition, readers skip files by their partitions and bounds.
-        for condition in ["true", "moment >= '2026-02-01T00:00:00+00:00' AND id < 300", "moment IS NULL OR note = 'order 20'"]:
+        for condition in ["true", "moment >= '2026-02-01T00:00:00+00:00' AND id < 300", "moment IS NULL OR note = 'order 20'", "id = 10 AND flag = true"]:
             assert not wrong(condition), wrong(condition)
             if spark:
                 found = differences(postgres.sql(f"SELECT * FROM orders WHERE {condition}"), spark(f"SELECT * FROM lake.shop.orders_lake WHERE {condition}"), COLUMNS)

@@ -35,7 +35,7 @@ public class Catalog {
                     HTTPRequest request, Class<T> type, Consumer<ErrorResponse> errors, Consumer<Map<String, String>> headers) {
                 T response = super.execute(request, type, errors, headers);
                 if (response instanceof LoadTableResponse table && request.headers().contains("X-Iceberg-Access-Delegation")) {
-                    Arrays.stream(arguments).skip(4).map(pair -> pair.split("=")).forEach(pair -> table.config().put(pair[0], pair[1]));
+                    Arrays.stream(arguments).skip(4).map(pair -> pair.split("=", 2)).forEach(pair -> table.config().put(pair[0], pair[1]));
                 }
                 return response;
             }
