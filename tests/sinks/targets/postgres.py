@@ -7,7 +7,7 @@ import psycopg
 from control import refuses
 from harness import wait_until
 from target import Secret, Target
-from values import text_rows
+from values import COLUMNS, EXTREMES, text_rows
 
 # The sink must not depend on the server's time zone and formats.
 PARAMETERS = ["fsync=off", "wal_level=logical", "ssl=on", "ssl_ca_file=../ca.pem", "ssl_cert_file=../server.pem", "ssl_key_file=../server.key",
@@ -26,6 +26,8 @@ END $$; CREATE EVENT TRIGGER constrain ON ddl_command_end WHEN TAG IN ('CREATE T
 class Postgres(harness.Postgres, Target):
     name, kind, verifies = "postgres", "POSTGRES", True
     parks = ("forbidden",)
+    has_templates = False
+    replicates = True
 
     def __init__(self, directory, certificates):
         super().__init__(directory, *PARAMETERS, user="admin", locale="C")
@@ -57,6 +59,13 @@ class Postgres(harness.Postgres, Target):
 
     def rows(self, table, key):
         return self.sql(f"SELECT * FROM {table}")
+
+    def options_of_group(self, sink):
+        self.sql(f"CREATE SCHEMA IF NOT EXISTS {sink} AUTHORIZATION writer")
+        return self.options(None) | {"schema": sink}
+
+    def rows_in_group(self, sink, table, key):
+        return self.rows(f'{sink}."{table}"', key)
 
     def damage(self, table):
         self.sql(f"DELETE FROM {table} WHERE id = 1; UPDATE {table} SET n = -1 WHERE id = 2; INSERT INTO {table} (id) VALUES (-5)")
@@ -224,13 +233,44 @@ class Postgres(harness.Postgres, Target):
         sink.alter("RELOAD")
         sink.alter("RESUME")
         assert stored() == [("1", "1.00", "a"), ("2", "2.0", "b"), ("3", "3.0", "c"), ("4", "5.0", "d")], stored()
-        assert len(sink.parked()) == 2 and sink.verify()
+        assert len(sink.parked()) == 2 and not sink.verify()
+
+    def check_binary_copy(self, test):
+        """A large batch has the same values as a small one. A refused row in it does not keep the others from arriving."""
+        table = test.table(COLUMNS)
+        ordinary = {column: value for column, (_, value) in COLUMNS.items() if column != "id"}
+        extremes = [row for name, row in EXTREMES.items() if name != "forbidden"]
+        for id, row in enumerate(extremes + 400 * [ordinary]):
+            table.put(id, **row)
+        columns = ", ".join(f"{column} {kind}" for column, (kind, _) in COLUMNS.items())
+        self.create("copied", f"{columns}, PRIMARY KEY (id), command text DEFAULT left(current_query(), 4)")
+        test.sink(self, table, name="copied").compare()
+        assert self.sql("SELECT DISTINCT command FROM copied") == [{"command": "COPY"}]
+
+        self.create("not_copied", f"{columns}, PRIMARY KEY (id), CHECK (id <> 200)")
+        sink = test.sink(self, table, name="not_copied")
+        sink.parked_ids = {200}
+        sink.compare()
+
+    def check_scale_of_key(self, test):
+        """A key that changes only its scale keeps its row, also if the table stores both spellings alike."""
+        table = test.table(["id", "exact"])
+        self.create("fixed_scale", "id bigint, exact numeric(9, 3) PRIMARY KEY")
+        test.sink(self, table, key=["exact"], name="fixed_scale")
+        test.sink(self, table, key=["exact"])
+        for exact in ("1.0", "1.00", "1", "2"):
+            table.put(1, exact=exact)
+            test.compare()
 
     def check_null_keys(self, test):
         self.create("with_null", "id bigint, n int, note text, UNIQUE NULLS NOT DISTINCT (id, note)")
         table = test.table()
         test.sink(self, table, key=["id", "note"], name="with_null")
-        strict = test.sink(self, table, key=["id", "note"])
+        test.sink(self, table, key=["id", "note"])
+        self.create("distinct_nulls", "id bigint, n int, note text, UNIQUE (id, note)")
+        test.sink(self, table, key=["id", "note"], name="distinct_nulls")
+        self.create("without_null", "id bigint, n int, note text, PRIMARY KEY (id, note)")
+        strict = test.sink(self, table, key=["id", "note"], name="without_null")
 
         for n, note in enumerate([None, None, "a"]):
             table.put(1, n=n, note=note)

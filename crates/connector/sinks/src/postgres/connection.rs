@@ -1,4 +1,6 @@
-//! The connection to PostgreSQL, and the meaning of its errors. Statements are unnamed, as connection poolers require.
+//! The connection to PostgreSQL, and the meaning of its errors.
+//!
+//! A request is sent when its future is first polled. Joined futures therefore run in their order, in one round trip.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -6,6 +8,7 @@ use std::time::Duration;
 use daybook_bucket::{RdsError, RdsSignIn};
 use daybook_options::PostgresConnection;
 use daybook_sink_target::{TargetError, TargetOptions, with_causes};
+use futures::future::join3;
 use tokio::task::AbortHandle;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::row::RowIndex;
@@ -15,7 +18,17 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// TCP does not notice a frozen server or proxy, because its kernel still answers.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The settings are local to the transaction, so that a connection pooler does not lose them. A deferred constraint would
+/// fail at the commit, where its row is not known.
+pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE;
+    SET LOCAL timezone = 'UTC'; SET LOCAL datestyle = 'ISO, YMD'; SET LOCAL intervalstyle = 'postgres';
+    SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = 'hex'; SET LOCAL jit = off;
+    SET LOCAL lock_timeout = '20s'; SET LOCAL idle_in_transaction_session_timeout = '10min'";
+
+/// The inner error is caused by a row, and the transaction can continue after it.
+pub(super) type Attempt<T> = Result<Result<T, Error>, TargetError>;
 
 /// Dropping it closes the socket, also during a statement.
 pub(super) struct Connection {
@@ -52,6 +65,41 @@ impl Connection {
         with_timeout(self.client.batch_execute(statements)).await?.map_err(failure)
     }
 
+    /// Runs a statement for which the user may lack the right.
+    pub async fn define(&self, statement: &str) -> Result<(), TargetError> {
+        self.run(statement).await.map_err(|error| ask_owner(error, statement))
+    }
+
+    /// Runs one request inside a transaction, and undoes it if a row makes it fail.
+    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Attempt<T> {
+        self.attempt_within(STATEMENT_TIMEOUT, request).await
+    }
+
+    pub async fn attempt_within<T>(
+        &self,
+        time_max: Duration,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Attempt<T> {
+        let save = self.client.batch_execute("SAVEPOINT attempt");
+        let release = self.client.batch_execute("RELEASE attempt");
+        let (saved, result, released) = within(time_max, join3(save, request, release)).await?;
+        saved.map_err(failure)?;
+
+        match result {
+            Ok(value) => released.map(|()| Ok(value)).map_err(failure),
+            Err(error) => self.undo(error).await.map(Err),
+        }
+    }
+
+    /// Returns to the savepoint `attempt` if a row has caused `error`, and fails otherwise.
+    pub async fn undo(&self, error: Error) -> Result<Error, TargetError> {
+        if !is_caused_by_row(&error) {
+            return Err(failure(error));
+        }
+        self.run("ROLLBACK TO attempt; RELEASE attempt").await?;
+        Ok(error)
+    }
+
     pub async fn query(&self, statement: &str, texts: &[&str]) -> Result<Vec<Row>, TargetError> {
         let parameters = Vec::from_iter(texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)));
         with_timeout(self.client.query_typed(statement, &parameters)).await?.map_err(failure)
@@ -70,8 +118,12 @@ impl Drop for Connection {
 }
 
 pub(super) async fn with_timeout<T>(statement: impl Future<Output = T>) -> Result<T, TargetError> {
-    let answer = tokio::time::timeout(STATEMENT_TIMEOUT, statement).await;
-    answer.map_err(|_| TargetError::Unavailable(format!("PostgreSQL has not answered for {STATEMENT_TIMEOUT:?}")))
+    within(STATEMENT_TIMEOUT, statement).await
+}
+
+async fn within<T>(time_max: Duration, statement: impl Future<Output = T>) -> Result<T, TargetError> {
+    let answer = tokio::time::timeout(time_max, statement).await;
+    answer.map_err(|_| TargetError::Unavailable(format!("PostgreSQL has not answered for {time_max:?}")))
 }
 
 pub(super) fn field<T: FromSqlOwned>(row: &Row, column: impl RowIndex + Display) -> Result<T, TargetError> {
@@ -79,8 +131,25 @@ pub(super) fn field<T: FromSqlOwned>(row: &Row, column: impl RowIndex + Display)
 }
 
 /// Whether a row causes the error: two keys are equal, a value is invalid or too large, or a constraint or trigger objects.
-pub(super) fn is_caused_by_row(error: &Error) -> bool {
+fn is_caused_by_row(error: &Error) -> bool {
     has_code(error, &["21", "22", "23", "44", "54", "P0"])
+}
+
+/// Whether a change of another row can remove the error.
+pub(super) fn depends_on_other_rows(error: &Error) -> bool {
+    is_duplicate(error) || has_code(error, &["23001", "23503"])
+}
+
+/// Whether a unique or exclusion constraint objects.
+pub(super) fn is_duplicate(error: &Error) -> bool {
+    has_code(error, &["23505", "23P01"])
+}
+
+pub(super) fn ask_owner(error: TargetError, statement: &str) -> TargetError {
+    match error {
+        TargetError::Invalid(text) => TargetError::Invalid(format!("{text}; ask the owner to run: {statement}")),
+        other => other,
+    }
 }
 
 pub(super) fn failure(error: Error) -> TargetError {

@@ -1,126 +1,258 @@
-//! The statements that write and read the table. Their parameters are arrays of texts, which `unnest` turns into the rows `u`.
+//! The statements that write and read a table.
+//!
+//! The table is `t`, and the given rows are `u`. These have the texts `c0`, `c1` and so on, an `ordinal` that identifies the
+//! row, and the number of its `copies`, which is 0 for a delete.
 
-use daybook_sink_target::{SinkMode, TargetSpec};
+use super::names::{joined, list, literal, quoted};
+use super::table::{Column, Method, Table};
 
-use super::table::{Column, Table};
-
-/// Equal values of these types are identical, unlike 1.0 and 1.00. An update of such a key column would only take a stronger lock.
-const CANONICAL_TYPES: [&str; 5] = ["smallint", "integer", "bigint", "text", "uuid"];
-
-pub(super) struct Statements {
-    pub insert: String,
-    /// Takes the key columns.
-    pub delete: String,
-    /// Like `delete`, but slower, for keys that contain NULL.
-    pub delete_with_null: String,
-    /// Returns the rows that the table's types would round or truncate. `None` if it has the types of the view.
-    pub changed_rows: Option<String>,
-    pub changed_keys: Option<String>,
-    /// Returns the `id` and `digest` of each row of the table.
-    pub scan: String,
-    /// Returns the same for the given rows.
-    pub expected: String,
-    /// Takes the key columns, and returns the `id` of each row that the table has with an equal key.
-    pub ids: String,
-    /// Like `ids`, but slower, for keys that contain NULL.
-    pub ids_with_null: String,
+/// Combines changes of any tables into one statement. PostgreSQL checks foreign keys and deferrable constraints at its end.
+#[derive(Default)]
+pub(super) struct Combined {
+    steps: Vec<String>,
+    /// The steps that delete from the current table.
+    deletes: Vec<usize>,
 }
 
-impl Statements {
-    pub fn new(table: &Table, spec: &TargetSpec) -> Self {
-        let name = &table.qualified;
-        let all = Vec::from_iter(&table.columns);
-        let key = Vec::from_iter(spec.key.iter().map(|at| all[*at]));
-        let names = list(&all, |_, column| column.quoted.clone());
-        let (values, rows) = (list(&all, cast), unnest(&all));
+/// The rows `u` from the parameters that [`super::rows::TextRows`] sends.
+pub(super) fn parameters(table: &Table) -> String {
+    let arrays = list((1..=table.columns.len() + 2).map(|number| format!("unnest(${number})")));
+    let names = list(table.columns.iter().map(|column| format!("c{}", column.at)));
+    format!("ROWS FROM ({arrays}) u({names}, ordinal, copies)")
+}
 
-        let has_key = |equal: fn(&str, &str) -> String| {
-            list(&key, |at, column| equal(&format!("t.{}", column.quoted), &cast(at, column))).join(" AND ")
-        };
-        let is_equal = has_key(|left, right| format!("{left} = {right}"));
-        // IS NOT DISTINCT FROM could not use the index.
-        let is_not_distinct =
-            has_key(|left, right| format!("({left} = {right} OR {left} IS NULL AND {right} IS NULL)"));
+pub(super) fn insert(table: &Table) -> String {
+    insert_where(table, &parameters(table), "true")
+}
 
-        let delete = |condition: &str| match key.is_empty() {
-            true => format!("DELETE FROM {name}"),
-            false => format!("DELETE FROM {name} t USING {} WHERE {condition}", unnest(&key)),
-        };
-        let stored_id = id(&list(&key, |_, column| format!("t.{}", column.quoted)));
-        let ids = |condition: &str| {
-            format!("SELECT u.ordinal, {stored_id} FROM {name} t, {} WHERE {condition}", unnest(&key))
-        };
+pub(super) fn write(table: &Table) -> String {
+    let mut statement = Combined::default();
+    statement.write(table, &parameters(table));
+    statement.finish()
+}
 
-        let (columns, selected) = (names.join(", "), values.join(", "));
-        let insert = format!("INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE SELECT {selected} FROM {rows}");
-        Self {
-            insert: match spec.mode {
-                SinkMode::Append => insert,
-                SinkMode::Upsert if key.is_empty() => format!("WITH earlier AS (DELETE FROM {name}) {insert}"),
-                SinkMode::Upsert => format!("{insert} {}", on_conflict(&all, &key)),
-            },
-            delete: delete(&is_equal),
-            delete_with_null: delete(&is_not_distinct),
-            ids: ids(&is_equal),
-            ids_with_null: ids(&is_not_distinct),
-            changed_rows: changed(&all),
-            changed_keys: changed(&key),
-            scan: format!("SELECT {} FROM {name}", id_and_digest(&names, &spec.key)),
-            expected: format!("SELECT ordinal, {} FROM {rows}", id_and_digest(&values, &spec.key)),
+pub(super) fn delete(table: &Table) -> String {
+    let mut statement = Combined::default();
+    statement.delete(table, &parameters(table));
+    statement.finish()
+}
+
+impl Combined {
+    /// When a key changes from 1.0 to 1.00, the new row can be written before the old key is deleted. So a row is deleted only
+    /// by its own spelling. That does not apply to 0 and -0, which are one key for the runtime.
+    pub fn delete(&mut self, table: &Table, rows: &str) {
+        let is_float = |column: &Column| ["real", "double precision"].contains(&column.own_type.name.as_str());
+        let spelled = Vec::from_iter(table.key().filter(|column| !column.has_one_spelling() && !is_float(column)));
+        if spelled.is_empty() || table.spec.is_multiset {
+            self.delete_where(table, rows, "true");
+        } else {
+            self.delete_where(table, rows, &same_text(&spelled));
         }
     }
+
+    /// Runs after the preceding deletes.
+    pub fn write(&mut self, table: &Table, rows: &str) {
+        // An update of a key that cannot differ would only take a stronger lock.
+        let is_fixed = |column: &Column| table.spec.key.contains(&column.at) && column.has_one_spelling();
+        let changing = table.written_columns().filter(|column| !is_fixed(column));
+        let (identities, updated): (Vec<_>, Vec<_>) = changing.partition(|column| column.stored.refuses_updates);
+
+        match table.method {
+            Method::DeleteAndInsert => self.delete_where(table, rows, "true"),
+            Method::UpdateOrInsert if !identities.is_empty() => return self.replace(table, rows),
+            Method::OnConflict if !identities.is_empty() => {
+                self.delete_where(table, rows, &format!("NOT {}", same_text(&identities)));
+            }
+            _ => {}
+        }
+
+        let ready = self.after_deletes();
+        match table.method {
+            Method::Append | Method::DeleteAndInsert => self.steps.push(insert_where(table, rows, &ready)),
+            Method::OnConflict => {
+                let key = list(table.key().map(|column| &column.quoted));
+                let assignments = list(updated.iter().map(|column| format!("{0} = excluded.{0}", column.quoted)));
+                let action = if updated.is_empty() { "NOTHING".into() } else { format!("UPDATE SET {assignments}") };
+                self.steps.push(format!("{} ON CONFLICT ({key}) DO {action}", insert_where(table, rows, &ready)));
+            }
+            Method::UpdateOrInsert => {
+                let assignments = list(updated.iter().map(|column| format!("{} = {}", column.quoted, cast(column))));
+                let update = format!("UPDATE {} t SET {assignments} FROM {rows} WHERE {ready}", table.name);
+                if !updated.is_empty() {
+                    self.steps.extend(matches(table, rows).iter().map(|found| format!("{update} AND {found}")));
+                }
+                self.insert_missing(table, rows, &ready);
+            }
+        }
+    }
+
+    /// Like [`Self::write`], but deletes all old rows first, so that the rows can exchange unique values. The inserts still
+    /// see the old rows, and take from them the columns that the input lacks.
+    pub fn replace(&mut self, table: &Table, rows: &str) {
+        self.delete_where(table, rows, "true");
+        let ready = self.after_deletes();
+
+        let further = Vec::from_iter(table.further_columns().map(|column| quoted(&column.name)));
+        let columns = list(table.written_columns().map(|column| &column.quoted).chain(&further));
+        let values = list(table.written_columns().map(cast).chain(further.iter().map(|name| format!("t.{name}"))));
+        for found in matches(table, rows) {
+            self.steps.push(format!(
+                "INSERT INTO {0} ({columns}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {rows}, {0} t WHERE {ready} AND {found}",
+                table.name
+            ));
+        }
+        self.insert_missing(table, rows, &ready);
+    }
+
+    pub fn finish(mut self) -> String {
+        let last = self.steps.pop().unwrap_or_default();
+        let earlier = self.steps.iter().enumerate().map(|(at, step)| format!("step{at} AS ({step} RETURNING 1)"));
+        if self.steps.is_empty() { last } else { format!("WITH {} {last}", list(earlier)) }
+    }
+
+    fn delete_where(&mut self, table: &Table, rows: &str, condition: &str) {
+        for found in matches(table, rows) {
+            self.deletes.push(self.steps.len());
+            self.steps.push(format!("DELETE FROM {} t USING {rows} WHERE {found} AND {condition}", table.name));
+        }
+    }
+
+    fn insert_missing(&mut self, table: &Table, rows: &str, ready: &str) {
+        let is_missing = |found| format!("NOT EXISTS (SELECT FROM {} t WHERE {found})", table.name);
+        let missing = all(matches(table, rows).into_iter().map(is_missing));
+        self.steps.push(insert_where(table, rows, &format!("{ready} AND {missing}")));
+    }
+
+    /// A condition that is always true. The steps of a statement have no order unless one reads the result of another.
+    fn after_deletes(&mut self) -> String {
+        all(self.deletes.drain(..).map(|at| format!("(SELECT count(*) FROM step{at}) >= 0")))
+    }
 }
 
-fn on_conflict(all: &[&Column], key: &[&Column]) -> String {
-    let key = list(key, |_, column| column.quoted.clone());
-    let updated =
-        all.iter().filter(|column| !(key.contains(&column.quoted) && CANONICAL_TYPES.contains(&&*column.table_type)));
-    let assignments = Vec::from_iter(updated.map(|column| format!("{0} = excluded.{0}", column.quoted)));
+/// Returns the `reason` for each row that the table's types would round or truncate. `None` if they cannot.
+pub(super) fn changed_rows(table: &Table) -> Option<String> {
+    changed(table, table.columns.iter())
+}
 
-    match assignments.is_empty() {
-        true => format!("ON CONFLICT ({}) DO NOTHING", key.join(", ")),
-        false => format!("ON CONFLICT ({}) DO UPDATE SET {}", key.join(", "), assignments.join(", ")),
+pub(super) fn changed_keys(table: &Table) -> Option<String> {
+    changed(table, table.key())
+}
+
+/// Returns the `id` and `digest` of each key of the table.
+pub(super) fn scan(table: &Table) -> String {
+    let id = id(table, stored);
+    let row = row_text(table.written_columns().map(stored));
+    if table.method == Method::OnConflict {
+        return format!("SELECT {id}, {} FROM {} t", digest(&row, "1"), table.name);
     }
+    format!("SELECT {id}, {} FROM {} t GROUP BY 1", digest(&format!("min({row})"), "count(*)"), table.name)
+}
+
+/// Returns the same for the given rows.
+pub(super) fn expected(table: &Table) -> String {
+    let row = row_text(table.written_columns().map(cast));
+    format!("SELECT ordinal, {}, {} FROM {}", id(table, cast), digest(&row, "copies"), parameters(table))
+}
+
+/// Returns the `id` that the table has for each given key.
+pub(super) fn ids(table: &Table) -> String {
+    let rows = parameters(table);
+    if table.spec.is_multiset {
+        return format!("SELECT ordinal, {} FROM {rows}", id(table, cast));
+    }
+
+    let select = format!("SELECT DISTINCT u.ordinal, {} FROM {} t, {rows}", id(table, stored), table.name);
+    joined(matches(table, &rows).iter().map(|found| format!("{select} WHERE {found}")), " UNION ALL ")
+}
+
+/// The conditions under which `t` has the key of `u`. Keys with NULL have their own, because it is slower.
+///
+/// The rows of a multiset are compared as texts, because a type such as json has no equality. Some columns are also compared
+/// directly, so that an index can be used.
+pub(super) fn matches(table: &Table, rows: &str) -> Vec<String> {
+    let is_multiset = table.spec.is_multiset;
+    let compared = Vec::from_iter(table.key().filter(|column| !is_multiset || column.has_one_spelling()));
+    let text = is_multiset.then(|| same_text(&Vec::from_iter(table.key())));
+
+    let equal = |column: &&Column| format!("{} = {}", stored(column), cast(column));
+    let without_null = all(compared.iter().map(equal).chain(text.clone()));
+    let nullable = compared.iter().filter(|column| !column.stored.is_required);
+    let has_null = joined(nullable.map(|column| format!("u.c{} IS NULL", column.at)), " OR ");
+    if has_null.is_empty() {
+        return vec![without_null];
+    }
+
+    // IS NOT DISTINCT FROM could not use an index.
+    let not_distinct = |column: &&Column| match column.stored.is_required {
+        true => equal(column),
+        false => format!("({} OR {} IS NULL AND u.c{} IS NULL)", equal(column), stored(column), column.at),
+    };
+    let with_null = all(compared.iter().map(not_distinct).chain(text));
+    vec![without_null, format!("EXISTS (SELECT FROM {rows} WHERE {has_null}) AND ({has_null}) AND {with_null}")]
+}
+
+pub(super) fn same_text(columns: &[&Column]) -> String {
+    format!("{} = {}", row_text(columns.iter().copied().map(stored)), row_text(columns.iter().copied().map(cast)))
+}
+
+/// The key as a JSON array of texts.
+pub(super) fn id(table: &Table, value: fn(&Column) -> String) -> String {
+    let texts = table.key().map(|column| format!("{}::text COLLATE \"C\"", value(column)));
+    format!("to_json(ARRAY[{}]::text[])::text AS id", list(texts))
+}
+
+/// The given value, in the type that the table has.
+pub(super) fn cast(column: &Column) -> String {
+    format!("CAST(u.c{} AS {})", column.at, column.type_name())
+}
+
+fn stored(column: &Column) -> String {
+    format!("t.{}", column.quoted)
+}
+
+fn insert_where(table: &Table, rows: &str, condition: &str) -> String {
+    let columns = list(table.written_columns().map(|column| &column.quoted));
+    let values = list(table.written_columns().map(cast));
+    let copies = if table.spec.is_multiset { ", generate_series(1, u.copies)" } else { "" };
+    format!(
+        "INSERT INTO {} ({columns}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {rows}{copies} WHERE {condition}",
+        table.name
+    )
 }
 
 /// A value is unchanged if it is equal after a conversion to the table's type and back.
-fn changed(columns: &[&Column]) -> Option<String> {
-    let converted = columns.iter().enumerate().filter(|(_, column)| column.table_type != column.view_type);
-    let cases = String::from_iter(converted.map(|(at, column)| {
+fn changed<'a>(table: &Table, columns: impl Iterator<Item = &'a Column>) -> Option<String> {
+    let cases = String::from_iter(columns.filter(|column| column.is_converted()).map(|column| {
         // The type json has no equality.
-        let compared = match column.view_type.as_str() {
+        let compared = match column.own_type.name.as_str() {
             "json" => "jsonb",
             "json[]" => "jsonb[]",
             other => other,
         };
-        let label = format!("{} {}", column.quoted, column.table_type).replace('\\', "\\\\").replace('\'', "''");
-        format!(" WHEN {}::text::{compared} <> u.c{at}::{compared} THEN E'{label}'", cast(at, column))
+        let mut differs = format!("{}::text::{compared} <> u.c{}::{compared}", cast(column), column.at);
+
+        // For a type such as inet, the cast to text differs from the output, which a source delivers and `concat` uses.
+        if column.own_type.is_string() {
+            differs += &format!(" AND concat({}) <> u.c{}", cast(column), column.at);
+        }
+        format!(" WHEN {differs} THEN {}", literal(&column.refusal()))
     }));
 
-    let checked = format!("SELECT ordinal, CASE{cases} END AS changed FROM {}", unnest(columns));
-    (!cases.is_empty()).then(|| format!("SELECT * FROM ({checked}) checked WHERE changed IS NOT NULL"))
+    (!cases.is_empty()).then(|| {
+        let checked = format!("SELECT ordinal, CASE{cases} END AS reason FROM {}", parameters(table));
+        format!("SELECT * FROM ({checked}) checked WHERE reason IS NOT NULL")
+    })
 }
 
-fn id_and_digest(values: &[String], key: &[usize]) -> String {
-    let id = id(&Vec::from_iter(key.iter().map(|at| values[*at].clone())));
-    format!("{id}, sha256(convert_to(ROW({})::text, 'UTF8')) AS digest", values.join(", "))
+fn digest(row: &str, copies: &str) -> String {
+    format!("sha256(convert_to({row} || {copies}, 'UTF8')) AS digest")
 }
 
-fn id(key: &[String]) -> String {
-    let texts = Vec::from_iter(key.iter().map(|value| format!("{value}::text")));
-    format!("json_build_array({})::text AS id", texts.join(", "))
+fn row_text(values: impl Iterator<Item = String>) -> String {
+    format!("ROW({})::text", list(values))
 }
 
-fn unnest(columns: &[&Column]) -> String {
-    let arrays = list(columns, |at, _| format!("unnest(${})", at + 1)).join(", ");
-    let names = list(columns, |at, _| format!("c{at}")).join(", ");
-    format!("ROWS FROM ({arrays}) WITH ORDINALITY u({names}, ordinal)")
-}
-
-fn cast(at: usize, column: &Column) -> String {
-    format!("CAST(u.c{at} AS {})", column.table_type)
-}
-
-fn list(columns: &[&Column], item: impl Fn(usize, &Column) -> String) -> Vec<String> {
-    columns.iter().enumerate().map(|(at, column)| item(at, column)).collect()
+fn all(conditions: impl Iterator<Item = String>) -> String {
+    let text = joined(conditions, " AND ");
+    if text.is_empty() { "true".into() } else { text }
 }
