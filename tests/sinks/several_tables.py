@@ -137,10 +137,10 @@ def migrated_source(test):
 @scenario("continues_loads", long_only=True)
 def continued_load(test):
     """Daybook is killed after the first commit of a load. A load that began again would count those rows twice."""
+    # The first comparison queries the table, so the later loads begin from its cached chunks.
+    table = test.table()
+    table.fill(range(LOADED_ROWS))
     for target in test.targets:
-        # A table that was queried has cached chunks, and a load continues at the start of such a chunk.
-        table = test.table()
-        table.fill(range(LOADED_ROWS))
         with test.blame(target):
             sink = test.sink(target, table)
             interrupt_load(test, sink)

@@ -31,7 +31,7 @@ use crate::snapshot::Snapshot;
 const PARTS_PER_CHUNK: usize = 8;
 /// Keys are not spread evenly, so each thread gets several parts.
 const PARTS_PER_THREAD: usize = 4;
-/// After an interruption, a chunk is read again from its start. That is too much for a reader with smaller batches.
+/// After an interruption, the rows of a patch can be read again. That is too much for a reader with smaller batches.
 const CHUNK_READER_ROWS_MIN: usize = 1024;
 
 /// Makes the error for a client from the name of the relation and the cause.
@@ -123,7 +123,8 @@ impl ViewHandle {
     pub(crate) fn scan_from(&self, at: Lsn, from: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let view = self.shared.version_at(at)?;
         let chunks = view.readable(view.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
-        let set = chunks.set(&view).filter(|_| rows_max >= CHUNK_READER_ROWS_MIN);
+        // Only the store can begin within a range.
+        let set = chunks.set(&view).filter(|_| from.is_empty() && rows_max >= CHUNK_READER_ROWS_MIN);
 
         // Only an undivided relation is read from memory, where its rows have no order.
         let division = Bytes::copy_from_slice(if from.is_empty() { &[0] } else { from });
@@ -280,19 +281,20 @@ fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &
 
 impl RangeRows {
     fn read_with_cursors(self, rows_max: usize) -> impl Iterator<Item = Result<ScannedRows, SnapshotError>> {
-        let batches = self.read(&Vec::from_iter(0..self.view.schema.fields().len()));
-        batches.flat_map(move |batch| match batch {
+        let [ordered, additions] = self.read_parts(&Vec::from_iter(0..self.view.schema.fields().len()));
+        let batches = additions.map(|batch| (batch, false)).chain(ordered.map(|batch| (batch, true)));
+
+        batches.flat_map(move |(batch, is_ordered)| match batch {
             Ok(rows) => {
-                let part = |first: usize| self.with_cursor(rows.slice(first, rows_max.min(rows.num_rows() - first)));
-                (0..rows.num_rows()).step_by(rows_max).map(part).collect()
+                let part = |first: usize| rows.slice(first, rows_max.min(rows.num_rows() - first));
+                (0..rows.num_rows()).step_by(rows_max).map(|first| self.with_cursor(part(first), is_ordered)).collect()
             }
             Err(error) => vec![Err(error)],
         })
     }
 
-    /// The store returns its rows in the order of their keys. Chunks and their patches do not.
-    fn with_cursor(&self, rows: RecordBatch) -> Result<ScannedRows, SnapshotError> {
-        if self.cached().is_some() {
+    fn with_cursor(&self, rows: RecordBatch, is_ordered: bool) -> Result<ScannedRows, SnapshotError> {
+        if !is_ordered {
             return Ok(ScannedRows { rows, cursor: self.places.start.to_vec() });
         }
 
@@ -303,17 +305,28 @@ impl RangeRows {
     }
 
     fn read(&self, columns: &[usize]) -> RowBatches {
-        let Some(batches) = self.cached().and_then(|cached| self.read_chunks(cached, columns).ok()) else {
-            return self.read_store(columns).unwrap_or_else(|error| Box::new(std::iter::once(Err(error))));
-        };
-
-        let (view, codec) = (Arc::clone(&self.view), Arc::clone(&self.codec));
-        Box::new(batches.map(move |rows| view.check_opening(&codec).and(rows.map_err(|error| view.unreadable(error)))))
+        Box::new(self.read_parts(columns).into_iter().flatten())
     }
 
-    fn read_chunks(&self, cached: &CachedRows, columns: &[usize]) -> Result<Batches, CacheError> {
+    /// The rows of the store or of the base, in the order of their keys, and the rows that were added to that base.
+    fn read_parts(&self, columns: &[usize]) -> [RowBatches; 2] {
+        let Some(parts) = self.cached().and_then(|cached| self.read_chunks(cached, columns).ok()) else {
+            let stored = self.read_store(columns).unwrap_or_else(|error| Box::new(std::iter::once(Err(error))));
+            return [stored, Box::new(std::iter::empty())];
+        };
+
+        parts.map(|batches| {
+            let view = Arc::clone(&self.view);
+            let codec = Arc::clone(&self.codec);
+            let checked =
+                batches.map(move |rows| view.check_opening(&codec).and(rows.map_err(|error| view.unreadable(error))));
+            Box::new(checked) as RowBatches
+        })
+    }
+
+    fn read_chunks(&self, cached: &CachedRows, columns: &[usize]) -> Result<[Batches; 2], CacheError> {
         let base = selected(cached.chunks.base.read(columns)?, self.resolve(cached)?.remaining.base.clone());
-        Ok(Box::new(base.chain(self.read_additions(cached, columns)?)))
+        Ok([Box::new(base), self.read_additions(cached, columns)?])
     }
 
     /// The rows that are not in the base.
