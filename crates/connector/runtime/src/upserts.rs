@@ -197,7 +197,7 @@ impl Upserts {
             return self.writer.report(SinkState::Waiting, Some(reason)).await;
         }
 
-        self.unfit_rows.take_if(|(_, counted)| counted.elapsed() >= COUNT_INTERVAL);
+        self.unfit_rows.take_if(|(rows, counted)| *rows > 0 || counted.elapsed() >= COUNT_INTERVAL);
         let count = || self.tables.iter().map(|table| table.view.view.unfit_value_count()).sum();
         let (unfit, _) = *self.unfit_rows.get_or_insert_with(|| (count(), Instant::now()));
         let remark = (unfit > 0).then(|| {

@@ -224,9 +224,14 @@ impl Session {
         let started = Instant::now();
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
         let lsn = self.lsn_of_sources(name, timeout).await?;
-        if self.wait_for_sink(name, lsn, started, timeout).await?.parked_rows > 0 {
+        let status = self.wait_for_sink(name, lsn, started, timeout).await?;
+        if status.parked_rows > 0 {
             return Err(refused("it has parked rows")
                 .with_hint("daybook.parked_rows has the reasons; correct them, and run ALTER SINK … RETRY"));
+        }
+        // A running sink reports there that the target lacks values.
+        if let Some(error) = status.last_error {
+            return Err(refused(&shown_error(&self.names(), &sink, error)));
         }
 
         let mut notices = control.finish(&sink).await?;
