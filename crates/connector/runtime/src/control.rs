@@ -12,7 +12,7 @@ use daybook_shards::{DefinitionKind, ShardClient, StoredSink};
 use daybook_sink::{
     ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkOptions, SinkState, SinkStatus, Verification,
 };
-use daybook_sink_target::{SinkMode, TargetGroup, TargetKind};
+use daybook_sink_target::{SinkMode, TargetError, TargetGroup, TargetKind};
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Lsn, TimestampMs};
@@ -30,6 +30,9 @@ use crate::upserts::VerifyRequest;
 
 /// A caller that has waited this long asks for a commit. A sink does not store its progress over other entries otherwise.
 const FLUSH_DELAY: Duration = Duration::from_millis(25);
+/// How long a statement waits for a target, and how much longer for each table.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+const TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The least time between two looks at the position.
 const WAIT_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -136,7 +139,10 @@ impl Sinks {
         let (kind, specs) = self.0.environment.targets_of(sink, &plans, options)?;
         let inputs = Vec::from_iter(plans.into_iter().flat_map(|plan| plan.topics));
         if let Some(kind) = kind {
-            return connect(kind, specs).await.map(Some).map_err(|error| redacted(error.into(), options));
+            let wait_max = CONNECT_TIMEOUT + TABLE_TIMEOUT * specs.len() as u32;
+            let silent = |_| TargetError::Unavailable(format!("the target has not answered for {wait_max:?}"));
+            let connected = timeout(wait_max, connect(kind, specs)).await.map_err(silent).flatten();
+            return connected.map(Some).map_err(|error| redacted(error.into(), options));
         }
 
         self.refuse_second_writer(sink, specs[0].mode)?;

@@ -19,19 +19,14 @@ use super::Environment;
 use crate::fault::Fault;
 use crate::topic_target;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Is added to that for each further table.
-const TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a sink in a cluster with older rules checks whether they were upgraded.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connects to the targets of all tables. A sink without tables needs no connection.
+///
+/// This can migrate a large table, so it has no time limit. Each target limits its own requests.
 pub(crate) async fn connect(kind: &TargetKind, specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
-    let Some(further_tables) = specs.len().checked_sub(1) else { return Ok(Box::new(SeparateTargets::default())) };
-
-    let wait_max = CONNECT_TIMEOUT + TABLE_TIMEOUT * further_tables as u32;
-    let connected = tokio::time::timeout(wait_max, (kind.connect)(specs)).await;
-    connected.map_err(|_| TargetError::Unavailable(format!("the target has not answered for {wait_max:?}")))?
+    if specs.is_empty() { Ok(Box::new(SeparateTargets::default())) } else { (kind.connect)(specs).await }
 }
 
 impl Environment {

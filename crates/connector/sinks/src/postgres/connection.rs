@@ -19,6 +19,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// TCP does not notice a frozen server or proxy, because its kernel still answers.
 pub(super) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
+/// `ALTER TABLE` can rewrite a large table.
+pub(super) const MIGRATION_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 /// The settings are local to the transaction, so that a connection pooler does not lose them. A deferred constraint would
 /// fail at the commit, where its row is not known.
@@ -67,7 +69,8 @@ impl Connection {
 
     /// Runs a statement for which the user may lack the right.
     pub async fn define(&self, statement: &str) -> Result<(), TargetError> {
-        self.run(statement).await.map_err(|error| ask_owner(error, statement))
+        let result = within(MIGRATION_TIMEOUT, self.client.batch_execute(statement)).await?;
+        result.map_err(|error| ask_owner(failure(error), statement))
     }
 
     /// Runs one request inside a transaction, and undoes it if a row makes it fail.

@@ -9,7 +9,7 @@ use daybook_sink_target::{SinkMode, TargetError, TargetSpec};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Definition, StoredColumn};
-use super::connection::{Connection, ask_owner, field};
+use super::connection::{Connection, MIGRATION_TIMEOUT, ask_owner, field};
 use super::names::{TableName, list, literal, quoted};
 use super::positions;
 use super::types::{ColumnType, InputColumn};
@@ -282,7 +282,8 @@ impl Migration<'_> {
     /// Returns false if a row prevents it.
     async fn try_alter(&self, action: &str) -> Result<bool, TargetError> {
         let statement = format!("ALTER TABLE {} {action}", self.name);
-        let tried = self.connection.attempt(self.connection.client.batch_execute(&statement)).await;
+        let tried =
+            self.connection.attempt_within(MIGRATION_TIMEOUT, self.connection.client.batch_execute(&statement)).await;
         Ok(tried.map_err(|error| ask_owner(error, &statement))?.is_ok())
     }
 
