@@ -285,7 +285,7 @@ impl Runner {
         let claimed = |(plan, found): (&SinkPlan, Option<SinkPosition>)| ClaimedTable {
             id: id_of(plan).to_owned(),
             keys: plan.keys.clone(),
-            has_commit: found.is_some(),
+            had_position: found.is_some(),
             found: found.filter(|found| found.sink == self.sink.id),
         };
         Ok(Connection {

@@ -54,8 +54,8 @@ pub(crate) struct ClaimedTable {
     pub keys: RowKeys,
     /// What the target had committed.
     pub found: Option<SinkPosition>,
-    /// Whether the target has any commit of this table, from an earlier connection or from this one.
-    pub has_commit: bool,
+    /// Whether the target had a position, even one of another sink.
+    pub had_position: bool,
 }
 
 pub(crate) struct Writer {
@@ -355,7 +355,6 @@ impl Writer {
 
         self.progress.rows_written += writes.rows;
         for table in writes.tables.into_iter().filter(|_| self.topic.is_none()) {
-            self.connection.tables[table].has_commit = true;
             let stored = self.tables.change(&self.connection.tables[table].id);
             stored.version = self.position.version;
             stored.lsn = self.position.lsn;

@@ -236,8 +236,9 @@ impl Upserts {
         }
 
         let has_earlier_rows = |other: &usize| {
-            let is_outdated = self.tables[*other].sent_up_to.is_none() && connection.tables[*other].has_commit;
-            is_outdated && connection.target.contents(*other).is_some()
+            let claimed = &connection.tables[*other];
+            let was_written = claimed.had_position || !self.writer.tables.can_wait(&claimed.id);
+            was_written && self.tables[*other].sent_up_to.is_none() && connection.target.contents(*other).is_some()
         };
         // A leader of release 0.1 would take the part for the whole load.
         !self.unloaded.iter().any(has_earlier_rows) && connection.environment.stores_timelines()
