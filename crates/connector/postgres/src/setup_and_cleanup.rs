@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use daybook_database::Shape;
 use daybook_source::{DatabaseSource, SnapshotMode, SourceColumn, UpstreamTable, check_selection, quote_identifier};
 
 use crate::CaptureError;
@@ -166,7 +167,12 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
             if extent.dimensions == 0 {
                 extent.dimensions = column.dimensions as usize;
             }
-            let sql_type = types.sql(column.type_oid, column.type_modifier, extent);
+            // The mask is not a valid date, number or UUID.
+            let sql_type = if captured.is_masked && captured.shape == Shape::Text {
+                "TEXT".to_owned()
+            } else {
+                types.sql(column.type_oid, column.type_modifier, extent)
+            };
             let comparison = types.comparison(column).filter(|_| sql_type.starts_with("TEXT") && !captured.is_masked);
             let sql_type =
                 comparison.map(|comparison| format!("{sql_type} COMPARED AS {comparison}")).unwrap_or(sql_type);
