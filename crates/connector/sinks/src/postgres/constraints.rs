@@ -1,5 +1,7 @@
 //! Decides whether the foreign keys and triggers of the target act on the sink's writes, and refuses those that change rows.
 
+use std::collections::BTreeSet;
+
 use daybook_sink_target::{SinkMode, TargetError, TargetSpec};
 
 use super::catalog::{Action, ForeignKey, Trigger};
@@ -7,6 +9,7 @@ use super::connection::{BEGIN, Connection, ask_owner, field};
 use super::names::quoted;
 use super::table::Table;
 
+const NAMED_PROBLEMS_MAX: usize = 50;
 const GRANT: &str = "GRANT SET ON PARAMETER session_replication_role TO the sink's user";
 
 /// The `session_replication_role` with which the sink writes.
@@ -53,42 +56,23 @@ impl Enforcement {
         }
     }
 
-    /// Fails if the target could change or delete rows by itself, so that the table would differ from its input.
-    pub fn check(self, table: &Table) -> Result<(), TargetError> {
-        if table.spec.mode == SinkMode::Append {
+    /// Fails if the target could change or delete rows by itself, so that a table would differ from its input.
+    pub fn check(self, tables: &[Table]) -> Result<(), TargetError> {
+        let mut problems = BTreeSet::new();
+        for table in tables.iter().filter(|table| table.spec.mode == SinkMode::Upsert) {
+            problems.extend(problems_of(table)?);
+        }
+        if problems.is_empty() {
             return Ok(());
         }
-        let refuse = |problem: String| {
-            let alternative = format!(". To bypass it instead, {GRANT}, and do not set constraints = 'enforce'");
-            Err(TargetError::Invalid(if self.is_replica { problem } else { problem + &alternative }))
-        };
 
-        let definition = &table.definition;
-        if let Some(ForeignKey { name, child, .. }) =
-            definition.foreign_keys.iter().find(|key| changes_rows(key, table))
-        {
-            return refuse(format!(
-                "the foreign key {name} of {child} has CASCADE, SET NULL or SET DEFAULT, so it could change rows that the \
-                 input has not changed; give it NO ACTION"
-            ));
+        let more = problems.len().saturating_sub(NAMED_PROBLEMS_MAX);
+        let mut lines = Vec::from_iter(problems.into_iter().take(NAMED_PROBLEMS_MAX));
+        lines.extend((more > 0).then(|| format!("and {more} more")));
+        if !self.is_replica {
+            lines.push(format!("To bypass these instead, {GRANT}, and do not set constraints = 'enforce'"));
         }
-        if let Some(rule) = definition.rules.first() {
-            return refuse(format!(
-                "the rule {rule} would change the sink's statements; run ALTER TABLE {} DISABLE RULE {}",
-                table.name,
-                quoted(rule)
-            ));
-        }
-
-        let allows_triggers = table.spec.options.parsed("allow_triggers")? == Some(true);
-        match definition.triggers.first() {
-            Some(Trigger { name, table }) if !allows_triggers => refuse(format!(
-                "the trigger {name} could change the rows that the sink writes; run ALTER TABLE {table} DISABLE TRIGGER {}, \
-                 or set allow_triggers = 'true' if no trigger does that",
-                quoted(name)
-            )),
-            _ => Ok(()),
-        }
+        Err(TargetError::Invalid(lines.join("\n")))
     }
 
     pub fn notices(self, tables: &[Table]) -> Vec<String> {
@@ -112,6 +96,35 @@ impl Enforcement {
         }
         notices
     }
+}
+
+/// The foreign keys, rules and triggers that could change the rows of `table`, each with its remedy.
+fn problems_of(table: &Table) -> Result<Vec<String>, TargetError> {
+    let definition = &table.definition;
+    let mut problems = Vec::new();
+    for ForeignKey { name, child, .. } in definition.foreign_keys.iter().filter(|key| changes_rows(key, table)) {
+        problems.push(format!(
+            "the foreign key {name} of {child} has CASCADE, SET NULL or SET DEFAULT, so it could change rows that the input \
+             has not changed; give it NO ACTION"
+        ));
+    }
+    for rule in &definition.rules {
+        problems.push(format!(
+            "the rule {rule} would change the sink's statements; run ALTER TABLE {} DISABLE RULE {}",
+            table.name,
+            quoted(rule)
+        ));
+    }
+
+    let allows_triggers = table.spec.options.parsed("allow_triggers")? == Some(true);
+    for Trigger { name, table } in definition.triggers.iter().filter(|_| !allows_triggers) {
+        problems.push(format!(
+            "the trigger {name} could change the rows that the sink writes; run ALTER TABLE {table} DISABLE TRIGGER {}, or \
+             set allow_triggers = 'true' if no trigger does that",
+            quoted(name)
+        ));
+    }
+    Ok(problems)
 }
 
 fn changes_rows(foreign_key: &ForeignKey, table: &Table) -> bool {

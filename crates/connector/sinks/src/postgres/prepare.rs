@@ -58,9 +58,9 @@ pub(super) async fn prepare(
         let definition =
             definition.ok_or_else(|| TargetError::Unavailable(format!("{} was just dropped", names[at])))?;
         let table = Table::new(at, &specs[at], &names[at], &inputs[at], definition, are_provisional[at])?;
-        enforcement.check(&table)?;
         tables.push(table);
     }
+    enforcement.check(&tables)?;
     refuse_overlap(&tables)?;
     find_parents(&mut tables);
 

@@ -1,5 +1,7 @@
 //! Advances the sequences of the target beyond the values that the sink has written. No sequence moves backwards.
 
+use std::collections::BTreeSet;
+
 use daybook_sink_target::TargetError;
 
 use super::catalog::StoredColumn;
@@ -17,34 +19,38 @@ const SEQUENCES: &str = "SELECT DISTINCT attname::text, seqrelid::regclass::text
     WHERE seqrelid = used.objid AND attnum > 0
         AND attrelid = ANY ($1::oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors($1::oid))) ORDER BY 1, 2";
 
-/// Returns a notice for each sequence that it has advanced, or that the user must advance.
+/// Returns a notice for each sequence that the user must advance, and one for all others.
 pub(super) async fn advance(connection: &Connection, tables: &[Table]) -> Result<Vec<String>, TargetError> {
     let mut notices = Vec::new();
+    let mut advanced = BTreeSet::new();
     for table in tables {
         for row in connection.query(SEQUENCES, &[&table.definition.oid.to_string()]).await? {
             let Some(column) = table.definition.column(&field::<String>(&row, 0)?) else { continue };
             let sequence: String = field(&row, 1)?;
-            notices.extend(advance_one(connection, table, column, &sequence, field(&row, 2)?).await?);
+            if !column.column_type.is_number() {
+                let name = format!("{}.{}", table.name, quoted(&column.name));
+                notices.push(format!(
+                    "{name} is not a number, so its sequence {sequence} is unchanged; set it with setval"
+                ));
+            } else if advance_one(connection, table, column, &sequence, field(&row, 2)?).await? {
+                advanced.insert(sequence);
+            }
         }
     }
+    notices.push(format!("advanced sequences: {}", advanced.len()));
     Ok(notices)
 }
 
+/// Returns false if the sequence is already beyond the values of the column.
 async fn advance_one(
     connection: &Connection,
     table: &Table,
     column: &StoredColumn,
     sequence: &str,
     is_ascending: bool,
-) -> Result<Option<String>, TargetError> {
+) -> Result<bool, TargetError> {
     let table = &table.name;
     let name = quoted(&column.name);
-    if !column.column_type.is_number() {
-        return Ok(Some(format!(
-            "{table}.{name} is not a number, so its sequence {sequence} is unchanged; set it with setval"
-        )));
-    }
-
     let extreme = if is_ascending { "max" } else { "min" };
     let beyond = if is_ascending { ">" } else { "<" };
     let statement = format!(
@@ -52,7 +58,5 @@ async fn advance_one(
          WHERE used {beyond} last_value OR used = last_value AND NOT is_called"
     );
     let set = connection.query(&statement, &[]).await.map_err(|error| ask_owner(error, &statement))?;
-
-    let value: Option<i64> = set.first().map(|row| field(row, 0)).transpose()?;
-    Ok(value.map(|value| format!("the sequence {sequence} continues after {value}")))
+    Ok(!set.is_empty())
 }
