@@ -233,6 +233,7 @@ impl Session {
         if let Some(error) = status.last_error {
             return Err(refused(&shown_error(&self.names(), &sink, error)));
         }
+        self.refuse_missed_changes(&sink).await?;
 
         let mut notices = control.finish(&sink).await?;
         self.alter_sink(&stored, &sink.altered(&SinkAlteration::Pause)?, false, None).await?;

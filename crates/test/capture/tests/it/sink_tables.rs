@@ -67,3 +67,25 @@ async fn a_sink_follows_the_tables_of_its_source_until_it_is_finished() {
     assert_eq!(rows(target, "SELECT count(*) FROM later").await, ["0"]);
     assert_eq!(rows(here, "SELECT input, state FROM daybook.sinks").await, ["SOURCE store|paused"]);
 }
+
+#[requires(postgres)]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_delivers_masked_dates_and_does_not_finish_with_a_missed_delete() {
+    let tables = "CREATE TABLE people (id int PRIMARY KEY, born date); INSERT INTO people VALUES (1, '2000-01-01');
+        CREATE TABLE visits (page int); INSERT INTO visits VALUES (1), (2)";
+    let pair = Pair::start(tables, ", mask = 'people.born'").await;
+    let Pair { postgres, there, here, .. } = &pair;
+    rows(there, "CREATE DATABASE replica").await;
+    let address = postgres.connection().replace("dbname=postgres", "dbname=replica");
+    let target = &connect(&address).await.unwrap();
+
+    rows(here, &format!("CREATE SINK replica FROM SOURCE shop INTO POSTGRES (connection = '{address}')")).await;
+    rows(here, WAIT).await;
+    assert_eq!(rows(target, "SELECT * FROM people").await, ["1|****"]);
+
+    rows(there, "DELETE FROM visits WHERE page = 1").await;
+    refuses(here, "ALTER SINK replica FINISH", "differs from its captured database").await;
+    rows(here, "VERIFY SOURCE shop REPAIR").await;
+    rows(here, "ALTER SINK replica FINISH").await;
+    assert_eq!(rows(target, "SELECT * FROM visits").await, ["2"]);
+}

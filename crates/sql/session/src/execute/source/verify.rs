@@ -3,6 +3,7 @@
 //! The source compares the database with the topic of each table. This member then compares that topic with the rows
 //! that a scan of each SQL table returns. Each part reads both of its sides at one position, so load causes no differences.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,6 +11,7 @@ use datafusion::physical_plan::execute_stream;
 use daybook_auth::Resource;
 use daybook_command::DefinitionKind;
 use daybook_query::{Named, SqlError, to_sql_error};
+use daybook_sink::SinkDefinition;
 use daybook_source::{
     Polled, RowDifference, SourceState, SourceTable, TableName, Verified, VerifiedTable, VerifyRequest,
 };
@@ -53,6 +55,41 @@ impl Session {
             reports.push(self.report_table(table, repairs).await?);
         }
         verified(reports)
+    }
+
+    /// Fails if one of the tables of `sink` differs from its database, because the source does not get all its changes.
+    /// Only tables for which the source has a warning are compared.
+    pub(in crate::execute) async fn refuse_missed_changes(&mut self, sink: &SinkDefinition) -> Result<(), SqlError> {
+        let definitions = self.definitions();
+        let mut captured = definitions.captured_inputs(&sink.name);
+        captured
+            .extend(definitions.tables_of_sink(sink).iter().flat_map(|table| definitions.captured_inputs(&table.name)));
+        let topics = BTreeSet::from_iter(captured.iter().map(|table| &table.topic));
+        let sources =
+            BTreeSet::from_iter(captured.iter().filter_map(|table| Some(&definitions.source_of(table)?.name)));
+
+        for source in sources {
+            let control = self.source_control()?;
+            let known = control.status(source).map(|status| status.differences).unwrap_or_default();
+            let mut tables = control.tables(&self.defined_source(source)?.0).await?;
+            tables.retain(|table| topics.contains(&table.topic));
+            tables.retain(|table| table.warning.is_some() || known.iter().any(|(topic, _)| *topic == table.topic));
+            if tables.is_empty() {
+                continue;
+            }
+
+            let id = uuid::Uuid::new_v4().as_u64_pair().1;
+            let tables = tables.into_iter().map(|table| table.name).collect();
+            let request = VerifyRequest { id, source: source.clone(), tables, repairs: false };
+            let is_equal = |table: &VerifiedTable| table.difference.as_ref().is_ok_and(|found| found.count() == 0);
+            if !self.compare_topics(&request).await?.tables.iter().all(is_equal) {
+                let message = format!("a table of sink \"{}\" differs from its captured database", sink.name);
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_detail("its source does not get all its changes, for example without a replica identity")
+                    .with_hint("run VERIFY SOURCE … REPAIR, and then repeat this statement"));
+            }
+        }
+        Ok(())
     }
 
     /// Waits as long as the source works, and for `daybook.wait_ms` while it does not.
