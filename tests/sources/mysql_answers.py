@@ -105,6 +105,20 @@ class Answers:
         assert "NOTICE" not in self.notices("SELECT count(*) FROM collations.t")
         assert "collation" in self.notices("SELECT count(*) FROM collations.other")
 
+    def check_migration_during_copy(self):
+        self.sql("CREATE TABLE t (id INT PRIMARY KEY, price DECIMAL(4, 2)); INSERT INTO t VALUES (1, 1.25)")
+
+        # The copy opens its snapshot, and then waits for the lock.
+        with self.connect() as locker:
+            locker.cursor().execute("LOCK TABLES t WRITE")
+            self.create()
+            blocked = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table%' AND INFO LIKE '%`t`%'"
+            wait_until(self.status, lambda: self.sql(blocked))
+            locker.cursor().execute("ALTER TABLE t MODIFY price DECIMAL(4, 1)")
+
+        self.daybook.sql(f"WAIT FOR SOURCE {self.database} TIMEOUT 60000")
+        self.compare("t")
+
     def check_harmless_alterations(self):
         def copies():
             return self.sql("SHOW GLOBAL STATUS LIKE 'Com_stmt_execute'")

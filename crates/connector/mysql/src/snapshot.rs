@@ -9,17 +9,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_capture::CaptureError;
 use daybook_source::TableName;
-use mysql_async::Row;
+use mysql_async::prelude::Queryable;
+use mysql_async::{Error, Row};
 
 use crate::binlog::FilePosition;
 use crate::catalog::CatalogTable;
-use crate::connection::{Connection, Flavor, cell, quote, quote_table};
+use crate::connection::{Connection, Flavor, answer, cell, quote, quote_table};
 use crate::grants::name_condition;
 use crate::gtid::{Gtid, GtidSet};
 use crate::input::hex;
 use crate::value::ColumnType;
 
 const CHANGED_KEYS_MAX: usize = 100_000;
+/// The server's codes for an unknown column, an unknown table, and a table that is newer than the view.
+const ALTERED_TABLE_ERRORS: [u16; 3] = [1054, 1146, 1412];
 const LISTED_EVENTS_MAX: usize = 1000;
 
 #[derive(Debug)]
@@ -51,6 +54,21 @@ impl Snapshot {
             },
         };
         Ok(Self { table, end, visible, changed: HashSet::new(), is_unusable: false, definition: None })
+    }
+
+    /// Locks the table, and returns whether a migration has made it unreadable for this view. If it cannot be read for
+    /// another reason, the query for its rows reports that.
+    pub async fn is_outdated(&self, connection: &mut Connection) -> Result<bool, CaptureError> {
+        let columns =
+            Vec::from_iter(self.table.columns.iter().map(|column| format!("{} IS NULL", quote(&column.name))));
+        let probe = format!("SELECT {} FROM {} LIMIT 1", columns.join(", "), quote_table(&self.table.name));
+        let is_outdated = async {
+            match connection.inner.query_drop(probe).await {
+                Err(Error::Server(error)) => Ok(ALTERED_TABLE_ERRORS.contains(&error.code)),
+                result => result.map(|()| false),
+            }
+        };
+        answer(is_outdated, &connection.account).await
     }
 
     /// Locks the table, and returns whether it has got other names, or the rows of another table, since the view was

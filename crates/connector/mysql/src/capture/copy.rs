@@ -26,6 +26,8 @@ const UNLOCKED_ATTEMPTS_MAX: u32 = 20;
 /// A request for a lock delays the table's users, so it is short and is seldom repeated.
 const LOCK_WAIT_SECONDS_MAX: u32 = 1;
 const LOCK_PAUSE: Duration = Duration::from_secs(30);
+/// How often a chunk is begun again, while the statements of a migration follow each other.
+const OUTDATED_ATTEMPTS_MAX: u32 = 16;
 const VISIBILITY_ATTEMPTS_MAX: u32 = 100;
 
 pub(super) struct Copier {
@@ -97,7 +99,10 @@ impl Capture {
             table.is_some_and(|table| table.key != 0 && table.awaits_replacement())
         };
         if let Some(snapshot) = copier.snapshot.as_mut().filter(|snapshot| !snapshot.is_unusable) {
-            snapshot.is_unusable = snapshot.is_replaced(&mut connection).await?;
+            // The binlog has that migration before the end of the next snapshot. If it does not, the table stops.
+            let is_outdated =
+                copier.failed_attempts < OUTDATED_ATTEMPTS_MAX && snapshot.is_outdated(&mut connection).await?;
+            snapshot.is_unusable = is_outdated || snapshot.is_replaced(&mut connection).await?;
         }
         match copier.snapshot.take() {
             None => self.begin_chunk(&mut connection).await?,
