@@ -36,7 +36,15 @@ pub enum Shape {
 
 /// Writes UTF-8 as a JSON string.
 pub fn json_string(text: &[u8], out: &mut Vec<u8>) {
-    serde_json::to_writer(out, &*String::from_utf8_lossy(text)).expect("writing to a Vec cannot fail");
+    // Most values need no escapes. The check has no early exit, so that the compiler can test many bytes at once.
+    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
+    if text.iter().fold(true, |all, byte| all & is_plain(*byte)) {
+        out.push(b'"');
+        out.extend_from_slice(text);
+        out.push(b'"');
+    } else {
+        serde_json::to_writer(out, &*String::from_utf8_lossy(text)).expect("writing to a Vec cannot fail");
+    }
 }
 
 /// Writes the value of a text column. An escape distinguishes it from Debezium's placeholder for an omitted value.
@@ -46,3 +54,6 @@ pub fn json_text(text: &[u8], out: &mut Vec<u8>) {
         _ => json_string(text, out),
     }
 }
+
+#[cfg(test)]
+mod tests;
