@@ -187,6 +187,23 @@ def a_chosen_parked_message_is_replayed(server):
 
 
 @scenario
+def sql_parameters(server):
+    def sql(query, parameters, status=200):
+        return post(server, "/sql", {"query": query, "parameters": parameters}, status)
+
+    for kind, value, expected in [
+        ("bigint", LARGE_NUMBER, str(LARGE_NUMBER)), ("numeric", 10**30 + 1, str(10**30 + 1)), ("int", "7", "7"), ("int", None, None),
+        ("text", "'); DROP TABLE t; --", "'); DROP TABLE t; --"), ("bool", True, "t"), ("jsonb", {"a": [1]}, '{"a": [1]}'),
+        ("text[]", ['a"\\', None, "NULL"], r'{"a\"\\",NULL,"NULL"}'), ("int[]", [], "{}"),
+        ("timestamptz", "2026-01-02T03:04:05.000Z", "2026-01-02 03:04:05+00"),
+    ]:
+        equal([[expected]], sql(f"SELECT $1::{kind}", [value])["rows"], f"{value!r} as {kind}")
+
+    for query, parameters, sqlstate in [("SELECT $1::int", ["x"], "22P02"), ("SELECT $1", [1, 2], "22023"), ("SELECT $1; SELECT 2", [1], "42601")]:
+        equal(sqlstate, sql(query, parameters, 400)["sqlstate"], query)
+
+
+@scenario
 def sql_statements(server):
     def sql(query, status=200, **more):
         return post(server, "/sql", {"query": query} | more, status)

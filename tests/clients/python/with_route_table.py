@@ -76,7 +76,9 @@ ROUTES = [
     ("GET", "/sources/{name}/wait", MONITOR),
     ("GET", "/sinks/{name}/wait", ("describe --sink routes",)),
     *(("GET", path, SIGN_IN) for path in ["/topics", "/groups", "/subscriptions", "/sources", "/sinks", "/sql/history", "/sql/relations"]),
+    ("POST", "/sql/subscribe", SIGN_IN, {"subscriptions": [{"id": "a", "query": "SELECT * FROM nowhere"}]}),
     ("POST", "/sql", ("read --view routes_view",), {"query": "SELECT * FROM routes_view"}),
+    ("POST", "/mcp", SIGN_IN, {}),
     ("POST", "/topics", ("create --topic routes",), {"name": "routes"}),
     *((method, "/topics/{topic}" + part, (f"{operation} --topic routes",), *body) for method, part, operation, *body in [
         ("GET", "", "describe"), ("GET", "/partitions", "describe"), ("GET", "/configs", "describe-configs"),

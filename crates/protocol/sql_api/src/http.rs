@@ -1,18 +1,19 @@
 //! The SQL routes of the HTTP port. Each request has its own session, with the rights of its client.
 
 mod catalog;
+mod parameters;
 mod query;
 mod subscribe;
 mod wait;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use axum::http::StatusCode;
 use axum::{Extension, Router};
 use daybook_auth::Identity;
 use daybook_route::Permission::{ByHandler, SignedIn};
 use daybook_route::{Problem, Route, Routes};
-use daybook_session::{Answer, Backend, Interruption, Session, Sql, SqlError, interrupted, to_sql_error};
+use daybook_session::{Answer, Backend, Interruption, Session, Sql, SqlError, Statement, interrupted, to_sql_error};
 use daybook_shards::ShardClient;
 use daybook_text::sqlstate;
 use daybook_value::{JsonRows, JsonStyle, Zone};
@@ -23,6 +24,9 @@ use tokio::sync::{Semaphore, watch};
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::termination::sql_error;
+
+/// The path of the routes whose responses do not end.
+pub const SUBSCRIBE_PATH: &str = "/sql/subscribe";
 
 #[derive(Clone)]
 struct Api {
@@ -35,18 +39,20 @@ struct Api {
 }
 
 /// Ends the session when the request or the response is dropped, which happens when the client disconnects.
-struct TerminateOnDrop(Arc<Backend>);
+struct TerminateOnDrop(Weak<Backend>);
 
 /// The node declares these routes too, and forwards their requests to the [`router`] of the SQL process.
 pub fn routes() -> Routes {
     let (of_statement, of_sink) = (ByHandler("the rights of each statement"), ByHandler("DESCRIBE on the sink"));
-    let changes = Route::get("/sql/subscribe", "Follow the changes of a query's result", of_statement);
+    let changes = Route::get(SUBSCRIBE_PATH, "Follow the changes of a query's result", of_statement);
+    let shared = Route::post(SUBSCRIBE_PATH, "Follow the results of several queries in one response", of_statement);
     let of_source = ByHandler("DESCRIBE on the cluster");
     let source_wait = Route::get("/sources/{name}/wait", "Wait until a source has caught up", of_source);
 
     Routes::group("SQL", ())
         .add(Route::post("/sql", "Run statements, and return the result of the last", of_statement), query::run_all)
-        .add(changes.returns::<String>(200, "text/event-stream"), subscribe::subscribe)
+        .add(changes.returns::<String>(200, "text/event-stream"), subscribe::one)
+        .add(shared.returns::<String>(200, "text/event-stream"), subscribe::several)
         .add(Route::get("/sql/history", "Get the range of the log for AS OF", SignedIn), catalog::history)
         .add(Route::get("/sql/relations", "List the visible tables and views", SignedIn), catalog::relations)
         .add(Route::get("/sources", "List the visible sources", SignedIn), catalog::sources)
@@ -74,7 +80,8 @@ impl Api {
         work: impl FnOnce(Session) -> F,
     ) -> Result<T, Problem> {
         let session = self.session(client);
-        let (_client, mut signals) = (TerminateOnDrop(session.backend()), session.backend().signals());
+        let _client = TerminateOnDrop::new(&session);
+        let mut signals = session.backend().signals();
 
         let work = Box::pin(work(session));
         let task = tokio::spawn(async move {
@@ -128,16 +135,24 @@ fn literal(text: &str) -> String {
 }
 
 async fn run(session: &mut Session, text: &str) -> Result<Answer, SqlError> {
+    let statement = parse_one(session, text)?;
+    session.execute(&statement, Vec::new()).await
+}
+
+fn parse_one(session: &Session, text: &str) -> Result<Statement, SqlError> {
     let mut statements = session.parse(text)?;
     match (statements.pop(), statements.is_empty()) {
-        (Some(statement), true) => session.execute(&statement, Vec::new()).await,
+        (Some(statement), true) => Ok(statement),
         _ => Err(SqlError::syntax("exactly one statement is expected")),
     }
 }
 
 /// Waits until the session is cancelled or terminated. Both end its only statement.
 async fn signalled(signals: &mut watch::Receiver<bool>) -> SqlError {
-    let _ = signals.changed().await;
+    if signals.changed().await.is_err() {
+        // The session has ended by itself, so its result follows.
+        std::future::pending::<()>().await;
+    }
     interrupted(if *signals.borrow() { Interruption::Terminated } else { Interruption::Cancelled })
 }
 
@@ -162,8 +177,16 @@ fn problem(error: &SqlError) -> Problem {
         .with("position", error.position)
 }
 
+impl TerminateOnDrop {
+    fn new(session: &Session) -> Self {
+        Self(Arc::downgrade(&session.backend()))
+    }
+}
+
 impl Drop for TerminateOnDrop {
     fn drop(&mut self) {
-        self.0.terminate();
+        if let Some(backend) = self.0.upgrade() {
+            backend.terminate();
+        }
     }
 }

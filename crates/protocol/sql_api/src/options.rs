@@ -23,9 +23,9 @@ pub struct Options {
     pub statements_max: usize,
     /// Maximum portals per connection.
     pub portals_max: usize,
-    /// Maximum concurrent streams of server-sent events.
+    /// Maximum concurrent subscriptions over HTTP.
     pub subscribers_max: usize,
-    /// An event stream that is idle for this long gets a comment, so that proxies keep it open.
+    /// An event stream gets a comment this often, so that proxies keep it open.
     pub keep_alive: Duration,
     /// How long to wait for connections to close at shutdown.
     pub shutdown_grace: Duration,
@@ -44,7 +44,7 @@ impl Default for Options {
             startup_timeout: Duration::from_secs(30),
             statements_max: 10_000,
             portals_max: 1000,
-            subscribers_max: 1000,
+            subscribers_max: 20_000,
             keep_alive: Duration::from_secs(15),
             shutdown_grace: Duration::from_secs(2),
             transport: Transport::default(),

@@ -28,7 +28,7 @@ fn get(server: &Server, path: &str) -> String {
     answer
 }
 
-/// Subscribes to the view `total`, and returns the first line that has an id or a problem.
+/// Subscribes to the view `total`, and returns the first line that has an id, a reset or a problem.
 fn subscribe(server: &Server, last_id: &str) -> String {
     let mut stream = TcpStream::connect(&server.http).expect("the server listens");
     let head = format!("host: localhost\r\nlast-event-id: {last_id}");
@@ -36,7 +36,9 @@ fn subscribe(server: &Server, last_id: &str) -> String {
         .expect("the server reads");
 
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
-    lines.find(|line| line.starts_with("id: ") || line.contains("sqlstate")).expect("the server answers")
+    lines
+        .find(|line| line.starts_with("id: ") || line == "event: reset" || line.contains("sqlstate"))
+        .expect("the server answers")
 }
 
 #[track_caller]
@@ -51,7 +53,7 @@ fn assert_refused(server: &Server, token: &str, cause: &str) {
     let answers = [
         get(server, &format!("/streams/mark-1?token={token}")),
         get(server, &format!("/sinks/copy/wait?token={token}")),
-        subscribe(server, &token["0:".len()..]),
+        get(server, &format!("/sql/subscribe?query=SELECT+*+FROM+total&token={token}")),
         server.fail(&["sql", "--token", token, "-c", "SELECT * FROM total"]),
         server.fail(&["sink", "wait", "copy", "--token", token]),
     ];
@@ -69,6 +71,7 @@ fn positions_from_a_lost_history_are_refused() {
     original.run(&["topic", "alter", "mark", "--config", "daybook.ldes=true"]);
     original.run(&["backup", text(backup.path())]);
     let lost = append(&original);
+    let lost_position = subscribe(&original, "").replace("id: ", "");
 
     let [restored, sibling] = [&first, &second].map(|to| {
         assert!(alone(&["restore", text(backup.path()), "--data", text(to.path())]).status.success());
@@ -85,6 +88,7 @@ fn positions_from_a_lost_history_are_refused() {
 
     let (_, timeline) = new.rsplit_once(':').unwrap();
     assert!(subscribe(&restored, "").ends_with(timeline));
+    assert_eq!(subscribe(&restored, &lost_position), "event: reset");
     assert!(get(&restored, "/ldes/mark").contains(&format!("mark/0-16777216.{timeline}")));
     assert!(get(&restored, &format!("/ldes/mark/0-256.{timeline}")).contains("200 OK"));
     assert!(get(&restored, "/ldes/mark/0-256").contains("410 Gone"));

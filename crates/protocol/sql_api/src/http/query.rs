@@ -7,12 +7,14 @@ use datafusion::arrow::datatypes::Schema;
 use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
 use daybook_route::{Client, Json, Problem};
 use daybook_session::{Answer, RowsTag, Session, SqlError, Statement, TransactionState, to_sql_error};
+use daybook_shards::Token;
 use daybook_text::sqlstate;
 use daybook_value::{Cells, EncodeError, Zone, type_of_field, write_text};
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::parameters::{JsonParameter, bind};
 use super::{Api, configure, run};
 use crate::termination::sql_error;
 
@@ -26,6 +28,10 @@ const RESULT_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(super) struct SqlRequest {
     #[schema(example = "SELECT * FROM daybook.topics")]
     query: String,
+    /// The values of `$1`, `$2` and so on. The query must then be one statement.
+    #[serde(default)]
+    #[schema(value_type = Vec<Value>)]
+    parameters: Vec<JsonParameter>,
     /// The maximum number of rows: 1000 by default.
     #[schema(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
@@ -36,6 +42,9 @@ pub(super) struct SqlRequest {
     /// Computes a view from the log if the position is outside its history.
     #[serde(default)]
     rebuild: bool,
+    /// Accepts only one SELECT, SHOW, DESCRIBE or EXPLAIN, and no function that changes anything.
+    #[serde(default)]
+    read_only: bool,
     /// Wait until the write that returned this token is applied. `sources` waits for the captured databases.
     token: Option<String>,
     time_zone: Option<String>,
@@ -52,6 +61,8 @@ pub(super) struct SqlResult {
     tag: String,
     /// The LSN at which the rows were read.
     lsn: Option<u64>,
+    /// A read or a subscription that is given this token includes the writes of this request.
+    token: Option<String>,
     notices: Vec<SqlNotice>,
     #[serde(skip)]
     bytes: usize,
@@ -84,6 +95,9 @@ async fn execute(mut session: Session, request: SqlRequest) -> Result<SqlResult,
     }
 
     let statements = parse(&session, &request)?;
+    if request.read_only {
+        session.restrict_to_reading(&statements)?;
+    }
     session.check_request(&statements)?;
     configure(&mut session, &request.token, &request.time_zone).await?;
     if request.rebuild {
@@ -93,7 +107,8 @@ async fn execute(mut session: Session, request: SqlRequest) -> Result<SqlResult,
     let (mut result, mut notices) = (SqlResult::default(), Vec::new());
     for (at, statement) in statements.iter().enumerate() {
         session.set_pipelined(at + 1 < statements.len());
-        let answer = session.execute(statement, Vec::new()).await?;
+        let parameters = bind(&mut session, statement, &request.parameters).await?;
+        let answer = session.execute(statement, parameters).await?;
         result = SqlResult::collect(answer, limit, Zone::named(session.time_zone())).await?;
 
         notices.append(&mut result.notices);
@@ -107,7 +122,10 @@ async fn execute(mut session: Session, request: SqlRequest) -> Result<SqlResult,
             SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, "the transaction was still open, and was rolled back");
         return Err(error.with_hint("send BEGIN and COMMIT in the same request"));
     }
-    Ok(SqlResult { notices, lsn: last_lsn(&mut session).await, ..result })
+
+    let token = last_token(&mut session).await;
+    let lsn = token.map(|token| token.entry.lsn.0);
+    Ok(SqlResult { notices, lsn, token: token.map(|token| token.to_string()), ..result })
 }
 
 fn queued_notices(session: &Session) -> Vec<SqlNotice> {
@@ -118,6 +136,10 @@ fn queued_notices(session: &Session) -> Vec<SqlNotice> {
 fn parse(session: &Session, request: &SqlRequest) -> Result<Vec<Statement>, SqlError> {
     let mut statements = session.parse(&request.query)?;
     statements.retain(|statement| !statement.is_empty());
+    if !request.parameters.is_empty() && statements.len() != 1 {
+        return Err(SqlError::syntax("a request with parameters must have exactly one statement")
+            .with_hint("send each statement in its own request, or use a PostgreSQL client for a transaction"));
+    }
 
     let position = match (request.as_of_lsn, request.as_of_time_ms.map(timestamp_ms_to_datetime)) {
         (None, None) => return Ok(statements),
@@ -135,8 +157,8 @@ fn parse(session: &Session, request: &SqlRequest) -> Result<Vec<Statement>, SqlE
 }
 
 /// `None` if a statement has ended the sign-in, for example by changing the password.
-async fn last_lsn(session: &mut Session) -> Option<u64> {
-    let answer = run(session, "SHOW daybook.lsn").await.ok()?;
+async fn last_token(session: &mut Session) -> Option<Token> {
+    let answer = run(session, "SHOW daybook.last_token").await.ok()?;
     SqlResult::collect(answer, 1, Zone::named("UTC")).await.ok()?.rows.pop()?.pop()??.parse().ok()
 }
 
