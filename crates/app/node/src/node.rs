@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use daybook::{DataDir, SyncPolicy};
-use daybook_admin_api::{Addresses, HttpPort, OperatorOptions, PortOptions, ShardView};
+use daybook_admin_api::{Addresses, HttpPort, McpOptions, OperatorOptions, PortOptions, ShardView};
 use daybook_capture::{NodeParts, Sources};
 use daybook_group_coordinator::{GroupService, MigrationPolicy};
 use daybook_kafka_api::Coordinators;
@@ -30,6 +30,7 @@ use crate::declare_connectors::{declare_sinks, declare_sources};
 use crate::distances::{Figures, sampler_options};
 use crate::erasure_routes::ErasureApi;
 use crate::event_routes;
+use crate::kafka_listeners;
 use crate::node_metrics::NodeMetrics;
 use crate::restored_erasures::{apply_pending, pending_path};
 use crate::retention_holds::ClusterHolds;
@@ -93,7 +94,8 @@ impl Node {
             };
             daybook_kafka_api::Server::bind(address, options, shards.clone(), coordinators.clone(), access.clone())
         };
-        let kafka = member.bind(Port::Kafka, bind_kafka).await?;
+        let mut kafka = member.bind(Port::Kafka, bind_kafka).await?;
+        let extra_kafka = kafka_listeners::bind_extra(&mut kafka, settings, shards.of_metadata().rules()).await?;
         let http = bind_http(settings, &member).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let sinks = defined_sinks(settings)?;
@@ -177,8 +179,8 @@ impl Node {
             .merge(topics.routes())
             .merge(erasures.routes())
             .merge(OtlpReceiver::new(shards.clone(), new_topic_partitions).routes())
-            .merge(sql_process.routes())
-            .with_openapi();
+            .merge(sql_process.routes(settings));
+        let routes = daybook_admin_api::with_mcp(routes, mcp_options(settings)).with_openapi();
         let http = http.forwarding_to(member.share_routes(routes.clone(), access.clone()));
 
         services.add_local(|_, stop| sources.serve(stop));
@@ -197,7 +199,7 @@ impl Node {
             tokio::spawn(http.run(routes, access.clone(), until_stopped(stopped.clone()))),
             tokio::spawn(keep_up_metrics(metrics, stopped)),
         ];
-        member.announce(kafka_addr.port(), http_addr.port(), sql_addr.port()).await?;
+        member.announce(kafka_addr.port(), http_addr.port(), sql_addr.port(), extra_kafka).await?;
         Ok(Self {
             kafka: kafka_addr,
             http: http_addr,
@@ -246,7 +248,7 @@ pub(crate) async fn catch_up(
         tracing::info!(http = %http.local_addr(), cluster = member.address(), "waiting to catch up with a leader");
         let metrics = metrics.clone();
         let routes =
-            operator_routes(settings, member, None, move || metrics.render()).fallback(daybook_member::starting);
+            operator_routes(settings, member, None, move || metrics.render()).while_starting(daybook_member::starting);
         let access = daybook_auth::Access::new(
             member.engine().shards().of_metadata().clone(),
             crate::access::options(settings)?,
@@ -261,12 +263,25 @@ pub(crate) async fn catch_up(
 }
 
 async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<HttpPort> {
-    let addresses =
-        [Some(&settings.http.listen), settings.http.advertised.as_ref(), settings.kafka.advertised.as_ref()];
+    let addresses = [
+        Some(&settings.http.listen),
+        settings.http.advertised.as_ref(),
+        settings.kafka.advertised.as_ref(),
+        settings.cluster.advertised.as_ref(),
+    ];
     let allowed =
         settings.http.allowed_hosts.iter().flat_map(|names| names.split(',')).map(|name| name.trim().to_owned());
     let host_names = addresses.into_iter().flatten().map(|address| address.host.clone()).chain(allowed).collect();
-    let options = PortOptions { host_names, transport: member.transport(), ..PortOptions::default() };
+    let origins =
+        settings.http.allowed_origins.as_deref().unwrap_or_default().parse::<daybook_admin_api::AllowedOrigins>();
+    let options = PortOptions {
+        host_names,
+        origins: origins.context("can't use http.allowed_origins")?,
+        connections_max: settings.http.connections_max as usize,
+        connections_per_user_max: settings.http.connections_per_user_max as usize,
+        transport: member.transport(),
+        ..PortOptions::default()
+    };
     member.bind(Port::Http, |address| HttpPort::bind(address, options.clone())).await
 }
 
@@ -332,6 +347,15 @@ pub(crate) fn engine_options(settings: &Settings) -> daybook::Options {
     }
 }
 
+fn mcp_options(settings: &Settings) -> McpOptions {
+    McpOptions {
+        allows_writes: settings.mcp.allow_writes,
+        rows_max: settings.mcp.rows_max as usize,
+        result_bytes_max: settings.mcp.result_bytes_max.0 as usize,
+        timeout: Duration::from_millis(settings.mcp.timeout_ms),
+    }
+}
+
 fn stored_tables(shard: &ShardHandle) -> StoredTables {
     let catalog = CatalogReader::new(shard.clone().into());
     Arc::new(move |topic| {
@@ -387,10 +411,8 @@ fn consumer_settings(settings: &Settings) -> daybook_group_coordinator::Consumer
 
 fn kafka_options(settings: &Settings, data: &DataDir) -> daybook_kafka_api::Options {
     let kafka = &settings.kafka;
-    let advertised = kafka.advertised.as_ref().unwrap_or(&kafka.listen);
     daybook_kafka_api::Options {
-        advertised_host: advertised.host.clone(),
-        advertised_port: kafka.advertised.as_ref().map(|address| address.port).filter(|port| *port != 0),
+        advertised: kafka_listeners::advertised(settings, &kafka.listen, kafka.advertised.as_ref()),
         node_id: data.node_id as i32,
         cluster_id: data.cluster_id.clone(),
         log_dir: std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone()).display().to_string(),

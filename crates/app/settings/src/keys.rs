@@ -9,6 +9,7 @@
 use std::path::PathBuf;
 
 use crate::bucket::{BucketUrl, Encryption, Endpoint, SigningText};
+use crate::extra_listeners::ExtraListener;
 use crate::key::{Entry, KeyInfo, Source};
 use crate::secret::{ClusterSecret, JoinToken, Password};
 use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};
@@ -191,8 +192,11 @@ settings! {
     kafka: KafkaSettings {
         /// Address on which Kafka clients are served; port 0 picks a free one.
         listen: Address = "127.0.0.1:9092";
-        /// Address that clients should connect to. If empty, the listen address is used.
+        /// Address that clients should connect to. If empty, the listen address is used. In place of 0.0.0.0, a client gets
+        /// the address at which it arrived, or in a cluster the host of cluster.advertised.
         advertised: Option<Address> = "";
+        /// Further listeners for clients on other networks, each with its own advertised address; see docs/kafka.md.
+        extra_listeners: Vec<ExtraListener> = "";
         /// Whether a missing topic is created when a client requests it and allows automatic creation.
         auto_create_topics: bool = "true";
         /// Number of partitions of a new topic if the client does not specify one.
@@ -212,11 +216,18 @@ settings! {
         /// Address on which HTTP is served; port 0 picks a free one.
         listen: Address = "127.0.0.1:2113";
         /// Address that other members name to clients. If empty, the listen address is used, with the host of
-        /// kafka.advertised in place of 0.0.0.0.
+        /// kafka.advertised, or else of cluster.advertised, in place of 0.0.0.0.
         advertised: Option<Address> = "";
         /// Further names of this node, separated by commas, that anonymous clients without TLS may use in the Host header;
         /// * for any name.
         allowed_hosts: Option<String> = "";
+        /// Origins of the web applications that may call this port from a browser, separated by commas, such as
+        /// `https://shop.example.com`. See docs/guides/web-application.md.
+        allowed_origins: Option<String> = "";
+        /// Maximum concurrent connections. Further connections are closed.
+        connections_max: u32 = "20000" in 1 ..= 1000000;
+        /// Maximum connections of one user. It does not apply to administrators or an open node.
+        connections_per_user_max: u32 = "5000" in 1 ..= 1000000;
     }
 
     /// The SQL listener: PostgreSQL's wire protocol.
@@ -224,7 +235,7 @@ settings! {
         /// Address on which SQL clients are served; port 0 picks a free one.
         listen: Address = "127.0.0.1:5433";
         /// Address that other members name to clients. If empty, the listen address is used, with the host of
-        /// kafka.advertised in place of 0.0.0.0.
+        /// kafka.advertised, or else of cluster.advertised, in place of 0.0.0.0.
         advertised: Option<Address> = "";
         /// Maximum concurrent connections. Further connections receive an error and are closed.
         connections_max: u32 = "1000" in 1 ..= 100000;
@@ -265,8 +276,20 @@ settings! {
         column_cache_bytes_max: ByteSize = "10GiB" in 0 ..= 1125899906842624;
         /// For tests. If not 0, chunks of the column cache have this many rows, and a query writes them before it runs.
         column_cache_test_rows: u32 = "0" in 0 ..= 1000000;
-        /// Maximum concurrent streams of server-sent events (SUBSCRIBE over HTTP).
-        subscribers_max: u32 = "1000" in 1 ..= 100000;
+        /// Maximum concurrent subscriptions over HTTP.
+        subscribers_max: u32 = "20000" in 1 ..= 1000000;
+    }
+
+    /// The endpoint for AI agents (Model Context Protocol); see docs/guides/agents.md.
+    mcp: McpSettings {
+        /// Whether agents get the tools that write. The rights of their user still apply.
+        allow_writes: bool = "false";
+        /// Maximum rows in the result of a tool.
+        rows_max: u32 = "1000" in 1 ..= 1000;
+        /// Size of the result of a tool, as JSON, above which its last rows are omitted.
+        result_bytes_max: ByteSize = "64KiB" in 1024 ..= 4194304;
+        /// Milliseconds after which a call of a tool is cancelled.
+        timeout_ms: u64 = "30000" in 100 ..= 3600000;
     }
 
     /// Memory use; see docs/operations.md.

@@ -3,7 +3,9 @@
 //! The body of a request is not read before its client has signed in, except for a few bytes on a public route. After a refusal it
 //! may be discarded.
 
+use std::convert::Infallible;
 use std::fmt::Display;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -17,11 +19,13 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use daybook_auth::{Access, Identity, Origin, Resource, SignInError};
 use daybook_listen::Remote;
-use daybook_route::{ForwardedRequest, Leader, Permission, Problem, Route, RouteTable, detached};
-use tokio::sync::{Semaphore, watch};
+use daybook_route::{ForwardedRequest, Leader, Permission, Problem, Route, RouteTable, UserLimit, detached};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
-use tower::ServiceExt;
+use tower::{Layer, ServiceExt, service_fn};
 
+use crate::allowed_origins::AllowedOrigins;
 use crate::not_found::is_grpc;
 use crate::origin_and_host::{HostPolicy, check_origin};
 use crate::refusal::{ClientKind, HttpRefusal};
@@ -40,6 +44,8 @@ pub(crate) struct Site {
     pub sessions: Arc<Sessions>,
     pub access: Access,
     pub hosts: HostPolicy,
+    pub origins: AllowedOrigins,
+    pub user_connections: UserLimit,
 }
 
 /// The requests of one connection.
@@ -49,6 +55,8 @@ pub(crate) struct Admission {
     anonymous: Identity,
     public_requests: Semaphore,
     has_signed_in: AtomicBool,
+    /// The user against whose limit this connection counts.
+    counted: Mutex<Option<(String, OwnedSemaphorePermit)>>,
     /// The requests of HTTP/2 before the first sign-in. HTTP/1.1 has only one at a time.
     early_requests: watch::Sender<u32>,
 }
@@ -62,6 +70,7 @@ impl Admission {
             anonymous,
             public_requests: Semaphore::new(PUBLIC_REQUESTS_MAX),
             has_signed_in: false.into(),
+            counted: Mutex::default(),
             early_requests: watch::Sender::new(0),
         }
     }
@@ -83,6 +92,26 @@ impl Admission {
             self.early_requests.send_modify(|started| *started += 1);
         }
 
+        if !self.is_from_application(&request) {
+            return self.route(request).await;
+        }
+        let cors = self.site.origins.layer();
+        let service = service_fn(move |request: Request| {
+            let admission = Arc::clone(&self);
+            async move { Ok::<_, Infallible>(admission.route(request).await) }
+        });
+        // Boxed, so that the future of every other request stays small.
+        let response: Pin<Box<dyn Future<Output = Result<Response, Infallible>> + Send>> =
+            Box::pin(cors.layer(service).oneshot(request));
+        response.await.into_response()
+    }
+
+    /// Whether a page of another, allowed origin has sent the request.
+    fn is_from_application(&self, request: &Request) -> bool {
+        self.site.origins.include(request.headers()) && check_origin(request).is_err()
+    }
+
+    async fn route(&self, request: Request) -> Response {
         let (route, started) = (self.site.routes.find(request.method(), request.uri().path()), Instant::now());
         let kind = match route {
             _ if is_grpc(request.headers()) => ClientKind::Grpc,
@@ -99,7 +128,10 @@ impl Admission {
     }
 
     async fn admit(&self, mut request: Request, route: Option<&Route>) -> Result<Response, HttpRefusal> {
-        check_origin(&request)?;
+        let is_from_application = self.is_from_application(&request);
+        if !is_from_application {
+            check_origin(&request)?;
+        }
         if route.is_some_and(|route| route.permission == Permission::Public) {
             return self.serve_public(request).await;
         }
@@ -114,8 +146,12 @@ impl Admission {
             });
         }
 
-        let caller = self.sign_in(authorization, request.headers()).await?;
+        let caller = match is_from_application {
+            true => self.sign_in_application(authorization).await?,
+            false => self.sign_in(authorization, request.headers()).await?,
+        };
         caller.admit()?;
+        self.count_connection(&caller)?;
         self.remote.signed_in();
         self.has_signed_in.store(true, Ordering::Relaxed);
         if caller.is_anonymous() && !self.remote.is_encrypted {
@@ -168,6 +204,29 @@ impl Admission {
         let pair = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
         let (user, password) = pair.split_once(':').ok_or_else(malformed)?;
         access.sign_in_password(from, user, password).await
+    }
+
+    /// Accepts only a token, which the browser never adds by itself.
+    async fn sign_in_application(&self, authorization: Option<HeaderValue>) -> Result<Identity, SignInError> {
+        let Some(authorization) = authorization else { return Ok(self.anonymous.clone()) };
+        let from = self.anonymous.origin();
+        match authorization.to_str().unwrap_or_default().split_once(' ') {
+            Some((scheme, token)) if scheme.eq_ignore_ascii_case("Bearer") => {
+                self.site.access.sign_in_bearer(from, token.trim()).await
+            }
+            _ => Err(self.site.access.malformed(from, "a page of another origin must send Bearer with a token")),
+        }
+    }
+
+    /// Counts the connection for the user of its latest request, because a proxy uses one connection for many users.
+    fn count_connection(&self, caller: &Identity) -> Result<(), HttpRefusal> {
+        let mut counted = self.counted.lock();
+        if counted.as_ref().is_none_or(|(user, _)| user != caller.name()) {
+            let permit = self.site.user_connections.of(caller).map(Semaphore::try_acquire_owned).transpose();
+            let permit = permit.map_err(|_| HttpRefusal::UserConnections)?;
+            *counted = permit.map(|permit| (caller.name().to_owned(), permit));
+        }
+        Ok(())
     }
 
     async fn serve_public(&self, request: Request) -> Result<Response, HttpRefusal> {

@@ -6,8 +6,10 @@
 
 pub mod access;
 mod admission;
+mod allowed_origins;
 mod health_and_metrics;
 mod listener;
+mod mcp;
 mod metric_help;
 mod not_found;
 mod origin_and_host;
@@ -16,8 +18,10 @@ mod refusal;
 mod session;
 mod unread_body;
 
+pub use allowed_origins::{AllowedOrigins, InvalidOrigin};
 pub use health_and_metrics::{OperatorOptions, ShardView, routes};
 pub use listener::{HttpPort, PortOptions};
+pub use mcp::{McpOptions, with_mcp};
 pub use session::Addresses;
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use axum::body::Body;
 use axum::http::{Request, Version};
 use daybook_auth::Access;
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task, Transport};
-use daybook_route::{Leader, Routes};
+use daybook_route::{Leader, Routes, UserLimit};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use crate::admission::{Admission, Site};
+use crate::allowed_origins::AllowedOrigins;
 use crate::not_found::{is_grpc, unknown_method};
 use crate::origin_and_host::HostPolicy;
 use crate::paced_stream::PacedStream;
@@ -51,12 +52,15 @@ const TLS_REQUIRED: &str = concat!(
 pub struct PortOptions {
     /// Maximum concurrent connections; additional ones are closed immediately.
     pub connections_max: usize,
+    /// Maximum connections of one user who is not an administrator. Requests on additional ones get the status 429.
+    pub connections_per_user_max: usize,
     /// How long to wait for a complete HTTP/1.1 request head, and for the first sign-in on a new connection.
     pub head_timeout: Duration,
     /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
     /// Names, without ports, that anonymous clients may use in `Host` in addition to private names. `*` matches any name.
     pub host_names: Vec<String>,
+    pub origins: AllowedOrigins,
     /// TLS, and the limits before sign-in.
     pub transport: Transport,
 }
@@ -64,10 +68,12 @@ pub struct PortOptions {
 impl Default for PortOptions {
     fn default() -> Self {
         Self {
-            connections_max: 10_000,
+            connections_max: 20_000,
+            connections_per_user_max: 5000,
             head_timeout: Duration::from_secs(75),
             shutdown_grace: Duration::from_secs(3),
             host_names: Vec::new(),
+            origins: AllowedOrigins::default(),
             transport: Transport::default(),
         }
     }
@@ -107,6 +113,8 @@ impl HttpPort {
             leader: self.leader,
             access,
             hosts: HostPolicy(self.options.host_names.clone()),
+            origins: self.options.origins.clone(),
+            user_connections: UserLimit::new(self.options.connections_per_user_max),
         });
 
         let http = Http { site, options: self.options, stopping: watch::Sender::new(false) };

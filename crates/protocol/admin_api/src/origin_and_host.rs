@@ -1,4 +1,4 @@
-//! Refuses requests that a browser sends for a web page of another site.
+//! Refuses requests that a browser sends for a web page of another site, other than those in `http.allowed_origins`.
 //!
 //! A browser names the page in `Origin` (RFC 6454), which must be this server. A site can pass that check by resolving its
 //! own name to the server's address (DNS rebinding), so `Host` is checked too. That is needed only for anonymous requests in

@@ -21,7 +21,9 @@ pub(crate) enum ClientKind {
 
 #[derive(Debug, Error)]
 pub(crate) enum HttpRefusal {
-    #[error("the Origin header does not match this server; requests from other web sites are not allowed")]
+    #[error(
+        "the Origin header does not match this server; to allow pages of that site, add it to http.allowed_origins"
+    )]
     ForeignOrigin,
     #[error(
         "the Host header is not a known name of this server; use an IP address, or add the name to http.allowed_hosts"
@@ -29,6 +31,8 @@ pub(crate) enum HttpRefusal {
     ForeignHost,
     #[error("this route accepts only a few small requests at a time")]
     PublicLimit,
+    #[error("this user has too many connections; close some, or raise http.connections_per_user_max")]
+    UserConnections,
     #[error(transparent)]
     SignIn(#[from] SignInError),
     #[error(transparent)]
@@ -41,7 +45,7 @@ impl HttpRefusal {
             Self::ForeignOrigin => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-origin"),
             Self::ForeignHost => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-host"),
             Self::Denied(_) => (StatusCode::FORBIDDEN, Code::PermissionDenied, "access-denied"),
-            Self::PublicLimit | Self::SignIn(SignInError::TooManyFailures) => {
+            Self::PublicLimit | Self::UserConnections | Self::SignIn(SignInError::TooManyFailures) => {
                 (StatusCode::TOO_MANY_REQUESTS, Code::ResourceExhausted, "too-many-requests")
             }
             Self::SignIn(SignInError::Unavailable) => {

@@ -3,8 +3,8 @@
 //! A session is kept in the memory of one member, so that an operator can sign in without a leader and with a full disk. It ends
 //! when the password or token that began it is no longer valid.
 //!
-//! The cookie counts only together with the header `daybook-console`. A page of another origin cannot send that header, because
-//! the server allows no cross-origin requests.
+//! The cookie counts only together with the header `daybook-console`. A page of another origin cannot send that header, unless
+//! it is in `http.allowed_origins`, and then the cookie is ignored.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

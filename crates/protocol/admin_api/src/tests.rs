@@ -247,6 +247,32 @@ async fn a_connection_that_sends_nothing_is_closed() {
 }
 
 #[tokio::test]
+async fn a_page_of_an_allowed_origin_can_read_responses() {
+    for invalid in ["*", "null", "shop.example", "https://*.example", "https://shop.example/app"] {
+        assert!(invalid.parse::<crate::AllowedOrigins>().is_err(), "{invalid}");
+    }
+
+    let origins = "HTTPS://Shop.example:443/, http://localhost:5173".parse().unwrap();
+    let port = start(Router::new().route("/", post(async || "")), PortOptions { origins, ..Default::default() }).await;
+    for (method, origin, header, status) in [
+        ("OPTIONS", "https://shop.example", "access-control-request-method: POST", 200),
+        ("POST", "http://localhost:5173", "accept: */*", 200),
+        ("POST", "https://shop.example", "authorization: Basic YTpi", 401),
+        ("POST", "http://shop.example", "accept: */*", 403),
+        ("OPTIONS", "https://shop.example.com", "access-control-request-method: POST", 403),
+    ] {
+        let request = format!("{method} / HTTP/1.1\r\nhost: localhost\r\norigin: {origin}\r\n{header}\r\n\r\n");
+        let answer = read_until(&mut port.send(request.as_bytes()).await, b"\r\n\r\n").await;
+        let answer = String::from_utf8_lossy(&answer);
+
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}{answer}");
+        assert_eq!(answer.contains(&format!("allow-origin: {origin}")), status != 403, "{request}{answer}");
+        assert!(!answer.contains("allow-credentials"), "{answer}");
+    }
+    port.stop().await;
+}
+
+#[tokio::test]
 async fn a_web_page_of_another_site_cannot_post() {
     let options = PortOptions { host_names: vec!["db.example".to_owned()], ..PortOptions::default() };
     let port = start(Router::new().route("/", post(async || "accepted")), options).await;

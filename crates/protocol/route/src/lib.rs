@@ -12,6 +12,7 @@ mod problem;
 mod route;
 mod routes;
 mod signature;
+mod user_limit;
 
 pub use axum::extract::State;
 pub use extract::{Client, Done, Json, Path, Query, blocking, detached};
@@ -21,6 +22,7 @@ pub use problem::{Problem, ProblemDocument};
 pub use route::{JSON, Parameter, Permission, Route};
 pub use routes::{RouteGroup, RouteTable, Routes};
 pub use signature::{Input, Output};
+pub use user_limit::UserLimit;
 
 #[cfg(test)]
 mod tests;

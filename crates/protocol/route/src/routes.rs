@@ -17,6 +17,7 @@ use crate::{JSON, Permission, Route, blocking, openapi};
 pub struct Routes {
     router: Router,
     declared: Vec<Arc<Route>>,
+    is_incomplete: bool,
 }
 
 /// Routes that share a state, and a heading in the OpenAPI document.
@@ -31,6 +32,7 @@ pub struct RouteTable {
     by_path: matchit::Router<Vec<Arc<Route>>>,
     /// The first segments of the schema registry's paths.
     registry: BTreeSet<String>,
+    is_incomplete: bool,
 }
 
 impl Routes {
@@ -40,7 +42,11 @@ impl Routes {
 
     /// Only administrators can call those methods of the services that are not in `methods`.
     pub fn grpc(services: Router, methods: Vec<Route>) -> Self {
-        Self { router: services.reset_fallback(), declared: methods.into_iter().map(Arc::new).collect() }
+        Self {
+            router: services.reset_fallback(),
+            declared: methods.into_iter().map(Arc::new).collect(),
+            is_incomplete: false,
+        }
     }
 
     pub fn merge(mut self, other: Self) -> Self {
@@ -53,14 +59,21 @@ impl Routes {
         Self { router: self.router.fallback(handler), ..self }
     }
 
+    /// Like [`Self::fallback`], for a node that does not have all its routes yet. Every client that is signed in reaches
+    /// `handler`, because a denial would end its retries. Do not combine it with [`Self::grpc`].
+    pub fn while_starting<T: 'static>(self, handler: impl Handler<T, ()>) -> Self {
+        Self { is_incomplete: true, ..self.fallback(handler) }
+    }
+
     /// Answers the requests with another method for the paths so far, unless they already have such a handler.
     pub fn method_fallback<T: 'static>(self, handler: impl Handler<T, ()>) -> Self {
         Self { router: self.router.method_not_allowed_fallback(handler), ..self }
     }
 
     /// Keeps the declarations and replaces each handler, for routes that another process serves.
-    pub fn served_by<T: 'static, H: Handler<T, ()>>(self, handler: impl Fn() -> H) -> Self {
-        let add = |router: Router, route: &Arc<Route>| router.route(&route.path, on(method_filter(route), handler()));
+    pub fn served_by<T: 'static, H: Handler<T, ()>>(self, handler: impl Fn(&Route) -> H) -> Self {
+        let add =
+            |router: Router, route: &Arc<Route>| router.route(&route.path, on(method_filter(route), handler(route)));
         Self { router: self.declared.iter().fold(Router::new(), add), ..self }
     }
 
@@ -91,7 +104,11 @@ impl Routes {
         }
 
         let registry = self.declared.iter().filter(|route| route.is_registry);
-        RouteTable { by_path: table, registry: registry.map(|route| first_segment(&route.path).to_owned()).collect() }
+        RouteTable {
+            by_path: table,
+            registry: registry.map(|route| first_segment(&route.path).to_owned()).collect(),
+            is_incomplete: self.is_incomplete,
+        }
     }
 
     /// The handlers without the listener's checks. Requests must have an `Identity` as an extension.
@@ -128,7 +145,11 @@ impl RouteTable {
 
     /// Clients of the schema registry try optional paths, and expect the status 404.
     pub fn permission_of_undeclared(&self, path: &str) -> Permission {
-        if self.registry.contains(first_segment(path)) { Permission::SignedIn } else { Permission::Administrator }
+        if self.is_incomplete || self.registry.contains(first_segment(path)) {
+            Permission::SignedIn
+        } else {
+            Permission::Administrator
+        }
     }
 }
 

@@ -10,7 +10,9 @@ use axum::response::Response;
 use bytes::Bytes;
 use daybook_auth::Access;
 use daybook_ipc::Stream;
-use daybook_route::{Client, ForwardedRequest, Problem, ResponseHead, Routes};
+use daybook_route::{Client, ForwardedRequest, Problem, ResponseHead, Routes, UserLimit};
+use daybook_settings::Settings;
+use daybook_sql_api::http::SUBSCRIBE_PATH;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -20,6 +22,10 @@ use super::{SqlProcess, unavailable};
 
 /// Limits the descriptors and the blocking threads that wait for a child that does not answer.
 const UNANSWERED_REQUESTS_MAX: usize = 128;
+/// How many requests of one user may wait for the end of its earlier responses.
+const WAITING_REQUESTS_MAX: usize = 1000;
+/// The rest of a large response stays in the child until the client reads it.
+const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
 /// A response is its head, any number of chunks, and its end.
 #[derive(Serialize, Deserialize)]
@@ -29,28 +35,61 @@ pub(super) enum ResponsePart {
     End,
 }
 
-impl SqlProcess {
-    pub fn routes(&self) -> Routes {
-        daybook_sql_api::http::routes().served_by(|| {
-            // Each route has its own limit, so that clients that wait for a sink do not delay subscriptions.
-            let (process, unanswered) = (self.clone(), Arc::new(Semaphore::new(UNANSWERED_REQUESTS_MAX)));
-            move |client: Client, request: Request| async move {
-                let (request, _memory) = ForwardedRequest::read(&client, request).await?;
+/// Each route has its own limits, so that clients that wait for a sink do not delay subscriptions.
+struct RouteLimits {
+    unanswered: Semaphore,
+    unanswered_of_user: UserLimit,
+    /// A response that its client does not read occupies memory after its statement has ended.
+    open_responses: UserLimit,
+}
 
-                let _permit = unanswered.acquire().await;
-                process.forward(request).await.map_err(|error| Problem::unavailable(unavailable(&error)))
+impl SqlProcess {
+    pub fn routes(&self, settings: &Settings) -> Routes {
+        daybook_sql_api::http::routes().served_by(|route| {
+            let user_max = match route.path.as_str() {
+                SUBSCRIBE_PATH => settings.sql.subscriptions_per_user_max,
+                _ => settings.sql.statements_per_user_max,
+            };
+            // One request above the limit reaches the child, which refuses it with an explanation.
+            let open_responses = UserLimit::new(user_max as usize + 1);
+            let limits = Arc::new(RouteLimits {
+                unanswered: Semaphore::new(UNANSWERED_REQUESTS_MAX),
+                unanswered_of_user: UserLimit::new(user_max as usize + WAITING_REQUESTS_MAX),
+                open_responses,
+            });
+
+            let process = self.clone();
+            move |client: Client, request: Request| async move {
+                let permit = limits.unanswered_of_user.of(&client).map(Semaphore::try_acquire_owned).transpose();
+                let _permit = permit.map_err(|_| {
+                    Problem::too_many_requests("this user has too many waiting requests; send fewer at a time")
+                })?;
+
+                let (request, _memory) = ForwardedRequest::read(&client, request).await?;
+                process
+                    .forward(request, &client, &limits)
+                    .await
+                    .map_err(|error| Problem::unavailable(unavailable(&error)))
             }
         })
     }
 
-    async fn forward(&self, request: ForwardedRequest) -> io::Result<Response> {
+    async fn forward(&self, request: ForwardedRequest, client: &Client, limits: &RouteLimits) -> io::Result<Response> {
+        let of_user = match limits.open_responses.of(client) {
+            Some(responses) => responses.acquire_owned().await.ok(),
+            None => None,
+        };
+        let unanswered = limits.unanswered.acquire().await;
         let mut parts = self.running().await?.open_async(ToChild::http(request.into())).await?;
+
+        // The slow statements of a user who has a limit must not keep other users waiting.
+        let _unanswered = of_user.is_none().then_some(unanswered);
         let ResponsePart::Head(head) = parts.receive().await? else { return Err(io::ErrorKind::InvalidData.into()) };
 
         // If the child ends, the response is aborted, so that the client does not take it as complete.
-        let chunks = stream::try_unfold(parts, |mut parts| async move {
+        let chunks = stream::try_unfold((parts, of_user), |(mut parts, of_user)| async move {
             match parts.receive().await? {
-                ResponsePart::Chunk(chunk) => io::Result::Ok(Some((chunk, parts))),
+                ResponsePart::Chunk(chunk) => io::Result::Ok(Some((chunk, (parts, of_user)))),
                 ResponsePart::Head(_) | ResponsePart::End => Ok(None),
             }
         });
@@ -78,7 +117,10 @@ pub(super) async fn answer(
             chunk = chunks.next() => chunk,
             () = parts.closed() => return Ok(()),
         };
-        let Some(Ok(chunk)) = chunk else { return parts.send(&ResponsePart::End).await };
-        parts.send(&ResponsePart::Chunk(chunk)).await?;
+        let Some(Ok(mut chunk)) = chunk else { return parts.send(&ResponsePart::End).await };
+        while !chunk.is_empty() {
+            let part = chunk.split_to(chunk.len().min(CHUNK_BYTES_MAX));
+            parts.send(&ResponsePart::Chunk(part)).await?;
+        }
     }
 }

@@ -46,8 +46,15 @@ pub(super) fn pg_stat_activity(names: &SessionNames) -> SystemTable {
     let (privileges, columns) = (names.privileges.clone(), fields.len());
     SystemTable::new(fields, move || {
         let backends: Vec<_> = privileges.shared.backends.by_pid.lock().values().cloned().collect();
-        Ok(backends.iter().map(|backend| row(backend, &privileges.identity, columns)).collect())
+        let listed = backends.iter().filter(|backend| is_listed(backend, &privileges.identity));
+        Ok(listed.map(|backend| row(backend, &privileges.identity, columns)).collect())
     })
+}
+
+/// Holders of JWTs can be the customers of an application, who must not learn who else is signed in.
+fn is_listed(backend: &Backend, caller: &Identity) -> bool {
+    let has_jwt = backend.identity.claims().is_some() || caller.claims().is_some();
+    !has_jwt || backend.is_visible_to(caller)
 }
 
 fn row(backend: &Backend, caller: &Identity, columns: usize) -> Row {
