@@ -19,6 +19,7 @@ const fontLicense: Plugin = {
 export default defineConfig({
   plugins: [fontLicense],
   base: "./",
+  worker: { format: "es", rolldownOptions: { output: { entryFileNames: "assets/[name].js" } } },
   build: {
     assetsInlineLimit: 0,
     modulePreload: false,
@@ -38,6 +39,7 @@ export default defineConfig({
   },
   server: {
     host: "127.0.0.1",
+    fs: { allow: [".", "../clients/typescript"] },
     // Every path that is not one of Vite's own belongs to the API.
     proxy: { "^/(?!$|\\?|@|src/|assets/|node_modules/)": { target: server } },
   },

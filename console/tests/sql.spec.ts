@@ -33,7 +33,7 @@ test("a result is exact, follows changes, and moves through time", async ({ page
   await expect(cells).toHaveText(["9007199254740993"]);
   expect(await downloaded(page, () => button(page, "Export CSV").click())).toBe("n\r\n9007199254740993\r\n");
 
-  await Promise.all([page.waitForResponse(/subscribe/), button(page, "Follow live").click()]);
+  await button(page, "Follow live").click();
   const slider = page.getByRole("slider");
   await expect.poll(async () => Number(await slider.getAttribute("max"))).toBeGreaterThan(second);
   await api("sql", { query: "UPDATE counters SET n = n + 2" });
@@ -47,4 +47,28 @@ test("a result is exact, follows changes, and moves through time", async ({ page
 
   await button(page, "Back to now").click();
   await expect(cells).toHaveText(["9007199254740995"]);
+});
+
+test("more tabs follow queries than the browser has connections", async ({ page, context }) => {
+  await api("sql", { query: "CREATE TABLE tabs (id int PRIMARY KEY, n int)" });
+  await open(page, "sql");
+
+  const tabs = [];
+  for (let id = 0; id < 7; id++) {
+    await api("sql", { query: "INSERT INTO tabs VALUES ($1, 100)", parameters: [id] });
+    const tab = await context.newPage();
+    await tab.goto(`${process.env.DEMO_URL}#/sql?query=SELECT n FROM tabs WHERE id = ${id}`);
+    await expect(tab.getByLabel("SQL statement")).toContainText("tabs");
+    await button(tab, "Follow live").click();
+    await expect(rows(tab, "Result")).toHaveText(["100"]);
+    tabs.push(tab);
+  }
+
+  // The tab that has started the worker is not needed for the others.
+  await tabs.shift()!.close({ runBeforeUnload: true });
+  await api("sql", { query: "UPDATE tabs SET n = id" });
+  for (const [at, tab] of tabs.entries()) await expect(rows(tab, "Result")).toHaveText([String(at + 1)]);
+
+  const query = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SUBSCRIBE%FROM tabs%'";
+  await expect.poll(async () => (await api("sql", { query })).rows).toEqual([["6"]]);
 });

@@ -10,6 +10,8 @@ export const RECORDS_MAX = 10_000;
 const FOLLOWED_MAX = 500;
 /** Limits how often a busy topic is rendered. */
 const RENDER_MS = 150;
+/** A followed topic is polled, because six open responses would use all connections that the browser allows. */
+const POLL_MS = 500;
 
 export interface Scan {
   state: "running" | "ended" | "cancelled";
@@ -45,17 +47,30 @@ export function useScan(topic: string, query: Query) {
     };
     show();
 
-    try {
+    const read = async (position: Query) => {
       const response = await send("GET", path`topics/${topic}/records`, {
-        query: { ...query, cursor },
+        query: { ...query, ...position },
         signal: own.signal,
       });
       for await (const lines of batches(response, "\n")) {
         lines.forEach((line) => apply(current, JSON.parse(line)));
         if (query.follow) current.records = current.records.slice(-FOLLOWED_MAX);
+        if (current.state === "ended") return;
         timer ??= window.setTimeout(show, RENDER_MS);
       }
-      if (current.state === "running") throw connectionLost();
+      throw connectionLost();
+    };
+
+    try {
+      await read({ cursor, poll: query.follow });
+      while (query.follow) {
+        const next = current.cursor;
+        Object.assign(current, { state: "running", cursor: undefined });
+        show();
+        await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+        // `from` applies only to partitions that are newer than the cursor.
+        await read({ cursor: next, poll: true, from: "oldest" });
+      }
     } catch (error) {
       Object.assign(current, own.signal.aborted ? { state: "cancelled" } : { state: "ended", error });
     }

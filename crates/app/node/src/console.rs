@@ -34,6 +34,7 @@ static FILES: &[File] = &[
     built!("/assets/icon.svg", "image/svg+xml"),
     built!("/assets/inter.woff2", "font/woff2"),
     built!("/assets/licenses.txt", "text/plain; charset=utf-8"),
+    built!("/assets/live-worker.js", "text/javascript; charset=utf-8"),
 ];
 
 /// The names of the files stay the same after an upgrade, so browsers must compare this.

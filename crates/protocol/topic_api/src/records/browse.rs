@@ -59,6 +59,9 @@ pub struct Selection {
     /// Wait for new records at the end.
     #[serde(default)]
     follow: bool,
+    /// With `follow`: do not wait, but end with a cursor for the records that come later.
+    #[serde(default)]
+    poll: bool,
 }
 
 #[derive(Clone, Copy, Deserialize, ToSchema)]
@@ -248,7 +251,7 @@ impl Scan {
     }
 
     fn is_finished(&self) -> bool {
-        self.records_left == 0 || (self.merge.is_finished() && !self.selection.follow)
+        self.records_left == 0 || (self.merge.is_finished() && (!self.selection.follow || self.selection.poll))
     }
 
     fn cursor(&self) -> Option<String> {
