@@ -79,7 +79,7 @@ fn log_panic(text: &str) {
 fn start_log(filter: &str, flushes_errors: bool) -> anyhow::Result<()> {
     // The consensus library logs every step at INFO and below, and our crates already log the important events. The
     // other libraries log statements, keys and values. The user's filter can enable each explicitly.
-    let libraries = "openraft=off,pg_walstream=off,datafusion=off,sqlparser=off,lsm_tree=warn";
+    let libraries = "openraft=off,pg_walstream=off,datafusion=off,sqlparser=off,rmcp=off,lsm_tree=warn";
     let filter = EnvFilter::try_new(format!("{libraries},{filter}")).context("log.level is invalid")?;
 
     standard_error::start().context("can't start the thread that writes the log")?;

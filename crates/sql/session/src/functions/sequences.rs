@@ -205,6 +205,7 @@ fn oid(sequence: &Sequence) -> i32 {
 }
 
 fn refuse_read_only(names: &SessionNames, function: &str) -> Result<(), SqlError> {
+    names.at.permit_effect(function)?;
     if names.settings.get("transaction_read_only") != Ok("on") {
         return Ok(());
     }

@@ -73,6 +73,7 @@ fn function(names: &Arc<SessionNames>, name: &'static str, signal: fn(&Backend))
 
 /// Finds the session, and authorizes and audits the call.
 fn target(names: &SessionNames, function: &str, pid: i64) -> Result<Option<Arc<Backend>>, SqlError> {
+    names.at.permit_effect(function)?;
     let found = i32::try_from(pid).ok().and_then(|pid| names.shared.backends.by_pid.lock().get(&pid).cloned());
     let Some(backend) = found else {
         names.at.notices.push(SqlError::new(sqlstate::WARNING, format!("session {pid} does not exist on this node")));
