@@ -1,4 +1,5 @@
 # Three members on one machine, with TLS and the user admin. See docs/install.md.
+# Kafka clients in other containers use daybook-1:9092 and so on. Those on the host arrive at the listeners named host.
 name: daybook-cluster
 
 x-environment: &environment
@@ -44,10 +45,11 @@ services:
     environment:
       <<: *environment
       DAYBOOK_CLUSTER_ADVERTISED: daybook-1:2114
-      DAYBOOK_KAFKA_ADVERTISED: 127.0.0.1:9092
+      DAYBOOK_KAFKA_ADVERTISED: daybook-1:9092
+      DAYBOOK_KAFKA_EXTRA_LISTENERS: host=0.0.0.0:19092@127.0.0.1:9092
       DAYBOOK_HTTP_ADVERTISED: 127.0.0.1:2113
       DAYBOOK_SQL_ADVERTISED: 127.0.0.1:5433
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:2113:2113", "127.0.0.1:5433:5433"]
+    ports: ["127.0.0.1:9092:19092", "127.0.0.1:2113:2113", "127.0.0.1:5433:5433"]
     volumes: ["data-1:/var/lib/daybook", "tls:/etc/daybook/tls:ro"]
 
   daybook-2:
@@ -55,10 +57,11 @@ services:
     environment:
       <<: *environment
       DAYBOOK_CLUSTER_ADVERTISED: daybook-2:2114
-      DAYBOOK_KAFKA_ADVERTISED: 127.0.0.1:9093
+      DAYBOOK_KAFKA_ADVERTISED: daybook-2:9092
+      DAYBOOK_KAFKA_EXTRA_LISTENERS: host=0.0.0.0:19092@127.0.0.1:9093
       DAYBOOK_HTTP_ADVERTISED: 127.0.0.1:2123
       DAYBOOK_SQL_ADVERTISED: 127.0.0.1:5434
-    ports: ["127.0.0.1:9093:9092", "127.0.0.1:2123:2113", "127.0.0.1:5434:5433"]
+    ports: ["127.0.0.1:9093:19092", "127.0.0.1:2123:2113", "127.0.0.1:5434:5433"]
     volumes: ["data-2:/var/lib/daybook", "tls:/etc/daybook/tls:ro"]
 
   daybook-3:
@@ -66,10 +69,11 @@ services:
     environment:
       <<: *environment
       DAYBOOK_CLUSTER_ADVERTISED: daybook-3:2114
-      DAYBOOK_KAFKA_ADVERTISED: 127.0.0.1:9094
+      DAYBOOK_KAFKA_ADVERTISED: daybook-3:9092
+      DAYBOOK_KAFKA_EXTRA_LISTENERS: host=0.0.0.0:19092@127.0.0.1:9094
       DAYBOOK_HTTP_ADVERTISED: 127.0.0.1:2133
       DAYBOOK_SQL_ADVERTISED: 127.0.0.1:5435
-    ports: ["127.0.0.1:9094:9092", "127.0.0.1:2133:2113", "127.0.0.1:5435:5433"]
+    ports: ["127.0.0.1:9094:19092", "127.0.0.1:2133:2113", "127.0.0.1:5435:5433"]
     volumes: ["data-3:/var/lib/daybook", "tls:/etc/daybook/tls:ro"]
 
 volumes:

@@ -9,17 +9,19 @@ services:
       context: ..
       dockerfile: packaging/Dockerfile
     environment:
-      # For Kafka clients on the host. If they run in other containers of this project, use daybook:9092.
-      DAYBOOK_KAFKA_ADVERTISED: 127.0.0.1:9092
+      # Kafka clients in other containers use daybook:9092. Those on the host use 127.0.0.1:9092, which leads to this listener.
+      DAYBOOK_KAFKA_EXTRA_LISTENERS: host=0.0.0.0:19092@127.0.0.1:9092
       # The password of the user admin. It is needed only for the first start.
       DAYBOOK_SECURITY_ADMIN_PASSWORD: ${DAYBOOK_PASSWORD:-}
     # Loopback only, because this file does not set up TLS.
     ports:
-      - "127.0.0.1:9092:9092"
+      - "127.0.0.1:9092:19092"
       - "127.0.0.1:2113:2113"
       - "127.0.0.1:5433:5433"
     volumes:
       - data:/var/lib/daybook
+    read_only: true
+    tmpfs: [/tmp]
     ulimits:
       nofile: 262144
     restart: unless-stopped

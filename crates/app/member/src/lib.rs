@@ -22,7 +22,7 @@ pub use daybook_cluster_api::{
 pub use daybook_membership::voters_of;
 pub use ending::Ending;
 pub use local_member::{LocalMember, join_token};
-pub use ports::Port;
+pub use ports::{Port, member_host};
 pub use scrub::repeat_scrub;
 pub use tier::{tier_directory, tier_options};
 pub use transports::client_transport;

@@ -2,6 +2,7 @@
 //!
 //! The member port opens before the shard starts and closes after it has stopped, so that a leader can hand over.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,7 +16,7 @@ use daybook_cluster_api::{
     Cluster, FirstStart, Joined, LeaderSinks, LeaderSources, Local, LocalShard, MemberRole, RemoteReader, Repairs,
     SendRate, SharedRoutes, SinkVerifier, ViewFetcher, bootstrap, join,
 };
-use daybook_command::{Listeners, Member, MemberId, MemberInfo};
+use daybook_command::{HostPort, Listeners, Member, MemberId, MemberInfo};
 use daybook_listen::Transport;
 use daybook_membership::{
     BalanceService, ChangeError, DigestService, MemberFile, MembershipService, Remembered, boot_id,
@@ -279,13 +280,20 @@ impl LocalMember {
         }
     }
 
-    /// Records the ports that the client listeners have taken, and reports them to the cluster.
-    pub async fn announce(&self, kafka: u16, http: u16, sql: u16) -> anyhow::Result<()> {
+    /// Records the ports that the client listeners have taken, and reports them to the cluster. `extra_kafka` has the
+    /// advertised addresses of `kafka.extra_listeners`.
+    pub async fn announce(
+        &self,
+        kafka: u16,
+        http: u16,
+        sql: u16,
+        extra_kafka: BTreeMap<String, HostPort>,
+    ) -> anyhow::Result<()> {
         let local = &self.cluster.local;
         let ports = [(Port::Kafka, kafka), (Port::Http, http), (Port::Sql, sql)];
         local.file.update(|file| file.ports.extend(ports.map(|(port, bound)| (port.name().to_owned(), bound))))?;
         let [kafka, http, sql] = ports.map(|(port, bound)| port.advertised(&self.settings, bound));
-        let listeners = Listeners { kafka, http, sql };
+        let listeners = Listeners { kafka, http, sql, extra_kafka };
         local.main.shard.describe_node(&listeners);
         local.info.send_modify(|info| info.listeners = Some(listeners));
         let (info, mut applied) = (local.info(), local.main.shard.watch_applied());

@@ -46,8 +46,12 @@ impl Port {
     /// The address at which others reach the listener that is bound to the port `bound`.
     pub(crate) fn advertised(self, settings: &Settings, bound: u16) -> HostPort {
         let (listen, advertised) = self.configured(settings);
-        let kafka = settings.kafka.advertised.as_ref().unwrap_or(&settings.kafka.listen);
-        let host = advertised.unwrap_or(if listen.is_wildcard() { kafka } else { listen }).host.clone();
+        let mut hosts = [advertised, Some(listen), settings.kafka.advertised.as_ref(), Some(&settings.kafka.listen)]
+            .into_iter()
+            .flatten();
+        let host = hosts
+            .find(|address| !address.is_wildcard())
+            .map_or_else(|| member_host(settings), |address| address.host.clone());
         HostPort { host, port: advertised.map(|address| address.port).filter(|port| *port != 0).unwrap_or(bound) }
     }
 
@@ -92,6 +96,11 @@ impl Port {
         }
         remembered.ports.get(self.name()).copied().into_iter().chain([port, 0]).collect()
     }
+}
+
+/// The host at which the other members reach this one. A listener on every interface is reachable there too.
+pub fn member_host(settings: &Settings) -> String {
+    settings.cluster.advertised.as_ref().unwrap_or(&settings.cluster.listen).host.clone()
 }
 
 /// Blocks while a name is looked up.

@@ -91,13 +91,13 @@ pub(crate) fn options(settings: &Settings) -> anyhow::Result<AccessOptions> {
 
 /// The setting of the first client listener that is not on loopback.
 fn exposed_listener(settings: &Settings) -> Option<String> {
-    [Port::Kafka, Port::Http, Port::Sql].into_iter().find_map(|port| {
-        let listen = port.configured(settings).0.to_string();
+    let main = [Port::Kafka, Port::Http, Port::Sql]
+        .map(|port| (format!("{}.listen", port.name()), port.configured(settings).0));
+    let extra = settings.kafka.extra_listeners.iter().map(|extra| ("kafka.extra_listeners".to_owned(), &extra.listen));
+    main.into_iter().chain(extra).find_map(|(key, listen)| {
         // A name that does not resolve is reported when it is bound.
-        let mut addresses = listen.to_socket_addrs().ok()?;
-        addresses
-            .any(|address| !address.ip().to_canonical().is_loopback())
-            .then(|| format!("{}.listen = {listen}", port.name()))
+        let mut addresses = listen.to_string().to_socket_addrs().ok()?;
+        addresses.any(|address| !address.ip().to_canonical().is_loopback()).then(|| format!("{key} = {listen}"))
     })
 }
 

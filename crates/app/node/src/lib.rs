@@ -10,6 +10,7 @@ mod erasure_routes;
 mod event_routes;
 pub mod export;
 pub mod inspect;
+mod kafka_listeners;
 mod new_history;
 mod node;
 mod node_metrics;

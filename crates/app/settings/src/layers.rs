@@ -165,11 +165,6 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
         let (value, from) = (entry.value.clone(), entry.source.clone());
         Err(SettingsError::Conflict { key: entry.key, value, from, problem })
     };
-    if settings.kafka.advertised.is_none() && settings.kafka.listen.is_wildcard() {
-        let problem = "means every interface, which clients can't connect to; set kafka.advertised to the address \
-                       that clients should use";
-        return conflict("kafka.listen", problem.to_owned());
-    }
     if settings.cluster.advertised.is_none() && settings.cluster.listen.is_wildcard() {
         let problem = "means every interface, which other members can't connect to; set cluster.advertised to the \
                        address that they should use";

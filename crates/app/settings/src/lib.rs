@@ -9,6 +9,7 @@
 
 mod bucket;
 mod error;
+mod extra_listeners;
 mod file;
 mod key;
 mod keys;
@@ -21,6 +22,7 @@ mod value;
 
 pub use bucket::{BucketUrl, Endpoint, SigningText};
 pub use error::SettingsError;
+pub use extra_listeners::ExtraListener;
 pub use key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 pub use keys::{
     CheckpointSettings, ConnectorOption, ConnectorSettings, GroupSettings, HttpSettings, KafkaSettings, LogSettings,

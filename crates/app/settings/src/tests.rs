@@ -148,9 +148,19 @@ fn a_broken_file_names_the_line() {
 }
 
 #[test]
+fn extra_listeners_need_distinct_names_and_reachable_addresses() {
+    let resolve = |value: &str| with_file(&format!("kafka.extra_listeners = \"{value}\"")).resolve_settings();
+    let settings = resolve("host=0.0.0.0:1@localhost:2, v6=[::]:3").expect("valid");
+    assert_eq!(settings.entry("kafka.extra_listeners").expect("a key").value, "host=0.0.0.0:1@localhost:2,v6=[::]:3");
+    for value in ["a:1", "=a:1", "x=a", "x=a:1,x=a:2", "x=a:1@0.0.0.0:1"] {
+        assert!(message(resolve(value)).contains("NAME=LISTEN@ADVERTISED"), "{value}");
+    }
+}
+
+#[test]
 fn keys_that_contradict_each_other_are_refused() {
-    let text = message(with_file("kafka.listen = \"0.0.0.0:9092\"").resolve_settings());
-    assert!(text.contains("kafka.advertised"), "{text}");
+    let text = message(with_file("cluster.listen = \"0.0.0.0:2114\"").resolve_settings());
+    assert!(text.contains("cluster.advertised"), "{text}");
     let both = with_file("kafka.listen = \"[::]:9092\"\nkafka.advertised = \"log.example:9092\"").resolve_settings();
     assert_eq!(both.expect("advertised").kafka.advertised.expect("set").host, "log.example");
     let text =

@@ -1,6 +1,8 @@
 //! The commands that maintain the list of cluster members. Which members vote is stored by consensus, not here.
 
-use daybook_codec::Codec;
+use std::collections::BTreeMap;
+
+use daybook_codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{NodeId, RulesVersion};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -14,6 +16,7 @@ pub struct MemberInfo {
     /// Identifies the member's data directory.
     pub incarnation: u32,
     /// `None` from the admission of the member until it first serves clients.
+    #[codec(with = TaggedListeners)]
     pub listeners: Option<Listeners>,
     pub rack: Option<String>,
     /// The version of the program, such as `0.1.0`.
@@ -23,12 +26,17 @@ pub struct MemberInfo {
 }
 
 /// The addresses at which clients reach a member.
-#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listeners {
     pub kafka: HostPort,
     pub http: HostPort,
     pub sql: HostPort,
+    /// Further Kafka listeners, by name. Empty before `RulesVersion::CLUSTER_OPERATIONS`.
+    pub extra_kafka: BTreeMap<String, HostPort>,
 }
+
+/// A tag, then the addresses: 0 for none, 1 for the three that every member has, 2 if further Kafka listeners follow them.
+struct TaggedListeners;
 
 /// An advertised address. Displays as `HOST:PORT`, with an IPv6 host in brackets.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
@@ -65,6 +73,34 @@ impl std::fmt::Display for HostPort {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { host, port } = self;
         if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+impl Layout<Option<Listeners>> for TaggedListeners {
+    fn write(listeners: &Option<Listeners>, out: &mut Writer) {
+        let Some(Listeners { kafka, http, sql, extra_kafka }) = listeners else { return out.u8(0) };
+        out.u8(if extra_kafka.is_empty() { 1 } else { 2 });
+        out.put(kafka);
+        out.put(http);
+        out.put(sql);
+        if !extra_kafka.is_empty() {
+            out.put(extra_kafka);
+        }
+    }
+
+    fn read(from: &mut Reader) -> Result<Option<Listeners>, DecodeError> {
+        let has_extra = match from.u8()? {
+            0 => return Ok(None),
+            1 => false,
+            2 => true,
+            tag => return Err(DecodeError::UnknownTag { tag }),
+        };
+        Ok(Some(Listeners {
+            kafka: from.get()?,
+            http: from.get()?,
+            sql: from.get()?,
+            extra_kafka: if has_extra { from.get()? } else { BTreeMap::new() },
+        }))
     }
 }
 

@@ -13,6 +13,7 @@ use daybook_share_coordinator::{ShareCoordinator, ShareDelivery, ShareError};
 use daybook_types::{GroupId, TimestampMs};
 use tokio::sync::{Semaphore, watch};
 
+use crate::arrival::Arrival;
 use crate::delayed_requests::DelayedRequests;
 use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
@@ -32,7 +33,7 @@ pub(crate) struct Broker {
     pub meter: Meter,
     pub quotas: Quotas,
     pub telemetry: Telemetry,
-    /// The address that clients are given to connect to.
+    /// The address of the main listener. [`Arrival`] selects the address that a client is given.
     pub advertised: Endpoint,
     /// Becomes true when shutdown begins.
     pub stopping: watch::Receiver<bool>,
@@ -71,6 +72,7 @@ impl Endpoint {
 pub(crate) struct Caller {
     pub identity: Identity,
     pub peer: SocketAddr,
+    pub arrival: Arc<Arrival>,
     pub client_id: StrBytes,
     pub version: i16,
     /// The connection id, unique while the node runs.
@@ -143,12 +145,8 @@ impl Broker {
     }
 
     pub fn endpoint(options: &Options, bound_port: u16) -> Endpoint {
-        Endpoint {
-            node: BrokerId(options.node_id),
-            host: text(options.advertised_host.clone()),
-            port: options.advertised_port.unwrap_or(bound_port).into(),
-            rack: None,
-        }
+        let address = options.advertised.address(bound_port);
+        Endpoint { node: BrokerId(options.node_id), host: text(address.host), port: address.port.into(), rack: None }
     }
 }
 

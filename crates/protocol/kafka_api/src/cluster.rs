@@ -11,6 +11,7 @@ use daybook_command::{MemberStatus, Role};
 use daybook_shards::ShardHandle;
 use daybook_types::{LeaderEpoch, NodeId, PartitionId};
 
+use crate::arrival::Arrival;
 use crate::broker::{Broker, Caller, Endpoint};
 use crate::error_code::ErrorCode;
 use crate::topic_ref::TopicRef;
@@ -45,14 +46,22 @@ pub(crate) struct PartitionBrokers {
 /// Names the leaders of the partitions that a response redirects (KIP-951).
 pub(crate) struct LeaderHints<'a> {
     broker: &'a Broker,
+    arrival: &'a Arrival,
     cluster: Option<Cluster>,
     /// The leaders that were named.
     pub endpoints: Vec<Endpoint>,
 }
 
 impl Cluster {
+    /// The cluster for a response that contains no addresses.
     pub fn of(broker: &Broker) -> Self {
-        let (shard, this) = (broker.shards.of_whole_request(), &broker.advertised);
+        Self::seen_from(broker, &Arrival::default())
+    }
+
+    /// The cluster with the addresses that a client can reach.
+    pub fn seen_from(broker: &Broker, arrival: &Arrival) -> Self {
+        let shard = broker.shards.of_whole_request();
+        let this = arrival.own_endpoint(broker);
         let mut cluster = Self {
             main: shard.clone(),
             brokers: vec![this.clone()],
@@ -62,12 +71,12 @@ impl Cluster {
             in_sync: vec![this.node],
         };
         if shard.is_replicated() {
-            cluster.add_members(shard, this.node);
+            cluster.add_members(shard, this.node, arrival);
         }
         cluster
     }
 
-    fn add_members(&mut self, shard: &ShardHandle, this: BrokerId) {
+    fn add_members(&mut self, shard: &ShardHandle, this: BrokerId, arrival: &Arrival) {
         let (members, infos) = (shard.members_with_health(), shard.member_infos());
         let is_in_sync = |member: &&MemberStatus| member.in_sync;
         let is_broker = |member: &&MemberStatus| member.silent_for.is_none_or(|silence| silence < BROKER_SILENCE_MAX);
@@ -76,7 +85,7 @@ impl Cluster {
             if node == this {
                 self.brokers[0].rack = rack;
             } else if let Some(listeners) = &info.listeners {
-                let (host, port) = (text(listeners.kafka.host.clone()), listeners.kafka.port.into());
+                let (host, port) = arrival.address_of(listeners);
                 self.brokers.push(Endpoint { node, host, port, rack });
             }
         }
@@ -191,8 +200,8 @@ impl PartitionBrokers {
 }
 
 impl<'a> LeaderHints<'a> {
-    pub fn new(broker: &'a Broker) -> Self {
-        Self { broker, cluster: None, endpoints: Vec::new() }
+    pub fn new(broker: &'a Broker, arrival: &'a Arrival) -> Self {
+        Self { broker, arrival, cluster: None, endpoints: Vec::new() }
     }
 
     /// The leader and its epoch, if `error` asks for them and they are known.
@@ -202,7 +211,7 @@ impl<'a> LeaderHints<'a> {
         }
 
         let id = topic.find(&self.broker.shards.catalog()).ok()?.partition(index)?;
-        let cluster = self.cluster.get_or_insert_with(|| Cluster::of(self.broker));
+        let cluster = self.cluster.get_or_insert_with(|| Cluster::seen_from(self.broker, self.arrival));
         let PartitionBrokers { leader, leader_epoch, .. } = cluster.partition(id);
         if self.endpoints.iter().all(|named| named.node != leader) {
             self.endpoints.push(cluster.endpoint(leader)?.clone());

@@ -10,6 +10,7 @@
 //! through the shard handle. Group membership belongs to the coordinator.
 
 mod answer;
+mod arrival;
 mod authorization;
 mod broker;
 mod cluster;
@@ -36,6 +37,7 @@ mod topic_ref;
 mod wire;
 mod write_response;
 
+pub use arrival::Advertised;
 pub use broker::Coordinators;
 pub use constraints::{ConstraintChecker, InvalidRecord};
 pub use handlers::{Row, TABLE, decode_request, find_api};

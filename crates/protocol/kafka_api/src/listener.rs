@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
+use crate::arrival::{Advertised, Arrival, ExtraListener};
 use crate::broker::{Broker, Coordinators, SharedBroker};
 use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
@@ -28,6 +29,7 @@ const BAD_PEER_WINDOW: Duration = Duration::from_secs(10);
 /// The Kafka listener of a node, bound but not yet accepting.
 pub struct Server {
     listener: Listener,
+    extras: Vec<ExtraListener>,
     broker: SharedBroker,
     stop: watch::Sender<bool>,
 }
@@ -61,7 +63,15 @@ impl Server {
             stopping,
             on_shard: Arc::new(Semaphore::new(ON_SHARD_CONNECTIONS_MAX)),
         };
-        Ok(Self { listener, broker: Arc::new(broker), stop })
+        Ok(Self { listener, extras: Vec::new(), broker: Arc::new(broker), stop })
+    }
+
+    /// Binds a further listener, and returns its address. Its clients are given `advertised` for this broker, and the
+    /// listeners called `name` for the others. Fails with the error of the operating system.
+    pub async fn bind_extra(&mut self, name: &str, addr: SocketAddr, advertised: Advertised) -> io::Result<SocketAddr> {
+        let bound = self.listener.bind_also(addr).await?;
+        self.extras.push(ExtraListener { name: name.to_owned(), bound, advertised });
+        Ok(bound)
     }
 
     pub fn local_addr(&self) -> SocketAddr {
@@ -79,7 +89,8 @@ impl Server {
 
     /// Serves until `shutdown` resolves; then accepts no more, and gives requests in flight `shutdown_grace` to be answered.
     pub async fn run(self, shutdown: impl Future<Output = ()>) {
-        let open = self.listener.accept_until(&Kafka::new(Arc::clone(&self.broker)), shutdown).await;
+        let kafka = Kafka::new(Arc::clone(&self.broker), self.extras.into());
+        let open = self.listener.accept_until(&kafka, shutdown).await;
         self.stop.send_replace(true);
         // Members that wait for a rebalance would otherwise exceed the grace period.
         if let Ok(coordinator) = self.broker.coordinator() {
@@ -92,6 +103,7 @@ impl Server {
 #[derive(Clone)]
 struct Kafka {
     broker: SharedBroker,
+    extras: Arc<[ExtraListener]>,
     bad_peers: Arc<LogLimit>,
 }
 
@@ -117,9 +129,11 @@ impl Protocol for Kafka {
             })
         } else {
             Box::pin(async move {
+                let Ok(local) = connection.stream.local_addr() else { return };
                 // Kafka's protocol has no error that could precede a request.
                 let Some((stream, remote)) = connection.open(&[], &[]).await else { return };
-                kafka.log_end(peer, &Session::new(stream, remote, broker).run().await);
+                let arrival = Arrival::at(local, &remote, &broker.options.advertised, &kafka.extras);
+                kafka.log_end(peer, &Session::new(stream, remote, arrival, broker).run().await);
             })
         }
     }
@@ -139,8 +153,8 @@ impl Protocol for Kafka {
 }
 
 impl Kafka {
-    fn new(broker: SharedBroker) -> Self {
-        Self { broker, bad_peers: Arc::new(LogLimit::new(BAD_PEER_LINES_MAX, BAD_PEER_WINDOW, Instant::now())) }
+    fn new(broker: SharedBroker, extras: Arc<[ExtraListener]>) -> Self {
+        Self { broker, extras, bad_peers: Arc::new(LogLimit::new(BAD_PEER_LINES_MAX, BAD_PEER_WINDOW, Instant::now())) }
     }
 
     fn log_end(&self, peer: SocketAddr, end: &End) {

@@ -46,6 +46,7 @@ impl LocalClient {
         let caller = Caller {
             identity,
             peer,
+            arrival: Arc::default(),
             client_id: text("http"),
             version: head.version,
             connection: u64::MAX,
@@ -59,7 +60,14 @@ impl LocalClient {
         let request = handlers::decode(&head, body).map_err(failed)?;
         let mut waiting = produce::begin_inline(broker, &caller, request).await;
         waiting.propose(broker).await;
-        let answer = produce::answer(broker, &head, waiting.outcome().await, &mut produce::Pipeline::default(), 0);
+        let answer = produce::answer(
+            broker,
+            &caller.arrival,
+            &head,
+            waiting.outcome().await,
+            &mut produce::Pipeline::default(),
+            0,
+        );
         Ok(answer.map_err(failed)?.unwrap_or_default())
     }
 }

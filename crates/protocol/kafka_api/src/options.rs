@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use daybook_listen::Transport;
 
+use crate::arrival::Advertised;
+
 /// The comments give Kafka's name for a setting, if it has one, and Kafka's default if it differs.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `advertised.listeners`: the host that clients are given to connect to.
-    pub advertised_host: String,
-    /// None: the port that was bound.
-    pub advertised_port: Option<u16>,
+    /// `advertised.listeners`: the address that clients of the main listener are given to connect to.
+    pub advertised: Advertised,
     /// `node.id`
     pub node_id: i32,
     /// `cluster.id`
@@ -64,8 +64,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            advertised_host: "127.0.0.1".into(),
-            advertised_port: None,
+            advertised: Advertised { host: "127.0.0.1".into(), port: 0, follows_arrival: false },
             node_id: 0,
             cluster_id: "daybook".into(),
             log_dir: "data".into(),

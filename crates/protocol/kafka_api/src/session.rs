@@ -26,6 +26,7 @@ use tokio::time::{Sleep, sleep_until};
 use tracing::trace;
 
 use crate::answer::{Answer, AnswerPiece};
+use crate::arrival::Arrival;
 use crate::authorization::Rule;
 use crate::broker::{Caller, SharedBroker};
 use crate::delayed_requests::DelayedRequests;
@@ -54,6 +55,7 @@ pub(crate) struct Session {
     stream: Stream,
     remote: Remote,
     peer: SocketAddr,
+    arrival: Arc<Arrival>,
     number: u64,
     broker: SharedBroker,
     frames: FrameReader,
@@ -83,7 +85,7 @@ struct InFlight {
 }
 
 impl Session {
-    pub fn new(stream: Stream, remote: Remote, broker: SharedBroker) -> Self {
+    pub fn new(stream: Stream, remote: Remote, arrival: Arrival, broker: SharedBroker) -> Self {
         let frames = FrameReader::new(broker.options.request_bytes_max);
         let in_flight = VecDeque::new();
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
@@ -96,6 +98,7 @@ impl Session {
             delayed: Arc::new(DelayedRequests::new(broker.shards.of_whole_request())),
             stream,
             peer: remote.address,
+            arrival: Arc::new(arrival),
             remote,
             number,
             broker,
@@ -301,7 +304,7 @@ impl Session {
                 let throttle_ms = self.throttle_produce(&head, bytes, busy);
                 self.mute(throttle_ms);
                 if let Some(Answer { pieces: more, .. }) =
-                    produce::answer(&self.broker, &head, produced, &mut self.pipeline, throttle_ms)?
+                    produce::answer(&self.broker, &self.arrival, &head, produced, &mut self.pipeline, throttle_ms)?
                 {
                     pieces.extend(more);
                 }
@@ -360,6 +363,7 @@ impl Session {
         Caller {
             identity: self.sasl.identity().clone(),
             peer: self.peer,
+            arrival: Arc::clone(&self.arrival),
             client_id,
             version: head.version,
             connection: self.number,

@@ -1,9 +1,11 @@
 //! Accepts connections up to a limit, runs one task per connection, and ends the tasks at shutdown.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use tokio::net::{TcpListener, TcpStream};
@@ -31,9 +33,9 @@ pub struct Limits {
     pub shutdown_grace: Duration,
 }
 
-/// A TCP port that is bound but does not accept connections yet.
+/// One or more TCP ports that are bound but do not accept connections yet.
 pub struct Listener {
-    socket: TcpListener,
+    sockets: Vec<TcpListener>,
     local_addr: SocketAddr,
     limits: Limits,
     transport: Transport,
@@ -51,7 +53,19 @@ impl Listener {
 
     /// Uses a socket that is already bound.
     pub fn on(socket: TcpListener, limits: Limits) -> io::Result<Self> {
-        Ok(Self { local_addr: socket.local_addr()?, socket, limits, transport: Transport::default() })
+        Ok(Self { local_addr: socket.local_addr()?, sockets: vec![socket], limits, transport: Transport::default() })
+    }
+
+    /// Binds a further address, and returns it with the selected port. All addresses share the limits and the transport.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::bind`].
+    pub async fn bind_also(&mut self, addr: SocketAddr) -> io::Result<SocketAddr> {
+        let socket = TcpListener::bind(addr).await?;
+        let bound = socket.local_addr()?;
+        self.sockets.push(socket);
+        Ok(bound)
     }
 
     /// Replaces the default transport, which has no TLS.
@@ -60,7 +74,7 @@ impl Listener {
         Self { transport, ..self }
     }
 
-    /// The bound address, including the selected port.
+    /// The first bound address, including the selected port.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
@@ -82,9 +96,11 @@ impl Listener {
     }
 
     async fn accept_all(&self, protocol: &dyn Protocol, open: &mut OpenConnections) {
-        let accept = || retry_accept(protocol.name(), || self.socket.accept());
+        let accept = |first| retry_accept(protocol.name(), move || self.accept_any(first));
+        // The sockets take turns, so that a busy one does not keep the others waiting.
+        let mut first = 0;
         // Kept across iterations, so that a connection that ends does not shorten the pause after an error.
-        let mut next = pin!(accept());
+        let mut next = pin!(accept(first));
         loop {
             tokio::select! {
                 // Finished tasks come first, so that they do not count against the limit.
@@ -92,11 +108,21 @@ impl Listener {
                 Some(ended) = open.tasks.join_next() => open.log_panic(ended),
                 (stream, peer) = &mut next => {
                     open.admit(protocol, stream, peer);
-                    next.set(accept());
+                    first = (first + 1) % self.sockets.len();
+                    next.set(accept(first));
                 }
             }
             protocol.report_open(open.tasks.len());
         }
+    }
+
+    /// Accepts a connection from any socket. It tries them in order, beginning at the index `first`.
+    async fn accept_any(&self, first: usize) -> io::Result<(TcpStream, SocketAddr)> {
+        poll_fn(|context| {
+            let sockets = self.sockets[first..].iter().chain(&self.sockets[..first]);
+            sockets.map(|socket| socket.poll_accept(context)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await
     }
 }
 

@@ -43,6 +43,8 @@ impl Default for Transport {
 pub struct Remote {
     pub address: SocketAddr,
     pub is_encrypted: bool,
+    /// The name of this server that the client sent in its TLS handshake (SNI).
+    pub server_name: Option<Arc<str>>,
     /// The user that a verified client certificate names, according to the [`UserRules`](crate::UserRules).
     pub certificate_user: Option<Arc<str>>,
     /// The [`channel_binding`](crate::channel_binding) of the certificate that the server presented.
@@ -53,7 +55,14 @@ pub struct Remote {
 impl Remote {
     /// A client without TLS that counts against no limit.
     pub fn plain(address: SocketAddr) -> Self {
-        Self { address, is_encrypted: false, certificate_user: None, channel_binding: None, pending: None }
+        Self {
+            address,
+            is_encrypted: false,
+            server_name: None,
+            certificate_user: None,
+            channel_binding: None,
+            pending: None,
+        }
     }
 
     /// Stops counting the connection against [`Transport::pending_per_address_max`]. Further calls cost one atomic load.

@@ -25,7 +25,7 @@ impl ShardHandle {
     }
 
     /// Sets [`Self::node_description`] for all clones of this handle, with a random instance id.
-    pub fn describe_node(&self, Listeners { kafka, http, sql }: &Listeners) {
+    pub fn describe_node(&self, Listeners { kafka, http, sql, .. }: &Listeners) {
         let line = || format!("instance={} kafka={kafka} http={http} sql={sql}", Uuid::new_v4());
         self.log.node_description.get_or_init(line);
     }

@@ -28,7 +28,7 @@ pub(super) async fn handle(
         }
         _ => return refuse(ErrorCode::UnsupportedEndpointType, "unknown endpoint type"),
     }
-    let cluster = Cluster::of(broker);
+    let cluster = Cluster::seen_from(broker, &caller.arrival);
     let brokers = cluster.brokers.into_iter().map(|node| {
         DescribeClusterBroker::default()
             .with_broker_id(node.node)

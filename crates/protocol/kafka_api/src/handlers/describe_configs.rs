@@ -73,7 +73,7 @@ fn describe(broker: &Broker, caller: &Caller, with: With, resource: DescribeConf
         TOPIC => {
             config_resource::topic(&catalog, &resource.resource_name).map(|topic| of_topic(broker, &catalog, topic))
         }
-        BROKER => of_broker(broker, &catalog, name),
+        BROKER => of_broker(broker, caller, &catalog, name),
         BROKER_LOGGER => invalid("log levels are set by log.level in the configuration, not while the server runs"),
         CLIENT_METRICS if name.is_empty() => invalid("Client metrics subscription name must not be empty"),
         CLIENT_METRICS => {
@@ -189,13 +189,14 @@ fn documentation(definition: &Definition) -> String {
     format!("{}{effect}", definition.documentation)
 }
 
-fn of_broker(broker: &Broker, catalog: &Catalog, name: &str) -> Result<Vec<Entry>, Refusal> {
+fn of_broker(broker: &Broker, caller: &Caller, catalog: &Catalog, name: &str) -> Result<Vec<Entry>, Refusal> {
     if name.is_empty() {
         return Ok(of_all_brokers(catalog));
     }
     config_resource::this_broker(broker, name)?;
     let options = &broker.options;
-    let listener = format!("{}://{}:{}", broker.security_protocol(), options.advertised_host, broker.advertised.port);
+    let endpoint = caller.arrival.own_endpoint(broker);
+    let listener = format!("{}://{}:{}", broker.security_protocol(), &*endpoint.host, endpoint.port);
     let own = |name: &str, kind, value: String, documentation: &str| Entry {
         synonyms: vec![(name.to_owned(), value.clone(), SOURCE_NODE_FILE)],
         name: name.to_owned(),

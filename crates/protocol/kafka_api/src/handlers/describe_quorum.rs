@@ -24,7 +24,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQu
         let code = error_code::code(Some(ErrorCode::UnknownTopicOrPartition));
         return DescribeQuorumResponse::default().with_error_code(code);
     }
-    let (cluster, shard) = (Cluster::of(broker), broker.shards.of_metadata());
+    let cluster = Cluster::seen_from(broker, &caller.arrival);
+    let shard = broker.shards.of_metadata();
     let end = |last: Lsn| i64::try_from(last.0 + 1).unwrap_or(i64::MAX);
     let (applied, own) = (shard.applied(), shard.status().borrow().member);
     let states = |role| {

@@ -77,7 +77,7 @@ pub(super) async fn answer(
             let reported = partitions.iter().zip(gathered).zip(&reply.reported).filter(|(_, reported)| **reported);
             let reported =
                 reported.map(|((partition, gathered), _)| ReportedPartition { at: &partition.0, gathered }).collect();
-            encode(broker, version, correlation_id, reply.session_id, reported)
+            encode(broker, &caller.arrival, version, correlation_id, reply.session_id, reported)
         }
         Err(error) => encode_error(version, correlation_id, error),
     })

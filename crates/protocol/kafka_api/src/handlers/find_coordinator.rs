@@ -36,7 +36,7 @@ pub(super) async fn handle(
 }
 
 fn coordinator(broker: &Broker, caller: &Caller, key_type: i8, key: StrBytes) -> Coordinator {
-    let cluster = Cluster::of(broker);
+    let cluster = Cluster::seen_from(broker, &caller.arrival);
     let allowed = match key_type {
         OF_GROUP => caller.authorize(Operation::Describe, Resource::group(&key)),
         OF_TRANSACTION => caller.authorize(Operation::Describe, Resource::transactional_id(&key)),

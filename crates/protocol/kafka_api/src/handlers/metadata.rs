@@ -38,7 +38,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
             some(broker, caller, asked, may_create, with_operations).await
         }
     };
-    let mut cluster = Cluster::of(broker);
+    let mut cluster = Cluster::seen_from(broker, &caller.arrival);
     cluster.select_brokers(broker, caller);
     let brokers = cluster.brokers.into_iter().map(|node| {
         MetadataResponseBroker::default()

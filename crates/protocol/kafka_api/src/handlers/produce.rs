@@ -22,6 +22,7 @@ use daybook_shards::ShardHandle;
 use daybook_types::{Lsn, PartitionId, TimestampMs, TransactionalId};
 
 use crate::answer::Answer;
+use crate::arrival::Arrival;
 use crate::broker::{Broker, Caller, Endpoint};
 use crate::cluster::{LeaderHints, can_lead_behind, check_leads, leading};
 use crate::constraints::InvalidRecord;
@@ -341,6 +342,7 @@ impl Waiting {
 /// The response; `None` for a successful request with acks=0.
 pub(crate) fn answer(
     broker: &Broker,
+    arrival: &Arrival,
     head: &Head,
     produced: Produced,
     pipeline: &mut Pipeline,
@@ -355,7 +357,7 @@ pub(crate) fn answer(
     });
 
     pipeline.next_request();
-    let (mut first_error, mut hints) = (None, LeaderHints::new(broker));
+    let (mut first_error, mut hints) = (None, LeaderHints::new(broker, arrival));
     let mut responses = Vec::with_capacity(topics.len());
     for TopicSlots { topic, partitions: slots } in topics {
         let mut partitions = Vec::with_capacity(slots.len());

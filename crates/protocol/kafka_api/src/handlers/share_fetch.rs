@@ -37,7 +37,7 @@ pub(super) async fn answer(
     };
     let throttle_ms = throttle(broker, caller, bytes, handled.busy);
     Ok(match handled.output {
-        Ok((lock_ms, reported)) => encode(broker, correlation_id, throttle_ms, lock_ms, reported),
+        Ok((lock_ms, reported)) => encode(broker, &caller.arrival, correlation_id, throttle_ms, lock_ms, reported),
         Err((error, message)) => encode_error(correlation_id, throttle_ms, error, message.as_deref()),
     })
 }

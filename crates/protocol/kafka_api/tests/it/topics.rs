@@ -280,8 +280,7 @@ async fn metadata_is_asked_by_id_too() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_is_this_node() {
     let options = Options {
-        advertised_host: "log.example".into(),
-        advertised_port: Some(9),
+        advertised: daybook_kafka_api::Advertised { host: "log.example".into(), port: 9, follows_arrival: false },
         cluster_id: "c".into(),
         node_id: 6,
         ..options()

@@ -138,6 +138,7 @@ impl ServerTls {
         let user =
             certificate.and_then(|certificate| self.options.user_rules.user_of(&certificate.tbs_certificate.subject));
         let remote = Remote {
+            server_name: stream.get_ref().1.server_name().map(Arc::from),
             is_encrypted: true,
             certificate_user: user.map(Arc::from),
             channel_binding: loaded.channel_binding.clone(),

@@ -7,10 +7,11 @@ use super::*;
 
 fn member(node: u32, incarnation: u32) -> MemberInfo {
     let at = |port| HostPort { host: "::1".to_owned(), port };
+    let extra_kafka = (node == 2).then(|| ("host".to_owned(), at(4))).into_iter().collect();
     MemberInfo {
         node: NodeId(node),
         incarnation,
-        listeners: (node == 1).then(|| Listeners { kafka: at(1), http: at(2), sql: at(3) }),
+        listeners: (node < 3).then(|| Listeners { kafka: at(1), http: at(2), sql: at(3), extra_kafka }),
         rack: (node == 2).then(|| "b".to_owned()),
         version: "0.1.0".to_owned(),
         rules_max: RulesVersion::INITIAL,

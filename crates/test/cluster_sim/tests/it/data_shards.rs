@@ -220,6 +220,6 @@ fn destroy(group: &Cluster, machine: &Machine) {
 
 fn member_info(MemberId { node, incarnation }: MemberId) -> MemberInfo {
     let [kafka, http, sql] = [1, 2, 3].map(|port| HostPort { host: node.to_string(), port });
-    let listeners = Some(Listeners { kafka, http, sql });
+    let listeners = Some(Listeners { kafka, http, sql, extra_kafka: Default::default() });
     MemberInfo { node, incarnation, listeners, rack: None, version: "0".to_owned(), rules_max: RulesVersion::LATEST }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use daybook_client::output::print_line;
 use daybook_member::{NODE_FILE, Port, join_token, voters_of};
-use daybook_settings::{Address, Settings};
+use daybook_settings::{Address, SettingValue, Settings};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -109,6 +109,12 @@ impl LocalCluster<'_> {
                     }),
                 );
             }
+        }
+        if number > 1 {
+            let mut extras = self.settings.kafka.extra_listeners.clone();
+            let addresses = extras.iter_mut().flat_map(|extra| extra.advertised.iter_mut().chain([&mut extra.listen]));
+            addresses.for_each(|address| address.port = 0);
+            command.arg(format!("--set=kafka.extra_listeners={}", extras.print()));
         }
         // Other users can read arguments, but not the environment.
         command.envs(token.map(|token| ("DAYBOOK_CLUSTER_JOIN", token)));

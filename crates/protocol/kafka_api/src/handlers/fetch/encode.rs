@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::answer::{Answer, AnswerPiece};
+use crate::arrival::Arrival;
 use crate::broker::Broker;
 use crate::cluster::LeaderHints;
 use crate::error_code::{self, ErrorCode};
@@ -39,12 +40,13 @@ pub(super) fn encode_throttled(version: i16, correlation_id: i32, throttle_ms: u
 
 pub(super) fn encode(
     broker: &Broker,
+    arrival: &Arrival,
     version: i16,
     correlation_id: i32,
     session_id: i32,
     reported: Vec<ReportedPartition<'_>>,
 ) -> Answer {
-    let mut hints = LeaderHints::new(broker);
+    let mut hints = LeaderHints::new(broker, arrival);
     let mut out = head(version, correlation_id, 0, None, session_id, topics(&reported));
     let mut pieces = Vec::new();
     let mut reported = reported.into_iter().peekable();

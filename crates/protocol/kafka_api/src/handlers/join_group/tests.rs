@@ -15,6 +15,7 @@ fn caller(shard: &TestShard, version: i16) -> Caller {
     Caller {
         identity: Access::open(shard.handle()).internal(),
         peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
+        arrival: Default::default(),
         client_id: text("client"),
         version,
         connection: 1,

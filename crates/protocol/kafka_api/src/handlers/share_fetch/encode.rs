@@ -6,6 +6,7 @@ use daybook_types::PartitionId;
 use indexmap::IndexMap;
 
 use crate::answer::{Answer, AnswerPiece};
+use crate::arrival::Arrival;
 use crate::broker::Broker;
 use crate::cluster::LeaderHints;
 use crate::error_code::{self, ErrorCode};
@@ -34,12 +35,13 @@ pub(super) fn encode_error(correlation_id: i32, throttle_ms: u32, error: ErrorCo
 
 pub(super) fn encode(
     broker: &Broker,
+    arrival: &Arrival,
     correlation_id: i32,
     throttle_ms: u32,
     lock_ms: u64,
     mut reported: IndexMap<PartitionId, SharePartitionResponse>,
 ) -> Answer {
-    let mut hints = LeaderHints::new(broker);
+    let mut hints = LeaderHints::new(broker, arrival);
     // Group the partitions by topic; the stable sort preserves their order.
     reported.sort_by(|one, _, other, _| one.topic.cmp(&other.topic));
     let topics = reported.as_slice().keys().collect::<Vec<_>>().chunk_by(|one, next| one.topic == next.topic).count();

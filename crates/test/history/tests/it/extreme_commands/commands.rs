@@ -260,7 +260,7 @@ impl Generator {
 
     fn sink_change(&mut self) -> SinkChange {
         let epoch = self.usually(1, &[0, u32::MAX]);
-        match self.pick(&[1, 2, 3, 4, 5, 6, 7]) {
+        match self.pick(&[1, 2, 3, 4, 5, 6, 7, 8]) {
             1 => SinkChange::Claim { epoch_min: epoch },
             2 => SinkChange::Advance {
                 epoch,
@@ -273,7 +273,8 @@ impl Generator {
             4 => SinkChange::Report { report: self.bytes() },
             5 => SinkChange::Flush,
             6 => SinkChange::Retry { id: self.option(|this| this.u64(1)) },
-            _ => SinkChange::Skip { id: self.option(|this| this.u64(1)) },
+            7 => SinkChange::Skip { id: self.option(|this| this.u64(1)) },
+            _ => SinkChange::Mark { epoch },
         }
     }
 
@@ -448,6 +449,7 @@ impl Generator {
                 kafka: this.address(),
                 http: this.address(),
                 sql: this.address(),
+                extra_kafka: Default::default(),
             }),
             rack: self.option(Self::text),
             version: self.text(),

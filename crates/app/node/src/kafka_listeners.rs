@@ -1,0 +1,45 @@
+//! Binds `kafka.extra_listeners`, and derives from the settings what each Kafka listener advertises.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, ensure};
+use daybook_command::HostPort;
+use daybook_kafka_api::{Advertised, Server};
+use daybook_member::member_host;
+use daybook_settings::{Address, Settings};
+use daybook_types::RulesVersion;
+
+/// Binds the further listeners, and returns their advertised addresses by name. `rules` are those in force.
+pub(crate) async fn bind_extra(
+    server: &mut Server,
+    settings: &Settings,
+    rules: RulesVersion,
+) -> anyhow::Result<BTreeMap<String, HostPort>> {
+    ensure!(
+        settings.kafka.extra_listeners.is_empty() || rules >= RulesVersion::CLUSTER_OPERATIONS,
+        "older members cannot read kafka.extra_listeners; start without it, and set it after `daybook cluster upgrade`"
+    );
+
+    let mut addresses = BTreeMap::new();
+    for extra in &settings.kafka.extra_listeners {
+        let failed = || format!("can't listen on {} for {} in kafka.extra_listeners", extra.listen, extra.name);
+        let mut resolved = tokio::net::lookup_host(extra.listen.to_string()).await.with_context(failed)?;
+        let listen = resolved.next().with_context(failed)?;
+
+        let advertised = advertised(settings, &extra.listen, extra.advertised.as_ref());
+        let bound = server.bind_extra(&extra.name, listen, advertised.clone()).await.with_context(failed)?;
+        tracing::info!(name = extra.name, address = %bound, "opened a further Kafka listener");
+        addresses.insert(extra.name.clone(), advertised.address(bound.port()));
+    }
+    Ok(addresses)
+}
+
+/// What the listener on `listen` advertises. `configured` is the advertised address that the operator has set for it.
+pub(crate) fn advertised(settings: &Settings, listen: &Address, configured: Option<&Address>) -> Advertised {
+    let named = configured.into_iter().chain([listen]).find(|address| !address.is_wildcard());
+    Advertised {
+        host: named.map_or_else(|| member_host(settings), |address| address.host.clone()),
+        port: configured.map_or(0, |address| address.port),
+        follows_arrival: named.is_none(),
+    }
+}
