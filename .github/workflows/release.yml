@@ -67,14 +67,15 @@ jobs:
             apt-get update -qq
             apt-get install -y -qq --no-install-recommends python3-venv python3-yaml kcat postgresql
             packaging/build --out release
+            packaging/image-files target/dist/daybook target/stage/image
+            chown -R --reference=. target/stage
             DAYBOOK=target/dist/daybook cargo xtask suite packaging
             apt-get install -y ./release/*.deb
             DAYBOOK=/usr/bin/daybook cargo xtask suite tutorials'
       # The named context replaces the Dockerfile's stage that compiles the program.
       - name: Build and test the image
         run: |
-          install -D target/dist/daybook "$RUNNER_TEMP/program/daybook"
-          docker build --file packaging/Dockerfile --build-context "build=$RUNNER_TEMP/program" --tag "daybook:$VERSION" .
+          docker build --file packaging/Dockerfile --build-context build=target/stage --tag "daybook:$VERSION" .
           docker run --detach --name daybook --env DAYBOOK_SECURITY_ALLOW_ANONYMOUS=true "daybook:$VERSION"
           docker exec daybook curl -fsS --retry 30 --retry-delay 1 --retry-all-errors http://127.0.0.1:2113/readyz
           docker exec daybook daybook sql -c 'SELECT 1'
