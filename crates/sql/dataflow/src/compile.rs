@@ -2,27 +2,28 @@
 //! created, so that order must depend only on the plan.
 
 mod aggregate;
+mod clock;
 mod fold;
-mod intervals;
 mod join;
 mod order;
+mod recursive;
 mod scan;
 mod time;
 pub(crate) mod unique_keys;
 mod window;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::common::{DFSchema, DFSchemaRef};
+use datafusion::common::{DFSchema, DFSchemaRef, JoinType};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection, TableScan, Unnest};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
+use daybook_query::{Finality, PlanFinality};
 use hashbrown::HashMap;
 
 use crate::batch_plan::SlotPlan;
@@ -39,7 +40,6 @@ use crate::operator::{Operator, recompute};
 use crate::optimize::{for_maintenance, refuse_changing_functions};
 use crate::state::{Cache, Entry};
 use crate::state_layout::StateLayout;
-use crate::time::ColumnWatermark;
 use crate::{CompileError, Source, SourceId, StateTables};
 
 /// A dataflow's operators, each after its inputs; the last one gives the result.
@@ -55,10 +55,8 @@ pub(crate) struct Node {
     pub schema: SchemaRef,
     /// Columns that identify a row of its output.
     pub key: Option<Vec<usize>>,
-    /// Whether its output has no retractions.
-    pub append_only: bool,
-    /// The columns of its output that have a watermark.
-    pub watermarks: BTreeMap<usize, ColumnWatermark>,
+    /// Which rows of its output are final.
+    pub finality: Finality,
     /// Set if the key of its state has a watermark.
     pub closing: Option<Closing>,
     pub lineage: Lineage,
@@ -87,8 +85,8 @@ pub(crate) fn compile_plan(
         stateful: Vec::new(),
         nodes: Vec::new(),
         scanned: HashMap::new(),
+        finality: PlanFinality::of(plan, &|scan| Some(sources(scan)?.finality)),
     };
-    refuse_recursion(plan)?;
     compiler.sources(plan)?;
     let root = compiler.plan(plan)?;
 
@@ -110,6 +108,7 @@ struct Compiler<'a> {
     nodes: Vec<Node>,
     /// The node of each source.
     scanned: HashMap<SourceId, usize>,
+    finality: PlanFinality<'a>,
 }
 
 /// A human-readable description of a node.
@@ -126,7 +125,17 @@ impl NodeDescription {
 
 impl Compiler<'_> {
     fn plan(&mut self, plan: &LogicalPlan) -> Result<usize, CompileError> {
+        let node = self.operators_of(plan)?;
+        if let Some(finality) = self.finality.of_node(plan) {
+            self.nodes[node].finality = finality.clone();
+        }
+        Ok(node)
+    }
+
+    fn operators_of(&mut self, plan: &LogicalPlan) -> Result<usize, CompileError> {
         match plan {
+            LogicalPlan::RecursiveQuery(query) => self.recursive(query),
+            LogicalPlan::TableScan(scan) if recursive::work_table_name(scan).is_some() => self.work_table(scan),
             LogicalPlan::TableScan(scan) => self.scan(scan),
             LogicalPlan::Projection(projection) => {
                 let input = match &*projection.input {
@@ -172,10 +181,7 @@ impl Compiler<'_> {
         let schema = Arc::clone(projection.schema.inner());
         let columns = self.nodes[input].lineage.expressions(&projection.expr, projection.input.schema())?;
 
-        let watermarks = self.watermarks_of(&projection.expr, projection.input.schema(), input);
-        let node = self.project(expressions, columns, schema, input, places.flatten(), detail);
-        self.nodes[node].watermarks = watermarks;
-        Ok(node)
+        Ok(self.project(expressions, columns, schema, input, places.flatten(), detail))
     }
 
     fn project(
@@ -194,11 +200,11 @@ impl Compiler<'_> {
         }
 
         let lineage = Lineage { rows: self.nodes[input].lineage.rows, columns };
-        let watermarks = self.passed_watermarks(expressions.iter().map(place_of_column), &[input]);
+        let finality = self.nodes[input].finality.select(expressions.iter().map(place_of_column));
         let project = Project { expressions, schema: Arc::clone(&schema) };
 
         let node = self.add(project, vec![input], schema, key, lineage, NodeDescription::new("Project", detail));
-        self.nodes[node].watermarks = watermarks;
+        self.nodes[node].finality = finality;
         node
     }
 
@@ -207,9 +213,8 @@ impl Compiler<'_> {
         let lineage = self.nodes[input].lineage.filtered(predicate, schema)?;
         let (key, schema) = (self.nodes[input].key.clone(), Arc::clone(&self.nodes[input].schema));
 
-        let watermarks = self.nodes[input].watermarks.clone();
         let node = self.add(filter, vec![input], schema, key, lineage, NodeDescription::new("Filter", predicate));
-        self.nodes[node].watermarks = watermarks;
+        self.nodes[node].finality = self.nodes[input].finality.clone();
         Ok(node)
     }
 
@@ -227,10 +232,7 @@ impl Compiler<'_> {
         let lineage = self.lineage("union", Vec::new(), &inputs, schema);
         let union = Union { schema: Arc::clone(schema) };
 
-        let watermarks = self.passed_watermarks((0..schema.fields().len()).map(Some), &inputs);
-        let node = self.add(union, inputs, Arc::clone(schema), None, lineage, NodeDescription::new("Union", ""));
-        self.nodes[node].watermarks = watermarks;
-        Ok(node)
+        Ok(self.add(union, inputs, Arc::clone(schema), None, lineage, NodeDescription::new("Union", "")))
     }
 
     fn constant(&mut self, plan: &LogicalPlan) -> Result<usize, CompileError> {
@@ -268,10 +270,7 @@ impl Compiler<'_> {
         let columns = unnest.exec_columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let flat_map = FlatMap { plan, input: input_schema, output: Arc::clone(&output) };
 
-        let watermarks = self.passed_watermarks(unnest.dependency_indices.iter().copied().map(Some), &[input]);
-        let node = self.add(flat_map, vec![input], output, None, lineage, NodeDescription::new("Unnest", columns));
-        self.nodes[node].watermarks = watermarks;
-        Ok(node)
+        Ok(self.add(flat_map, vec![input], output, None, lineage, NodeDescription::new("Unnest", columns)))
     }
 
     /// Runs a DataFusion operator over the rows of the changed keys. `node` has a leaf in place of its input.
@@ -331,22 +330,26 @@ impl Compiler<'_> {
             self.stateful.push((self.table_number(), lineage.stored(&schema)));
         }
 
-        let append_only = !operator.retracts() && inputs.iter().all(|input| self.nodes[*input].append_only);
         let operator = NodeOperator::Other(Box::new(operator));
-        let watermarks = BTreeMap::new();
-        self.nodes.push(Node {
-            operator,
-            inputs,
-            schema,
-            key,
-            append_only,
-            watermarks,
-            closing: None,
-            lineage,
-            name,
-            detail,
-        });
+        // `Self::plan` replaces this for the last operator of each node of the plan.
+        let finality = Finality::changing(name);
+        self.nodes.push(Node { operator, inputs, schema, key, finality, closing: None, lineage, name, detail });
         self.nodes.len() - 1
+    }
+
+    /// Whether an operator over `input`, which computes `plan`, uses its layout for append-only rows.
+    ///
+    /// The layout is a part of the fingerprint. Existing views have it only over filters, unions and inner joins of tables,
+    /// and would lose their state if other append-only input got it too.
+    fn has_append_layout(&self, plan: &LogicalPlan, input: usize) -> bool {
+        let has_other_node = plan.exists(|node| {
+            Ok(match node {
+                LogicalPlan::Join(join) => join.join_type != JoinType::Inner,
+                LogicalPlan::Aggregate(_) | LogicalPlan::Values(_) | LogicalPlan::EmptyRelation(_) => true,
+                _ => false,
+            })
+        });
+        self.nodes[input].finality.is_append_only() && matches!(has_other_node, Ok(false))
     }
 
     /// State of the node that is added next.
@@ -377,8 +380,11 @@ impl Compiler<'_> {
 
     fn expression(&self, expression: &Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>, CompileError> {
         refuse_subqueries(expression)?;
-        if expression.exists(|part| Ok(daybook_query::TimeCondition::of(part).is_some()))? {
-            let reason = "it depends on both sides of a join or subquery; compare now() with a column of one side";
+        if daybook_query::uses_clock(expression)
+            || expression.exists(|part| Ok(daybook_query::TimeCondition::of(part).is_some()))?
+        {
+            let reason = "it is a part of an outer join or a subquery, and does not just filter the rows of one side; \
+                          move it into WHERE, or compare now() with a column of the joined table";
             return Err(CompileError::unsupported("this comparison with now()", reason));
         }
 
@@ -402,19 +408,6 @@ fn row_codec(types: Vec<DataType>) -> Result<RowCodec, CompileError> {
     RowCodec::new(types).map_err(|_| {
         CompileError::unsupported(format!("a row of the types {names}"), "rows of these types cannot be stored")
     })
-}
-
-fn refuse_recursion(plan: &LogicalPlan) -> Result<(), CompileError> {
-    let mut found = None;
-    plan.apply(|node| {
-        let LogicalPlan::RecursiveQuery(query) = node else { return Ok(TreeNodeRecursion::Continue) };
-        found = Some(format!("WITH RECURSIVE {}", query.name));
-        Ok(TreeNodeRecursion::Stop)
-    })?;
-    match found {
-        None => Ok(()),
-        Some(what) => Err(CompileError::unsupported(what, "a change can affect any iteration of the recursion")),
-    }
 }
 
 /// Refuses subqueries that the optimizer could not convert to joins.

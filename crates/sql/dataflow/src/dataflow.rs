@@ -1,6 +1,7 @@
 //! The dataflow: its operators in topological order, and their state.
 
 mod failing_rows;
+mod recursion;
 mod stateless;
 
 use std::sync::Arc;
@@ -34,6 +35,9 @@ pub struct Dataflow {
     about: Option<Table>,
     layout: StateLayout,
     times: Times,
+    /// The present clock, with the watermarks of the last step that has left no backlog.
+    completed_times: Times,
+    has_backlog: bool,
     memory_bytes_max: usize,
     /// A step was done, in this process or before the state was committed.
     started: bool,
@@ -69,6 +73,8 @@ pub struct OperatorStatus {
     pub state_rows: u64,
     pub state_bytes: u64,
     pub growth: Growth,
+    /// Which rows of its output are final. Empty if any row can change.
+    pub finality: String,
 }
 
 /// Compiles `plan`, which must come from [`crate::optimize_for_maintenance`]. Resumes from committed state if there is
@@ -101,6 +107,8 @@ pub fn compile(
         about,
         layout,
         times: Times::default(),
+        completed_times: Times::default(),
+        has_backlog: false,
         memory_bytes_max: state.memory_bytes_max,
         started: stored.is_some(),
         layout_committed: stored.is_some(),
@@ -155,12 +163,10 @@ impl Dataflow {
         self.nodes.iter().filter_map(due_us).min()
     }
 
-    /// How far one step can move the clock towards `goal_us` if each operator may release about `rows` rows.
-    pub fn clock_limit_us(&mut self, goal_us: i64, rows: usize) -> Result<i64, DataflowError> {
-        self.nodes.iter_mut().try_fold(goal_us, |limit_us, running| match &mut running.node.operator {
-            NodeOperator::Source(_) => Ok(limit_us),
-            NodeOperator::Other(operator) => operator.clock_limit_us(limit_us, rows),
-        })
+    /// Whether the last step has done only a part of the work that is due at its times, in order to limit its memory.
+    /// The result is then incomplete. Take further steps, with or without input, until this is false.
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog
     }
 
     /// Applies all `inputs` together and returns the change to the result. The change is consolidated: no row appears
@@ -197,7 +203,9 @@ impl Dataflow {
     }
 
     fn run(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, DataflowError> {
-        let mut context = StepContext { first: !self.started, times: &self.times };
+        self.completed_times.clock_us = self.times.clock_us;
+        self.has_backlog = false;
+        let mut context = StepContext { first: !self.started, is_iteration: false, times: &self.times };
         let mut given: HashMap<SourceId, Vec<Input>> = HashMap::new();
         for (source, input) in inputs {
             // A source named in the query text is absent from the plan if the result does not depend on it. Its input
@@ -205,17 +213,34 @@ impl Dataflow {
             given.entry(source).or_default().push(input);
         }
         let mut changes: Vec<Option<ZBatch>> = Vec::with_capacity(self.nodes.len());
-        for running in &mut self.nodes {
-            let change = running.step(&changes, &mut given, &mut context)?;
+        self.failures.clear();
+        for at in 0..self.nodes.len() {
+            let mut change = self.nodes[at].step(&changes, &mut given, &mut context)?;
+            if change.is_some() {
+                change =
+                    recursion::iterate(&mut self.nodes[..=at], &changes, &mut context, &mut self.failures)?.or(change);
+            }
+
+            let running = &mut self.nodes[at];
             if let (Some(closing), NodeOperator::Other(operator)) =
                 (&mut running.node.closing, &mut running.node.operator)
             {
                 closing.step(operator.states_mut(), context.times)?;
             }
             changes.push(change.filter(|change| !change.is_empty()));
+
+            // The rows that this node still holds are before the new watermarks, so later nodes must not use those yet.
+            if self.nodes[at].has_backlog() {
+                self.has_backlog = true;
+                context.times = &self.completed_times;
+            }
         }
 
-        self.failures = failing_rows::collect(&mut self.nodes, &changes, &mut context)?;
+        self.failures.extend(failing_rows::collect(&mut self.nodes, &changes, &mut context)?);
+        if !self.has_backlog && self.completed_times != self.times {
+            self.completed_times = self.times.clone();
+        }
+
         let Some(change) = changes.swap_remove(self.root) else { return Ok(ZBatch::empty(self.schema())) };
         Ok(change.with_schema(&self.schema)?)
     }
@@ -334,8 +359,25 @@ impl RunningNode {
                 change
             }
         };
+        let change = self.without_final_retractions(change)?;
         self.rows_out += change.len() as u64;
         Ok(Some(change))
+    }
+
+    /// Fails if an append-only node retracts a row of an earlier step. Its readers never see a negative weight.
+    fn without_final_retractions(&self, change: ZBatch) -> Result<ZBatch, DataflowError> {
+        let retracts = |change: &ZBatch| change.weights.iter().any(|weight| *weight < 0);
+        if !self.node.finality.is_append_only() || !retracts(&change) {
+            return Ok(change);
+        }
+
+        let change = change.consolidate(&RowCodec::of_schema(&self.node.schema)?)?;
+        if retracts(&change) { Err(DataflowError::RetractedFinalRow { operator: self.node.name }) } else { Ok(change) }
+    }
+
+    fn has_backlog(&self) -> bool {
+        matches!(&self.node.operator, NodeOperator::Other(operator) if operator.has_backlog())
+            || self.node.closing.as_ref().is_some_and(|closing| closing.keys.has_backlog())
     }
 
     fn states(&self) -> Vec<&dyn State> {
@@ -343,7 +385,7 @@ impl RunningNode {
             NodeOperator::Source(source) => crate::operator::Operator::states(&**source),
             NodeOperator::Other(operator) => operator.states(),
         };
-        states.extend(self.node.closing.iter().map(|closing| &closing.keys.0 as &dyn State));
+        states.extend(self.node.closing.iter().map(|closing| &closing.keys as &dyn State));
         states
     }
 
@@ -352,7 +394,7 @@ impl RunningNode {
             NodeOperator::Source(source) => crate::operator::Operator::states_mut(&mut **source),
             NodeOperator::Other(operator) => operator.states_mut(),
         };
-        states.extend(self.node.closing.iter_mut().map(|closing| &mut closing.keys.0 as &mut dyn State));
+        states.extend(self.node.closing.iter_mut().map(|closing| &mut closing.keys as &mut dyn State));
         states
     }
 
@@ -368,6 +410,7 @@ impl RunningNode {
             state_rows: size.rows as u64,
             state_bytes: size.bytes as u64,
             growth,
+            finality: self.node.finality.describe(&self.node.schema),
         }
     }
 }

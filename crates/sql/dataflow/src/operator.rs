@@ -8,6 +8,7 @@ pub(crate) mod join;
 pub(crate) mod not_in;
 pub(crate) mod project;
 pub(crate) mod recompute;
+pub(crate) mod recursive;
 pub(crate) mod sessions;
 pub(crate) mod source;
 pub(crate) mod time_filter;
@@ -27,6 +28,8 @@ use crate::{DataflowError, Growth, Times, ZBatch};
 pub(crate) struct StepContext<'a> {
     /// Whether this is the first step, before which the output is empty.
     pub first: bool,
+    /// Whether a recursive query runs the operator again within one step. Its output must then follow only from its input.
+    pub is_iteration: bool,
     /// The times at the end of the step. The inputs of this step can still have rows before its watermarks.
     pub times: &'a Times,
 }
@@ -45,9 +48,9 @@ pub(crate) trait Operator: Send {
         None
     }
 
-    /// The latest value of the clock, up to `goal_us`, before which at most `rows` stored rows are due.
-    fn clock_limit_us(&mut self, goal_us: i64, _rows: usize) -> Result<i64, DataflowError> {
-        Ok(goal_us)
+    /// Whether the last step has left work that is due at its times.
+    fn has_backlog(&self) -> bool {
+        self.follows_time() && self.states().into_iter().any(State::has_backlog)
     }
 
     /// The expressions that are evaluated over each row of an input. Rows over which one fails are removed from it.
@@ -60,14 +63,14 @@ pub(crate) trait Operator: Send {
         self.states().is_empty()
     }
 
-    /// The pairs or groups that have failed in this step.
-    fn failures(&mut self) -> Option<&mut Failures> {
+    /// Returns the operator if it is a recursive query, whose step the dataflow must complete by iterating.
+    fn as_recursive(&mut self) -> Option<&mut recursive::Recursive> {
         None
     }
 
-    /// Whether insertions into the inputs can cause a retraction in the output.
-    fn retracts(&self) -> bool {
-        true
+    /// The pairs or groups that have failed in this step.
+    fn failures(&mut self) -> Option<&mut Failures> {
+        None
     }
 
     /// How the state grows if the inputs grow with every record.

@@ -3,6 +3,7 @@
 //! Invariant: no count of rows is negative at the end of a step. Within a step, a retraction can precede its insertion.
 
 mod deletions;
+mod derivations;
 mod due_keys;
 mod group;
 pub(crate) mod key_layout;
@@ -17,6 +18,7 @@ use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
 
 pub(crate) use deletions::Deletions;
+pub(crate) use derivations::{Copies, Derivations};
 pub(crate) use due_keys::DueKeys;
 pub(crate) use group::Group;
 pub(crate) use keyed::LastRow;
@@ -91,6 +93,11 @@ pub(crate) trait State {
     /// Whether a count that became negative since the previous call is still negative.
     fn has_negative_count(&mut self) -> Result<bool, StateError> {
         Ok(false)
+    }
+
+    /// Whether more entries were due in the last step than it could process.
+    fn has_backlog(&self) -> bool {
+        false
     }
 
     /// The keys that got a value since the previous call. State that is not stored under the operator's key has none.

@@ -2,22 +2,41 @@
 
 use daybook_kv::Tables;
 
+use crate::RecursionLimit;
+
 /// Where the state of a dataflow is kept.
 #[derive(Clone, Debug)]
 pub struct StateTables {
     pub(crate) tables: Option<Tables>,
     pub(crate) memory_bytes_max: usize,
+    pub(crate) due_rows_max: usize,
+    pub(crate) recursion_limit: RecursionLimit,
 }
 
 impl StateTables {
     /// In `tables`, under names that begin with `op`. State in memory is a cache of it.
     pub fn stored(tables: Tables) -> Self {
-        Self { tables: Some(tables), memory_bytes_max: usize::MAX }
+        Self { tables: Some(tables), ..Self::in_memory() }
     }
 
     /// State in memory only, for a query that need not survive a restart or to check that a query compiles.
     pub fn in_memory() -> Self {
-        Self { tables: None, memory_bytes_max: usize::MAX }
+        Self {
+            tables: None,
+            memory_bytes_max: usize::MAX,
+            due_rows_max: usize::MAX,
+            recursion_limit: RecursionLimit::default(),
+        }
+    }
+
+    /// Limits the state of each recursive query. Stored state can only be used with the limit that it was built with.
+    pub fn with_recursion_limit(self, recursion_limit: RecursionLimit) -> Self {
+        Self { recursion_limit, ..self }
+    }
+
+    /// Limits the rows that one operator outputs in a step because their time has come. See `Dataflow::has_backlog`.
+    pub fn with_due_rows_max(self, due_rows_max: usize) -> Self {
+        Self { due_rows_max, ..self }
     }
 
     /// Evicts after each commit that leaves more than this, for a caller that does not call `Dataflow::evict`.

@@ -30,6 +30,9 @@ pub struct Binding {
     /// The time zone in which `select` is planned. `None` is UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
+    /// The view's option of this name. It decides at which LSNs a recursive query fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recursion_limit: Option<String>,
     /// By the stored name that each had when the view was bound.
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.

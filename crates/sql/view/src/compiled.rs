@@ -1,5 +1,6 @@
 //! A view's query compiled for maintenance: its plan, inputs and dataflow.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
@@ -10,9 +11,12 @@ use datafusion::common::TableReference;
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, TableScan};
 use daybook_dataflow::{
-    CompileError, Dataflow, OperatorStatus, Source, SourceId, StateTables, ZBatch, compile, optimize_for_maintenance,
+    CompileError, Dataflow, OperatorStatus, RecursionLimit, Source, SourceId, StateTables, ZBatch, compile,
+    optimize_for_maintenance,
 };
-use daybook_query::{Names, QueryContext, SqlError, StoredQuery, to_sql_error};
+use daybook_query::{
+    Finality, Names, PlanFinality, QueryContext, SqlError, StoredQuery, WatermarkKey, awaited_watermarks, to_sql_error,
+};
 use daybook_relation::{Relation, TableDefinition};
 use daybook_sql_catalog::{Binding, InputTopics};
 
@@ -41,6 +45,11 @@ pub(crate) struct Compiled {
     pub reads_stored_tables: bool,
     /// Whether the result is the rows of the only input, which is a table with keys.
     is_table: bool,
+    /// The watermarks that its operators use. Some can belong to the tables of the views that it reads.
+    pub watermarks: BTreeSet<WatermarkKey>,
+    /// See [`Shape::finality`].
+    finality: Finality,
+    recursion_limit: RecursionLimit,
 }
 
 /// The schema and key of a result.
@@ -58,11 +67,19 @@ pub(crate) struct Shape {
     pub fingerprint: u64,
     /// The part of the fingerprint that describes the computation, and does not depend on how it is written.
     lineage: u128,
+    /// Which rows of the result its readers may treat as final.
+    pub finality: Finality,
+    change_cause: Option<String>,
     /// The relations that the view reads, also through other views.
     pub all_inputs: Vec<Arc<Relation>>,
 }
 
 impl Shape {
+    /// See [`Compiled::change_cause`].
+    pub fn change_cause(&self) -> Option<&str> {
+        self.change_cause.as_deref()
+    }
+
     /// Whether both compute the same result, if their sources are the same.
     pub fn has_same_rows(&self, other: &Self) -> bool {
         self.lineage == other.lineage && self.schema == other.schema && self.key == other.key
@@ -109,6 +126,13 @@ impl Compiled {
             views.extend(ViewInput::of(name, result, &plan).map_err(to_sql_error)?);
         }
 
+        let watermarks = follow_watermarks(&plan, &inputs, &mut views, reads_stored_tables)?;
+        // Without a watermark, no result depends on the finality, so the query need not be planned again.
+        let finality = match all_inputs.iter().any(|input| input.watermark().is_some()) {
+            true => context.finality(select)?,
+            false => optimized_finality(&plan, &views),
+        };
+
         let mut texts = names.used_texts();
         texts.extend(views.iter().map(ViewInput::layout).chain([select.text().to_owned()]));
         texts.extend((time_zone != "UTC").then(|| time_zone.to_owned()));
@@ -123,6 +147,9 @@ impl Compiled {
             definition_hash,
             reads_stored_tables,
             is_table: false,
+            watermarks,
+            finality,
+            recursion_limit: RecursionLimit::default(),
         })
     }
 
@@ -140,7 +167,17 @@ impl Compiled {
             definition_hash: 0,
             reads_stored_tables: true,
             is_table: true,
+            watermarks: BTreeSet::new(),
+            finality: relation.finality(),
+            recursion_limit: RecursionLimit::default(),
         })
+    }
+
+    /// Applies the option `recursion_limit` of a view, if it has one. Fails if its value is invalid.
+    pub fn with_recursion_limit(self, binding: &Binding) -> Result<Self, SqlError> {
+        let Some(text) = &binding.recursion_limit else { return Ok(self) };
+        let recursion_limit = text.parse::<RecursionLimit>().map_err(SqlError::invalid_parameter)?;
+        Ok(Self { recursion_limit, ..self })
     }
 
     /// `None` for a view.
@@ -149,6 +186,12 @@ impl Compiled {
             Relation::Table { definition, .. } => Some(definition),
             Relation::Events { .. } => None,
         }
+    }
+
+    /// A sentence that says why a row of the result can be retracted. `None` if rows are only added, for as long as no
+    /// view that it reads is replaced.
+    pub fn change_cause(&self) -> Option<String> {
+        optimized_finality(&self.plan, &self.views).change_cause().map(str::to_owned)
     }
 
     /// The tables whose stored rows it reads.
@@ -206,6 +249,8 @@ impl Compiled {
             combines_rows: dataflow.combines_rows(),
             fingerprint,
             lineage: dataflow.fingerprint(),
+            finality: self.finality.clone(),
+            change_cause: self.change_cause(),
             all_inputs: self.all_inputs.clone(),
         })
     }
@@ -224,14 +269,44 @@ impl Compiled {
             Some(Source {
                 id: SourceId(id),
                 keyed: relation.is_keyed() && !self.is_table,
-                append_only: !relation.is_keyed(),
-                event_time: relation.event_time(),
+                finality: relation.finality(),
                 is_event_topic,
                 key,
             })
         };
-        compile(&self.plan, self.context.state(), &source, tables)
+        compile(&self.plan, self.context.state(), &source, tables.with_recursion_limit(self.recursion_limit))
     }
+}
+
+/// Marks the views on whose final rows the operators of `plan` rely, and returns all watermarks that they use.
+///
+/// A view that reads no event time gains little from that, and keeps its state when an input is replaced. A view of release
+/// 0.1, which does not read stored tables, has state that was built without it.
+fn follow_watermarks(
+    plan: &LogicalPlan,
+    inputs: &[Arc<Relation>],
+    views: &mut [ViewInput],
+    reads_stored_tables: bool,
+) -> Result<BTreeSet<WatermarkKey>, SqlError> {
+    let mut keys = awaited_watermarks(plan).map_err(to_sql_error)?;
+    let emits_final_rows = !keys.is_empty();
+    keys.extend(inputs.iter().filter(|input| !input.is_keyed()).filter_map(|input| Some(input.watermark()?.1)));
+
+    for view in views.iter_mut().filter(|view| view.relation.is_none()) {
+        view.is_relied_on = emits_final_rows || reads_stored_tables && view.reads_event_time();
+        if view.is_relied_on {
+            keys.extend(view.finality.watermarks().flat_map(|(_, watermark)| watermark.keys().cloned()));
+        }
+    }
+    Ok(keys)
+}
+
+fn optimized_finality(plan: &LogicalPlan, views: &[ViewInput]) -> Finality {
+    let of_table = |scan: &TableScan| match views.iter().find(|view| view.is_read_by(scan)) {
+        Some(view) => Some(view.finality.clone()),
+        None => Some(Input::of(scan)?.finality()),
+    };
+    PlanFinality::of(plan, &of_table).result
 }
 
 /// Converts a compile error to a SQL error.

@@ -27,6 +27,8 @@ pub struct ViewDefinition {
     pub is_table: bool,
     /// Whether it is a table with the option `retain`. It takes one step for each LSN, however far it is behind.
     pub keeps_every_lsn: bool,
+    /// Whether it belongs to a sink that appends. It then keeps a row only until that is delivered.
+    pub has_outbox: bool,
 }
 
 impl ViewDefinition {
@@ -43,8 +45,8 @@ impl ViewDefinition {
                     view.key = Some(parse_identifiers(value).map_err(|error| SqlError { position: None, ..error })?)
                 }
                 "format" => _ = schema_type_of_option(value).map_err(SqlError::invalid_parameter)?,
-                // The session has checked the zone, and the binding has it.
-                "time_zone" => {}
+                // These were checked when the query was planned, and the binding has them.
+                "time_zone" | "recursion_limit" => {}
                 "on_error" => {
                     view.skips_errors = value.eq_ignore_ascii_case("skip");
                     if !view.skips_errors && !value.eq_ignore_ascii_case("fail") {
@@ -64,7 +66,7 @@ impl ViewDefinition {
                 other => {
                     return Err(SqlError::invalid_parameter(format!("materialized views have no option \"{other}\""))
                         .with_hint(
-                            "the options are retain, on_error, topic, key, format, partitions, time_zone and security_barrier",
+                            "the options are retain, on_error, topic, key, format, partitions, time_zone, recursion_limit and security_barrier",
                         ));
                 }
             }

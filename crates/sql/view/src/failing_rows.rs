@@ -158,6 +158,7 @@ impl fmt::Display for FailingRow {
             Some(FailingRecord { table, partition, offset, .. }) => {
                 write!(f, "{} (in \"{table}\" at partition {}, offset {offset})", self.reason, partition.index)
             }
+            None if self.values.is_empty() => f.write_str(&self.reason),
             None => write!(f, "{} (for the values {})", self.reason, self.values),
         }
     }

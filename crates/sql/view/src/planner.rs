@@ -68,7 +68,8 @@ impl Planner {
     }
 
     pub fn plan(&self, binding: &Binding) -> Result<Compiled, SqlError> {
-        Compiled::plan(&binding.query(), binding.time_zone(), &Arc::new(DefinedNames::bound(self.clone(), binding)))
+        let names = Arc::new(DefinedNames::bound(self.clone(), binding));
+        Compiled::plan(&binding.query(), binding.time_zone(), &names)?.with_recursion_limit(binding)
     }
 
     /// The definitions that a query uses, directly or through plain views.

@@ -224,6 +224,8 @@ impl Views {
     /// Like [`Self::check`], over definitions that need not be in the log yet.
     pub fn check_with(&self, create: &CreateView, definitions: Arc<SqlCatalog>) -> Result<Checked, SqlError> {
         let (compiled, binding) = self.planner(Arc::clone(&definitions)).bind(&create.select, create.time_zone())?;
+        let binding = Binding { recursion_limit: create.options.get("recursion_limit").cloned(), ..binding };
+        let compiled = compiled.with_recursion_limit(&binding)?;
         let shape = compiled.shape()?;
         self.check_options(create, &shape, &definitions)?;
 
@@ -527,6 +529,7 @@ impl Inner {
             stops: Mutex::default(),
             hold: Arc::default(),
             holders: Mutex::default(),
+            router: Default::default(),
             wants_checkpoint: false.into(),
             wants_rebuild: false.into(),
             copies: 0.into(),

@@ -12,7 +12,6 @@ use super::{Compiler, Node, NodeOperator, codec};
 use crate::lineage::{Digest, Lineage};
 use crate::operator::source::{SourceKind, SourceOperator};
 use crate::state::{Deletions, Sorted};
-use crate::time::ColumnWatermark;
 use crate::{CompileError, LastRows, Source};
 
 /// A table that is scanned.
@@ -29,6 +28,9 @@ impl Compiler<'_> {
         let mut unknown = None;
         plan.apply(|node| {
             let LogicalPlan::TableScan(scan) = node else { return Ok(TreeNodeRecursion::Continue) };
+            if super::recursive::work_table_name(scan).is_some() {
+                return Ok(TreeNodeRecursion::Continue);
+            }
             let Some(source) = (self.sources)(scan) else {
                 unknown = Some(scan.table_name.to_string());
                 return Ok(TreeNodeRecursion::Stop);
@@ -66,7 +68,7 @@ impl Compiler<'_> {
 
         let place = |column: &usize| columns.iter().position(|other| other == column);
         let key = source.key.and_then(|key| key.iter().map(place).collect());
-        let event_time = source.event_time.as_ref().filter(|_| source.append_only).and_then(place);
+        let finality = source.finality.select(columns.iter().copied().map(Some));
         let operator = SourceOperator {
             id: source.id,
             columns,
@@ -81,8 +83,7 @@ impl Compiler<'_> {
             inputs: Vec::new(),
             schema,
             key,
-            append_only: source.append_only,
-            watermarks: event_time.map(|column| (column, ColumnWatermark::of_source(source.id))).into_iter().collect(),
+            finality,
             closing: None,
             lineage,
             name: if source.keyed { "LastRows" } else { "Source" },

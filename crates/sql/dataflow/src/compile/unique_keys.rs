@@ -38,6 +38,9 @@ fn keys(plan: &LogicalPlan, sources: Sources<'_>) -> Vec<Key> {
         LogicalPlan::Aggregate(aggregate) if !matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)]) => {
             vec![(0..aggregate.group_expr.len()).map(|at| column(plan.schema(), at)).collect()]
         }
+        LogicalPlan::RecursiveQuery(query) if query.is_distinct => {
+            vec![plan.schema().columns().into_iter().map(Expr::Column).collect()]
+        }
         LogicalPlan::Filter(filter) => of_filter(filter, sources),
         LogicalPlan::Window(_) | LogicalPlan::Sort(_) | LogicalPlan::Limit(_) => keys(plan.inputs()[0], sources),
         LogicalPlan::Join(join) => of_join(join, sources),

@@ -124,9 +124,8 @@ fn refusal(sql: &str) -> String {
         Some(Source {
             id: SourceId(at),
             keyed: false,
-            append_only: false,
+            finality: daybook_query::Finality::changing("a test"),
             key: None,
-            event_time: None,
             is_event_topic: false,
         })
     };
@@ -143,8 +142,6 @@ fn unmaintainable_expressions_are_named() {
     assert!(refusal("SELECT id, now() FROM a").starts_with("now() can't be maintained"));
     assert!(refusal("SELECT id FROM a WHERE random() < 0.5").starts_with("random() can't be maintained"));
     assert!(refusal("SELECT id FROM a WHERE t < now() - INTERVAL '1 day'").contains("now()"));
-    let recursive = "WITH RECURSIVE r AS (SELECT 1 AS x UNION ALL SELECT x + 1 FROM r WHERE x < 5) SELECT * FROM r";
-    assert!(refusal(recursive).starts_with("WITH RECURSIVE r can't be maintained"));
 }
 
 fn append_only(sql: &str) -> Harness {

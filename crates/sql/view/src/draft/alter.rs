@@ -104,9 +104,10 @@ impl Draft {
         }
 
         let old = self.prepare_kind(name, DefinitionKind::MaterializedView)?;
-        if options.contains_key("time_zone") {
-            let error =
-                SqlError::unsupported("the option time_zone cannot be altered, because the result depends on it");
+        if let Some(option) = ["time_zone", "recursion_limit"].into_iter().find(|name| options.contains_key(*name)) {
+            let error = SqlError::unsupported(format!(
+                "the option {option} cannot be altered, because the result depends on it"
+            ));
             return Err(error.with_hint("use CREATE OR REPLACE MATERIALIZED VIEW, which builds the view again").into());
         }
 

@@ -1,0 +1,52 @@
+//! Runs the operators of a recursive term until its query no longer changes.
+//!
+//! These operators are ordinary nodes. In a step, they first receive the changes of the tables, while the work table stays
+//! the same. Here they receive the changes of the work table, while the tables stay the same.
+
+use hashbrown::HashMap;
+
+use super::{RunningNode, failing_rows};
+use crate::compile::NodeOperator;
+use crate::operator::StepContext;
+use crate::{DataflowError, Failure, ZBatch};
+
+/// Completes the step of the last of `nodes` if it is a recursive query, and returns the change of its output.
+/// `changes` has the outputs of the other nodes in this step. Their failures are moved to `failures`.
+pub(super) fn iterate(
+    nodes: &mut [RunningNode],
+    changes: &[Option<ZBatch>],
+    context: &mut StepContext<'_>,
+    failures: &mut Vec<Failure>,
+) -> Result<Option<ZBatch>, DataflowError> {
+    let Some((last, earlier)) = nodes.split_last_mut() else { return Ok(None) };
+    let NodeOperator::Other(operator) = &mut last.node.operator else { return Ok(None) };
+    let Some(recursive) = operator.as_recursive() else { return Ok(None) };
+
+    // The next step of a node overwrites its failing rows.
+    failures.extend(failing_rows::collect(earlier, changes, context)?);
+
+    let was_first = std::mem::take(&mut context.first);
+    context.is_iteration = true;
+    let mut changes = vec![None; earlier.len()];
+    while let Some(batch) = recursive.next_batch()? {
+        let work_table = recursive.path[0];
+        earlier[work_table].rows_out += batch.len() as u64;
+        changes[work_table] = Some(batch);
+
+        for &at in &recursive.path[1..] {
+            let change = earlier[at].step(&changes, &mut HashMap::new(), context)?;
+            changes[at] = change.filter(|change| !change.is_empty());
+        }
+        failures.extend(failing_rows::collect(earlier, &changes, context)?);
+
+        let produced = changes[last.node.inputs[1]].as_ref().unwrap_or(&last.nothing[1]);
+        last.rows_in += produced.len() as u64;
+        recursive.record_recursive_term(produced)?;
+    }
+    context.first = was_first;
+    context.is_iteration = false;
+
+    let change = recursive.finish()?;
+    last.rows_out += change.len() as u64;
+    Ok(Some(change))
+}
