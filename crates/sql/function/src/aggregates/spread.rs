@@ -37,6 +37,13 @@ struct Moments {
     squares: f64,
 }
 
+impl Moments {
+    /// If two intermediate values overflow, their difference is NaN. That must be reported as an overflow too.
+    fn add_square(&mut self, square: f64) {
+        self.squares += if square.is_nan() { f64::INFINITY } else { square };
+    }
+}
+
 impl Accumulator for Moments {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         for value in values[0].as_primitive::<Float64Type>().iter().flatten() {
@@ -45,7 +52,7 @@ impl Accumulator for Moments {
             if !value.is_finite() {
                 self.squares = f64::NAN;
             } else if self.count > 1.0 {
-                self.squares += (value * self.count - self.sum).powi(2) / (self.count * (self.count - 1.0));
+                self.add_square((value * self.count - self.sum).powi(2) / (self.count * (self.count - 1.0)));
             }
         }
         Ok(())
@@ -55,8 +62,9 @@ impl Accumulator for Moments {
         for row in 0..states[0].len() {
             let [count, sum, squares] = [0, 1, 2].map(|at| states[at].as_primitive::<Float64Type>().value(row));
             if self.count > 0.0 && count > 0.0 {
-                self.squares +=
-                    self.count * count * (self.sum / self.count - sum / count).powi(2) / (self.count + count);
+                self.add_square(
+                    self.count * count * (self.sum / self.count - sum / count).powi(2) / (self.count + count),
+                );
             }
             (self.count, self.sum, self.squares) = (self.count + count, self.sum + sum, self.squares + squares);
         }
