@@ -131,12 +131,13 @@ pub fn row_expressions(node: &LogicalPlan) -> Vec<Expr> {
     found
 }
 
-fn of_a_row(error: DataFusionError) -> Result<SqlError, DataFusionError> {
+/// Returns the error as that of a row. Fails with it if it depends on the machine instead.
+pub(crate) fn of_a_row(error: DataFusionError) -> Result<SqlError, DataFusionError> {
     let error = to_sql_error(error);
     let is_of_machine = NOT_OF_A_ROW.iter().any(|class| error.sqlstate.starts_with(class));
     if is_of_machine { Err(DataFusionError::External(Box::new(error))) } else { Ok(error) }
 }
 
-fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }

@@ -8,6 +8,7 @@
 
 mod call;
 mod reach;
+mod results;
 mod runs;
 
 use std::sync::Arc;
@@ -15,20 +16,25 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, AsArray};
 use datafusion::arrow::datatypes::{SchemaRef, TimestampMicrosecondType};
 use datafusion::physical_expr::PhysicalExpr;
+use daybook_query::SqlError;
 
 use super::project::evaluate;
 use super::{Growth, Operator, StepContext};
 use crate::codec::{Encoded, RowCodec, batch_of};
+use crate::failure::{Failure, Failures};
 use crate::state::{Sorted, State, Timers, time_prefix};
 use crate::{Arena, DataflowError, Times, ZBatch, ordered_row, varint};
 pub(crate) use call::{Call, FrameEnd, Method};
 pub(crate) use reach::{Extent, Reach};
+use results::Errors;
 use runs::{Run, Runs};
 
 /// The factor by which runs become longer.
 const LOOKAHEAD_GROWTH: usize = 8;
 /// The first byte of a value that is not NULL, in Arrow's row format.
 const VALID: u8 = 1;
+/// The SQLSTATE of a row whose call has failed. Only the message is stored.
+const DATA_EXCEPTION: &str = "22000";
 
 pub(crate) struct Window {
     pub partition: Vec<Arc<dyn PhysicalExpr>>,
@@ -43,6 +49,7 @@ pub(crate) struct Window {
     pub rows: Sorted,
     /// Present if the first sort key is an ascending time with a watermark.
     pub timers: Option<Timers>,
+    pub failures: Failures,
 }
 
 pub(crate) struct Codecs {
@@ -64,6 +71,9 @@ struct Output {
     inputs: Arena,
     results: Arena,
     weights: Vec<i64>,
+    /// The input rows for which a call has failed, and the message and the weight of each.
+    failed_inputs: Arena,
+    failures: Vec<(String, i64)>,
 }
 
 impl Operator for Window {
@@ -73,6 +83,11 @@ impl Operator for Window {
             self.apply(inputs[0], &mut output)?;
         }
         self.expire(context.times)?;
+
+        for (row, (message, weight)) in output.failed_inputs.iter().zip(output.failures) {
+            let row = batch_of(&self.input, self.codecs.input.decode([row])?, 1)?;
+            self.failures.0.push(Failure::new(SqlError::new(DATA_EXCEPTION, message), &row, weight)?);
+        }
 
         let mut columns = self.codecs.input.decode(output.inputs.iter())?;
         let results = self.codecs.results.decode(output.results.iter())?;
@@ -96,6 +111,10 @@ impl Operator for Window {
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
         let of_calls = self.calls.iter().flat_map(|call| call.arguments.iter().chain(&call.filter));
         self.partition.iter().chain(&self.order).chain(of_calls).cloned().collect()
+    }
+
+    fn failures(&mut self) -> Option<&mut Failures> {
+        Some(&mut self.failures)
     }
 
     fn states(&self) -> Vec<&dyn State> {
@@ -179,7 +198,7 @@ impl Window {
         let is_running = self.calls.iter().any(|call| !matches!(call.method, Method::Frame(_)));
         let is_too_short = |run: &Run| {
             let last = run.affected.end - 1;
-            is_running && !run.ends_partition && runs.stored_results(last) != Some(results.row(run.result_of(last)))
+            is_running && !run.ends_partition && runs.stored_results(last) != Some(results.get(run.result_of(last)))
         };
 
         let mut pending = Vec::new();
@@ -195,16 +214,17 @@ impl Window {
     }
 
     /// The results of the affected rows of all runs.
-    fn compute(&self, runs: &Runs) -> Result<Encoded, DataflowError> {
+    fn compute(&self, runs: &Runs) -> Result<Arena, DataflowError> {
         let columns = self.codecs.input.decode((0..runs.len()).map(|at| ordered_row::columns(runs.row(at))))?;
         let rows = ZBatch::inserts(batch_of(&self.input, columns, runs.len())?);
-        let seeds = self.codecs.results.decode(runs.seeds.iter())?;
+        let seeds = self.codecs.results.decode(runs.seeds.iter().map(|seed| results::split(seed).1))?;
 
         let mut results = Vec::new();
+        let mut errors = Errors::default();
         for call in &self.calls {
-            results.extend(call.compute(runs, &rows, &seeds[call.results.clone()])?);
+            results.extend(call.compute(runs, &rows, &seeds[call.results.clone()], &mut errors)?);
         }
-        Ok(self.codecs.results.encode(&results)?)
+        Ok(errors.with_values(&self.codecs.results.encode(&results)?, results[0].len()))
     }
 
     fn store_results(
@@ -212,13 +232,13 @@ impl Window {
         key: &[u8],
         runs: &Runs,
         run: &Run,
-        results: &Encoded,
+        results: &Arena,
         output: &mut Output,
     ) -> Result<(), DataflowError> {
         let mut value = Vec::new();
         for equal in runs.equal_rows(run) {
             value.clear();
-            equal.clone().for_each(|at| varint::put_bytes(&mut value, results.row(run.result_of(at))));
+            equal.clone().for_each(|at| varint::put_bytes(&mut value, results.get(run.result_of(at))));
 
             let (row, before) = (runs.row(equal.start), runs.value(equal.start));
             if before != value {
@@ -262,6 +282,12 @@ impl Window {
 
 impl Output {
     fn push(&mut self, row: &[u8], results: &[u8], weight: i64) {
+        if let (Some(message), _) = results::split(results) {
+            self.failed_inputs.push(ordered_row::columns(row));
+            self.failures.push((String::from_utf8_lossy(message).into_owned(), weight));
+            return;
+        }
+
         self.inputs.push(ordered_row::columns(row));
         self.results.push(results);
         self.weights.push(weight);

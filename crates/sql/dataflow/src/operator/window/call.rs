@@ -5,14 +5,16 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, UInt64Array, new_null_array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt64Array, new_null_array};
 use datafusion::arrow::compute::{concat, filter, interleave};
 use datafusion::arrow::datatypes::{DataType, UInt64Type};
 use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::window_state::WindowFrameContext;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
-use datafusion::physical_expr::window::WindowExpr;
+use datafusion::physical_expr::window::{SlidingAggregateWindowExpr, WindowExpr};
 
+use super::results::Errors;
 use super::runs::{Run, Runs};
 use crate::operator::project::evaluate;
 use crate::{DataflowError, ZBatch};
@@ -45,6 +47,12 @@ pub(crate) enum FrameEnd {
     LastPeer,
 }
 
+/// The arguments of an aggregate for a series of rows, and the results of its `FILTER`.
+struct Aggregated {
+    arguments: Vec<ArrayRef>,
+    kept: Option<ArrayRef>,
+}
+
 /// The arrays from which a value is picked.
 const VALUES: usize = 0;
 const SEEDS: usize = 1;
@@ -65,24 +73,82 @@ impl Method {
 }
 
 impl Call {
-    /// `rows` are the rows of `runs`, and `seeds` are this call's columns of their seeds.
+    /// `rows` are the rows of `runs`, and `seeds` are this call's columns of their seeds. A row for which the call fails
+    /// gets a null value, and is added to `errors`.
     pub(super) fn compute(
         &self,
         runs: &Runs,
         rows: &ZBatch,
         seeds: &[ArrayRef],
+        errors: &mut Errors,
     ) -> Result<Vec<ArrayRef>, DataflowError> {
         let arguments = || evaluate(&self.arguments, rows);
         Ok(match &self.method {
-            Method::Frame(function) => vec![frames(&**function, runs, rows)?],
+            Method::Frame(function) => vec![self.frames(&**function, runs, rows, errors)?],
             Method::RowNumber | Method::Rank | Method::DenseRank => self.ranks(runs, seeds),
             Method::FirstValue => vec![first_values(runs, &arguments()?[0], &seeds[0])?],
             Method::LatestValue(end) => vec![latest_values(runs, &arguments()?, &seeds[0], *end)?],
             Method::Aggregate(function, end) => {
-                let kept = evaluate(self.filter.as_slice(), rows)?.pop();
-                running_totals(function, runs, &arguments()?, kept, seeds, *end)?
+                running_totals(function, runs, &self.aggregated(rows)?, seeds, *end, errors)?
             }
         })
+    }
+
+    fn aggregated(&self, rows: &ZBatch) -> Result<Aggregated, DataflowError> {
+        Ok(Aggregated {
+            arguments: evaluate(&self.arguments, rows)?,
+            kept: evaluate(self.filter.as_slice(), rows)?.pop(),
+        })
+    }
+
+    fn frames(
+        &self,
+        function: &dyn WindowExpr,
+        runs: &Runs,
+        rows: &ZBatch,
+        errors: &mut Errors,
+    ) -> Result<ArrayRef, DataflowError> {
+        let mut parts = Vec::new();
+        for run in &runs.runs {
+            let of_run = rows.rows.slice(run.rows.start, run.rows.len());
+            parts.push(match (function.evaluate(&of_run), function.as_any().downcast_ref()) {
+                (Ok(values), _) => values.slice(run.affected.start - run.rows.start, run.affected.len()),
+                (Err(_), Some(aggregate)) => self.single_frames(aggregate, run, of_run, errors)?,
+                // Any other function only picks a value, so it has failed because of a constant argument.
+                (Err(error), None) => {
+                    errors.record(error, run.result_of(run.affected.start)..run.result_of(run.affected.end))?;
+                    new_null_array(function.field()?.data_type(), run.affected.len())
+                }
+            });
+        }
+        Ok(concat(&Vec::from_iter(parts.iter().map(|part| &**part)))?)
+    }
+
+    /// Aggregates the frame of each affected row separately, to find the rows that fail. There can be none, because the
+    /// other rows of a run have incomplete frames.
+    fn single_frames(
+        &self,
+        function: &SlidingAggregateWindowExpr,
+        run: &Run,
+        rows: RecordBatch,
+        errors: &mut Errors,
+    ) -> Result<ArrayRef, DataflowError> {
+        let order = Vec::from_iter(function.order_by_columns(&rows)?.into_iter().map(|column| column.values));
+        let directions = function.order_by().iter().map(|key| key.options).collect();
+        let mut frames = WindowFrameContext::new(Arc::clone(function.get_window_frame()), directions);
+        let aggregated = self.aggregated(&ZBatch::inserts(rows))?;
+        let aggregate = function.get_aggregate_expr();
+
+        let mut values = Vec::new();
+        let mut frame = 0..0;
+        for at in run.rows.start..run.affected.end {
+            frame = frames.calculate_range(&order, &frame, run.rows.len(), at - run.rows.start)?;
+            if at >= run.affected.start {
+                let value = aggregated.value_of(aggregate, frame.clone());
+                values.push(errors.value_or_null(value, aggregate.field().data_type(), run.result_of(at))?);
+            }
+        }
+        Ok(ScalarValue::iter_to_array(values)?)
     }
 
     /// The second result of `rank` is the row number.
@@ -121,13 +187,25 @@ impl FrameEnd {
     }
 }
 
-fn frames(function: &dyn WindowExpr, runs: &Runs, rows: &ZBatch) -> Result<ArrayRef> {
-    let mut parts = Vec::new();
-    for run in &runs.runs {
-        let values = function.evaluate(&rows.rows.slice(run.rows.start, run.rows.len()))?;
-        parts.push(values.slice(run.affected.start - run.rows.start, run.affected.len()));
+impl Aggregated {
+    fn value_of(&self, function: &AggregateFunctionExpr, frame: Range<usize>) -> Result<ScalarValue> {
+        if frame.is_empty() {
+            return function.default_value(function.field().data_type());
+        }
+
+        let mut total = function.create_sliding_accumulator()?;
+        total.update_batch(&self.arguments_in(frame)?)?;
+        total.evaluate()
     }
-    Ok(concat(&Vec::from_iter(parts.iter().map(|part| &**part)))?)
+
+    fn arguments_in(&self, rows: Range<usize>) -> Result<Vec<ArrayRef>> {
+        let slice = |column: &ArrayRef| column.slice(rows.start, rows.len());
+        let values = self.arguments.iter().map(|column| match &self.kept {
+            Some(kept) => Ok(filter(&slice(column), slice(kept).as_boolean())?),
+            None => Ok(slice(column)),
+        });
+        values.collect()
+    }
 }
 
 fn first_values(runs: &Runs, values: &ArrayRef, seeds: &ArrayRef) -> Result<ArrayRef> {
@@ -152,20 +230,11 @@ fn latest_values(runs: &Runs, arguments: &[ArrayRef], seeds: &ArrayRef, end: Fra
 fn running_totals(
     function: &AggregateFunctionExpr,
     runs: &Runs,
-    arguments: &[ArrayRef],
-    kept: Option<ArrayRef>,
+    aggregated: &Aggregated,
     seeds: &[ArrayRef],
     end: FrameEnd,
+    errors: &mut Errors,
 ) -> Result<Vec<ArrayRef>> {
-    let values_in = |rows: Range<usize>| {
-        let slice = |column: &ArrayRef| column.slice(rows.start, rows.len());
-        let values = arguments.iter().map(|column| match &kept {
-            Some(kept) => filter(&slice(column), slice(kept).as_boolean()),
-            None => Ok(slice(column)),
-        });
-        values.collect::<Result<Vec<_>, _>>()
-    };
-
     let mut columns = vec![Vec::new(); seeds.len()];
     for run in &runs.runs {
         let mut total = function.create_accumulator()?;
@@ -174,8 +243,9 @@ fn running_totals(
         }
 
         for added in end.added_rows(runs, run) {
-            total.update_batch(&values_in(added)?)?;
-            let results = [total.evaluate()?].into_iter().chain(total.state()?);
+            total.update_batch(&aggregated.arguments_in(added)?)?;
+            let value = errors.value_or_null(total.evaluate(), seeds[0].data_type(), columns[0].len())?;
+            let results = [value].into_iter().chain(total.state()?);
             columns.iter_mut().zip(results).for_each(|(column, result)| column.push(result));
         }
     }
