@@ -66,7 +66,8 @@ impl Pass for Expansion<'_> {
             }
 
             if let Expr::Function(call) = value
-                && let Ok(Some(_)) = definition_of(call, &*self.names)
+                && (matches!(definition_of(call, &*self.names), Ok(Some(_)))
+                    || matches!(self.names.constant(call), Ok(Some(_))))
                 && let Some(alias) = call.name.0.last().and_then(|part| part.as_ident())
             {
                 *item = SelectItem::ExprWithAlias { alias: alias.clone(), expr: expr.clone() };
@@ -122,7 +123,7 @@ impl<'a> Expansion<'a> {
             }
         };
 
-        // A view recognizes a comparison with `now()` only without a cast around it.
+        // A comparison with `now()` costs a view less if it has no cast around it.
         if matches!(function.returns, DataType::Bool | DataType::Boolean) && is_comparison(&value) {
             return Ok(Expr::Nested(Box::new(value)));
         }

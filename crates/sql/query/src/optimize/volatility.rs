@@ -21,10 +21,10 @@ pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
             format!("\"{name}\" is not allowed in a materialized view"),
         )
         .with_detail("its value can change while the view's inputs stay the same")
-        .with_hint(if daybook_function::NOW_FUNCTIONS.contains(&&*name) {
-            "compare it with a column in WHERE or HAVING, as in at > now() - INTERVAL '1 hour', outside OR and without months; \
-             or call the function in the query that reads the view. In a time zone with daylight saving, write days as \
-             hours, and do not convert now() to a local time"
+        .with_hint(if daybook_function::NOW_FUNCTIONS.contains(&&*name) || name == "current_date" {
+            "compare it with a column of dates or timestamps in WHERE, HAVING or ON, as in at >= date_trunc('month', now()). \
+             On its side of the comparison, use only constant intervals, casts, date_trunc, date_bin and AT TIME ZONE. Or \
+             call the function in the query that reads the view"
         } else {
             "use a column of the input (a time, an id), or call the function in the query that reads the view"
         })),

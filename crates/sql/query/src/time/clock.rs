@@ -1,35 +1,120 @@
-//! Replaces the comparisons with `now()` in the filters of a materialized view.
+//! Replaces the comparisons with `now()` in the conditions of a materialized view (decision 207).
 //!
-//! The operator needs a fixed distance between the clock and a row's time. In a time zone with daylight saving, days and
-//! local times have none, so comparisons that use them are not replaced.
+//! Each one becomes a call of a [`ClockComparison`], whose argument is the time of the row. The conditions around it are
+//! not changed.
 
+mod operands;
+mod step;
+
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, JoinType, Result};
-use datafusion::logical_expr::utils::{conjunction, split_conjunction};
-use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, Filter, LogicalPlan, Operator, cast};
-use daybook_function::NOW_FUNCTIONS;
+use datafusion::common::{JoinType, Result, plan_err};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, Filter, LogicalPlan, Operator, ScalarFunctionArgs, ScalarUDFImpl, Signature,
+};
 
-use super::TimeConditionKind::{ClockBefore, ClockReached};
-use super::{TimeCondition, day_variation_us, has_days, has_zone, plus_constant};
+use self::operands::Operands;
+use self::step::Step;
+use crate::transform_plan;
 use crate::typing::has_node;
-use crate::{needs_guard, transform_plan};
+use crate::walk::plan::transform_expr;
 
-/// The clock and the times that are compared with it are not affected by changes of a time zone before this year.
-const FIRST_CLOCK_YEAR: i64 = 2020;
+/// Compares a value of the clock, such as `current_date - 7`, with its argument, which is a date or a timestamp.
+#[derive(Clone, Debug)]
+pub struct ClockComparison {
+    /// Describes `steps` and `operator` completely, except for `zone`. It is a part of the fingerprint of stored state.
+    name: String,
+    /// The time zone of the view.
+    zone: String,
+    /// They compute the left operand from the clock, in this order.
+    steps: Vec<Step>,
+    operator: Operator,
+    signature: Signature,
+}
 
-/// Other uses of `now()` remain, and are refused later.
-pub(crate) fn replace_comparisons(plan: LogicalPlan, zone: &str) -> Result<LogicalPlan> {
+impl ClockComparison {
+    /// The comparison that `expression` calls, and its argument.
+    pub fn of(expression: &Expr) -> Option<(&Self, &Expr)> {
+        let Expr::ScalarFunction(call) = expression else { return None };
+        Some((call.func.inner().downcast_ref()?, call.args.first()?))
+    }
+
+    /// Fills `changes_us` with the values of the clock at which the result changes, for a row with the time `time_us`.
+    ///
+    /// The result is true while the clock has reached an odd number of them. They are not sorted. `i64::MIN` is always
+    /// reached, and `i64::MAX` never. A date is given as its midnight.
+    pub fn changes(&self, time_us: i64, changes_us: &mut Vec<i64>) {
+        let after_us = time_us.saturating_add(1);
+        changes_us.clear();
+        match self.operator {
+            Operator::GtEq => changes_us.push(time_us),
+            Operator::Gt => changes_us.push(after_us),
+            Operator::Lt => changes_us.extend([i64::MIN, time_us]),
+            Operator::LtEq => changes_us.extend([i64::MIN, after_us]),
+            Operator::Eq => changes_us.extend([time_us, after_us]),
+            Operator::NotEq => changes_us.extend([i64::MIN, time_us, after_us]),
+            other => unreachable!("the clock is not compared with the operator {other}"),
+        }
+        self.steps.iter().rev().for_each(|step| step.invert(changes_us));
+    }
+
+    /// Whether the result is false after its last change.
+    pub fn expires(&self) -> bool {
+        matches!(self.operator, Operator::Lt | Operator::LtEq | Operator::Eq)
+    }
+}
+
+impl PartialEq for ClockComparison {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name && self.zone == other.zone
+    }
+}
+
+impl Eq for ClockComparison {}
+
+impl Hash for ClockComparison {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.name.hash(state);
+    }
+}
+
+impl ScalarUDFImpl for ClockComparison {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Boolean)
+    }
+
+    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        plan_err!("a materialized view can compare now() only with a time from its input")
+    }
+}
+
+/// Replaces the comparisons in all filters and joins. Other uses of `now()` remain, and are refused later.
+pub(crate) fn replace_comparisons(plan: LogicalPlan, state: &SessionState, zone: &str) -> Result<LogicalPlan> {
     let replaced = transform_plan(plan, &mut |node| {
-        let LogicalPlan::Filter(mut filter) = node else { return Ok(Transformed::no(node)) };
-        let Some(predicate) = condition(&filter.predicate, filter.input.schema(), zone) else {
-            return Ok(Transformed::no(LogicalPlan::Filter(filter)));
-        };
+        if !matches!(node, LogicalPlan::Filter(_) | LogicalPlan::Join(_)) {
+            return Ok(Transformed::no(node));
+        }
 
-        filter.predicate = predicate;
-        Ok(Transformed::yes(LogicalPlan::Filter(filter)))
+        let schema = merge_schema(&node.inputs());
+        let operands = Operands { schema: &schema, state, zone };
+        node.map_expressions(|condition| {
+            transform_expr(condition, &mut |part| {
+                Ok(operands.replacement(&part).map_or_else(|| Transformed::no(part), Transformed::yes))
+            })
+        })
     });
     Ok(replaced?.data)
 }
@@ -39,7 +124,8 @@ pub(crate) fn lift_from_joins(plan: LogicalPlan) -> Result<LogicalPlan> {
     let lifted = transform_plan(plan, &mut |node| {
         let LogicalPlan::Join(mut join) = node else { return Ok(Transformed::no(node)) };
         let terms = join.filter.iter().flat_map(split_conjunction).cloned();
-        let (on_time, others): (Vec<_>, Vec<_>) = terms.partition(|term| TimeCondition::of(term).is_some());
+        let is_on_time = |term: &Expr| is_in(term) || super::TimeCondition::of(term).is_some();
+        let (on_time, others): (Vec<_>, Vec<_>) = terms.partition(is_on_time);
         let Some(predicate) = conjunction(on_time).filter(|_| join.join_type == JoinType::Inner) else {
             return Ok(Transformed::no(LogicalPlan::Join(join)));
         };
@@ -50,79 +136,20 @@ pub(crate) fn lift_from_joins(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(lifted?.data)
 }
 
-/// Whether a term of `predicate` is a condition on time.
-pub(crate) fn is_in(predicate: &Expr) -> bool {
-    split_conjunction(predicate).into_iter().any(|term| TimeCondition::of(term).is_some())
+/// Whether any part of `predicate` is a [`ClockComparison`].
+pub fn is_in(predicate: &Expr) -> bool {
+    predicate.exists(|part| Ok(ClockComparison::of(part).is_some())).unwrap_or(true)
 }
 
-/// Whether a condition on time protects a term that can fail. Common subexpressions must then stay in their filter.
+/// Whether common subexpressions must stay in their filter. A projection cannot compute a comparison with the clock, and it
+/// would compute a term that can fail for the rows that a condition on time excludes.
 pub(crate) fn guards_a_term(plan: &LogicalPlan) -> bool {
     has_node(plan, |node| {
         let LogicalPlan::Filter(filter) = node else { return false };
-        let can_fail = |term: &Expr| TimeCondition::of(term).is_none() && needs_guard(term, filter.input.schema());
-        is_in(&filter.predicate) && split_conjunction(&filter.predicate).into_iter().any(can_fail)
+        let is_on_time = |term: &Expr| ClockComparison::of(term).is_some() || super::TimeCondition::of(term).is_some();
+        let terms = split_conjunction(&filter.predicate);
+        let has_time = terms.iter().any(|term| is_on_time(term));
+        let mut others = terms.into_iter().filter(|term| !is_on_time(term));
+        others.any(|term| is_in(term) || has_time && crate::needs_guard(term, filter.input.schema()))
     })
-}
-
-/// `None` if nothing is replaced.
-fn condition(predicate: &Expr, schema: &DFSchema, zone: &str) -> Option<Expr> {
-    match predicate {
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
-            match (condition(left, schema, zone), condition(right, schema, zone)) {
-                (None, None) => None,
-                (first, second) => {
-                    Some(first.unwrap_or_else(|| Expr::clone(left)).and(second.unwrap_or_else(|| Expr::clone(right))))
-                }
-            }
-        }
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
-            comparison(left, *op, right, schema, zone).or_else(|| comparison(right, op.swap()?, left, schema, zone))
-        }
-        Expr::Between(Between { expr, negated: false, low, high }) => {
-            let [value, low, high] = [expr, low, high].map(|operand| Expr::clone(operand));
-            condition(&value.clone().gt_eq(low).and(value.lt_eq(high)), schema, zone)
-        }
-        _ => None,
-    }
-}
-
-fn comparison(clock: &Expr, operator: Operator, time: &Expr, schema: &DFSchema, zone: &str) -> Option<Expr> {
-    let offset_us = clock_offset_us(clock).filter(|_| time.any_column_refs())?;
-    let instant = DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into()));
-    if is_local(clock) && day_variation_us(&instant, FIRST_CLOCK_YEAR) > 0 {
-        return None;
-    }
-
-    let time = match time.get_type(schema).ok()? {
-        DataType::Date32 => cast(time.clone(), instant),
-        other if has_zone(&other)? || zone == "UTC" => time.clone(),
-        _ => cast(time.clone(), instant),
-    };
-
-    let (kind, later_us) = match operator {
-        Operator::GtEq => (ClockReached, 0_i64),
-        Operator::Gt => (ClockReached, 1),
-        Operator::Lt => (ClockBefore, 0),
-        Operator::LtEq => (ClockBefore, 1),
-        _ => return None,
-    };
-    Some(TimeCondition::call(kind, [(time, later_us.checked_sub(offset_us)?)]))
-}
-
-/// The constant by which `time` is after `now()`.
-fn clock_offset_us(time: &Expr) -> Option<i64> {
-    match time {
-        Expr::ScalarFunction(call) if NOW_FUNCTIONS.contains(&call.name()) => Some(0),
-        Expr::Alias(alias) => clock_offset_us(&alias.expr),
-        Expr::Cast(cast) => has_zone(cast.field.data_type()).and_then(|_| clock_offset_us(&cast.expr)),
-        _ => plus_constant(time).and_then(|(time, offset_us)| clock_offset_us(time)?.checked_add(offset_us)),
-    }
-}
-
-/// Whether an expression that [`clock_offset_us`] accepts adds days, or converts the clock to a local time.
-fn is_local(clock: &Expr) -> bool {
-    let found = clock.exists(|part| {
-        Ok(has_days(part) || matches!(part, Expr::Cast(cast) if has_zone(cast.field.data_type()) == Some(false)))
-    });
-    found.unwrap_or(true)
 }

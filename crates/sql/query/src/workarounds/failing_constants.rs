@@ -18,6 +18,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 use datafusion::physical_expr::create_physical_expr;
 
+use crate::ClockComparison;
 use crate::walk::plan::visit_plan_expressions;
 
 /// Evaluates the constants that remain in an optimized plan and its subqueries, except those that a condition may exclude.
@@ -47,6 +48,7 @@ fn is_and_or(part: &Expr) -> bool {
 fn is_immutable_operation(part: &Expr) -> bool {
     match part {
         Expr::Cast(_) | Expr::Negative(_) | Expr::BinaryExpr(_) => true,
+        Expr::ScalarFunction(_) if ClockComparison::of(part).is_some() => false,
         Expr::ScalarFunction(call) => call.func.signature().volatility == Volatility::Immutable,
         _ => false,
     }

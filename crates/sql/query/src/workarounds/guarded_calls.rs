@@ -18,8 +18,8 @@ use datafusion::logical_expr::utils::{conjunction, merge_schema, split_binary};
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, case, lit};
 use daybook_value::NUMERIC;
 
-use crate::TimeCondition;
 use crate::walk::node_rule::{NodeRule, rewrite_matching};
+use crate::{ClockComparison, TimeCondition};
 
 /// None of these fails if its first argument is NULL.
 const FALLIBLE: &[&str] = &[
@@ -86,6 +86,11 @@ pub(crate) const GUARDED_CALLS: NodeRule = NodeRule("guarded_calls", |node| {
 /// Whether `expr` has a call that fails on some values, so that the conditions beside it must be applied first.
 pub fn needs_guard(expr: &Expr, schema: &DFSchema) -> bool {
     has(expr, &|part| is_fallible(part, schema))
+}
+
+/// Applies the rule to one expression, which was changed after its plan was optimized.
+pub fn with_guards(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    Ok(guard(expr, &[], schema)?.data)
 }
 
 /// The value of `expr` matters only in rows for which all of `outer` are true.
@@ -196,6 +201,7 @@ fn divides_constant_by_zero(expr: &Expr) -> bool {
 fn cannot_be_copied(expr: &Expr) -> bool {
     expr.is_volatile_node()
         || TimeCondition::of(expr).is_some()
+        || ClockComparison::of(expr).is_some()
         || matches!(
             expr,
             Expr::Exists(_) | Expr::InSubquery(_) | Expr::ScalarSubquery(_) | Expr::OuterReferenceColumn(..)

@@ -126,9 +126,10 @@ async fn the_clock_is_compared_with_local_times() {
     client.done(&format!("CREATE MATERIALIZED VIEW recent AS {recent}")).await;
     assert_eq!(client.rows("SELECT * FROM recent").await, ["1"]);
 
-    client.done("SET TIME ZONE 'Europe/Berlin'").await;
-    let error = client.error(&format!("CREATE MATERIALIZED VIEW other AS {recent}")).await;
-    assert!(error.hint.unwrap().contains("daylight saving"));
+    // In New York, which has daylight saving, it is in the future.
+    client.done("SET TIME ZONE 'America/New_York'").await;
+    client.done(&format!("CREATE MATERIALIZED VIEW other AS {recent}")).await;
+    assert!(client.rows("SELECT * FROM other").await.is_empty());
 }
 
 #[tokio::test]

@@ -131,6 +131,7 @@ async fn rows_enter_and_leave_at_the_lsn_that_moves_the_clock() {
         ("quiet", "SELECT k FROM keyed GROUP BY k HAVING max(at) + INTERVAL '10 ms' < now()"),
         ("pairs", "SELECT a.n FROM t a JOIN keyed b USING (k) WHERE greatest(a.at, b.at) > now()"),
         ("dependent", "SELECT n FROM stored WHERE now() <= at"),
+        ("either", "SELECT n FROM t WHERE k = 1 OR at > date_bin(INTERVAL '50 ms', now())"),
     ];
     for (name, select) in views {
         node.view(&format!("CREATE MATERIALIZED VIEW {name} AS {select}")).await;

@@ -1,0 +1,127 @@
+//! Compiles a filter that has comparisons with the clock (decision 207).
+//!
+//! A `TimeFilter` applies the comparisons that are whole terms of the filter. It adds a column for each comparison inside
+//! another expression, such as `OR`, so that an ordinary filter can compute that expression.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef};
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::utils::conjunction;
+use datafusion::logical_expr::{Expr, ident, when};
+use daybook_query::{ClockComparison, with_guards};
+
+use super::{Compiler, NodeDescription, codec, list};
+use crate::CompileError;
+use crate::operator::time_filter::{Condition, Conditions, TimeFilter};
+use crate::state::{Sorted, StateError};
+
+/// The different comparisons inside the other expressions of one filter. Each can store further copies of a row.
+const NESTED_MAX: usize = 64;
+
+impl Compiler<'_> {
+    /// Keeps the rows of `input` for which all `terms` hold. At least one of them must use the clock.
+    pub(super) fn clock_filter(
+        &mut self,
+        terms: Vec<Expr>,
+        schema: &DFSchema,
+        input: usize,
+    ) -> Result<usize, CompileError> {
+        let (required, others): (Vec<_>, Vec<_>) =
+            terms.into_iter().partition(|term| ClockComparison::of(term).is_some());
+        let Some(predicate) = conjunction(others) else {
+            return self.compare_with_clock(&required, &[], schema, input);
+        };
+
+        let (over_columns, nested) = with_columns(predicate.clone())?;
+        if nested.len() > NESTED_MAX {
+            let reason = format!("it has more than {NESTED_MAX} comparisons with now(); combine them into ranges");
+            return Err(CompileError::unsupported("this condition", reason));
+        }
+
+        let wide = widened(schema, nested.len())?;
+        let compared = self.compare_with_clock(&required, &nested, schema, input)?;
+        let filtered = self.filter(&with_guards(over_columns, &wide)?, &wide, compared)?;
+        self.nodes[filtered].detail = predicate.to_string();
+
+        let columns = Vec::from_iter(schema.columns().into_iter().map(Expr::Column));
+        let values = self.expressions(&columns, &wide)?;
+        let lineage = self.nodes[filtered].lineage.columns[..columns.len()].to_vec();
+        let key = self.nodes[filtered].key.clone();
+        Ok(self.project(values, lineage, Arc::clone(&self.nodes[input].schema), filtered, key, list(&columns)))
+    }
+
+    /// The operator for `conditions` over the rows of `input`. It must be the next one that is added.
+    pub(super) fn open_time_filter(
+        &self,
+        conditions: Conditions,
+        input: usize,
+        output: &SchemaRef,
+    ) -> Result<TimeFilter, CompileError> {
+        let codec = codec(&self.nodes[input].schema)?;
+        let future = Sorted::new(self.cache("future")?);
+        let filter = TimeFilter::open(conditions, codec, Arc::clone(output), future, self.state.due_rows_max);
+        filter.map_err(|error| match error {
+            StateError::Tables(error) => error.into(),
+            StateError::Malformed => CompileError::StateOfAnotherPlan,
+        })
+    }
+
+    fn compare_with_clock(
+        &mut self,
+        required: &[Expr],
+        reported: &[Expr],
+        schema: &DFSchema,
+        input: usize,
+    ) -> Result<usize, CompileError> {
+        let conditions = Conditions {
+            watermark: None,
+            required: self.clock_conditions(required, schema)?,
+            reported: self.clock_conditions(reported, schema)?,
+        };
+        let added = (0..reported.len()).map(|at| Arc::new(result_field(at)));
+        let fields = self.nodes[input].schema.fields().iter().cloned().chain(added);
+        let output = Arc::new(Schema::new(Vec::from_iter(fields)));
+        let filter = self.open_time_filter(conditions, input, &output)?;
+
+        let comparisons = [required, reported].concat();
+        let parameters = self.nodes[input].lineage.expressions(&comparisons, schema)?;
+        let lineage = self.lineage(format!("clock filter {}", required.len()), parameters, &[input], &output);
+        let key = self.nodes[input].key.clone();
+        Ok(self.add(filter, vec![input], output, key, lineage, NodeDescription::new("TimeFilter", list(&comparisons))))
+    }
+
+    fn clock_conditions(&self, comparisons: &[Expr], schema: &DFSchema) -> Result<Vec<Condition>, CompileError> {
+        let conditions = comparisons.iter().filter_map(ClockComparison::of).map(|(comparison, time)| {
+            Ok(Condition { times: vec![(self.expression(time, schema)?, 0)], comparison: Some(comparison.clone()) })
+        });
+        conditions.collect()
+    }
+}
+
+/// Replaces each comparison with the clock by a column. Also returns the comparisons, in the order of their columns.
+fn with_columns(predicate: Expr) -> Result<(Expr, Vec<Expr>)> {
+    let mut comparisons = Vec::new();
+    let replaced = predicate.transform_down(|part| {
+        let Some((_, time)) = ClockComparison::of(&part) else { return Ok(Transformed::no(part)) };
+        let at = comparisons.iter().position(|known| *known == part).unwrap_or(comparisons.len());
+        if at == comparisons.len() {
+            comparisons.push(part.clone());
+        }
+
+        // A time that cannot be computed is an error only if the expression around it needs the comparison.
+        let result = ident(result_field(at).name());
+        let mut checked = when(result.clone().is_not_null(), result.clone());
+        checked.when(time.clone().is_not_null(), result).end().map(Transformed::yes)
+    })?;
+    Ok((replaced.data, comparisons))
+}
+
+fn widened(schema: &DFSchema, results: usize) -> Result<DFSchema> {
+    schema.join(&DFSchema::from_unqualified_fields((0..results).map(result_field).collect(), Metadata::default())?)
+}
+
+fn result_field(at: usize) -> Field {
+    Field::new(format!("daybook_clock_{at}"), DataType::Boolean, true)
+}
