@@ -10,13 +10,12 @@ use datafusion::arrow::array::TimestampMicrosecondArray;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::cast::as_timestamp_microsecond_array;
 use datafusion::physical_expr::PhysicalExpr;
+use daybook_query::ColumnWatermark;
 
 use super::project::evaluate;
 use super::{Growth, Operator, StepContext};
-use crate::closing::CLOSED_KEYS_MAX;
 use crate::codec::{RowCodec, batch_of};
 use crate::state::{DueKeys, Sorted, State, StateError, split_time, time_prefix};
-use crate::time::ColumnWatermark;
 use crate::{Arena, DataflowError, ZBatch};
 
 pub(crate) struct Sessions {
@@ -84,8 +83,8 @@ impl Operator for Sessions {
 
         if let Some(watermark) = &self.watermark {
             self.ends.add(output.ends)?;
-            if let Some(watermark) = watermark.at(context.times) {
-                self.delete_closed(watermark, CLOSED_KEYS_MAX + input.len())?;
+            if let Some(watermark) = watermark.at(&context.times.watermarks_us) {
+                self.delete_closed(watermark)?;
             }
         }
 
@@ -114,11 +113,11 @@ impl Operator for Sessions {
     }
 
     fn states(&self) -> Vec<&dyn State> {
-        vec![&self.rows, &self.ends.0]
+        vec![&self.rows, &self.ends]
     }
 
     fn states_mut(&mut self) -> Vec<&mut dyn State> {
-        vec![&mut self.rows, &mut self.ends.0]
+        vec![&mut self.rows, &mut self.ends]
     }
 }
 
@@ -190,8 +189,8 @@ impl Sessions {
     }
 
     /// Deletes the sessions that a row at the watermark would not extend.
-    fn delete_closed(&mut self, watermark: i64, keys_max: usize) -> Result<(), StateError> {
-        let keys = self.ends.take(watermark.saturating_add(1), keys_max)?;
+    fn delete_closed(&mut self, watermark: i64) -> Result<(), StateError> {
+        let keys = self.ends.take(watermark.saturating_add(1))?;
         for key in BTreeSet::from_iter(keys.iter()) {
             let mut first_open = watermark;
             self.rows.descend(key, Some(&time_prefix(watermark)), |found| {

@@ -1,10 +1,9 @@
 //! The keys whose state must be examined when a watermark passes a time.
 
 use daybook_kv::TablesBatch;
+use daybook_query::ColumnWatermark;
 
 use super::{DueKeys, Size, Sorted, State, StateError};
-use crate::closing::CLOSED_KEYS_MAX;
-use crate::time::ColumnWatermark;
 use crate::{Arena, Times};
 
 /// Times are rounded up to a multiple of about a second, so that the rows of a key share their timers.
@@ -17,7 +16,7 @@ pub(crate) struct Timers {
 
 impl Timers {
     pub fn new(watermark: ColumnWatermark, queue: Sorted) -> Self {
-        Self { watermark, queue: DueKeys(queue) }
+        Self { watermark, queue: DueKeys::new(queue) }
     }
 
     pub fn set<'a>(&mut self, timers: impl Iterator<Item = (i64, &'a [u8])>) -> Result<(), StateError> {
@@ -27,21 +26,25 @@ impl Timers {
 
     /// Removes the timers before the watermark. Returns the watermark and their keys.
     pub fn take_due(&mut self, times: &Times) -> Result<(i64, Arena), StateError> {
-        let watermark = self.watermark.at(times).unwrap_or(i64::MIN);
-        Ok((watermark, self.queue.take(watermark, CLOSED_KEYS_MAX)?))
+        let watermark = self.watermark.at(&times.watermarks_us).unwrap_or(i64::MIN);
+        Ok((watermark, self.queue.take(watermark)?))
     }
 }
 
 impl State for Timers {
     fn size(&self) -> Size {
-        Size { rows: 0, ..self.queue.0.size() }
+        Size { rows: 0, ..self.queue.size() }
     }
 
     fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), StateError> {
-        self.queue.0.commit_into(batch)
+        self.queue.commit_into(batch)
     }
 
     fn shrink(&mut self) {
-        self.queue.0.shrink();
+        self.queue.shrink();
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.queue.has_backlog()
     }
 }

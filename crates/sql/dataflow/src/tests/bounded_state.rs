@@ -6,7 +6,7 @@ use datafusion::arrow::datatypes::Metadata;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-use super::harness::{APPEND_ONLY, EVENT_TIME, Harness, row, schema};
+use super::harness::{APPEND_ONLY, EVENT_TIME, Harness, row, schema, watermark_key};
 use crate::{Growth, SourceId};
 
 /// The window `total` has no ties between different rows.
@@ -140,7 +140,7 @@ fn append_only_input_with_watermarks_needs_limited_state() {
         for second in 0..120 {
             for table in [0, 0, 1] {
                 harness.insert(table, row(random(30), Some(random(2) as i32), None, Some(second + random(4))));
-                harness.dataflow_mut().times_mut().watermarks_us.insert(SourceId(table), (second + 1) * 1_000_000);
+                harness.dataflow_mut().times_mut().watermarks_us.insert(watermark_key(table), (second + 1) * 1_000_000);
             }
             harness.step();
             if second == 20 {
@@ -169,4 +169,21 @@ fn a_deleted_key_is_remembered_until_its_deletion_is_final() {
 
     forget_before(&mut harness, 22);
     assert_eq!(harness.dataflow().state_bytes(), 0);
+}
+
+#[test]
+fn the_groups_of_a_large_window_are_deleted_in_several_steps() {
+    let mut harness = stored("SELECT count(*) FROM (SELECT t, id FROM a GROUP BY t, id)", true);
+    for id in 0..20_000 {
+        harness.insert(0, row(id, None, None, Some(1)));
+    }
+    harness.step();
+
+    harness.dataflow_mut().times_mut().watermarks_us.insert(watermark_key(0), 2_000_000);
+    harness.step();
+    assert!(harness.dataflow().has_backlog());
+
+    harness.check();
+    assert!(!harness.dataflow().has_backlog());
+    assert_eq!(state_rows(&harness), 1);
 }

@@ -25,11 +25,12 @@ impl Live<'_> {
         let mut step = Step::default();
         self.state.begin_step(goal.cut.lsn);
         let changed = self.input.new_records(goal.cut)?;
+        self.output.begin_step(&self.input.marks, self.input.position().lsn, goal);
         if !self.phase.is_exact() || goal.skips_lsns {
             self.input.measure(goal.cut, self.phase, &mut step);
         }
 
-        self.set_clock(goal, &mut step)?;
+        self.state.set_clock(goal.cut.time);
         for (number, feed) in feeds.into_iter().enumerate() {
             self.read_upstream(goal, number, feed, &mut step)?;
         }
@@ -43,6 +44,7 @@ impl Live<'_> {
         if has_new_times || !step.inputs.is_empty() || !self.state.has_stepped() {
             self.step_dataflow(goal, &mut step)?;
         }
+        self.finish_backlog(goal, &mut step)?;
         self.input.note_ends(changed.iter().map(|new| (new.partition, new.to.end)));
 
         // Each scan copies the rows that are not stored yet.
@@ -70,14 +72,18 @@ impl Live<'_> {
         }
     }
 
-    /// Call it before the records of a step are read, so that those that have already expired are not stored.
+    /// Runs the dataflow until it has processed everything that is due at the clock and the watermarks of the goal.
     ///
-    /// After a long stop, the whole state can be due. The clock then moves in parts, which limits the memory.
-    fn set_clock(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
-        while !self.state.move_clock(goal.cut.time)? {
+    /// At midnight, or when many windows close, that can be the whole state. Each run takes a part, which limits the memory.
+    fn finish_backlog(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        while self.state.dataflow().has_backlog() {
+            self.publish_if_large(goal, step)?;
+            if self.runner.is_stopping() && !self.phase.is_exact() {
+                return Err(self.stop_in_between());
+            }
+
             self.state.note(Unstored::Changes);
             self.step_dataflow(goal, step)?;
-            self.publish_if_large(goal, step)?;
         }
         Ok(())
     }
@@ -115,6 +121,9 @@ impl Live<'_> {
         self.state.note(Unstored::Changes);
 
         let change = self.input.upstreams_mut().consume(number, change)?;
+        let reached_us = || self.input.watermarks_at(self.input.position().lsn).collect();
+        self.input.upstreams().check_final_rows(number, &change, reached_us)?;
+
         step.inputs.push((self.input.source_of_upstream(number), Input::Changes(change)));
         if self.is_chunk_full(step) {
             self.step_dataflow(goal, step)?;

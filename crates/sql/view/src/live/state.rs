@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use daybook_dataflow::{CompileError, Dataflow, Failure, Input, KeyedChange, SourceId, StateTables, ZBatch};
 use daybook_kv::{Tables, TablesBatch};
+use daybook_query::WatermarkKey;
 use daybook_relation::LastRecords;
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
@@ -51,7 +52,8 @@ impl<'a> LiveState<'a> {
         records: Option<Arc<Mutex<LastRecords>>>,
         has_stepped: bool,
     ) -> Result<Self, RunError> {
-        let dataflow = runner.compiled.dataflow(StateTables::stored(tables.clone())).map_err(|error| match error {
+        let state = StateTables::stored(tables.clone()).with_due_rows_max(runner.options.chunk_records);
+        let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
             CompileError::State(error) => RunError::Rebuild(error.to_string()),
             error => RunError::Stalled(format!("{}; drop the view and create it again", refused(error))),
@@ -124,20 +126,24 @@ impl<'a> LiveState<'a> {
         Some(TimestampMs(self.dataflow.due_us()?.checked_add(999)?.div_euclid(1000)))
     }
 
-    /// Moves the clock towards `goal`, but only so far that a limited number of rows is due. Returns whether it is there.
-    pub fn move_clock(&mut self, goal: TimestampMs) -> Result<bool, RunError> {
-        let goal_us = goal.0.saturating_mul(1000);
-        let limit_us = self.dataflow.clock_limit_us(goal_us, self.runner.options.chunk_records).map_err(step_failed)?;
+    /// Call it before the records of a step are read, so that those that have already expired are not stored.
+    pub fn set_clock(&mut self, now: TimestampMs) {
         let clock_us = &mut self.dataflow.times_mut().clock_us;
-        *clock_us = limit_us.max(*clock_us);
-        Ok(limit_us == goal_us)
+        *clock_us = now.0.saturating_mul(1000).max(*clock_us);
+        if self.due().is_some_and(|due| due <= now) {
+            self.note(Unstored::Changes);
+        }
     }
 
     /// Call it after all records of a step are read. Returns whether the dataflow must run even without input.
-    pub fn set_watermarks(&mut self, now: TimestampMs, watermarks_us: impl Iterator<Item = (SourceId, i64)>) -> bool {
+    pub fn set_watermarks(
+        &mut self,
+        now: TimestampMs,
+        watermarks_us: impl Iterator<Item = (WatermarkKey, i64)>,
+    ) -> bool {
         let mut must_run = self.due().is_some_and(|due| due <= now);
-        for (source, time_us) in watermarks_us {
-            must_run |= self.dataflow.times_mut().watermarks_us.insert(source, time_us) != Some(time_us);
+        for (key, time_us) in watermarks_us {
+            must_run |= self.dataflow.times_mut().watermarks_us.insert(key, time_us) != Some(time_us);
         }
 
         if must_run {
