@@ -29,6 +29,7 @@ type Call<'a, T> = BoxFuture<'a, Result<T, TargetError>>;
 pub struct SeparateTargets {
     tables: Vec<Table>,
     next_idle_table: usize,
+    notices: Vec<String>,
     end_transaction: Option<Box<dyn Fn() -> Call<'static, ()> + Send>>,
 }
 
@@ -44,6 +45,11 @@ impl SeparateTargets {
         F: Future<Output = Result<Box<dyn Target>, TargetError>> + Send + 'static,
     {
         Box::pin(async move { Ok(Box::new(Self::open(specs, connect).await?) as Box<dyn TargetGroup>) })
+    }
+
+    /// Sets the result of [`TargetGroup::notices`].
+    pub fn with_notices(self, notices: Vec<String>) -> Self {
+        Self { notices, ..self }
     }
 
     /// Like [`Self::connect`], but returns this type.
@@ -74,7 +80,7 @@ impl SeparateTargets {
     }
 
     fn of(tables: Vec<Table>) -> Self {
-        Self { tables, next_idle_table: 0, end_transaction: None }
+        Self { tables, ..Self::default() }
     }
 }
 
@@ -129,6 +135,10 @@ impl TargetGroup for SeparateTargets {
 
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents> {
         self.tables[table].target.contents()
+    }
+
+    fn notices(&self) -> Vec<String> {
+        self.notices.clone()
     }
 
     fn delivery(&self) -> Delivery {

@@ -9,7 +9,7 @@ use daybook_value::Cells;
 use super::transform::{PartitionValue, Transform};
 use crate::lake::Result;
 use crate::lake::columns::{self, Refusals};
-use crate::lake::partitioning::{Period, find_column, split_call};
+use crate::lake::partitioning::{Period, find_column, items, split_call};
 
 /// The value of each file is kept in memory, and in every list of manifests.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -103,17 +103,6 @@ pub(super) fn unsupported(transform: &str, name: &str) -> TargetError {
         "a sink cannot partition by the transform {transform} of {name}; docs/sinks/iceberg.md lists the transforms and \
          their types"
     ))
-}
-
-/// Splits at the commas outside parentheses.
-fn items(text: &str) -> impl Iterator<Item = &str> {
-    let mut is_inside = false;
-    text.split(move |character: char| {
-        if matches!(character, '(' | ')') {
-            is_inside = character == '(';
-        }
-        character == ',' && !is_inside
-    })
 }
 
 fn parse_item(item: &str) -> Option<(Transform, &str)> {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use daybook_sink_target::{
-    Connecting, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, Target, TargetError, TargetSpec,
-    WriteVersion,
+    Connecting, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, Target, TargetError, TargetGroup,
+    TargetSpec, WriteVersion,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -50,7 +50,11 @@ struct Adapter<T> {
 }
 
 pub(crate) fn connect<T: BlockingTarget>(specs: Vec<TargetSpec>) -> Connecting {
-    SeparateTargets::connect(specs, connect_table::<T>)
+    let notices = super::partitioning::notices(&specs);
+    Box::pin(async move {
+        let targets = SeparateTargets::open(specs, connect_table::<T>).await?;
+        Ok(Box::new(targets.with_notices(notices)) as Box<dyn TargetGroup>)
+    })
 }
 
 pub(crate) async fn connect_table<T: BlockingTarget>(spec: TargetSpec) -> Result<Box<dyn Target>> {

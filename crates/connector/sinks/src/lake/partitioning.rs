@@ -110,6 +110,28 @@ impl Period {
     }
 }
 
+/// Warns of the columns in `partition_by` that no table of the sink has. That is no error, because tables can be added later.
+pub(crate) fn notices(specs: &[TargetSpec]) -> Vec<String> {
+    let text = specs.first().and_then(|spec| spec.options.get("partition_by"));
+    let arguments = text.into_iter().flat_map(items).map(|item| split_call(item).map_or(item, |(_, inner)| inner));
+    let columns = arguments.filter_map(|arguments| arguments.rsplit(',').next()).map(str::trim_ascii);
+
+    let unknown = columns.filter(|column| specs.iter().all(|spec| matches!(find_column(spec, column), Ok(None))));
+    let notice = |column| format!("no table of the sink has the column {column} of partition_by; check its spelling");
+    unknown.map(notice).collect()
+}
+
+/// Splits at the commas outside parentheses.
+pub(crate) fn items(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_inside = false;
+    text.split(move |character: char| {
+        if matches!(character, '(' | ')') {
+            is_inside = character == '(';
+        }
+        character == ',' && !is_inside
+    })
+}
+
 /// The name and the arguments in `name(arguments)`.
 pub(crate) fn split_call(text: &str) -> Option<(&str, &str)> {
     let (name, arguments) = text.trim_ascii().strip_suffix(')')?.split_once('(')?;
