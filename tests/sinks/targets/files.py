@@ -1,14 +1,16 @@
-"""Parquet and JSON files in a directory and in SeaweedFS. The reader lists the files and ignores the sink's manifests."""
+"""Parquet, JSON and CSV files in a directory and in SeaweedFS. The reader lists the files and ignores the sink's manifests."""
 
 import json
 import random
 
 import harness
+import pyarrow.csv
 import pyarrow.fs
 import pyarrow.parquet
 from harness import wait_until
 from harness.seaweedfs import ACCESS_KEY, SECRET_KEY
 from target import Secret, Target
+from values import COLUMNS
 
 
 class Parquet(Target):
@@ -75,6 +77,19 @@ class Json(Parquet):
 
     def decode(self, file):
         return [json.loads(line, parse_float=str) for line in file.read().splitlines()]
+
+
+class Csv(Parquet):
+    name = format = "csv"
+    suffix = ".csv"
+    parks = ()
+    short_scenarios = ("types", "changes", "growing_plans")
+
+    def decode(self, file):
+        """As in PostgreSQL, only an empty field without quotes is NULL."""
+        texts = {column: pyarrow.string() for column in COLUMNS if column != "id"}
+        nulls = pyarrow.csv.ConvertOptions(column_types=texts, null_values=[""], strings_can_be_null=True, quoted_strings_can_be_null=False)
+        return pyarrow.csv.read_csv(file, parse_options=pyarrow.csv.ParseOptions(newlines_in_values=True), convert_options=nulls).to_pylist()
 
 
 class SeaweedFs(harness.SeaweedFs, Target):

@@ -1,4 +1,4 @@
-//! `INTO FILES`: Parquet or JSON Lines, in a local directory or in a bucket. See docs/sinks/files.md.
+//! `INTO FILES`: Parquet, JSON Lines or CSV, in a local directory or in a bucket. See docs/sinks/files.md.
 //!
 //! Files never change, so upserts are written as a log of changes. [`commits`] makes each row appear exactly once.
 
@@ -9,13 +9,13 @@ mod tests;
 use std::io::{BufWriter, Write};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, Int64Array, LargeStringBuilder, RecordBatch, StringArray, new_null_array};
+use arrow::array::{ArrayRef, AsArray, Int64Array, LargeBinaryBuilder, RecordBatch, StringArray, new_null_array};
 use arrow::datatypes::{DataType, Field, SchemaBuilder, SchemaRef};
 use daybook_sink_target::{
     Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, TargetError, TargetKind, TargetSpec, WriteVersion,
     check_owner,
 };
-use daybook_value::{JsonRows, JsonStyle, Zone};
+use daybook_value::{Cells, CopyLines, EncodeError, JsonRows, JsonStyle, Zone};
 
 use self::commits::Commits;
 use crate::lake::blocking::{self, BlockingTarget, Requests};
@@ -54,10 +54,17 @@ struct Files {
     spec: TargetSpec,
     /// For upserts, with [`CHANGE_COLUMNS`].
     schema: SchemaRef,
-    is_json: bool,
+    format: Format,
     partitioning: Option<Partitioning>,
     spool: Spool<Partition>,
     commits: Commits,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Parquet,
+    Json,
+    Csv,
 }
 
 impl BlockingTarget for Files {
@@ -82,7 +89,11 @@ impl BlockingTarget for Files {
 
         Ok(Self {
             schema: Arc::new(schema.finish()),
-            is_json: spec.options.choice("format", &["parquet", "json"])? == "json",
+            format: match spec.options.choice("format", &["parquet", "json", "csv"])? {
+                "json" => Format::Json,
+                "csv" => Format::Csv,
+                _ => Format::Parquet,
+            },
             partitioning: Partitioning::of_option(&spec)?,
             spool: Spool::new(&spec)?,
             commits,
@@ -131,7 +142,11 @@ impl Files {
     }
 
     fn push(&mut self, rows: &RecordBatch) -> Result<Refusals> {
-        let (converted, refusals) = if self.is_json { json_lines(rows)? } else { columns::convert(rows)? };
+        let (converted, refusals) = match self.format {
+            Format::Parquet => columns::convert(rows)?,
+            Format::Json => json_lines(rows)?,
+            Format::Csv => csv_lines(rows)?,
+        };
         let partitions = partitioning::split(self.partitioning.as_ref(), rows, |row| !refusals.contains_key(&row))?;
         for (partition, indexes) in partitions {
             self.spool.push(partition, &columns::select(&converted, &indexes)?)?;
@@ -146,8 +161,16 @@ impl Files {
     fn store_files(&mut self) -> Result<()> {
         for &partition in self.spool.partitions() {
             let directory = self.partitioning.as_ref().map(|by| by.directory(partition));
-            let url = self.commits.add_file(directory, if self.is_json { "jsonl" } else { "parquet" });
-            if self.is_json { self.store_json(partition, &url) } else { self.store_parquet(partition, &url) }?;
+            let extension = match self.format {
+                Format::Parquet => "parquet",
+                Format::Json => "jsonl",
+                Format::Csv => "csv",
+            };
+            let url = self.commits.add_file(directory, extension);
+            match self.format {
+                Format::Parquet => self.store_parquet(partition, &url)?,
+                Format::Json | Format::Csv => self.store_lines(partition, &url)?,
+            }
         }
         self.spool.clear()
     }
@@ -159,28 +182,46 @@ impl Files {
         writer.store(&self.commits.storage, url).map(drop)
     }
 
-    fn store_json(&self, partition: Partition, url: &str) -> Result<()> {
+    fn store_lines(&self, partition: Partition, url: &str) -> Result<()> {
         let mut file = BufWriter::new(temporary_file(&self.spec.scratch_directory)?);
+        let mut write = |line: &[u8]| file.write_all(line).and_then(|()| file.write_all(b"\n")).map_err(scratch_failed);
+        if self.format == Format::Csv {
+            write(&CopyLines::csv_with_header().header_line(&self.schema).unwrap_or_default())?;
+        }
         for lines in self.spool.batches(&partition) {
-            for line in lines?.column(0).as_string::<i64>().iter().flatten() {
-                writeln!(file, "{line}").map_err(scratch_failed)?;
-            }
+            lines?.column(0).as_binary::<i64>().iter().flatten().try_for_each(&mut write)?;
         }
 
         self.commits.storage.put(url, file.into_inner().map_err(scratch_failed)?).map(drop)
     }
 }
 
-/// One column with the text of each row.
 fn json_lines(rows: &RecordBatch) -> Result<(RecordBatch, Refusals)> {
     let objects = JsonRows::new(rows, &Vec::from_iter(0..rows.num_columns()), JsonStyle::Postgres(Zone::named("UTC")));
     let objects = objects.map_err(TargetError::invalid)?;
 
-    let (mut lines, mut refusals) = (LargeStringBuilder::new(), Refusals::new());
-    for row in 0..rows.num_rows() {
-        let object = objects.object(row).map_err(|error| refusals.insert(row, error.to_string()));
-        // A value of the type json can have line breaks between its tokens.
-        lines.append_option(object.ok().map(|text| text.replace(['\n', '\r'], " ")));
+    // A value of the type json can have line breaks between its tokens.
+    line_column((0..rows.num_rows()).map(|row| objects.object(row).map(|text| text.replace(['\n', '\r'], " "))))
+}
+
+fn csv_lines(rows: &RecordBatch) -> Result<(RecordBatch, Refusals)> {
+    let columns = rows.schema_ref().fields().iter().zip(rows.columns());
+    let columns = columns.map(|(field, array)| Cells::of(field, array).map_err(TargetError::invalid));
+    let columns = columns.collect::<Result<Vec<_>>>()?;
+
+    let format = CopyLines::csv_with_header();
+    let zone = Zone::named("UTC");
+    line_column((0..rows.num_rows()).map(|row| format.line(&columns, row, zone)))
+}
+
+/// One column with the text of each row. A row without a text is refused.
+fn line_column<T: AsRef<[u8]>>(
+    texts: impl Iterator<Item = std::result::Result<T, EncodeError>>,
+) -> Result<(RecordBatch, Refusals)> {
+    let mut lines = LargeBinaryBuilder::new();
+    let mut refusals = Refusals::new();
+    for (row, text) in texts.enumerate() {
+        lines.append_option(text.map_err(|error| refusals.insert(row, error.to_string())).ok());
     }
 
     let lines = RecordBatch::try_from_iter([("line", Arc::new(lines.finish()) as ArrayRef)]);

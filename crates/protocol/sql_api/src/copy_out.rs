@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
-use daybook_session::{CopyFormat, CopyLines, CsvQuoting, ParquetEncoder};
-use daybook_value::{Cells, EncodeError, Zone, put_sized, write_binary, write_text};
+use daybook_session::{CopyFormat, ParquetEncoder};
+use daybook_value::{Cells, EncodeError, Zone, put_sized, write_binary};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -42,14 +42,9 @@ where
     let is_binary = *format == CopyFormat::Binary;
     let head = CopyOutResponse::new(is_binary.into(), columns as i16, vec![is_binary.into(); columns]);
     output.push(&PgWireBackendMessage::CopyOutResponse(head))?;
-    if let CopyFormat::Lines(lines @ CopyLines { header: true, .. }) = format {
-        let mut line = BytesMut::new();
-        for (at, field) in schema.fields().iter().enumerate() {
-            if at > 0 {
-                line.put_u8(lines.delimiter);
-            }
-            put_field(&mut line, field.name().as_bytes(), lines);
-        }
+    if let CopyFormat::Lines(lines) = format
+        && let Some(line) = lines.header_line(schema)
+    {
         push_line(output, line)?;
     }
     // Clients expect the header in the same message as the first row.
@@ -59,7 +54,7 @@ where
         let rows = RowEncoder::new(&batch)?;
         for row in 0..rows.rows() {
             if let CopyFormat::Lines(lines) = format {
-                push_line(output, line(rows.columns(), row, lines, zone)?)?;
+                push_line(output, lines.line(rows.columns(), row, zone)?)?;
             } else {
                 put_tuple(&mut binary, rows.columns(), row, zone)?;
                 push_data(output, binary.split())?;
@@ -130,60 +125,4 @@ fn put_tuple(out: &mut BytesMut, columns: &[Cells], row: usize, zone: Zone) -> R
         }
     }
     Ok(())
-}
-
-fn line(columns: &[Cells], row: usize, format: &CopyLines, zone: Zone) -> Result<BytesMut, EncodeError> {
-    let (mut line, mut cell) = (BytesMut::new(), BytesMut::new());
-    for (at, cells) in columns.iter().enumerate() {
-        line.put_bytes(format.delimiter, usize::from(at > 0));
-        if cells.is_null(row) {
-            line.put_slice(format.null.as_bytes());
-            continue;
-        }
-
-        cell.clear();
-        write_text(&mut cell, cells, row, zone)?;
-        put_field(&mut line, &cell, format);
-    }
-    Ok(line)
-}
-
-pub(crate) fn put_field(line: &mut BytesMut, cell: &[u8], format: &CopyLines) {
-    match format.csv {
-        Some(quoting) => put_csv(line, cell, format, quoting),
-        None => put_escaped(line, cell, format.delimiter),
-    }
-}
-
-fn put_escaped(line: &mut BytesMut, cell: &[u8], delimiter: u8) {
-    for byte in cell {
-        match byte {
-            b'\\' => line.put_slice(b"\\\\"),
-            b'\n' => line.put_slice(b"\\n"),
-            b'\r' => line.put_slice(b"\\r"),
-            b'\t' => line.put_slice(b"\\t"),
-            0x08 => line.put_slice(b"\\b"),
-            0x0b => line.put_slice(b"\\v"),
-            0x0c => line.put_slice(b"\\f"),
-            byte if *byte == delimiter => line.put_slice(&[b'\\', delimiter]),
-            byte => line.put_u8(*byte),
-        }
-    }
-}
-
-fn put_csv(line: &mut BytesMut, cell: &[u8], format: &CopyLines, CsvQuoting { quote, escape }: CsvQuoting) {
-    let is_special = |byte: &u8| [format.delimiter, quote, b'\n', b'\r'].contains(byte);
-    if cell != format.null.as_bytes() && cell != b"\\." && !cell.iter().any(is_special) {
-        line.put_slice(cell);
-        return;
-    }
-
-    line.put_u8(quote);
-    for byte in cell {
-        if [quote, escape].contains(byte) {
-            line.put_u8(escape);
-        }
-        line.put_u8(*byte);
-    }
-    line.put_u8(quote);
 }

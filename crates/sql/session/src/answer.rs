@@ -5,14 +5,15 @@ use std::fmt;
 use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::parquet::basic::Compression;
+pub use daybook_value::{CopyLines, CsvQuoting};
 
 /// The result of one statement.
 pub enum Answer {
     /// A finite stream of rows.
     Rows { schema: SchemaRef, rows: SendableRecordBatchStream, tag: RowsTag },
     /// An unbounded stream of changes. The first columns are `daybook_lsn` (bigint), `daybook_diff` (bigint) and
-    /// `daybook_progress` (boolean; if true, the row only reports progress and the other columns are null). The query's
-    /// columns follow.
+    /// `daybook_progress` (boolean; if true, the row only reports progress and the other columns are null). The option
+    /// RESUME adds `daybook_reset` and `daybook_position`. The query's columns follow.
     Changes { schema: SchemaRef, rows: SendableRecordBatchStream },
     /// Rows for `COPY … TO STDOUT`.
     CopyOut { schema: SchemaRef, rows: SendableRecordBatchStream, format: CopyFormat },
@@ -59,22 +60,6 @@ pub enum CopyFormat {
     Binary,
     /// Only for output.
     Parquet(Compression),
-}
-
-/// The options of the formats `text` and `csv`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopyLines {
-    pub header: bool,
-    pub delimiter: u8,
-    pub null: String,
-    /// `None` for the text format, which escapes with backslashes.
-    pub csv: Option<CsvQuoting>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CsvQuoting {
-    pub quote: u8,
-    pub escape: u8,
 }
 
 /// The description of a statement, available before execution.

@@ -4,7 +4,7 @@ use daybook_session::{CopyLines, CsvQuoting};
 use proptest::prelude::*;
 
 use super::*;
-use crate::copy_out::{BINARY_HEADER, put_field};
+use crate::copy_out::BINARY_HEADER;
 
 type Row = [Option<String>; 2];
 
@@ -47,7 +47,7 @@ proptest! {
         let mut input = BytesMut::new();
         for (text, end) in rows.iter().flat_map(|row| row.iter().zip([vec![format.delimiter], line_break.clone().into()])) {
             match text {
-                Some(text) => put_field(&mut input, text.as_bytes(), &format),
+                Some(text) => format.put_field(&mut input, text.as_bytes()),
                 None => input.extend(format.null.bytes()),
             }
             input.extend(end);

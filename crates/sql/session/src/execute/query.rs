@@ -116,7 +116,10 @@ impl Session {
         let (_, (schema, rows)) = self.rows_of_plan(planned, kind, &copy.query, parameters).await?;
 
         match file {
-            Some(file) => Ok(super::done(&format!("COPY {}", Box::pin(file.write(rows)).await?))),
+            Some(file) => {
+                let zone = daybook_value::Zone::named(self.settings.time_zone());
+                Ok(super::done(&format!("COPY {}", Box::pin(file.write(rows, &copy.format, zone)).await?)))
+            }
             None => Ok(Answer::CopyOut { schema, rows, format: copy.format.clone() }),
         }
     }
@@ -146,7 +149,7 @@ impl Session {
 
     /// Waits for the sources behind `query`, if the token says so. Call it before [`Self::planned`], because a source
     /// can alter its tables meanwhile.
-    pub(super) async fn wait_for_query(
+    pub(crate) async fn wait_for_query(
         &mut self,
         kind: &Arc<Kind>,
         query: &QueryStatement,
@@ -482,7 +485,7 @@ impl Session {
 }
 
 /// A decimal may have more digits than the parameter was described with; the plan is then made for its own type.
-fn types_of(parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
+pub(crate) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
     parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect()
 }
 

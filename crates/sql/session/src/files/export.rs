@@ -1,4 +1,4 @@
-//! `COPY … TO` in the format Parquet, with the types that the sinks write.
+//! `COPY … TO` a file, and the format Parquet with the types that the sinks write.
 
 use std::collections::HashSet;
 use std::fmt::{self, Display};
@@ -15,15 +15,16 @@ use daybook_auth::{Identity, Resource};
 use daybook_query::to_sql_error;
 use daybook_text::sqlstate;
 use daybook_value::files::{stored_rows, types_of_texts};
+use daybook_value::{Cells, CopyLines, EncodeError, Zone};
 use daybook_write::in_background;
 use futures::TryStreamExt;
 
 use super::place::{Access, Place};
 use super::store::NewFile;
 use super::with_path;
-use crate::SqlError;
 use crate::privileges::Privileges;
 use crate::statement::CopyFile;
+use crate::{CopyFormat, SqlError};
 
 const ROW_GROUP_BYTES_MAX: usize = 32 << 20;
 
@@ -36,14 +37,19 @@ pub struct ParquetEncoder {
 /// A file that the user may write.
 pub(crate) struct FileExport {
     place: Place,
-    compression: Compression,
     identity: Identity,
 }
 
 struct Output {
-    encoder: ParquetEncoder,
+    encoder: Encoder,
     file: Box<dyn NewFile>,
     shown: String,
+    rows: usize,
+}
+
+enum Encoder {
+    Parquet(Box<ParquetEncoder>),
+    Lines(CopyLines, Zone),
 }
 
 impl ParquetEncoder {
@@ -100,19 +106,35 @@ impl fmt::Debug for ParquetEncoder {
 impl FileExport {
     pub fn authorize(privileges: &Privileges, file: &CopyFile) -> Result<Self, SqlError> {
         let place = Place::authorize(privileges, &file.path, file.connection.as_deref(), Access::Write)?;
-        Ok(Self { place, compression: file.compression, identity: privileges.identity.clone() })
+        Ok(Self { place, identity: privileges.identity.clone() })
     }
 
     /// Returns the number of rows. If the rows end with an error, an earlier file with the path is unchanged.
-    pub async fn write(self, mut rows: SendableRecordBatchStream) -> Result<usize, SqlError> {
-        let Self { place, compression, identity } = self;
-        let (encoder, shown) = (ParquetEncoder::new(&rows.schema(), compression)?, place.shown(&place.path));
+    pub async fn write(
+        self,
+        mut rows: SendableRecordBatchStream,
+        format: &CopyFormat,
+        zone: Zone,
+    ) -> Result<usize, SqlError> {
+        let Self { place, identity } = self;
+        let schema = rows.schema();
+        let encoder = match format {
+            CopyFormat::Parquet(compression) => Encoder::Parquet(Box::new(ParquetEncoder::new(&schema, *compression)?)),
+            CopyFormat::Lines(lines) => Encoder::Lines(lines.clone(), zone),
+            CopyFormat::Binary => {
+                return Err(SqlError::unsupported("the server writes no files in the binary format")
+                    .with_hint("use the format parquet, csv or text, or \\copy in psql"));
+            }
+        };
+
+        let shown = place.shown(&place.path);
         // An erasure does not reach the file, so the audit topic tells an administrator where the copies are.
         identity.audit_change("copy_to_file", Resource::sink(&shown), None);
 
         let mut output = in_background(move || {
             let file = with_path("write", &shown, || Ok(place.store.create(&place.path)?))?;
-            Ok(Output { encoder, file, shown })
+            let mut output = Output { encoder, file, shown, rows: 0 };
+            output.begin(&schema).map(|()| output)
         })
         .await?;
         while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
@@ -123,18 +145,48 @@ impl FileExport {
 }
 
 impl Output {
+    fn begin(&mut self, schema: &SchemaRef) -> Result<(), SqlError> {
+        let Encoder::Lines(format, _) = &self.encoder else { return Ok(()) };
+        let Some(mut header) = format.header_line(schema) else { return Ok(()) };
+        header.extend_from_slice(b"\n");
+        self.write(&header)
+    }
+
     fn push(&mut self, rows: &RecordBatch) -> Result<(), SqlError> {
-        let bytes = self.encoder.push(rows)?;
-        with_path("write", &self.shown, || Ok(self.file.write(&bytes)?))
+        let bytes = match &mut self.encoder {
+            Encoder::Parquet(encoder) => encoder.push(rows)?,
+            Encoder::Lines(format, zone) => lines_of(rows, format, *zone).map_err(unwritable)?,
+        };
+        self.rows += rows.num_rows();
+        self.write(&bytes)
     }
 
     fn publish(mut self) -> Result<usize, SqlError> {
-        let bytes = self.encoder.finish()?;
-        with_path("write", &self.shown, || Ok(self.file.write(&bytes).and_then(|()| self.file.publish())?))?;
-        Ok(self.encoder.rows())
+        if let Encoder::Parquet(encoder) = &mut self.encoder {
+            let footer = encoder.finish()?;
+            self.write(&footer)?;
+        }
+        with_path("write", &self.shown, || Ok(self.file.publish()?))?;
+        Ok(self.rows)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), SqlError> {
+        with_path("write", &self.shown, || Ok(self.file.write(bytes)?))
     }
 }
 
+fn lines_of(rows: &RecordBatch, format: &CopyLines, zone: Zone) -> Result<Vec<u8>, EncodeError> {
+    let columns = rows.schema_ref().fields().iter().zip(rows.columns());
+    let columns = columns.map(|(field, array)| Cells::of(field, array)).collect::<Result<Vec<_>, _>>()?;
+
+    let mut bytes = Vec::new();
+    for row in 0..rows.num_rows() {
+        bytes.extend_from_slice(&format.line(&columns, row, zone)?);
+        bytes.push(b'\n');
+    }
+    Ok(bytes)
+}
+
 fn unwritable(cause: impl Display) -> SqlError {
-    SqlError::new(sqlstate::DATA_EXCEPTION, format!("cannot write the result as Parquet: {cause}"))
+    SqlError::new(sqlstate::DATA_EXCEPTION, format!("cannot write the result to a file: {cause}"))
 }

@@ -23,12 +23,11 @@ pub(crate) struct CopyOut {
     pub file: Option<CopyFile>,
 }
 
-/// A Parquet file on the server or in a bucket.
+/// A file on the server or in a bucket.
 #[derive(Debug)]
 pub(crate) struct CopyFile {
     pub path: String,
     pub connection: Option<String>,
-    pub compression: Compression,
 }
 
 /// The options that are not used yet.
@@ -75,19 +74,13 @@ fn copy_out(query: QueryStatement, mut words: TokenCursor<'_>) -> Result<Kind, S
         return Ok(Kind::Copy(CopyOut { query, format: Options::parse(words)?.into_format()?, file: None }));
     }
 
-    let path = words.string().map_err(|error| error.with_hint("write STDOUT, or the path of a Parquet file"))?;
+    let path = words.string().map_err(|error| error.with_hint("write STDOUT, or the path of a file"))?;
     let mut options = Options::parse(words)?;
     let connection = options.0.remove("connection");
-    if path.ends_with(".parquet") {
-        options.0.entry("format".to_owned()).or_insert_with(|| "parquet".to_owned());
+    if let Some((_, extension @ ("parquet" | "csv"))) = path.rsplit_once('.') {
+        options.0.entry("format".to_owned()).or_insert_with(|| extension.to_owned());
     }
-
-    let format = options.into_format()?;
-    let CopyFormat::Parquet(compression) = format else {
-        return Err(SqlError::unsupported("the server writes only Parquet files")
-            .with_hint("add (FORMAT parquet); for other formats, use \\copy in psql"));
-    };
-    Ok(Kind::Copy(CopyOut { query, format, file: Some(CopyFile { path, connection, compression }) }))
+    Ok(Kind::Copy(CopyOut { query, format: options.into_format()?, file: Some(CopyFile { path, connection }) }))
 }
 
 impl Options {

@@ -164,7 +164,7 @@ async fn nothing_that_is_stored_or_maintained_reads_files() {
         ("SELECT * FROM read_csv($1)", "22023"),
         ("SELECT * FROM read_csv(current_user)", "22023"),
         ("SELECT * FROM read_parquet('a.csv', header => true)", "22023"),
-        ("COPY t TO 'a.csv' (FORMAT csv)", "0A000"),
+        ("COPY t TO 'a.bin' (FORMAT binary)", "0A000"),
         ("COPY t FROM STDIN (FORMAT parquet)", "0A000"),
     ] {
         assert_eq!(lake.client.error(statement).await.sqlstate, sqlstate, "{statement}");

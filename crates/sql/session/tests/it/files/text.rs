@@ -30,6 +30,17 @@ async fn csv_gets_the_types_of_its_values_or_those_of_the_call() {
 }
 
 #[tokio::test]
+async fn a_result_is_written_as_csv_in_the_time_zone_of_the_session() {
+    let mut lake = Lake::start().await;
+    lake.client.done("SET TIME ZONE 'Europe/Berlin'").await;
+    let query = "SELECT 'a;\n\"b' AS note, NULL::int AS n, '2026-01-31 12:00Z'::timestamptz AS moment";
+    lake.client.done(&format!("COPY ({query}) TO 'a.csv' (HEADER, DELIMITER ';')")).await;
+
+    let rows = lake.client.rows("SELECT note, n, moment FROM read_csv('a.csv', all_varchar => true)").await;
+    assert_eq!(rows, ["a;\n\"b|NULL|2026-01-31 13:00:00+01"]);
+}
+
+#[tokio::test]
 async fn json_keeps_its_digits_and_its_nested_values() {
     let mut lake = Lake::start().await;
     let first = r#"{"id": 1, "Amount": 12345678901234567890.10, "more": {"a": [1, "x\"", {}], "b": null}}"#;
