@@ -45,6 +45,8 @@ class Target(Adapter):
     unsupported = ()
     # The rows of values.EXTREMES that it parks. All others must arrive unchanged.
     parks = ()
+    # Whether its commits survive a kill of the server.
+    is_durable = True
     # After this many kills of the server, only Daybook is killed. If it is set, the short form kills the server only once.
     kills_max = None
 

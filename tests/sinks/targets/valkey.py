@@ -16,6 +16,7 @@ RIGHTS = "~app:* ~daybook:sink:* +evalsha +script|load +cluster|slots +select +s
 
 class Valkey(Target):
     name, kind, verifies = "valkey", "VALKEY", True
+    is_durable = False
     package, format, size = "valkey-server=9.1", "json", 1
 
     def __init__(self, *arguments):

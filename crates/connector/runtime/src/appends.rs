@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use arrow::array::{BooleanArray, RecordBatch};
+use arrow::array::BooleanArray;
 use arrow::compute::{concat_batches, filter_record_batch};
 use daybook_shards::{Cut, ShardClient};
 use daybook_sink::SinkState;
-use daybook_sink_target::{Origin, RefusedRow, SinkBatch, TargetError};
+use daybook_sink_target::{Origin, RefusedRow, TargetError};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use daybook_view::{RecordQuery, RecordRows};
 
@@ -125,7 +125,7 @@ impl Appends {
         }
 
         let rows = concat_batches(self.writer.connection.tables[0].keys.schema(), &parts)?;
-        self.send(&rows, &origins, cut.lsn, false).await?;
+        self.writer.append(&rows, &origins, cut.lsn, false).await?;
         Ok((!parts.is_empty(), passed < ends.len()))
     }
 
@@ -198,7 +198,7 @@ impl Appends {
         let mut origins = origins_of(partition, &found.offsets);
         let rows = filter_record_batch(&found.rows, &BooleanArray::from(Vec::from_iter(origins.iter().map(is_due))))?;
         origins.retain(is_due);
-        self.send(&rows, &origins, lsn, true).await.map(|()| true)
+        self.writer.append(&rows, &origins, lsn, true).await.map(|()| true)
     }
 
     /// Records that were removed before they were read count as a failure, so that they are not lost silently.
@@ -232,33 +232,6 @@ impl Appends {
             found.failures.insert(from, (place(partition, from), reason));
         }
         Ok(found)
-    }
-
-    async fn send(&mut self, rows: &RecordBatch, origins: &[Origin], lsn: Lsn, is_retry: bool) -> Result<(), Fault> {
-        let rows_max = self.writer.batch_rows_max();
-        // The rows that are parked when a retry begins are later than those of the retry.
-        let ignored = if is_retry { self.writer.parking.blocked_keys() } else { Default::default() };
-
-        for (number, origins) in origins.chunks(rows_max).enumerate() {
-            let batch = self.writer.batch(rows.slice(number * rows_max, origins.len()), lsn);
-            let batch = SinkBatch { origins: origins.to_vec(), ..batch };
-
-            let blocked = &self.writer.parking.blocked_keys() - &ignored;
-            let keys = if blocked.is_empty() { vec![None; origins.len()] } else { self.writer.order_keys(&batch)? };
-            let (waiting, chosen): (Vec<_>, Vec<_>) =
-                (0..origins.len()).partition(|row| keys[*row].is_some_and(|key| blocked.contains(&key)));
-            self.writer
-                .write(
-                    0,
-                    &batch,
-                    &chosen,
-                    waiting.into_iter().map(|row| (row, RefusedRow::WAITING.to_owned())).collect(),
-                )
-                .await?;
-            // The next batch must know which keys are parked.
-            self.writer.flush().await?;
-        }
-        Ok(())
     }
 
     fn park(&mut self, origin: Origin, lsn: Lsn, shown: String, reason: String) -> Result<(), Fault> {

@@ -157,7 +157,7 @@ impl Sinks {
             .sinks()
             .filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
 
-        if others.any(|other| mode == SinkMode::Upsert || !views.views_of_sink(other).is_empty())
+        if others.any(|other| mode == SinkMode::Upsert || !Views::appends(other, &definitions))
             || views.all().iter().any(|view| view.status().topic.as_deref() == sink.written_topic())
         {
             return Err(SqlError::invalid_parameter("another sink or a view already writes to this topic")
@@ -216,7 +216,7 @@ impl SinkControl for Sinks {
 
     async fn verify(&self, name: &str, repairs: bool) -> Result<Verification, SqlError> {
         let sink = self.definition(name)?.sink()?.clone();
-        if !sink.input.has_several_tables() && self.0.environment.views.views_of_sink(&sink).is_empty() {
+        if Views::appends(&sink, &self.0.environment.views.definitions()) {
             return Err(SqlError::unsupported(format!("sink \"{name}\" appends, and only upserts can be verified")));
         }
 

@@ -1,7 +1,7 @@
 //! Runs sinks on the leader: feeds, positions, retries, parking, verification and status (decisions 93 to 95, and 198).
 //!
-//! The supervisor starts a `runner` for each sink, which connects again after every fault. During one connection, `upserts`
-//! or `appends` reads the input, and `writer` keeps the target and the log in step. The changelog of a view is such a
+//! The supervisor starts a `runner` for each sink, which connects again after every fault. During one connection, `upserts`,
+//! `appends` or `batches` reads the input, and `writer` keeps the target and the log in step. The changelog of a view is such a
 //! sink, except that `view_changelog` keeps its position in its topic (decision 182).
 //!
 //! Invariants: a row is sent only after the log durably says that rows of its LSN may be in the target. A refused row is in
@@ -12,6 +12,7 @@
 //! is input: it is checked first, and a wrong report is an error.
 
 mod appends;
+mod batches;
 mod control;
 mod copies;
 mod fault;

@@ -1,6 +1,6 @@
 //! The parked rows of a running sink.
 //!
-//! An upsert is parked as its key and an append as its offset, so a retry reads the row again, whatever its size and its
+//! An upsert is parked as its key and a record as its offset, so a retry reads the row again, whatever its size and its
 //! columns are by then. A row that is sent again stays in the log until that write is committed.
 //!
 //! A refused row is sent again without a request, after pauses that double. All pauses end at multiples of their length, so
@@ -41,6 +41,8 @@ pub(crate) enum RowId {
     Append(Origin),
     /// An upsert of a sink with several tables, with the id of its table.
     TableUpsert(String, RowKey),
+    /// An append of a growing result, with all its values, because it cannot be read again.
+    Computed(Origin, RowKey),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -87,7 +89,7 @@ impl RowId {
         match self {
             Self::Upsert(key) => Some((ONLY_TABLE, key)),
             Self::TableUpsert(table, key) => Some((table, key)),
-            Self::Append(_) => None,
+            Self::Append(_) | Self::Computed(..) => None,
         }
     }
 
@@ -119,11 +121,15 @@ impl Parked {
     }
 
     pub fn origin(&self) -> Option<Origin> {
-        if let RowId::Append(origin) = self.row { Some(origin) } else { None }
+        if let RowId::Append(origin) | RowId::Computed(origin, _) = self.row { Some(origin) } else { None }
     }
 
     fn bytes(&self) -> usize {
-        self.shown.len() + self.reason.len() + self.row.as_upsert().map_or(0, |(_, key)| key.len())
+        let id_bytes = match &self.row {
+            RowId::Upsert(values) | RowId::TableUpsert(_, values) | RowId::Computed(_, values) => values.len(),
+            RowId::Append(_) => 0,
+        };
+        self.shown.len() + self.reason.len() + id_bytes
     }
 }
 

@@ -8,7 +8,7 @@ use daybook_shards::{Definition, DefinitionKind, ShardClient, StoredSink};
 use daybook_sink::{SinkOptions, SinkState, WrittenPlaces, without_credentials};
 use daybook_sink_target::{Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TimestampMs};
-use daybook_view::SinkPlan;
+use daybook_view::{MarkedBatch, MarkedInput, SinkPlan};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,12 @@ pub(crate) struct Progress {
     /// For upserts, the tables whose progress differs from that in the report.
     #[serde(skip_serializing_if = "ProgressOfTables::is_empty")]
     pub tables: ProgressOfTables,
+    /// For a growing result, the last batch that was announced. Views read this field and the next by their names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<MarkedBatch>,
+    /// The input at the marks that are in use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<MarkedInput>,
     pub committed_at: TimestampMs,
     /// The target has no row from after this LSN.
     pub sent: Lsn,

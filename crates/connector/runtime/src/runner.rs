@@ -26,7 +26,7 @@ use crate::table_progress::{ONLY_TABLE, StoredTables};
 use crate::topic_target::TopicTarget;
 use crate::upserts::VerifyRequest;
 use crate::writer::{ClaimedTable, Connection};
-use crate::{appends, upserts};
+use crate::{appends, batches, upserts};
 
 /// How often a sink checks whether the copies of its tables have ended.
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
@@ -239,6 +239,9 @@ impl Runner {
         let tables = StoredTables::read(&stored)?;
 
         for plan in plans {
+            if let SinkFeed::Growing(input) = &plan.feed {
+                batches::check_view(input, shard.applied()).await?;
+            }
             let can_wait = tables.can_wait(id_of(plan));
             let SinkFeed::View(view) = &plan.feed else { continue };
 
@@ -307,6 +310,7 @@ impl Runner {
         for plan in plans {
             match (plan.feed, &plan.topics[..]) {
                 (SinkFeed::View(view), _) => views.push(*view),
+                (SinkFeed::Growing(input), _) => return batches::run(connection, *input).await,
                 (SinkFeed::Records(query), [topic]) => return appends::run(connection, *topic, query).await,
                 _ => {
                     let problem = "its input now needs stored state; drop the sink and create it again";
@@ -319,6 +323,8 @@ impl Runner {
 
     /// Makes retention wait for a sink of appends that has never reached its target. After that, each
     /// position that the sink stores names the records that it still needs.
+    ///
+    /// A growing result gets its first mark instead, so that a restore can tell which rows it had.
     async fn hold_records(&self) -> Result<(), Fault> {
         let stored = self.log.stored();
         if !stored.progress.is_empty() || self.sink.input.has_several_tables() {
@@ -326,15 +332,17 @@ impl Runner {
         }
 
         let plan = self.environment.plan(&self.sink)?;
-        let (SinkFeed::Records(_), &[topic]) = (&plan.feed, &plan.topics[..]) else { return Ok(()) };
-        let needed = Some(NeededRecords { topic, from: Vec::new() });
-        if stored.needed == needed {
-            return Ok(());
-        }
+        let change = match (&plan.feed, &plan.topics[..]) {
+            (SinkFeed::Records(_), &[topic]) if stored.needed.as_ref().is_none_or(|needed| needed.topic != topic) => {
+                let needed = Some(NeededRecords { topic, from: Vec::new() });
+                SinkChange::Advance { epoch: stored.epoch, progress: stored.progress, needed, parked: Vec::new() }
+            }
+            (SinkFeed::Growing(_), _) if stored.mark.is_none() => SinkChange::Mark { epoch: stored.epoch },
+            _ => return Ok(()),
+        };
 
         // The log takes progress only from a sink that it knows.
         self.log.report(SinkState::Starting, None).await?;
-        let change = SinkChange::Advance { epoch: stored.epoch, progress: stored.progress, needed, parked: Vec::new() };
         self.log.update(change).await.map(drop)
     }
 

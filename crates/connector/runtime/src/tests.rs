@@ -1,8 +1,10 @@
 mod appends;
+mod batches;
 mod changelogs;
 mod dropping;
 mod erasure;
 mod faults;
+mod finality;
 mod harness;
 mod membership;
 mod memory_target;

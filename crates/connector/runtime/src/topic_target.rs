@@ -133,6 +133,7 @@ async fn create(shard: &ShardClient, spec: &TargetSpec) -> Result<(), Fault> {
 fn derived_from(shard: &ShardClient, plan: &SinkPlan) -> DerivedFrom {
     let (mut from, derivation) = match &plan.feed {
         SinkFeed::View(keyed) => (keyed.view.derived_from(Derivation::Rows), Derivation::Rows),
+        SinkFeed::Growing(input) => (input.view.derived_from(Derivation::Copy), Derivation::Copy),
         _ => (DerivedFrom::default(), Derivation::Copy),
     };
 

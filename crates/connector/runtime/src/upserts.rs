@@ -242,7 +242,10 @@ fn basis_of(view: &KeyedView, connection: &Connection) -> Basis {
 }
 
 /// Repeats `read` until `view` has reached what it needs.
-async fn when_readable<T>(view: &ViewHandle, mut read: impl FnMut() -> Result<T, SnapshotError>) -> Result<T, Fault> {
+pub(crate) async fn when_readable<T>(
+    view: &ViewHandle,
+    mut read: impl FnMut() -> Result<T, SnapshotError>,
+) -> Result<T, Fault> {
     let mut progress: Option<watch::Receiver<Lsn>> = None;
     loop {
         match (read(), &mut progress) {

@@ -68,7 +68,7 @@ impl ViewChangelog {
                 self.stored.lock().report = report;
             }
             SinkChange::Append { batches, .. } => append(shard, batches)?,
-            SinkChange::Flush | SinkChange::Retry { .. } | SinkChange::Skip { .. } => {}
+            SinkChange::Flush | SinkChange::Mark { .. } | SinkChange::Retry { .. } | SinkChange::Skip { .. } => {}
         }
         Ok(self.stored.lock().epoch.into())
     }

@@ -3,6 +3,7 @@
 //! In a busy sink, one entry both confirms a commit and announces the next write.
 
 mod resume;
+mod resume_batches;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use daybook_lifecycle::{Connectors, DefinitionVersions};
 use daybook_shards::Definitions;
 use daybook_sink::{SinkOptions, SinkState};
 use daybook_sink_target::{
-    Epoch, RefusedRow, RefusedRows, SinkBatch, SinkPosition, TargetError, TargetGroup, WriteVersion,
+    Epoch, Origin, RefusedRow, RefusedRows, SinkBatch, SinkPosition, TargetError, TargetGroup, WriteVersion,
 };
 use daybook_types::{Lsn, Offset, TopicId};
 use daybook_view::{FollowUps, RowKeys};
@@ -66,8 +67,7 @@ pub(crate) struct Writer {
     pub parking: Parking,
     /// How far the input was written or parked.
     pub position: SinkPosition,
-    /// The input of appends.
-    topic: Option<TopicId>,
+    input: Input,
     /// What the log has.
     saved: Progress,
     version: WriteVersion,
@@ -78,6 +78,14 @@ pub(crate) struct Writer {
     /// The definitions that were last found to have the versions of this run.
     checked_definitions: Option<Arc<Definitions>>,
     reported: (SinkState, Option<String>),
+}
+
+/// What the sink sends.
+enum Input {
+    Upserts,
+    Records(TopicId),
+    /// The rows of a growing result. This encodes all their columns.
+    Rows(RowKeys),
 }
 
 /// The writes since the last commit.
@@ -182,6 +190,39 @@ impl Writer {
         self.park(table, batch, refused)
     }
 
+    /// Writes appends in their order. A row is parked instead if an earlier row with its key is.
+    pub async fn append(
+        &mut self,
+        rows: &RecordBatch,
+        origins: &[Origin],
+        lsn: Lsn,
+        is_retry: bool,
+    ) -> Result<(), Fault> {
+        let rows_max = self.batch_rows_max();
+        // The rows that are parked when a retry begins are later than those of the retry.
+        let ignored = if is_retry { self.parking.blocked_keys() } else { Default::default() };
+
+        for (number, origins) in origins.chunks(rows_max).enumerate() {
+            let batch = self.batch(rows.slice(number * rows_max, origins.len()), lsn);
+            let batch = SinkBatch { origins: origins.to_vec(), ..batch };
+
+            let blocked = &self.parking.blocked_keys() - &ignored;
+            let keys = if blocked.is_empty() { vec![None; origins.len()] } else { self.order_keys(&batch)? };
+            let (waiting, chosen): (Vec<_>, Vec<_>) =
+                (0..origins.len()).partition(|row| keys[*row].is_some_and(|key| blocked.contains(&key)));
+            self.write(
+                0,
+                &batch,
+                &chosen,
+                waiting.into_iter().map(|row| (row, RefusedRow::WAITING.to_owned())).collect(),
+            )
+            .await?;
+            // The next batch must know which keys are parked.
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
     /// Waits until the target has written or refused all rows.
     pub async fn flush(&mut self) -> Result<(), Fault> {
         if self.uncommitted.is_none() {
@@ -273,16 +314,18 @@ impl Writer {
     }
 
     fn row_ids(&self, table: usize, batch: &SinkBatch) -> Result<Vec<RowId>, Fault> {
-        if self.topic.is_some() {
-            return Ok(batch.origins.iter().copied().map(RowId::Append).collect());
-        }
         let ClaimedTable { id, keys, .. } = &self.connection.tables[table];
-        Ok(keys.of(&batch.rows)?.into_iter().map(|key| RowId::upsert(id, key)).collect())
+        let origins = batch.origins.iter().copied();
+        Ok(match &self.input {
+            Input::Upserts => keys.of(&batch.rows)?.into_iter().map(|key| RowId::upsert(id, key)).collect(),
+            Input::Records(_) => origins.map(RowId::Append).collect(),
+            Input::Rows(all) => origins.zip(all.of(&batch.rows)?).map(|(at, row)| RowId::Computed(at, row)).collect(),
+        })
     }
 
     /// For each row, a hash of its key if it is an append and has one.
-    pub fn order_keys(&self, batch: &SinkBatch) -> Result<Vec<Option<u128>>, Fault> {
-        if self.topic.is_none() {
+    fn order_keys(&self, batch: &SinkBatch) -> Result<Vec<Option<u128>>, Fault> {
+        if self.input.is_upserts() {
             return Ok(vec![None; batch.deletes.len()]);
         }
 
@@ -347,14 +390,14 @@ impl Writer {
 
         let position_of = |table: &usize| {
             let load = writes.loads.get(table).unwrap_or(&self.tables.get(&self.connection.tables[*table].id).load);
-            let is_loading = self.topic.is_none() && *load != LoadState::Complete;
+            let is_loading = self.input.is_upserts() && *load != LoadState::Complete;
             (*table, SinkPosition { parked: self.parking.appends(), is_loading, ..self.position.clone() })
         };
         let positions = Vec::from_iter(writes.tables.iter().map(position_of));
         self.connection.target.commit(&positions).await?;
 
         self.progress.rows_written += writes.rows;
-        for table in writes.tables.into_iter().filter(|_| self.topic.is_none()) {
+        for table in writes.tables.into_iter().filter(|_| self.input.is_upserts()) {
             let stored = self.tables.change(&self.connection.tables[table].id);
             stored.version = self.position.version;
             stored.lsn = self.position.lsn;
@@ -408,7 +451,7 @@ impl Writer {
     }
 
     fn needed(&self) -> Option<NeededRecords> {
-        let topic = self.topic?;
+        let Input::Records(topic) = self.input else { return None };
         let mut from = Vec::from_iter(self.progress.committed.as_ref()?.offsets.iter().copied().map(Offset));
         for origin in self.parking.origins() {
             if let Some(first) = from.get_mut(origin.partition.0 as usize) {
@@ -455,6 +498,12 @@ impl Writer {
 
     fn commit_time(&self) -> Option<Instant> {
         self.uncommitted.as_ref().map(|writes| writes.since + self.connection.target.commit_interval())
+    }
+}
+
+impl Input {
+    fn is_upserts(&self) -> bool {
+        matches!(self, Self::Upserts)
     }
 }
 

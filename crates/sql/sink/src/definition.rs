@@ -280,6 +280,11 @@ impl SinkDefinition {
         matches!(self.mode, Some(SinkMode::Upsert | SinkMode::Changelog))
     }
 
+    /// Whether its mode excludes upserts.
+    pub fn requires_appends(&self) -> bool {
+        self.mode == Some(SinkMode::Append)
+    }
+
     /// The topic of this cluster that the sink writes.
     pub fn written_topic(&self) -> Option<&str> {
         (self.kind == "topic").then(|| self.options.get("topic").map_or(self.first_name(), String::as_str))

@@ -113,6 +113,7 @@ impl Draft {
     pub fn finish(&mut self) -> Result<(), DraftError> {
         self.pass_dependents(true)?;
         self.update_dependents()?;
+        self.refuse_changed_appends()?;
         self.refuse_incomplete_replacements()?;
         self.refuse_ended_exclusions()?;
         self.refuse_lost_names()
@@ -237,6 +238,13 @@ impl Draft {
         let planner = self.planner();
         let running = planner.running_shape(binding)?;
         let compiled = planner.plan(binding).ok()?;
+
+        // The view has deleted its state for the final rows of such an input, and the replacement can have other ones.
+        let mut relied_on = compiled.views.iter().filter(|input| input.is_relied_on);
+        if relied_on.any(|input| binding.inputs.get(&input.name).is_some_and(|own| self.redefined.contains(&own.name)))
+        {
+            return None;
+        }
 
         let shape = compiled.shape().ok().filter(|shape| shape.has_same_state(running))?;
         Some((compiled, shape))

@@ -17,6 +17,7 @@ use crate::error::SnapshotError;
 use crate::failing_rows::{FailingRow, LISTED_MAX};
 use crate::index::IndexKey;
 use crate::links::Role;
+use crate::outbox::Outbox;
 use crate::rejected::{RejectedRecord, RejectedSummary};
 use crate::shared::{Shared, Stop};
 use crate::snapshot::Snapshot;
@@ -204,7 +205,7 @@ impl ViewHandle {
         let (oldest, rows, memory_bytes) = match &*shared.kept.read() {
             Some(kept) => (
                 kept.window.oldest().max(shared.named_since()),
-                kept.result.count(),
+                kept.outbox.as_ref().map_or(kept.result.count(), Outbox::count),
                 (kept.result.bytes() + kept.window.memory_bytes() + kept.chunks.memory_bytes()) as u64,
             ),
             None => (Lsn(0), 0, 0),

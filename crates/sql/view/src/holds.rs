@@ -12,6 +12,7 @@ use serde::Deserialize;
 
 use crate::ViewHandle;
 use crate::change_history::{Change, Piece};
+use crate::marks::{MarkedBatch, MarkedInput};
 use crate::runner::RunError;
 use crate::shared::Shared;
 
@@ -35,18 +36,20 @@ pub struct HeldBytes {
     pub is_lost: bool,
 }
 
-/// The part of the stored progress of a sink that determines its hold.
+/// The part of the stored progress of a sink that determines its hold, or its marks.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct SinkProgress {
-    committed: Option<SinkCommit>,
+pub(crate) struct SinkProgress {
+    pub committed: Option<SinkCommit>,
     partial: Option<SinkCommit>,
     sent: Lsn,
+    pub batch: Option<MarkedBatch>,
+    pub inputs: Vec<MarkedInput>,
 }
 
 #[derive(Deserialize)]
-struct SinkCommit {
-    lsn: Lsn,
+pub(crate) struct SinkCommit {
+    pub lsn: Lsn,
 }
 
 /// An id for a new uninterrupted sequence of changes. It is never 0.
@@ -157,7 +160,7 @@ impl Shared {
             }
 
             let stored = serde_json::from_slice(&self.shard.sink(sink.clone()).progress);
-            let SinkProgress { committed, partial, sent } = stored.unwrap_or_default();
+            let SinkProgress { committed, partial, sent, .. } = stored.unwrap_or_default();
             // A load sends the changes after its start, and need not commit before its end.
             let lsn = committed.or(partial).map(|commit| commit.lsn).or(known.get(sink).copied()).unwrap_or(sent);
             (sink.clone(), lsn)

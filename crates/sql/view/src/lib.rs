@@ -28,10 +28,12 @@ mod inputs;
 mod links;
 mod live;
 mod log_chunks;
+mod marks;
 mod memory_budget;
 mod names;
 mod options;
 mod other_members;
+mod outbox;
 mod owner_check;
 mod planner;
 mod pool;
@@ -75,18 +77,21 @@ pub use holds::HeldBytes;
 pub use index::{FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, comparable_form};
 pub use inputs::ViewInputs;
 pub use log_chunks::LogChunks;
+pub use marks::{MarkedBatch, MarkedInput};
 pub use options::ViewOptions;
 pub use other_members::OtherMembers;
+pub use outbox::{BatchCursor, RowsDigest};
 pub use owner_check::{OwnerCheck, OwnerVerdict};
 pub use rejected::{RejectedRecord, RejectedSummary};
 pub use retain::Retain;
 pub use retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
 pub use sink_input::{
-    ChangedKeys, KeyRows, KeyedView, LaterKeys, RecordQuery, RecordRows, RowKey, RowKeys, SinkFeed, SinkPlan,
+    ChangedKeys, GrowingView, KeyRows, KeyedView, LaterKeys, NextBatch, RecordQuery, RecordRows, RowKey, RowKeys,
+    SinkFeed, SinkPlan,
 };
 pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
-pub use subscription::{Subscription, SubscriptionEvent};
+pub use subscription::{RowSelection, SelectedRows, Subscription, SubscriptionEvent};
 pub use table::{RowVersions, TableHandle, VERSION_COLUMNS};
 pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, StoredMatches, Views, required_columns};
 

@@ -23,11 +23,13 @@ use crate::failure_history::FailureHistory;
 use crate::holds::{Hold, Holders};
 use crate::index::Indexes;
 use crate::links::Links;
+use crate::outbox::Outbox;
 use crate::owner_check::OwnerCheckSlot;
 use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::status::ViewState;
+use crate::subscription::Router;
 use crate::table::StoredTable;
 use crate::wake_ups::Interest;
 
@@ -59,6 +61,7 @@ pub(crate) struct Shared {
     /// Its hold on the changes of the tables and views that it reads.
     pub hold: Arc<Hold>,
     pub holders: Mutex<Holders>,
+    pub router: Router,
     /// Whether a caller is waiting for a checkpoint.
     pub wants_checkpoint: AtomicBool,
     /// Whether a verification has found wrong rows. It is reset when they are no longer readable.
@@ -100,6 +103,8 @@ pub(crate) struct Published {
     pub tables: Tables,
     pub codec: Arc<RowCodec>,
     pub result: ResultRows,
+    /// Takes all rows instead of `result` if the view belongs to a sink that appends.
+    pub outbox: Option<Outbox>,
     pub indexes: Indexes,
     pub chunks: Arc<RelationChunks>,
     pub window: Window,

@@ -1,6 +1,8 @@
-//! What a sink reads: the keys of a materialized view or a stored table, or a query without state over records (decision 95).
+//! What a sink reads: the keys of a materialized view or a stored table, a query without state over records (decision 95), or
+//! the new rows of a result that only grows (decision 205).
 
 mod description;
+mod growing_view;
 mod keyed_view;
 mod keys;
 mod record_query;
@@ -11,11 +13,12 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_command::{AlterDefinition, ChangeDefinitions};
 use daybook_query::{SqlError, StoredQuery};
 use daybook_shards::DefinitionKind;
-use daybook_sink::{SinkDefinition, SinkInput, SinkMode, TableDescription};
+use daybook_sink::{SinkDefinition, SinkInput, TableDescription, sink_of_view};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
+pub use self::growing_view::{GrowingView, NextBatch};
 pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
@@ -36,6 +39,8 @@ pub struct SinkPlan {
 /// Where the rows of a sink come from.
 pub enum SinkFeed {
     View(Box<KeyedView>),
+    /// The sink's own view of a result that only grows.
+    Growing(Box<GrowingView>),
     /// A materialized view with this query, which must be created with the sink.
     NewView(String),
     /// The records of the only topic, as they are or through a query.
@@ -47,6 +52,8 @@ impl Views {
     pub fn plan_sink(&self, sink: &SinkDefinition, select: String) -> Result<SinkPlan, SqlError> {
         let planner = self.planner(self.definitions());
         let stored = view_of(sink, &planner.definitions).and_then(|name| planner.definitions.get(&name));
+        // Appends need their own view, also if they name a materialized view.
+        let stored = stored.filter(|stored| !sink.requires_appends() || stored.name == sink.view_name());
         // A leader of release 0.1 needs a view for a table too.
         let mut plan = match stored.filter(|stored| !stored.is_stored_table() || planner.reads_stored_tables) {
             Some(stored) => self.plan_stored_rows(sink, stored, &planner)?,
@@ -94,6 +101,12 @@ impl Views {
             SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         })?;
 
+        if sink.requires_appends() {
+            let keys = append_keys(sink, &shape)?;
+            let feed = SinkFeed::Growing(Box::new(GrowingView::new(self, view, &shape)?));
+            return Ok(SinkPlan { table: TableDescription::default(), keys, topics: self.topics_of(&shape)?, feed });
+        }
+
         // A table keeps running, with its earlier schema, if only the labels of an enum change.
         let keys = upsert_keys(sink, &shape, if view.is_table() { &view.shared.schema } else { &shape.schema })?;
         let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone())?));
@@ -106,7 +119,10 @@ impl Views {
         let topics = self.topics_of(&shape)?;
         let table = TableDescription::default();
         let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| !sink.requires_upserts()) else {
-            let keys = upsert_keys(sink, &shape, &shape.schema)?;
+            let keys = match sink.requires_appends() {
+                true => append_keys(sink, &shape)?,
+                false => upsert_keys(sink, &shape, &shape.schema)?,
+            };
             return Ok(SinkPlan { table, keys, topics, feed: SinkFeed::NewView(select) });
         };
 
@@ -114,8 +130,11 @@ impl Views {
         Ok(SinkPlan { table, keys, topics, feed: SinkFeed::Records(Some(Box::new(query))) })
     }
 
-    /// If a sink has its own view of a relation that has gained columns, the change that builds that view again with them.
+    /// If upserts have their own view of a relation that has gained columns, the change that builds it again with them.
     pub fn add_sink_columns(&self, sink: &SinkDefinition) -> Result<Option<ChangeDefinitions>, DraftError> {
+        if sink.requires_appends() {
+            return Ok(None);
+        }
         let (definitions, name) = (self.definitions(), sink.view_name());
         let (SinkInput::Relation(_), Some(stored), Some(view)) =
             (&sink.input, definitions.get(&name), self.view(&name))
@@ -158,6 +177,11 @@ impl Views {
         !sink.input.has_several_tables() && view_of(sink, definitions).is_none()
     }
 
+    /// Whether `sink` appends rows, and so can never update or delete one.
+    pub fn appends(sink: &SinkDefinition, definitions: &SqlCatalog) -> bool {
+        sink.requires_appends() || Self::reads_records(sink, definitions)
+    }
+
     fn topics_of(&self, shape: &Shape) -> Result<Vec<TopicId>, SqlError> {
         let catalog = self.shard().catalog();
         let topics: Result<Vec<_>, _> = shape.all_inputs.iter().map(|input| input.topics(&catalog)).collect();
@@ -167,13 +191,14 @@ impl Views {
     }
 }
 
-/// The sinks that read the rows of the view or the table `name`.
+/// The sinks that read the rows of the view or the table `name` by their keys.
 pub(crate) fn sinks_of<'d>(
     name: &'d str,
     definitions: &'d SqlCatalog,
 ) -> impl Iterator<Item = (&'d String, &'d SinkDefinition)> {
     let users = definitions.users(name).filter(|user| user.kind == DefinitionKind::Sink);
-    let reads_only_this = move |sink: &SinkDefinition| view_of(sink, definitions).as_deref() == Some(name);
+    let reads_only_this =
+        move |sink: &SinkDefinition| !sink.requires_appends() && view_of(sink, definitions).as_deref() == Some(name);
     let with_one_input = users.filter(move |user| user.sink().is_ok_and(reads_only_this));
     with_one_input.chain(definitions.sinks_with_table(name)).filter_map(|user| Some((&user.name, user.sink().ok()?)))
 }
@@ -204,26 +229,40 @@ pub(crate) fn view_of(sink: &SinkDefinition, definitions: &SqlCatalog) -> Option
     [sink.view_name()].into_iter().chain(named).find(is_stored)
 }
 
+/// The sink's own view, if the sink appends its rows.
+pub(crate) fn outbox_of<'d>(sink: &SinkDefinition, definitions: &'d SqlCatalog) -> Option<&'d Arc<CatalogItem>> {
+    sink.requires_appends().then(|| definitions.get(&sink.view_name()))?
+}
+
+/// The reverse of [`outbox_of`].
+pub(crate) fn sink_of_outbox<'d>(view: &str, definitions: &'d SqlCatalog) -> Option<&'d Arc<CatalogItem>> {
+    definitions.get(sink_of_view(view)?).filter(|sink| sink.sink().is_ok_and(SinkDefinition::requires_appends))
+}
+
 fn described(item: &CatalogItem, schema: &Schema) -> TableDescription {
     let id = format!("{:x}_{:x}", item.id.created.0, item.id.number);
     TableDescription { name: None, id, columns: description::columns_of(item, schema) }
 }
 
-fn upsert_keys(sink: &SinkDefinition, shape: &Shape, schema: &SchemaRef) -> Result<RowKeys, SqlError> {
-    if sink.mode == Some(SinkMode::Append) {
-        return Err(SqlError::unsupported(
-            "mode = 'append' needs a topic, an append-only table, or a query without state over one",
-        )
-        .with_hint("use upserts; or write a changelog topic, and append FROM TOPIC"));
+/// Fails unless the result only grows.
+fn append_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError> {
+    if let Some(cause) = shape.change_cause() {
+        let hint = "for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE; otherwise \
+                    use upserts, or write a changelog topic and append FROM TOPIC";
+        let message = format!("mode = 'append' needs a result that only grows, but {cause}");
+        return Err(SqlError::unsupported(message).with_hint(hint));
     }
+    RowKeys::named(&shape.schema, sink.key.as_deref().unwrap_or_default())
+}
 
+fn upsert_keys(sink: &SinkDefinition, shape: &Shape, schema: &SchemaRef) -> Result<RowKeys, SqlError> {
     let keys = match (&sink.key, &shape.natural_key) {
         (Some(names), _) => RowKeys::named(schema, names),
         (None, Some(columns)) => RowKeys::new(schema, columns.clone()),
         (None, None) if sink.is_changelog() => RowKeys::new(schema, (0..schema.fields().len()).collect()),
         (None, None) if sink.written_topic().is_none() => return RowKeys::of_multiset(schema),
         (None, None) => Err(SqlError::invalid_parameter("no columns are known to identify a row of the sink")
-            .with_hint("name them, as in key = 'shop, id'")),
+            .with_hint("name them, as in key = 'shop, id'; or, if rows are only added, set mode = 'append'")),
     };
     keys.map(|keys| keys.for_changelog(sink.is_changelog()))
 }

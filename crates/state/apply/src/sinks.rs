@@ -46,7 +46,7 @@ impl ShardState {
     /// LSNs and offsets after the current ones will be used a second time.
     pub(crate) fn warn_sinks_of_lost_entries(&self) {
         let catalog = self.derived.catalog();
-        self.derived.sinks.write().note_lost_entries(|topic| {
+        self.derived.sinks.write().note_lost_entries(self.applied, |topic| {
             let ids = catalog.topic_by_id(topic).into_iter().flat_map(|topic| topic.partition_ids());
             ids.filter_map(|id| Some(self.partitions.get(&id)?.cut().end)).collect()
         });

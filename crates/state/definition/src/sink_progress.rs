@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use daybook_codec::{Codec, DecodeError};
+use daybook_codec::{Codec, DecodeError, Trailing};
 use daybook_command::{NeededRecords, SinkChange, SinkRefusal};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,9 @@ pub struct StoredSink {
     pub restored_ends: Option<Vec<Offset>>,
     #[codec(skip)]
     pub parked_count: u64,
+    /// The LSN of the last [`SinkChange::Mark`]. A restore moves it to the last entry that remained.
+    #[codec(with = Trailing)]
+    pub mark: Option<Lsn>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, Codec)]
@@ -91,6 +94,7 @@ impl SinkProgress {
             SinkChange::Append { position, .. } => sink.position = Bytes::copy_from_slice(position),
             SinkChange::Report { report } => sink.report = Bytes::copy_from_slice(report),
             SinkChange::Flush => sink.flush_requested = lsn,
+            SinkChange::Mark { .. } => sink.mark = Some(lsn),
             SinkChange::Retry { id } | SinkChange::Skip { id } => {
                 sink.parked_edited = lsn;
                 let chosen = id.map_or(0..=u64::MAX, |id| id..=id);
@@ -104,13 +108,21 @@ impl SinkProgress {
             }
         }
 
-        let answer = if matches!(change, SinkChange::Claim { .. }) { sink.epoch.into() } else { ids.len() as u64 };
+        let answer = match change {
+            SinkChange::Claim { .. } => sink.epoch.into(),
+            SinkChange::Mark { .. } => lsn.0,
+            _ => ids.len() as u64,
+        };
         self.changed.extend(ids.into_iter().chain([HEAD]).map(|id| (name.to_owned(), id)));
         Ok(answer)
     }
 
     fn check(&self, name: &str, change: &SinkChange) -> Result<(), SinkRefusal> {
-        let (SinkChange::Advance { epoch, .. } | SinkChange::Append { epoch, .. }) = change else { return Ok(()) };
+        let (SinkChange::Advance { epoch, .. } | SinkChange::Append { epoch, .. } | SinkChange::Mark { epoch }) =
+            change
+        else {
+            return Ok(());
+        };
         let (_, rows) = self.sinks.get(name).filter(|(sink, _)| sink.epoch == *epoch).ok_or(SinkRefusal::Fenced)?;
 
         let SinkChange::Advance { parked, .. } = change else { return Ok(()) };
@@ -133,9 +145,12 @@ impl SinkProgress {
         self.sinks.insert(to.to_owned(), (sink, rows));
     }
 
-    /// Records that the targets can contain rows of entries that were lost.
-    pub fn note_lost_entries(&mut self, ends_of: impl Fn(TopicId) -> Vec<Offset>) {
+    /// Records that the targets can contain rows of the entries after `last`, which were lost.
+    pub fn note_lost_entries(&mut self, last: Lsn, ends_of: impl Fn(TopicId) -> Vec<Offset>) {
         for (name, (sink, _)) in &mut self.sinks {
+            if sink.restored_ends.is_none() {
+                sink.mark = sink.mark.map(|_| last);
+            }
             let ends = sink.needed.as_ref().map(|needed| ends_of(needed.topic));
             sink.restored_ends.get_or_insert(ends.unwrap_or_default());
             self.changed.insert((name.clone(), HEAD));

@@ -115,7 +115,11 @@ impl Environment {
         let spec_of = |plan: &SinkPlan| TargetSpec {
             id: sink.id,
             name: sink.first_name().to_owned(),
-            mode: if matches!(plan.feed, SinkFeed::Records(_)) { SinkMode::Append } else { SinkMode::Upsert },
+            mode: if sink.requires_appends() || matches!(plan.feed, SinkFeed::Records(_)) {
+                SinkMode::Append
+            } else {
+                SinkMode::Upsert
+            },
             schema: Arc::clone(plan.keys.schema()),
             key: plan.keys.columns().to_vec(),
             is_records: matches!(plan.feed, SinkFeed::Records(None)),

@@ -73,7 +73,7 @@ async fn sinks_that_cannot_work_are_refused() {
         ("e INTO TOPIC (topic = 'e')", "an input of the sink itself"),
         ("e INTO TOPIC (topic = 'taken')", "already writes"),
         ("(SELECT * FROM e) INTO TOPIC (topic = 'x', mode = 'upsert')", "identify a row"),
-        ("t INTO TOPIC (mode = 'append')", "append-only"),
+        ("t INTO TOPIC (mode = 'append')", "only grows"),
         ("t INTO TOPIC (key = 'x')", "no column \"x\""),
         ("t INTO TOPIC (colour = 'x')", "no option \"colour\""),
         ("t INTO PRINTER (a = 'b')", "not a kind of target"),

@@ -8,7 +8,7 @@ use daybook_sink_target::{Origin, ParkedAppend, SinkPosition, TargetError, Write
 use daybook_types::{Lsn, TopicId};
 use tokio::time::Instant;
 
-use super::{Connection, Requests, Writer};
+use super::{Connection, Input, Requests, Writer};
 use crate::fault::Fault;
 use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{Basis, Progress, from_json};
@@ -19,7 +19,7 @@ impl Writer {
     /// Continues at the offsets that the target has.
     pub async fn resume_appends(connection: Connection, topic: TopicId) -> Result<Self, Fault> {
         let stored = connection.log.stored();
-        let mut writer = Self::new(connection, &stored, Some(topic))?;
+        let mut writer = Self::new(connection, &stored, Input::Records(topic))?;
         let Self { connection, progress, .. } = &mut writer;
 
         let stores_position = connection.target.delivery().stores_position;
@@ -62,7 +62,7 @@ impl Writer {
     pub async fn resume_upserts(connection: Connection, bases: &[Basis]) -> Result<Self, Fault> {
         let stored = connection.log.stored();
         let delivery = connection.target.delivery();
-        let mut writer = Self::new(connection, &stored, None)?;
+        let mut writer = Self::new(connection, &stored, Input::Upserts)?;
         writer.position = writer.progress.last_commit().cloned().unwrap_or_default();
 
         let mut unloaded = Vec::new();
@@ -96,15 +96,15 @@ impl Writer {
         Ok(writer)
     }
 
-    fn new(connection: Connection, stored: &StoredSink, topic: Option<TopicId>) -> Result<Self, Fault> {
+    pub(super) fn new(connection: Connection, stored: &StoredSink, input: Input) -> Result<Self, Fault> {
         Ok(Self {
             parking: Parking::restore(connection.log.shard.parked_rows(connection.log.name.clone()))?,
             version: WriteVersion::start_of(connection.epoch),
             connection,
             progress: from_json(&stored.progress)?,
-            tables: if topic.is_some() { StoredTables::default() } else { StoredTables::read(stored)? },
+            tables: if input.is_upserts() { StoredTables::read(stored)? } else { StoredTables::default() },
             position: SinkPosition::default(),
-            topic,
+            input,
             saved: Progress::default(),
             uncommitted: None,
             requests: Requests { seen: Lsn(0), flush: stored.flush_requested, parked_edited: stored.parked_edited },
@@ -135,7 +135,7 @@ impl Writer {
     }
 
     /// Removes the parked rows that the target's last commit has delivered, and the appends that will be read again.
-    fn settle_parked(&mut self, committed: WriteVersion) {
+    pub(super) fn settle_parked(&mut self, committed: WriteVersion) {
         let (_, delivered) =
             self.progress.delivering.take().filter(|(version, _)| *version <= committed).unwrap_or_default();
         let offsets = &self.position.offsets;
@@ -143,7 +143,7 @@ impl Writer {
             |origin: Origin| offsets.get(origin.partition.0 as usize).is_none_or(|next| origin.offset.0 >= *next);
 
         self.parking.deliver_where(|id, parked| {
-            delivered.binary_search(&id).is_ok() || parked.origin().map_or(self.topic.is_some(), is_ahead)
+            delivered.binary_search(&id).is_ok() || parked.origin().map_or(!self.input.is_upserts(), is_ahead)
         });
         self.parking.remove_delivered();
     }

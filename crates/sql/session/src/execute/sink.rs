@@ -166,6 +166,15 @@ impl Session {
 
     /// A sink that begins to use a connection loses its own address and credentials.
     fn altered_sink(&self, old: &SinkDefinition, alteration: &SinkAlteration) -> Result<SinkDefinition, SqlError> {
+        let has_outbox = old.requires_appends() && self.definitions().get(&old.view_name()).is_some();
+        if has_outbox && matches!(alteration, SinkAlteration::Reload) {
+            return Err(SqlError::unsupported(format!(
+                "sink \"{}\" does not keep the rows that it has appended",
+                old.name
+            ))
+            .with_hint("to send all rows again, drop the sink and create it again"));
+        }
+
         let mut new = old.altered(alteration)?;
         if let SinkAlteration::Set(given) = alteration
             && new.connection.is_some()
@@ -286,6 +295,9 @@ impl Session {
             return Ok(None);
         }
         let Some(select) = self.sink_control()?.view_needed(sink)? else { return Ok(None) };
+        if sink.requires_appends() && !self.shared.views.stores_attributes() {
+            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+        }
         let name = sink.view_name();
         let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
 

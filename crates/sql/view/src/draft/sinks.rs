@@ -1,12 +1,15 @@
 //! Keeps the definitions of sinks valid when what they read is replaced or renamed.
 
+use std::collections::BTreeSet;
+
 use datafusion::sql::sqlparser::ast::{Expr, SelectItem, Value};
 use daybook_query::{SqlError, build};
 use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::CatalogItem;
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
 use super::{Draft, DraftError};
+use crate::sink_input::outbox_of;
 
 impl Draft {
     /// Fails if the query of the sink can no longer be planned, or has lost a column of the key.
@@ -27,6 +30,20 @@ impl Draft {
         self.store(stored, stored.current_text().to_owned(), uses)
     }
 
+    /// Fails if a growing result that a sink appends would be computed again. The target could not follow the difference.
+    pub(super) fn refuse_changed_appends(&self) -> Result<(), SqlError> {
+        for former in self.base.sinks().filter_map(|sink| outbox_of(sink, &self.base)) {
+            let Some(current) = self.definitions.by_id(former.id) else { continue };
+            if states_of(&former.name, &self.base) != states_of(&current.name, &self.definitions) {
+                let message = "the change would compute rows again that a sink has already appended to its target";
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+                    "first drop the sink with mode = 'append' that reads this; daybook.sinks lists the sinks",
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if a sink would begin to send a table that it excludes by its former name.
     pub(super) fn refuse_ended_exclusions(&self) -> Result<(), SqlError> {
         for stored in self.base.of_kind(DefinitionKind::Sink) {
@@ -43,4 +60,17 @@ impl Draft {
         }
         Ok(())
     }
+}
+
+/// The states of a materialized view and of all materialized views that it reads. `None` stands for a new one.
+fn states_of(view: &str, definitions: &SqlCatalog) -> BTreeSet<Option<String>> {
+    let mut states = BTreeSet::new();
+    let mut ahead = vec![view.to_owned()];
+    while let Some(name) = ahead.pop() {
+        let Some(binding) = definitions.get(&name).map(|view| Binding::of(view)) else { continue };
+        if states.insert(binding.state().map(str::to_owned)) {
+            ahead.extend(binding.results().cloned());
+        }
+    }
+    states
 }

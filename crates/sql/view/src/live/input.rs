@@ -21,6 +21,7 @@ use self::clock::RequestedTick;
 use super::Phase;
 use crate::checkpoint::{DECODER, HISTORIES, MISSED, POSITION, lost, read_missed};
 use crate::failing_rows::{FailingRecord, InputOffsets};
+use crate::marks::Marks;
 use crate::position::Position;
 use crate::rebuild::USE_REMAINING_RECORDS;
 use crate::rejected::RejectedRecord;
@@ -39,6 +40,7 @@ pub(super) struct LiveInput<'a> {
     catalog: Arc<Catalog>,
     has_found_topics: bool,
     upstreams: Upstreams,
+    pub marks: Marks,
     /// The position that the dataflow and the result have processed.
     position: Position,
     /// The position of the last checkpoint.
@@ -91,6 +93,7 @@ impl<'a> LiveInput<'a> {
             runner,
             upstreams: Upstreams::open(runner, tables, meta.get(HISTORIES).map_err(lost)?)?,
             inputs: runner.compiled.inputs.iter().map(open).collect::<Result<_, _>>()?,
+            marks: Marks::default(),
             topics: BTreeMap::new(),
             catalog: runner.shard.catalog(),
             has_found_topics: false,
@@ -184,9 +187,37 @@ impl<'a> LiveInput<'a> {
         Ok(())
     }
 
-    /// The cut of the input topics at `lsn`, if the log still knows it.
+    /// Up to `max` cuts after the position, one for each LSN at which an input topic or a watermark can have changed. `None`
+    /// if the log no longer knows them.
+    pub fn next_cuts(&self, max: usize) -> Option<Vec<Cut>> {
+        // A window over another view closes when the watermark of that view's table advances.
+        let timed = self.runner.compiled.watermarks.iter().filter_map(|key| Some(self.catalog.topic(&key.topic)?.id));
+        let topics = BTreeSet::from_iter(self.topics().chain(timed));
+        let has_others = topics.len() > self.topics.len();
+
+        let cuts = self.runner.shard.cuts_after(self.position.lsn, Vec::from_iter(topics), max)?;
+        Some(if has_others { cuts.iter().map(|cut| self.only_inputs(cut)).collect() } else { cuts })
+    }
+
+    /// The cut of the input topics at `lsn`, if the log or a sink still knows it.
     pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
-        Some(self.only_inputs(&self.runner.shard.cut_at(lsn)?))
+        Some(self.only_inputs(&self.runner.shard.cut_at(lsn).or_else(|| self.marks.cut_at(lsn))?))
+    }
+
+    /// The cuts of the marks after the position and before `end` at which the topics can still be read.
+    pub fn marked_cuts(&self, end: Lsn, phase: Phase) -> impl Iterator<Item = Cut> {
+        let is_trimmed = move |cut: &Cut| {
+            let topics = self.topics().filter_map(|topic| self.catalog.topic_by_id(topic));
+            topics.flat_map(|topic| topic.partition_ids()).any(|id| {
+                let end = cut.partition(id).map_or(Offset(0), |cut| cut.end);
+                self.runner.shard.partition(id).is_some_and(|ends| ends.start_offset > end)
+            })
+        };
+        // A new state begins with the remaining records. After an earlier cut, it would have missed some.
+        let is_readable = move |cut: &Cut| self.new_records(cut).is_ok() && (phase.was_exact() || !is_trimmed(cut));
+
+        let marks = self.marks.between(self.position.lsn, end).split_off(&*self.runner.readable_from.lock());
+        marks.into_iter().filter_map(|mark| self.cut_at(mark)).filter(is_readable)
     }
 
     fn only_inputs(&self, cut: &Cut) -> Cut {

@@ -19,6 +19,8 @@ use crate::failing_rows::{FailingRecord, FailingRows};
 use crate::failure_history::FailureHistory;
 use crate::holds::new_history;
 use crate::index::{IndexBuilder, IndexKey, Indexes};
+use crate::marks::Marks;
+use crate::outbox::Outbox;
 use crate::position::Position;
 use crate::result::ResultRows;
 use crate::row_codec::{EncodedChanges, RowCodec};
@@ -69,6 +71,7 @@ impl<'a> LiveOutput<'a> {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
             result,
+            outbox: runner.definition.has_outbox.then(|| Outbox::open(tables, meta, codec.schema())).transpose()?,
             indexes: Indexes::open(tables, &codec)?,
             chunks: Arc::clone(&chunks),
             window,
@@ -83,6 +86,21 @@ impl<'a> LiveOutput<'a> {
             FailureHistory::open(meta.get(FAILURES).map_err(lost)?, runner.definition.skips_errors)?;
         *runner.shared.kept.write() = Some(kept);
         Ok(Self { runner, codec, index_builder: IndexBuilder::default(), chunks, has_changed: false })
+    }
+
+    /// Call it before a step from the LSN `after` to `goal`.
+    pub fn begin_step(&self, marks: &Marks, after: Lsn, goal: Goal<'_>) {
+        if let Some((marks, mut outbox)) = marks.of_own_sink().zip(self.outbox()) {
+            outbox.begin_step(marks, after, goal);
+        }
+    }
+
+    /// Forgets the rows that the sink of the view has delivered. Returns whether the store has so many of them that another
+    /// checkpoint should remove them at once.
+    pub fn forget_delivered(&mut self, marks: &Marks) -> bool {
+        let Some((marks, mut outbox)) = marks.of_own_sink().zip(self.outbox()) else { return false };
+        self.has_changed |= outbox.forget(marks.delivered);
+        outbox.has_more_removals()
     }
 
     /// Adds changes of the result to those that `step` will publish.
@@ -113,7 +131,7 @@ impl<'a> LiveOutput<'a> {
         (after, position): (Lsn, &Position),
         (phase, is_readable): (Phase, bool),
     ) -> Result<(), RunError> {
-        let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
+        let changes = self.combine(step.changes, goal)?;
         self.has_changed |= !changes.batch.is_empty() || !phase.is_exact();
 
         let (lsn, batch) = (goal.cut.lsn, changes.batch.clone());
@@ -138,7 +156,7 @@ impl<'a> LiveOutput<'a> {
 
     /// Applies a part of a step that began after the LSN `after`. The rows are unreadable until the step completes.
     pub fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step, after: Lsn, phase: Phase) -> Result<(), RunError> {
-        let changes = self.codec.combine(std::mem::take(&mut step.changes)).map_err(cannot_encode)?;
+        let changes = self.combine(std::mem::take(&mut step.changes), goal)?;
         step.changes_bytes = 0;
         self.has_changed = true;
 
@@ -186,8 +204,9 @@ impl<'a> LiveOutput<'a> {
 
     /// The size of what is not stored yet.
     pub fn dirty_bytes(&self) -> usize {
+        let unevictable_bytes = self.unevictable_bytes();
         let kept = self.read();
-        kept.result.dirty_bytes() + kept.indexes.dirty_bytes + kept.window.dirty_bytes() + kept.failing.dirty_bytes()
+        unevictable_bytes + kept.result.dirty_bytes() + kept.window.dirty_bytes()
     }
 
     /// The memory of the rows.
@@ -202,7 +221,7 @@ impl<'a> LiveOutput<'a> {
     /// The memory that only a checkpoint frees.
     pub fn unevictable_bytes(&self) -> usize {
         let kept = self.read();
-        kept.indexes.dirty_bytes + kept.failing.dirty_bytes()
+        kept.indexes.dirty_bytes + kept.failing.dirty_bytes() + kept.outbox.as_ref().map_or(0, Outbox::dirty_bytes)
     }
 
     /// The memory of the changes that the chunks lack.
@@ -235,6 +254,7 @@ impl<'a> LiveOutput<'a> {
     pub fn commit_into(&self, meta: &Table, at: (Lsn, Progress), batch: &mut TablesBatch) -> Result<(), RunError> {
         let is_last = *self.runner.shared.stop.borrow() == Stop::Close;
         self.chunks.commit_into(meta, at, is_last, batch)?;
+        self.outbox().map_or(Ok(()), |mut outbox| outbox.commit_into(meta, batch))?;
 
         let kept = self.read();
         kept.result.commit_into(batch).map_err(state_failed)?;
@@ -255,9 +275,23 @@ impl<'a> LiveOutput<'a> {
         self.has_changed = false;
         let mut kept = self.write();
         kept.result.committed();
+        kept.outbox.iter_mut().for_each(Outbox::committed);
         kept.indexes.committed();
         kept.window.committed();
         kept.failing.committed();
+    }
+
+    /// Returns the change of the stored rows. If the view has an outbox, that takes all changes instead.
+    fn combine(&self, mut changes: Vec<ZBatch>, goal: Goal<'_>) -> Result<EncodedChanges, RunError> {
+        if let Some(mut outbox) = self.outbox() {
+            changes.drain(..).try_for_each(|change| outbox.add(&change, goal.cut.time))?;
+        }
+        self.codec.combine(changes).map_err(cannot_encode)
+    }
+
+    fn outbox(&self) -> Option<MappedRwLockWriteGuard<'a, Outbox>> {
+        let kept = self.runner.definition.has_outbox.then(|| self.write())?;
+        MappedRwLockWriteGuard::try_map(kept, |kept| kept.outbox.as_mut()).ok()
     }
 
     /// Changes the rows and the indexes, and leaves them unreadable.

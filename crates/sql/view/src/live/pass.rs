@@ -1,6 +1,6 @@
 //! Chooses the steps of a relation: one for each LSN at which its input has changed, or one that skips LSNs.
 //!
-//! A step ends at an LSN at which the topics and all upstream relations can be read.
+//! A step ends at an LSN at which the topics and all upstream relations can be read. It does not skip the mark of a sink.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +19,9 @@ impl Live<'_> {
     /// Advances to the log's current position. Returns false if there was nothing to do.
     pub(super) fn pass(&mut self) -> Result<bool, RunError> {
         let has_moved = self.follow_inputs()?;
+        if self.output.forget_delivered(&self.input.marks) {
+            return self.checkpoint().map(|()| true);
+        }
         let Some(links) = self.runner.shared.current_links() else { return Ok(has_moved) };
 
         Ok(self.output.maintain_indexes(&links.indexes)? || has_moved)
@@ -33,12 +36,12 @@ impl Live<'_> {
 
         let topics: Vec<TopicId> = self.input.topics().collect();
         let steps_max = self.runner.options.steps_behind_max;
-        let shard = &self.runner.shard;
         let can_step = self.phase.is_exact() && self.input.position().lsn >= *self.runner.readable_from.lock();
-        let cuts =
-            if can_step { shard.cuts_after(self.input.position().lsn, topics.clone(), steps_max + 1) } else { None };
+        let cuts = if can_step { self.input.next_cuts(steps_max + 1) } else { None };
 
-        let Some(links) = self.runner.shared.current_links() else { return Ok(false) };
+        let has_marks = self.input.marks.refresh(&self.runner.shared);
+        let Some(links) = self.runner.shared.current_links().filter(|_| has_marks) else { return Ok(false) };
+        let cuts = cuts.map(|cuts| if cuts.len() > steps_max { self.with_marks(cuts) } else { cuts });
         if !self.input.upstreams().is_empty() || matches!(links.role, Role::Replaced { .. }) {
             return self.limited_pass(&links, applied, cuts);
         }
@@ -61,9 +64,11 @@ impl Live<'_> {
             }
             None => {
                 let cut = self.input.next_stop(self.phase).unwrap_or_else(|| self.runner.shard.cut_of(&topics));
-                if !Arc::ptr_eq(&links.definitions, &self.runner.shard.definitions()) {
+                let has_marks = self.input.marks.refresh(&self.runner.shared);
+                if !has_marks || !Arc::ptr_eq(&links.definitions, &self.runner.shard.definitions()) {
                     return Ok(false);
                 }
+                let cut = self.input.marked_cuts(cut.lsn, self.phase).next().unwrap_or(cut);
 
                 // Only its records can change the rows of a table.
                 let is_unchanged = |(id, to): (PartitionId, &PartitionCut)| self.input.position().partition(id) == *to;
@@ -76,6 +81,16 @@ impl Live<'_> {
                 Ok(true)
             }
         }
+    }
+
+    /// Adds a step at each mark among `cuts`. If a view is far behind, the log can have forgotten the watermarks of its
+    /// other steps, so windows that were closed at the mark would close after it.
+    fn with_marks(&self, mut cuts: Vec<Cut>) -> Vec<Cut> {
+        let end = cuts.last().map(|last| last.lsn).unwrap_or_default();
+        cuts.extend(self.input.marked_cuts(end, self.phase));
+        cuts.sort_by_key(|cut| cut.lsn);
+        cuts.dedup_by_key(|cut| cut.lsn);
+        cuts
     }
 
     /// Fails with `Rewrite` if an erasure has changed records that the table has stored.
@@ -96,9 +111,7 @@ impl Live<'_> {
             return Ok(false);
         }
 
-        // A step that was interrupted may have read up to the LSN at which the view was opened.
-        let own_first = if self.phase.is_exact() { self.input.position().lsn } else { self.input.opened_at() };
-        let own_last = if let Role::Replaced { at, .. } = links.role { before(at) } else { applied };
+        let (own_first, own_last) = self.own_limits(links, applied, &spans);
         let last = spans.iter().map(|span| span.last).fold(own_last.min(applied), Lsn::min);
         let readable_from = last.min(*self.runner.readable_from.lock());
         let first = spans.iter().map(|span| span.first).fold(own_first.max(readable_from), Lsn::max);
@@ -143,6 +156,17 @@ impl Live<'_> {
         }
         // After the last LSN of a replaced view, its successor can be read at once.
         Ok(self.input.position().lsn > from && (!steps.is_empty() || last < applied))
+    }
+
+    /// The first and the last LSN at which this pass can end, however far the upstream relations are.
+    fn own_limits(&self, links: &Links, applied: Lsn, spans: &[Span]) -> (Lsn, Lsn) {
+        // A step that was interrupted may have read up to the LSN at which the view was opened, or up to the next mark.
+        let first = if self.phase.is_exact() { self.input.position().lsn } else { self.input.opened_at() };
+        let last = if let Role::Replaced { at, .. } = links.role { before(at) } else { applied };
+
+        let mut marks = self.input.marked_cuts(last, self.phase).map(|cut| cut.lsn);
+        let mark = marks.find(|mark| self.input.upstreams().can_stop_at(spans, self.input.position().lsn, *mark));
+        mark.map_or((first, last), |mark| (first.min(mark), mark))
     }
 
     /// The view is stalled for as long as one of its inputs is. Returns whether it has to wait.

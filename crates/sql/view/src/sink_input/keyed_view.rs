@@ -439,6 +439,9 @@ impl ViewHandle {
     /// The time of the first change after `lsn`, or `Some(None)` if there is none. `None` if that is no longer known.
     pub fn first_change_after(&self, lsn: Lsn) -> Option<Option<TimestampMs>> {
         let kept = self.shared.kept.read();
+        if let Some(outbox) = &kept.as_ref()?.outbox {
+            return Some(outbox.first_time_after(lsn));
+        }
         let mut pieces = kept.as_ref().filter(|kept| kept.is_exact)?.window.pieces_after(lsn).ok()?;
         Some(pieces.find(|piece| !piece.is_empty).map(|piece| piece.time))
     }

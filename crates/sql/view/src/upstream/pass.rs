@@ -60,6 +60,19 @@ impl Upstreams {
         Some(changes)
     }
 
+    /// Whether a step from `from` can end at `lsn`, now or when all have reached that LSN.
+    pub fn can_stop_at(&self, spans: &[Span], from: Lsn, lsn: Lsn) -> bool {
+        self.all.iter().zip(spans).all(|(upstream, Span { view, first, .. })| {
+            let guard = view.kept.read();
+            let is_readable = guard.as_ref().filter(|kept| kept.is_exact && kept.lsn >= lsn).is_none_or(|kept| {
+                let has_changes =
+                    kept.window.pieces_after(lsn).is_ok() && upstream.changes(view, kept, from, lsn).is_some();
+                has_changes || kept.window.after(lsn).is_ok()
+            });
+            is_readable && lsn >= upstream.cursor.lsn.max(*first)
+        })
+    }
+
     pub fn are_unchanged(&self, spans: &[Span], from: Lsn, lsn: Lsn) -> bool {
         let is_known = |span: &Span| {
             span.view.kept.read().as_ref().is_some_and(|kept| lsn <= kept.lsn && kept.window.pieces_after(lsn).is_ok())

@@ -26,7 +26,7 @@ use crate::names::DefinedNames;
 use crate::planner::Planner;
 use crate::runner::catching_panics;
 use crate::shared::{Shared, Stop};
-use crate::sink_input::{indexes_for_sinks, sinks_of};
+use crate::sink_input::{indexes_for_sinks, sink_of_outbox, sinks_of};
 
 /// How long a replaced view remains for transactions, subscriptions and dependents that have not reached the switch.
 pub(crate) const REPLACED_KEPT: Duration = Duration::from_secs(60);
@@ -296,7 +296,13 @@ impl Inner {
             (table, Compiled::of_table(view.relation()?, DefinedNames::current(planner))?)
         } else {
             let options = ViewDefinition::of(view.view()?, self.options.retain)?;
-            (ViewDefinition { select: binding.select.clone(), ..options }, planner.plan(binding)?)
+            let has_outbox = sink_of_outbox(view.future_name().unwrap_or(&view.name), definitions).is_some();
+            // The input of appends cannot be corrected, so one failing row would stop the sink permanently.
+            let skips_errors = options.skips_errors || has_outbox;
+            (
+                ViewDefinition { select: binding.select.clone(), skips_errors, has_outbox, ..options },
+                planner.plan(binding)?,
+            )
         };
 
         let (shape, inputs) = (Arc::new(compiled.shape()?), compiled.inputs.clone());

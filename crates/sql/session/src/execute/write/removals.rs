@@ -141,7 +141,7 @@ impl Session {
     fn appending_sink(&self, table: &str) -> Option<String> {
         let definitions = self.definitions();
         let is_appending = |user: &&Arc<CatalogItem>| {
-            user.kind == DefinitionKind::Sink && user.sink().is_ok_and(|sink| Views::reads_records(sink, &definitions))
+            user.kind == DefinitionKind::Sink && user.sink().is_ok_and(|sink| Views::appends(sink, &definitions))
         };
         let dependents = definitions.dependents(table);
         let sink = dependents.iter().filter_map(|name| definitions.get(name)).find(is_appending)?;

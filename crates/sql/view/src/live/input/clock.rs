@@ -5,7 +5,8 @@
 use std::time::{Duration, Instant};
 
 use daybook_command::Tick;
-use daybook_dataflow::SourceId;
+use daybook_query::WatermarkKey;
+use daybook_relation::watermark_id;
 use daybook_types::{Lsn, TimestampMs};
 
 use super::LiveInput;
@@ -46,12 +47,11 @@ impl LiveInput<'_> {
         TICK_PAUSE
     }
 
-    /// The watermark at `lsn` of each source that has one, in microseconds.
-    pub fn watermarks_at(&self, lsn: Lsn) -> impl Iterator<Item = (SourceId, i64)> {
-        let inputs = self.topics.iter().flat_map(|(topic, inputs)| inputs.iter().map(move |input| (*topic, *input)));
-        inputs.filter_map(move |(topic, input)| {
-            let id = self.inputs[input].relation.watermark_id(topic)?;
-            Some((SourceId(input), self.runner.shard.watermark_at(id, lsn).0?))
+    /// The watermark at `lsn` of each table that the view follows, in microseconds.
+    pub fn watermarks_at(&self, lsn: Lsn) -> impl Iterator<Item = (WatermarkKey, i64)> {
+        self.runner.compiled.watermarks.iter().filter_map(move |key| {
+            let id = watermark_id(key, &self.catalog)?;
+            Some((key.clone(), self.marks.watermark_at(&self.runner.shard, id, lsn)?))
         })
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Output<'s> {
     definition: &'s CatalogItem,
     /// That of `topic`, or else of the sink.
     id: Uuid,
-    /// `None` for a sink that appends.
+    /// `None` for a sink that reads records.
     pub view: Option<&'s SurveyedView>,
     pub inputs: BTreeSet<TopicId>,
     /// The topic that has the last row of each key.
@@ -135,7 +135,7 @@ impl Views {
     /// The target or the columns that a sink with one input has abandoned, and would otherwise clean.
     pub(super) fn abandoned_data(&self, survey: &Survey, output: &Output<'_>) -> Option<AbandonedData> {
         // A topic records by itself who has written it.
-        if output.view.is_none() || output.topic.is_some() || output.remains.is_some() {
+        if output.appends() || output.topic.is_some() || output.remains.is_some() {
             return None;
         }
         let sink = output.definition.sink().ok().filter(|sink| !sink.input.has_several_tables())?;
@@ -218,8 +218,9 @@ impl Views {
                 None => BTreeSet::from([self.shard().sink(sink.name.clone()).needed?.topic]),
             };
 
-            let topic = view.and(sink.written_topic()).and_then(find);
-            let (id, remains) = (topic.as_ref().map_or(sink.id, |(topic, _)| topic.0), remains(sink, view.is_some()));
+            let upserts = view.is_some() && !sink.requires_appends();
+            let topic = sink.written_topic().filter(|_| upserts).and_then(find);
+            let (id, remains) = (topic.as_ref().map_or(sink.id, |(topic, _)| topic.0), remains(sink, upserts));
             Some(Output { place: format!("sink {}", sink.name), definition, id, view, inputs, topic, remains })
         });
         let tables = survey.definitions.of_kind(DefinitionKind::Sink).flat_map(|sink| outputs_of_tables(survey, sink));
@@ -257,6 +258,11 @@ impl Unhandled {
 }
 
 impl Output<'_> {
+    pub fn appends(&self) -> bool {
+        self.view.is_none()
+            || !self.is_changelog() && self.definition.sink().is_ok_and(SinkDefinition::requires_appends)
+    }
+
     fn is_changelog(&self) -> bool {
         self.definition.kind != DefinitionKind::Sink
     }

@@ -82,10 +82,12 @@ impl Views {
                 plan.steps.push((format!("view {name}"), step.to_owned()));
             } else if let Some(output) = output.map(|at| outputs.remove(at)) {
                 plan.unreached.extend(self.abandoned_data(&survey, &output).map(|data| (data.place, data.reason)));
+                let appends = output.appends();
                 let remains = self.foreign_records(&output).or(output.remains);
                 let cleaned = output.topic.filter(|_| remains.is_none());
                 let effect = match (&cleaned, output.view) {
                     (Some(_), _) => "keeps only the current rows, and its tombstones for delete.retention.ms",
+                    (None, Some(_)) if appends => "its parked rows must be delivered or skipped",
                     (None, Some(_)) => "keeps only the current rows",
                     (None, None) => "its parked rows lose their data",
                 };

@@ -7,6 +7,7 @@ use daybook_command::{ChangeDefinitions, DefinitionChange, DropDefinition};
 use daybook_types::Lsn;
 
 use super::affected::{Condition, Survey, SurveyedView};
+use crate::shared::Shared;
 use crate::{Draft, DraftError, Replacement, ViewHandle, ViewState, Views};
 
 /// In the names of the replacements.
@@ -48,6 +49,11 @@ impl Views {
             }
         }
         reasons
+    }
+
+    /// The new state that an erasure is building for the view `name`.
+    pub(crate) fn replacement_for_erasure(&self, name: &str) -> Option<Arc<Shared>> {
+        self.running_state(&format!("{name} ({PURPOSE})"))
     }
 
     /// Why an outdated view is not rebuilt. The request has checked this, but retention or a restore can have followed.
@@ -100,9 +106,13 @@ impl Views {
 
     /// Failing rows do not delay the switch, because the same query as a batch fails too.
     fn unfinished(&self, survey: &Survey, Replacement { view, create, .. }: &Replacement) -> Option<String> {
-        let status = ViewHandle { shared: Arc::clone(&survey.views[&create.name].shared) }.status();
+        let shared = &survey.views[&create.name].shared;
+        let status = ViewHandle { shared: Arc::clone(shared) }.status();
         match status.state {
             ViewState::Stalled { reason } => Some(format!("the new state of view \"{view}\" is stalled: {reason}")),
+            ViewState::Live if shared.awaits_sink() => {
+                Some(format!("the sink of view \"{view}\" must first deliver a batch; see daybook.sinks"))
+            }
             ViewState::Live if status.lag_ms <= LAG_MS_MAX => {
                 self.building_member(&create.name).map(|node| format!("{BUILDING} on node {node}"))
             }

@@ -28,11 +28,15 @@ pub struct Members {
 
 impl Members {
     pub async fn start(data: &Path) -> Self {
-        let launch = |data: &Path| Launch::on(data).set("cluster.election_timeout_ms", "5000");
+        let files = data.join("files");
+        let launch = |data: &Path| {
+            Launch::on(data).set("cluster.election_timeout_ms", "5000").set("sinks.directory", files.to_str().unwrap())
+        };
         let mut cluster = Cluster::start(launch(data), 1);
         cluster.add_with(launch(&data.join("follower")).set("sql.view_checkpoint_interval_ms", "10"));
         cluster.add_with(launch(&data.join("skipping")).set("sql.view_steps_behind_max", "1"));
         cluster.wait_for(&[LIVE, FOLLOWER, SKIPPING], &[]);
+        std::fs::create_dir_all(&files).unwrap();
 
         let live = connect(cluster.member(LIVE)).await;
         let follower = connect(cluster.member(FOLLOWER)).await;
@@ -70,6 +74,9 @@ impl Members {
     pub async fn clear(&mut self) {
         self.live = connect(self.cluster.member(LIVE)).await;
 
+        for sink in self.column("SELECT name FROM daybook.sinks").await {
+            ask(&self.live, &format!("DROP SINK {sink}")).await.unwrap();
+        }
         let newest = "SELECT kind || ' ' || name FROM daybook.definitions ORDER BY created_lsn DESC LIMIT 1";
         while let Some(definition) = self.column(newest).await.pop() {
             ask(&self.live, &format!("DROP {definition} CASCADE")).await.unwrap();

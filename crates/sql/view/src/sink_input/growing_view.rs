@@ -1,0 +1,125 @@
+//! Reads the batches of a result that only grows from the outbox of the sink's own view (decision 205).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use daybook_query::SqlError;
+use daybook_relation::Relation;
+use daybook_types::Lsn;
+
+use super::keys::RowKeys;
+use crate::compiled::Shape;
+use crate::links::Role;
+use crate::marks::{MarkedBatch, MarkedInput, SinkMarks};
+use crate::outbox::{BatchCursor, Outbox, RowsDigest};
+use crate::shared::Shared;
+use crate::{SnapshotError, ViewHandle, Views};
+
+/// The view of a sink that appends. All methods block. [`SnapshotError::NotYet`] means that the caller should wait for it.
+pub struct GrowingView {
+    pub view: ViewHandle,
+    /// Encodes whole rows, so that they can be parked.
+    pub whole_rows: RowKeys,
+    views: Views,
+    inputs: Vec<Arc<Relation>>,
+}
+
+/// What the view needs from its sink, which has delivered all rows up to a mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextBatch {
+    NotNeeded,
+    /// It has further rows, or an erasure needs a later mark.
+    Needed,
+    /// An erasure is about to give the view a new state, and waits while a batch is sent.
+    AfterErasure,
+    /// The view has skipped the mark on this member, so it cannot tell which rows are new.
+    Unknown,
+}
+
+impl GrowingView {
+    pub(super) fn new(views: &Views, view: ViewHandle, shape: &Shape) -> Result<Self, SqlError> {
+        let whole_rows = RowKeys::of_multiset(&shape.schema)?;
+        Ok(Self { view, whole_rows, views: views.clone(), inputs: shape.all_inputs.clone() })
+    }
+
+    /// Returns whether the view knows which rows were added after `mark`. Fails until it has reached that LSN.
+    pub fn is_divided_at(&self, mark: Lsn) -> Result<bool, SnapshotError> {
+        self.view.shared.with_outbox(mark, |outbox| outbox.is_divided_at(mark))
+    }
+
+    /// Decides whether a batch should begin at the mark `delivered`.
+    pub fn next_batch(&self, delivered: Lsn) -> Result<NextBatch, SnapshotError> {
+        let replacement = self.views.replacement_for_erasure(&self.view.name());
+        let can_switch =
+            replacement.and_then(|new| new.with_outbox(delivered, |new| new.is_divided_at(delivered)).ok());
+        let needs_mark = can_switch == Some(false) || delivered < self.view.shared.named_since();
+
+        self.view.shared.with_outbox(delivered, |outbox| match can_switch {
+            Some(true) => NextBatch::AfterErasure,
+            _ if !outbox.is_divided_at(delivered) => NextBatch::Unknown,
+            _ if needs_mark || outbox.first_time_after(delivered).is_some() => NextBatch::Needed,
+            _ => NextBatch::NotNeeded,
+        })
+    }
+
+    /// Describes the input at `mark`. `None` if the log no longer knows it.
+    pub fn input_at(&self, mark: Lsn) -> Option<MarkedInput> {
+        MarkedInput::at(mark, &self.inputs, self.views.shard())
+    }
+
+    /// Identifies the rows between two marks. `None` if the view has skipped one of them.
+    pub fn digest(&self, marks: Range<Lsn>) -> Result<Option<RowsDigest>, SnapshotError> {
+        self.view.shared.with_outbox(marks.end, |outbox| digest_in(outbox, marks))
+    }
+
+    /// Reads at least one and at most `rows_max` rows of `batch`, and advances `cursor`. Fails at the end of the batch, and
+    /// if the view has computed other rows for it.
+    pub fn rows(
+        &self,
+        batch: &MarkedBatch,
+        cursor: &mut BatchCursor,
+        rows_max: usize,
+    ) -> Result<RecordBatch, SnapshotError> {
+        let shared = &self.view.shared;
+        let read = shared.with_outbox(batch.end, |outbox| {
+            let is_unchanged = digest_in(outbox, batch.start..batch.end) == Some(batch.digest);
+            is_unchanged.then(|| outbox.read(batch.start..batch.end, cursor, rows_max)).transpose()
+        })?;
+        let rows = read.map_err(|error| shared.unreadable(error))?.filter(|rows| rows.num_rows() > 0);
+        rows.ok_or_else(|| shared.unreadable("it no longer has the rows of the current batch"))
+    }
+}
+
+impl Shared {
+    /// For the replacement of a view, whether its sink must first send more rows of the old state.
+    ///
+    /// The sink announces a batch before it looks at the replacement, and this looks in the opposite order. So either the
+    /// switch waits, or the sink withdraws its batch.
+    pub(crate) fn awaits_sink(&self) -> bool {
+        let definitions = self.definitions.current();
+        let Some(sink) = super::sink_of_outbox(&self.name(), &definitions) else { return false };
+
+        let delivered = SinkMarks::read(sink, &self.shard).delivered;
+        let can_continue = self.with_outbox(delivered, |outbox| outbox.is_divided_at(delivered)).unwrap_or(false);
+        let marks = SinkMarks::read(sink, &self.shard);
+        !can_continue || marks.is_sending || marks.delivered != delivered
+    }
+
+    /// Calls `read` if the outbox has all rows up to `lsn`. A later step can be unfinished.
+    fn with_outbox<T>(&self, lsn: Lsn, read: impl FnOnce(&Outbox) -> T) -> Result<T, SnapshotError> {
+        if let Role::Replaced { at, .. } = self.links().role {
+            return Err(self.replaced(at));
+        }
+
+        // A view is at LSN 0 until its first step has ended.
+        let guard = self.kept.read();
+        let kept = guard.as_ref().filter(|kept| kept.lsn >= lsn.max(Lsn(1)) && !self.is_stopped());
+        let outbox = kept.and_then(|kept| kept.outbox.as_ref()).ok_or_else(|| self.refusal(lsn))?;
+        Ok(read(outbox))
+    }
+}
+
+fn digest_in(outbox: &Outbox, marks: Range<Lsn>) -> Option<RowsDigest> {
+    (outbox.is_divided_at(marks.start) && outbox.is_divided_at(marks.end)).then(|| outbox.digest(marks))
+}
