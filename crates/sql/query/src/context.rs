@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use datafusion::arrow::datatypes::FieldRef;
+use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
 use datafusion::catalog::TableProvider;
 use datafusion::common::config::Dialect;
+use datafusion::common::tree_node::Transformed;
 use datafusion::execution::memory_pool::MemoryLimit;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::session_state::{SessionState, SessionStateBuilder};
 use datafusion::execution::{FunctionRegistry, TaskContext};
 use datafusion::logical_expr::planner::TypePlanner;
-use datafusion::logical_expr::{LogicalPlan, ScalarUDF};
+use datafusion::logical_expr::{Expr, LogicalPlan, ScalarUDF};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query};
@@ -28,8 +29,8 @@ use crate::subquery_order::{self, Destination};
 use crate::time::{clock, emit};
 use crate::workarounds::{except_intersect, failing_constants, function_scans, in_subqueries};
 use crate::{
-    Names, QuerySettings, SqlError, StoredQuery, as_of_joins, bind, correlated_subqueries, file_calls, optimize, parse,
-    physical, rewrite, shared_rows, to_sql_error, typing, user_functions,
+    Finality, Names, QuerySettings, SqlError, StoredQuery, as_of_joins, bind, correlated_subqueries, file_calls,
+    optimize, parse, physical, rewrite, shared_rows, to_sql_error, typing, user_functions,
 };
 
 /// Functions and types that a context has besides its own.
@@ -140,7 +141,7 @@ impl QueryContext {
 
     /// Like [`Self::plan`], for the query of a definition.
     pub fn plan_stored(&self, select: &StoredQuery) -> Result<LogicalPlan, SqlError> {
-        self.plan_query(select.tree()?, &[]).map_err(|error| error.located_in(select.text()))
+        self.plan_query(select.tree()?, &self.bound_types()).map_err(|error| error.located_in(select.text()))
     }
 
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
@@ -203,12 +204,17 @@ impl QueryContext {
         let grouping =
             if matches!(destination, Destination::Client) { grouped_subqueries::check(&plan) } else { Ok(()) };
         let is_maintained = matches!(destination, Destination::MaterializedView);
+        if is_maintained && !parameters.is_empty() {
+            plan = self.with_bound_intervals(plan).map_err(to_sql_error)?;
+        }
         emit::place_filters(plan, &*self.names)
-            .and_then(
-                |plan| {
-                    if is_maintained { clock::replace_comparisons(plan, &self.settings.time_zone) } else { Ok(plan) }
-                },
-            )
+            .and_then(|plan| {
+                if is_maintained {
+                    clock::replace_comparisons(plan, &self.state, &self.settings.time_zone)
+                } else {
+                    Ok(plan)
+                }
+            })
             .and_then(|plan| subquery_order::preserve(plan, destination))
             .and_then(in_subqueries::respect_nulls)
             .and_then(except_intersect::count_equal_rows)
@@ -293,11 +299,41 @@ impl QueryContext {
 
     /// Like [`Self::maintainable`], for the query of a definition.
     pub fn maintainable_stored(&self, select: &StoredQuery) -> Result<LogicalPlan, SqlError> {
-        let plan = self.plan_for(Destination::MaterializedView, &select.tree()?, &[]);
+        let plan = self.plan_for(Destination::MaterializedView, &select.tree()?, &self.bound_types());
+        let plan = plan.and_then(|plan| self.with_bound_values(plan));
         let plan = plan.map_err(|error| error.located_in(select.text()))?;
         volatility::refuse(&plan).map_err(|error| error.located_in(select.text()))?;
         rewrite::refuse_equal_names(&plan)?;
         Ok(plan)
+    }
+
+    /// Derives which rows of `select` are final, exactly as a query that has it as a subquery would.
+    pub fn finality(&self, select: &StoredQuery) -> Result<Finality, SqlError> {
+        let plan = self.plan_for(Destination::OuterQuery, &select.tree()?, &[])?;
+        let plan = emit::place_filters(plan, &*self.names).map_err(to_sql_error)?;
+        Ok(emit::finality(&plan, &*self.names))
+    }
+
+    fn bound_types(&self) -> Vec<Option<FieldRef>> {
+        self.names.parameters().iter().map(|(field, _)| Some(Arc::clone(field))).collect()
+    }
+
+    /// A comparison with `now()` needs constant intervals. The other parameters get their values after typing, as in a query.
+    fn with_bound_intervals(&self, plan: LogicalPlan) -> datafusion::common::Result<LogicalPlan> {
+        let interval = |part: &Expr| {
+            let Expr::Placeholder(parameter) = part else { return None };
+            let number: usize = parameter.id.strip_prefix('$')?.parse().ok()?;
+            let (field, value) = self.names.parameters().get(number.checked_sub(1)?)?;
+            matches!(field.data_type(), DataType::Interval(_)).then(|| Expr::Literal(value.clone(), None))
+        };
+        crate::walk::plan::rewrite(plan, &|part, _| {
+            Ok(interval(&part).map_or_else(|| Transformed::no(part), Transformed::yes))
+        })
+    }
+
+    fn with_bound_values(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
+        let values = Vec::from_iter(self.names.parameters().iter().map(|(_, value)| value.clone()));
+        if values.is_empty() { Ok(plan) } else { plan.with_param_values(values).map_err(to_sql_error) }
     }
 
     /// Whether the plan's answer depends on its inputs only, so that it may be kept and used again.

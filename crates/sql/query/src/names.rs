@@ -3,10 +3,12 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
+use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 
-use crate::{CreateFunction, FileCall, RowFilter, SqlError, StoredQuery};
+use crate::{CreateFunction, FileCall, Finality, RowFilter, SqlError, StoredQuery, WatermarkKey};
 
 /// Resolves the relations that a query names.
 pub trait Names: Debug + Send + Sync {
@@ -46,13 +48,13 @@ pub trait Names: Debug + Send + Sync {
         Err(SqlError::unknown_relation("row_versions"))
     }
 
-    /// The column of an append-only table that has a watermark.
-    fn event_time(&self, _table: &dyn TableProvider) -> Option<usize> {
+    /// Which rows of a table or a materialized view are final. `None` if any row can change.
+    fn finality(&self, _table: &dyn TableProvider) -> Option<Finality> {
         None
     }
 
     /// The watermark of a table at the position of the running statement.
-    fn watermark_us(&self, _table: &dyn TableProvider) -> Result<Option<i64>, SqlError> {
+    fn watermark_us(&self, _key: &WatermarkKey) -> Result<Option<i64>, SqlError> {
         Ok(None)
     }
 
@@ -69,6 +71,11 @@ pub trait Names: Debug + Send + Sync {
     /// The constant that replaces `call`, if the resolver has fixed its value.
     fn constant(&self, _call: &Function) -> Result<Option<Expr>, SqlError> {
         Ok(None)
+    }
+
+    /// The types and values of `$1`, `$2`, … in a stored or maintained query. Only a subscription has any.
+    fn parameters(&self) -> &[(FieldRef, ScalarValue)] {
+        &[]
     }
 
     /// How to get a relation that does not exist, if more is known than its name.

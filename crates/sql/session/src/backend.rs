@@ -10,6 +10,7 @@ use daybook_text::sqlstate;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
+use crate::engine::Shared;
 use crate::running_statement::RunningStatement;
 use crate::{SqlError, SqlOptions, TransactionState};
 
@@ -21,6 +22,12 @@ const APPLICATION_BYTES_MAX: usize = 63;
 pub(crate) struct Backends {
     pub by_pid: Mutex<BTreeMap<i32, Arc<Backend>>>,
     quotas: Mutex<HashMap<(String, QuotaKind), Weak<Semaphore>>>,
+}
+
+/// Removes a backend from the open sessions when it is dropped. A subscription can keep it after its session has ended.
+pub(crate) struct Listing {
+    pub shared: Arc<Shared>,
+    pub pid: i32,
 }
 
 /// Cancels or terminates a session from another task.
@@ -84,11 +91,20 @@ impl Backends {
         let (mut quotas, key) = (self.quotas.lock(), (identity.name().to_owned(), kind));
         let free = quotas.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let free = Arc::new(Semaphore::new(max));
-            quotas.retain(|_, quota| quota.strong_count() > 0);
+            // Thousands of users can be connected, so unused entries are removed only before the map would grow.
+            if quotas.len() == quotas.capacity() {
+                quotas.retain(|_, quota| quota.strong_count() > 0);
+            }
             quotas.insert(key, Arc::downgrade(&free));
             free
         });
         Quota { kind, max, free }
+    }
+}
+
+impl Drop for Listing {
+    fn drop(&mut self) {
+        self.shared.backends.by_pid.lock().remove(&self.pid);
     }
 }
 

@@ -173,6 +173,7 @@ impl Session {
 
     async fn fetch(&mut self, name: &str, count: Count, moves_only: bool) -> Result<Answer, SqlError> {
         let deadline = Instant::now() + self.settings.wait();
+        self.fetches.send_replace(());
         let cursor = self.cursors.get_mut(name).ok_or_else(|| unknown(name))?;
         let schema = cursor.schema();
         if count == Count::All && !cursor.is_endless && !moves_only {

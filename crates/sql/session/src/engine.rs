@@ -16,6 +16,7 @@ use daybook_source::{SourceControl, SourceKind};
 use daybook_sql_catalog::SqlCatalog;
 
 use daybook_view::Views;
+use tokio::sync::{Semaphore, watch};
 
 use crate::Session;
 use crate::backend::Backends;
@@ -107,6 +108,9 @@ pub(crate) struct Shared {
     memory: Arc<QueryMemory>,
     pub source_statuses: crate::captured_inputs::RecentStatuses,
     pub backends: Backends,
+    /// See [`Self::isolations`].
+    pub isolations: OnceLock<watch::Receiver<()>>,
+    pub subscription_restarts: Semaphore,
 
     pub checks: crate::checks::CheckCache,
     pub temporary_tables: Arc<crate::temporary::TemporaryTables>,
@@ -140,6 +144,8 @@ impl Sql {
 
             source_statuses: Default::default(),
             backends: Backends::default(),
+            isolations: OnceLock::new(),
+            subscription_restarts: Semaphore::new(crate::subscription::CONCURRENT_RESTARTS_MAX),
 
             checks: Default::default(),
             temporary_tables: Default::default(),

@@ -27,7 +27,6 @@ mod source;
 mod subscribe;
 mod topic;
 mod transaction;
-mod view_selection;
 pub(crate) mod write;
 
 use std::sync::Arc;
@@ -37,6 +36,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_text::sqlstate;
 
 pub(crate) use self::grant::{AccessChange, default_grants};
+pub(crate) use self::query::types_of;
 use self::write::Work;
 use crate::session::Session;
 use crate::statement::{CursorStatement, Kind, SettingStatement, TableForm};
@@ -55,8 +55,8 @@ impl Session {
                 Described { parameters: planned.parameters.clone(), schema: Some(Arc::clone(&planned.schema)) }
             }
             Kind::Subscribe(subscribe) => {
-                let planned = self.planned(kind, &subscribe.query, given)?;
-                let schema = Some(subscribe::schema(&planned.schema));
+                let planned = self.planned(kind, &subscribe.query, &subscribe.with_option_types(given.to_vec()))?;
+                let schema = Some(subscribe::schema(&planned.schema, subscribe));
                 Described { parameters: planned.parameters.clone(), schema }
             }
             Kind::Sink(sink) => crate::catalog::sinks::describe(&sink.action),

@@ -301,7 +301,7 @@ fn converted(values: &ArrayRef, part: &KeyPart) -> Option<ArrayRef> {
 }
 
 /// Whether a cast keeps each value as it is.
-fn keeps_order(from: &DataType, to: &DataType) -> bool {
+pub(crate) fn keeps_order(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
         (DataType::Timestamp(from, Some(_)), DataType::Timestamp(to, Some(_))) => from == to,
         (DataType::Decimal128(digits, scale), DataType::Decimal128(new_digits, new_scale)) => {
@@ -314,7 +314,7 @@ fn keeps_order(from: &DataType, to: &DataType) -> bool {
 }
 
 /// Whether the stored bytes of the type sort as SQL compares its values.
-fn is_ordered(kind: &DataType) -> bool {
+pub(crate) fn is_ordered(kind: &DataType) -> bool {
     use DataType::*;
     let is_number = kind.is_integer() || kind.is_decimal() || matches!(kind, Float32 | Float64);
     is_number || kind.is_string() || matches!(kind, Date32 | Time64(_) | Timestamp(..) | Boolean | Binary)

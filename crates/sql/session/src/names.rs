@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
+use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_auth::Operation;
-use daybook_query::{CreateFunction, Extras, FileCall, Named, Names, QueryContext, SqlError, StoredQuery, Versions};
-use daybook_relation::Relation;
+use daybook_query::{
+    CreateFunction, Extras, FileCall, Finality, Named, Names, QueryContext, SqlError, StoredQuery, Versions,
+    WatermarkKey,
+};
+use daybook_relation::{Relation, watermark_id};
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
 use daybook_text::{SYSTEM_SCHEMAS, quoted, sqlstate};
@@ -39,6 +44,8 @@ pub(crate) struct SessionNames {
     /// Whether the query is a stored one, whose scope has resolved its names, so that the session's search path does not apply.
     is_qualified: bool,
     pub policy_context: PolicyContext,
+    /// Set for a subscription, in whose whole query the parameters, the user and the settings are constants.
+    pub bound_parameters: Option<Arc<[(FieldRef, ScalarValue)]>>,
     uses: Arc<Mutex<Uses>>,
 }
 
@@ -92,6 +99,7 @@ impl SessionNames {
             is_inside_view: false,
             is_qualified: false,
             policy_context: PolicyContext::default(),
+            bound_parameters: None,
             uses: Arc::default(),
         }
     }
@@ -421,12 +429,21 @@ impl Names for SessionNames {
         }))
     }
 
-    fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {
-        table.downcast_ref::<TopicScan>()?.relation.event_time()
+    fn finality(&self, table: &dyn TableProvider) -> Option<Finality> {
+        match table.downcast_ref::<ViewScan>() {
+            Some(scan) => self.shared.views.finality(&scan.view),
+            None => Some(table.downcast_ref::<TopicScan>()?.relation.finality()),
+        }
     }
 
-    fn watermark_us(&self, table: &dyn TableProvider) -> Result<Option<i64>, SqlError> {
-        table.downcast_ref().map_or(Ok(None), TopicScan::watermark_us)
+    fn watermark_us(&self, key: &WatermarkKey) -> Result<Option<i64>, SqlError> {
+        let Some(id) = watermark_id(key, &self.shared.shard.catalog()) else { return Ok(None) };
+        let lsn = self.at.lsn();
+        match self.shared.shard.watermark_at(id, lsn) {
+            (time_us, true) => Ok(time_us),
+            _ => Err(SqlError::invalid_parameter(format!("the watermarks as of LSN {lsn} are no longer available"))
+                .with_hint("replace EMIT ON WINDOW CLOSE with a condition on window_end")),
+        }
     }
 
     fn inside_view(&self) -> Option<Arc<dyn Names>> {
@@ -438,7 +455,11 @@ impl Names for SessionNames {
     }
 
     fn constant(&self, call: &Function) -> Result<Option<Expr>, SqlError> {
-        self.constant_in_policy(call)
+        self.session_constant(call)
+    }
+
+    fn parameters(&self) -> &[(FieldRef, ScalarValue)] {
+        self.bound_parameters.as_deref().unwrap_or_default()
     }
 
     /// Only administrators get this hint, because altering a source requires that role.

@@ -10,17 +10,12 @@ mod missing;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use datafusion::common::DataFusionError;
-use datafusion::execution::SendableRecordBatchStream;
-use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_auth::{Access, AccessState, Identity, Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_query::SqlError;
 use daybook_shards::{Definition, DefinitionId, DefinitionKind, Definitions};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
-use daybook_text::sqlstate;
 use daybook_view::{OwnerCheck, OwnerVerdict};
-use futures::StreamExt;
 use parking_lot::Mutex;
 
 use crate::engine::Shared;
@@ -232,43 +227,6 @@ impl Privileges {
         }
         Ok(())
     }
-
-    /// Ends a subscription with an error when one of the definitions stops, or a table loses a column.
-    pub fn while_running(
-        &self,
-        changes: SendableRecordBatchStream,
-        names: Vec<String>,
-        all: Arc<SqlCatalog>,
-    ) -> SendableRecordBatchStream {
-        let (privileges, node, schema) = (self.committed(), self.shared.access.internal(), changes.schema());
-        let check = Arc::new(move || {
-            refuse_changed_columns(&names, &all, &privileges.shared.definitions())?;
-            privileges.refuse_stopped(&names, &all)
-        });
-
-        let waited = Arc::clone(&check);
-        let stopped = Box::pin(async move {
-            loop {
-                node.lost(|_| waited().is_ok()).await;
-                if let Err(error) = waited() {
-                    return error;
-                }
-            }
-        });
-        let changes = futures::stream::unfold(Some((changes, stopped, check)), |state| async move {
-            let (mut changes, mut stopped, check) = state?;
-            let next = tokio::select! {
-                biased;
-                error = &mut stopped => Err(error),
-                next = changes.next() => check().map(|()| next),
-            };
-            match next {
-                Ok(next) => Some((next?, Some((changes, stopped, check)))),
-                Err(error) => Some((Err(DataFusionError::External(Box::new(error))), None)),
-            }
-        });
-        Box::pin(RecordBatchStreamAdapter::new(schema, changes.fuse()))
-    }
 }
 
 /// The kind and the name, for a message.
@@ -280,22 +238,4 @@ fn lacking(definition: &Definition, right: &str) -> String {
     let unnamed = if definition.kind == DefinitionKind::Policy { "the owner of its relation" } else { "it" };
     let owner = definition.owner.as_ref().map_or_else(|| unnamed.to_owned(), |owner| format!("its owner \"{owner}\""));
     format!("{owner} does not have {right}")
-}
-
-/// A subscription decodes a table as it was in `planned`. After `DROP COLUMN` or a change of `NOT NULL`, it would take
-/// its rows from other records than the table.
-fn refuse_changed_columns(names: &[String], planned: &SqlCatalog, current: &SqlCatalog) -> Result<(), SqlError> {
-    let has_changed = |name: &&String| {
-        let old = planned.get(name).filter(|old| old.kind == DefinitionKind::Table && old.captured().is_none());
-        let new =
-            old.and_then(|old| current.get(&current.by_id(old.id).filter(|new| new.altered != old.altered)?.name));
-        let (Some(Ok(old)), Some(Ok(new))) = (old.map(|old| old.table()), new.map(|new| new.table())) else {
-            return false;
-        };
-        !old.columns.iter().all(|column| new.columns.contains(column))
-    };
-
-    let Some(name) = names.iter().find(has_changed) else { return Ok(()) };
-    let message = format!("a column of table \"{name}\" was dropped or altered");
-    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("subscribe again"))
 }

@@ -4,8 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
-use datafusion::common::ParamValues;
-use datafusion::common::metadata::ScalarAndMetadata;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
 use datafusion::scalar::ScalarValue;
@@ -222,7 +220,7 @@ fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> V
 }
 
 /// Assigns the required type to a parameter that is the entire AS OF value.
-fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
+pub(crate) fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
     let Some(as_of) = as_of else { return };
     let Some(number) = as_of.expression().strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) else {
         return;
@@ -315,8 +313,8 @@ fn arguments(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
     Ok(found)
 }
 
-/// The plan with its parameters' values.
-pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
+/// Converts the values of the parameters to the types that the plan expects. Fails if one is missing.
+pub(crate) fn typed_values(planned: &Planned, parameters: &[ScalarValue]) -> Result<Vec<ScalarValue>, SqlError> {
     if parameters.len() < planned.parameters.len() {
         let (wanted, got) = (planned.parameters.len(), parameters.len());
         return Err(SqlError::new(
@@ -324,17 +322,19 @@ pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<Logi
             format!("the statement requires {wanted} parameters, but {got} were supplied"),
         ));
     }
+    let values = parameters.iter().zip(&planned.parameters).map(|(value, field)| {
+        let kind = field.data_type();
+        if value.data_type() == *kind { Ok(value.clone()) } else { value.cast_to(kind).map_err(to_sql_error) }
+    });
+    values.collect()
+}
+
+/// The plan with its parameters' values.
+pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
     if planned.parameters.is_empty() {
         return Ok(planned.plan.clone());
     }
-    let values = parameters.iter().zip(&planned.parameters).map(|(value, field)| {
-        let kind = field.data_type();
-        let value =
-            if value.data_type() == *kind { value.clone() } else { value.cast_to(kind).map_err(to_sql_error)? };
-        Ok(ScalarAndMetadata::new(value, None))
-    });
-    let values = values.collect::<Result<Vec<_>, SqlError>>()?;
-    let plan = planned.plan.clone().with_param_values(ParamValues::List(values)).map_err(to_sql_error)?;
+    let plan = planned.plan.clone().with_param_values(typed_values(planned, parameters)?).map_err(to_sql_error)?;
     let plain = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Limit(Limit { skip, fetch, input }) => {
             let limit = Limit { skip: skip.map(number), fetch: fetch.map(number), input };

@@ -17,7 +17,7 @@ use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::PartitionId;
-use futures::{StreamExt, TryStreamExt};
+use futures::TryStreamExt;
 use parking_lot::Mutex;
 
 pub(crate) use self::definitions::{Basis, OWN_TOPIC_KEY};
@@ -66,7 +66,7 @@ impl Readable {
     }
 
     /// The same data, with the name that it has in `current`.
-    fn renamed(&self, earlier: &SqlCatalog, current: &SqlCatalog) -> Self {
+    pub fn renamed(&self, earlier: &SqlCatalog, current: &SqlCatalog) -> Self {
         let mut readable = self.clone();
         if let Self::Table { name, .. } | Self::View(name) | Self::AllRows { name, .. } = &mut readable
             && let Some(found) = earlier.get(name).and_then(|found| current.by_id(found.id))
@@ -210,6 +210,14 @@ impl Privileges {
             .with_hint("read the current rows, or a materialized view within its retained history"))
     }
 
+    /// Whether [`Self::authorize_history`] would succeed. It records no denial.
+    pub fn allows_history(&self, inputs: &[Readable]) -> bool {
+        inputs.iter().all(|input| {
+            matches!(input, Readable::View(_) | Readable::AllRows { allows_history: true, .. })
+                || self.allows(Operation::Read, input)
+        })
+    }
+
     /// Fails if a query at an earlier position could return rows that the policies of the user hide now.
     pub fn authorize_past_policies(&self, inputs: &[Readable]) -> Result<(), SqlError> {
         let mut relations =
@@ -269,79 +277,6 @@ impl Privileges {
         Box::pin(RecordBatchStreamAdapter::new(schema, rows.map_err(redact)))
     }
 
-    /// Ends a subscription with an error when the user loses a permission or is no longer signed in. `reads` has the names of
-    /// the committed definitions `named_in`.
-    pub fn while_allowed(
-        &self,
-        changes: SendableRecordBatchStream,
-        reads: Vec<Readable>,
-        named_in: Arc<SqlCatalog>,
-    ) -> SendableRecordBatchStream {
-        let (privileges, schema) = (self.committed(), changes.schema());
-        let lost = Box::pin(async move {
-            let reads = || {
-                let current = privileges.shared.definitions();
-                Vec::from_iter(reads.iter().map(|readable| readable.renamed(&named_in, &current)))
-            };
-            loop {
-                privileges.identity.lost(|_| privileges.first_denied(&reads()).is_none()).await;
-                let reads = reads();
-                // The privileges on an object end with it.
-                let allowed = match privileges.first_denied(&reads) {
-                    Some(Readable::Table { name, .. } | Readable::View(name))
-                        if privileges.definition(name).is_none() =>
-                    {
-                        Err(no_longer_defined())
-                    }
-                    _ => privileges.authorize_reads(&reads),
-                };
-                if let Err(error) = privileges.admit().and(allowed) {
-                    return DataFusionError::External(Box::new(error));
-                }
-            }
-        });
-        let changes = futures::stream::unfold(Some((changes, lost)), |state| async move {
-            let (mut changes, mut lost) = state?;
-            tokio::select! {
-                biased;
-                error = &mut lost => Some((Err(error), None)),
-                next = changes.next() => Some((next?, Some((changes, lost)))),
-            }
-        });
-        Box::pin(RecordBatchStreamAdapter::new(schema, changes.fuse()))
-    }
-
-    /// Ends a subscription at its next change if one of `names` no longer has its definition in `planned_with`. The right to
-    /// read a name must not continue to apply to a query that was dropped or replaced. A rename ends it only if another
-    /// definition takes the name, because the client then probably means that one.
-    pub fn while_defined(
-        &self,
-        changes: SendableRecordBatchStream,
-        planned_with: Arc<SqlCatalog>,
-        names: Vec<String>,
-    ) -> SendableRecordBatchStream {
-        let (Self { identity, shared, .. }, schema) = (self.clone(), changes.schema());
-        let check = move |change| {
-            let current = shared.definitions();
-            let is_same = |name: &String| {
-                let Some((old, new)) = planned_with.get(name).and_then(|old| Some((old, current.by_id(old.id)?)))
-                else {
-                    return identity.is_administrator();
-                };
-                let is_taken = current.get(name).is_some_and(|holder| holder.id != old.id);
-
-                // The subscription follows a materialized view through its replacements.
-                let has_same_rows = old.kind == DefinitionKind::MaterializedView || old.text == new.text;
-                !is_taken && (has_same_rows || identity.is_administrator())
-            };
-            if names.iter().all(is_same) {
-                return Ok(change);
-            }
-            Err(DataFusionError::External(Box::new(no_longer_defined())))
-        };
-        Box::pin(RecordBatchStreamAdapter::new(schema, changes.map(move |change| change.and_then(&check))))
-    }
-
     /// Fails if the user is no longer signed in.
     pub fn admit(&self) -> Result<(), SqlError> {
         self.identity
@@ -364,11 +299,6 @@ pub(crate) fn resource_of(definition: &CatalogItem) -> Resource<'_> {
         DefinitionKind::Sink => Resource::sink(name),
         _ => daybook_sink::sink_of_view(name).map_or(Resource::view(name), Resource::sink),
     }
-}
-
-fn no_longer_defined() -> SqlError {
-    let message = "a table or view of this subscription was dropped, replaced or not committed";
-    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("subscribe again")
 }
 
 pub(crate) fn permission_denied(denied: &Denied) -> SqlError {

@@ -2,18 +2,47 @@
 
 use std::time::Duration;
 
-use datafusion::common::DataFusionError;
-use datafusion::physical_plan::SendableRecordBatchStream;
-use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
-use futures::StreamExt;
+use tokio::sync::watch;
 
+use crate::engine::Shared;
 use crate::session::Session;
 use crate::settings::ROLE;
 use crate::statement::{Kind, SettingStatement};
 
 const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+impl Shared {
+    /// Changes repeatedly while this member has no leader. One task checks that for all subscriptions.
+    pub fn isolations(&self) -> watch::Receiver<()> {
+        let isolations = self.isolations.get_or_init(|| {
+            let (sender, receiver) = watch::channel(());
+            let shard = self.shard.clone();
+            tokio::spawn(async move {
+                while tokio::time::timeout(ISOLATION_CHECK_INTERVAL, sender.closed()).await.is_err() {
+                    if shard.is_replicated() && shard.is_isolated() {
+                        sender.send_replace(());
+                    }
+                }
+            });
+            receiver
+        });
+
+        let mut isolations = isolations.clone();
+        isolations.mark_unchanged();
+        isolations
+    }
+
+    /// Fails if this member has lost its leader, so that a subscription would get no more changes.
+    pub fn refuse_isolated(&self) -> Result<(), SqlError> {
+        if !self.shard.is_isolated() {
+            return Ok(());
+        }
+        Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "this member has no leader and receives no changes")
+            .with_hint("subscribe again on another member"))
+    }
+}
 
 impl Session {
     /// Waits until this member has the definitions and rows that any member has acknowledged. Does not wait if the
@@ -36,33 +65,6 @@ impl Session {
                 .with_detail(error.to_string())
                 .with_hint("try another member, or SET daybook.stale_reads = on to read what this member has")
         })
-    }
-
-    /// Ends a subscription with an error when it has no more changes and this member has lost its leader.
-    pub(crate) fn until_isolated(&self, changes: SendableRecordBatchStream) -> SendableRecordBatchStream {
-        let (shard, schema) = (self.shared.shard.clone(), changes.schema());
-        let isolated = Box::pin(async move {
-            loop {
-                tokio::time::sleep(ISOLATION_CHECK_INTERVAL).await;
-                if shard.is_replicated() && shard.is_isolated() {
-                    return SqlError::new(
-                        sqlstate::CANNOT_CONNECT_NOW,
-                        "this member has no leader and receives no changes",
-                    )
-                    .with_hint("subscribe again on another member");
-                }
-            }
-        });
-
-        let changes = futures::stream::unfold(Some((changes, isolated)), |state| async move {
-            let (mut changes, mut isolated) = state?;
-            tokio::select! {
-                biased;
-                next = changes.next() => Some((next?, Some((changes, isolated)))),
-                error = &mut isolated => Some((Err(DataFusionError::External(Box::new(error))), None)),
-            }
-        });
-        Box::pin(RecordBatchStreamAdapter::new(schema, changes.fuse()))
     }
 
     /// Updates the settings by which `target_session_attrs` and JDBC's `targetServerType` find the leader.

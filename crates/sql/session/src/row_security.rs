@@ -8,9 +8,6 @@ mod planning;
 
 use std::sync::Arc;
 
-use datafusion::common::DataFusionError;
-use datafusion::execution::SendableRecordBatchStream;
-use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value};
 use daybook_auth::{AccessState, Identity};
 use daybook_command::Privilege;
@@ -18,12 +15,10 @@ use daybook_query::{PolicyCommand, SqlError};
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_forced_row_security, has_row_security};
 use daybook_text::sqlstate;
-use futures::StreamExt;
 
 pub(crate) use self::maintained::MaintainedNames;
 pub(crate) use self::planning::PolicyContext;
 use crate::names::SessionNames;
-use crate::privileges::Privileges;
 
 /// What a statement does with rows. It decides which conditions of which policies they must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,36 +157,6 @@ impl AppliedPolicies {
     pub fn are_current(&self, user: &Identity, definitions: &SqlCatalog) -> bool {
         !self.is_uncertain && applied(user, definitions, &self.used) == self.applied
     }
-
-    /// Ends a subscription with an error once other policies apply.
-    pub fn guard(self, changes: SendableRecordBatchStream, privileges: &Privileges) -> SendableRecordBatchStream {
-        let schema = changes.schema();
-        let changes = futures::stream::unfold(Some((changes, self, privileges.clone())), |state| async move {
-            let (mut changes, policies, privileges) = state?;
-            let Privileges { identity, shared, .. } = &privileges;
-            let are_current = |_: &Identity| policies.are_current(identity, &shared.definitions());
-
-            // A change can be from after a new policy, so it is checked when it has arrived.
-            let next = tokio::select! {
-                biased;
-                next = changes.next() => Some(next?).filter(|_| are_current(identity)),
-                () = identity.lost(are_current) => None,
-            };
-            match next {
-                Some(next) => Some((next, Some((changes, policies, privileges)))),
-                None => {
-                    let error = privileges.admit().err().unwrap_or_else(changed_policies);
-                    Some((Err(DataFusionError::External(Box::new(error))), None))
-                }
-            }
-        });
-        Box::pin(RecordBatchStreamAdapter::new(schema, changes.fuse()))
-    }
-}
-
-fn changed_policies() -> SqlError {
-    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "the row policies for this subscription have changed")
-        .with_hint("subscribe again")
 }
 
 fn applied(

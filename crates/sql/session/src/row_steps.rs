@@ -266,7 +266,7 @@ fn parameter_index(name: &str) -> Option<usize> {
     name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)
 }
 
-fn physical(expr: &Expr, schema: &DFSchema, properties: &ExecutionProps) -> Option<Arc<dyn PhysicalExpr>> {
+pub(crate) fn physical(expr: &Expr, schema: &DFSchema, properties: &ExecutionProps) -> Option<Arc<dyn PhysicalExpr>> {
     create_physical_expr(expr, schema, properties, &PhysicalPlanningContext::default()).ok()
 }
 

@@ -134,7 +134,8 @@ impl RunningStatement {
         Box::pin(RecordBatchStreamAdapter::new(schema, rows))
     }
 
-    fn poll<T>(
+    /// Runs one step of the statement in its account. Fails if the statement was interrupted.
+    pub fn poll<T>(
         &self,
         context: &mut Context<'_>,
         step: impl FnOnce(&mut Context<'_>) -> Poll<T>,

@@ -14,8 +14,9 @@ use daybook_source::CaughtUp;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Timelines};
+use tokio::sync::watch;
 
-use crate::backend::Backend;
+use crate::backend::{Backend, Listing};
 use crate::cursor::Cursor;
 use crate::engine::Shared;
 use crate::execute::AccessChange;
@@ -38,6 +39,7 @@ pub struct Session {
     pub(crate) user: String,
     pub(crate) database: String,
     pub(crate) backend: Arc<Backend>,
+    pub(crate) listing: Arc<Listing>,
     pub(crate) socket: Option<RawFd>,
     pub(crate) settings: Settings,
     /// Set if the open transaction has changed a setting.
@@ -48,6 +50,8 @@ pub struct Session {
     pub(crate) plans: Plans,
     pub(crate) prepared: BTreeMap<String, Statement>,
     pub(crate) cursors: BTreeMap<String, Cursor>,
+    /// Changes with each FETCH, which asks subscriptions for their progress.
+    pub(crate) fetches: watch::Sender<()>,
     pub(crate) transaction: Transaction,
     /// The definitions when the running statement began.
     pub(crate) resolved_with: Weak<SqlCatalog>,
@@ -149,6 +153,7 @@ impl Session {
         Self {
             privileges: Privileges::new(identity, Arc::clone(&shared)),
             roles: BTreeMap::new(),
+            listing: Arc::new(Listing { shared: Arc::clone(&shared), pid: process }),
             shared,
             user: user.to_owned(),
             database: database.to_owned(),
@@ -161,6 +166,7 @@ impl Session {
             plans: Plans::default(),
             prepared: BTreeMap::new(),
             cursors: BTreeMap::new(),
+            fetches: watch::Sender::new(()),
             transaction: Transaction::idle(),
             resolved_with: Default::default(),
             last_lsn: None,
@@ -329,12 +335,6 @@ impl Session {
         self.context = None;
         self.plans.clear();
         self.backend.set_application(self.settings.get("application_name").unwrap_or_default());
-    }
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        self.shared.backends.by_pid.lock().remove(&self.backend.pid);
     }
 }
 

@@ -201,6 +201,9 @@ pub(crate) struct Settings {
     has_unreported: bool,
 }
 
+/// The settings of a session that differ from the defaults, without the claims of its JWT.
+pub(crate) struct ChangedSettings(Vec<(Cow<'static, str>, String)>);
+
 impl Settings {
     pub fn new(user: &str, application: &str, wait: Duration) -> Self {
         let mut initial: Values = ROWS.iter().map(|row| (row.name.into(), row.default.to_owned())).collect();
@@ -216,6 +219,17 @@ impl Settings {
             values.extend(claims.map(|claims| (CLAIMS.into(), claims.to_owned())));
         }
         self
+    }
+
+    /// A small copy, from which [`Self::restore`] can give a new session of the same user the same settings.
+    pub fn changed(&self) -> ChangedSettings {
+        let is_default = |name: &str, value: &str| ROWS.iter().any(|row| row.name == name && row.default == value);
+        let changed = self.values.iter().filter(|(name, value)| **name != CLAIMS && !is_default(name, value));
+        ChangedSettings(changed.map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    pub fn restore(&mut self, changed: &ChangedSettings) {
+        self.values.extend(changed.0.iter().cloned());
     }
 
     /// Sets `name`. `None` restores the initial value.

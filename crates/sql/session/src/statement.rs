@@ -52,7 +52,7 @@ pub(crate) use role::{Password, RoleOptions, RoleStatement};
 pub(crate) use setting::SettingStatement;
 pub(crate) use show::{Show, Shown};
 pub(crate) use source::TableOfSource;
-pub(crate) use subscribe::{Subscribe, SubscribeOptions};
+pub(crate) use subscribe::Subscribe;
 pub(crate) use table::{Like, NewTable, TableElement, TableForm, TableLike, TableOfQuery};
 pub(crate) use topic::NewTopic;
 pub(crate) use transaction::{Modes, TransactionStatement};

@@ -1,38 +1,49 @@
-//! Subscriptions to a view's changes and progress.
+//! Subscriptions to the changes of a view or a stored table (decision 208).
 //!
-//! A subscription has no queue; it reads the view's window of recent changes. A slow subscription gets an error once
-//! the window has moved past it, and never blocks the view.
+//! A subscription reads the relation's window of recent changes. A slow subscription gets an error once the window has
+//! moved past it, and never blocks the relation. A subscription to some keys is woken only by changes of those keys.
 
+mod router;
+mod selection;
 mod switch;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
 use tokio::sync::watch;
 
+use self::router::Route;
+pub(crate) use self::router::Router;
+pub use self::selection::{RowSelection, SelectedRows};
 use crate::change_history::{Change, HistoryGap};
 use crate::error::{SnapshotError, SubscriptionError};
-use crate::shared::Shared;
+use crate::handle::ViewHandle;
+use crate::shared::{Published, Shared};
 
 /// Changes that are taken from the window at once.
 const TAKEN_MAX: usize = 256;
-/// A change of this size that is read from the disk is the last one that is taken.
-const LOADED_BYTES_MAX: usize = 16 * 1024;
+/// The change with which the taken ones reach this size is the last one.
+const TAKEN_BYTES_MAX: usize = 64 * 1024;
 
-/// Follows one view.
+/// Follows one view or table.
 pub struct Subscription {
     view: Arc<Shared>,
+    /// `None` if it follows all rows.
+    route: Option<Route>,
     /// Every change up to here was taken.
     at: Lsn,
+    /// Whether the window has confirmed that its changes continue from the start of the subscription.
+    has_begun: bool,
     /// The last progress reported.
     reported: Option<Lsn>,
-    /// The progress to report after the buffered changes.
-    due: Option<Lsn>,
     from: Lsn,
     /// The changes of a copied state may not continue the rows that the subscriber has.
     copies: u64,
+    /// Neither do those of another history. `None` until the relation is readable.
+    history: Option<u64>,
     taken: VecDeque<Arc<Change>>,
     lsn: watch::Receiver<Lsn>,
 }
@@ -46,12 +57,53 @@ pub enum SubscriptionEvent {
     Progress(Lsn),
 }
 
+/// How much of the published changes a subscription has taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Taken {
+    All,
+    Part,
+    /// The relation cannot be read now.
+    Nothing,
+}
+
+impl ViewHandle {
+    /// Like [`Self::subscribe`], for the rows in `selection`. Must be called within a Tokio runtime.
+    pub fn subscribe_to(&self, from: Lsn, selection: Option<RowSelection>) -> Subscription {
+        let mut subscription = self.subscribe(from);
+        subscription.route = selection.map(|selection| Route::new(&subscription.view, selection));
+        subscription
+    }
+
+    /// Whether the changes after `from` are retained, and are those of at most `steps_max` steps.
+    pub fn has_changes_after(&self, from: Lsn, steps_max: usize) -> bool {
+        let kept = self.shared.kept.read();
+        let later = kept.as_ref().and_then(|kept| kept.window.after(from).ok());
+        later.is_some_and(|mut later| later.nth(steps_max).is_none())
+    }
+
+    /// Waits without a limit until the relation has reached `lsn` and is not in the middle of a step. Fails if it stops.
+    pub async fn wait_until_readable(&self, lsn: Lsn) -> Result<(), SnapshotError> {
+        self.shared.stop_at(lsn);
+        self.wait(lsn, std::time::Duration::MAX).await?;
+
+        let mut seen = self.shared.lsn.subscribe();
+        loop {
+            let readable = self.shared.readable(self.shared.kept.read().as_ref(), lsn).map(drop);
+            if !matches!(readable, Err(SnapshotError::NotYet { .. })) || seen.changed().await.is_err() {
+                return readable;
+            }
+        }
+    }
+}
+
 impl Subscription {
     /// Starts after `from`.
     pub(crate) fn new(view: Arc<Shared>, from: Lsn) -> Self {
         let lsn = view.lsn.subscribe();
         let copies = view.copies.load(Ordering::Acquire);
-        Self { view, copies, at: from, reported: None, due: None, from, taken: VecDeque::new(), lsn }
+        let history = view.kept.read().as_ref().filter(|kept| kept.is_exact).map(Published::history);
+        let taken = VecDeque::new();
+        Self { view, route: None, at: from, has_begun: false, reported: None, from, copies, history, taken, lsn }
     }
 
     /// The last progress reported. A new subscription from this LSN continues without a gap.
@@ -59,74 +111,192 @@ impl Subscription {
         self.reported.unwrap_or(self.from)
     }
 
-    /// Waits for the next change, or for progress if nothing changed. Cancel safe.
+    /// The relation that it follows now. After a replacement, that is the successor.
+    pub fn view(&self) -> ViewHandle {
+        ViewHandle { shared: Arc::clone(&self.view) }
+    }
+
+    /// The rows that it follows, as of exactly `at`.
+    pub fn rows(&self, at: Lsn) -> Result<SelectedRows, SnapshotError> {
+        SelectedRows::read(&self.view(), at, self.selection())
+    }
+
+    /// Waits for the next change, or for any progress if nothing changed. Cancel safe.
     pub async fn next(&mut self) -> Result<SubscriptionEvent, SubscriptionError> {
+        self.next_event(Some(self.reported.map_or(self.from, |reported| reported.next()))).await
+    }
+
+    /// Waits for the next change. With a `goal`, it reports progress as soon as the relation has reached that LSN
+    /// without a change. Cancel safe.
+    pub async fn next_until(&mut self, goal: Option<Lsn>) -> Result<SubscriptionEvent, SubscriptionError> {
+        if let Some(goal) = goal {
+            self.view.stop_at(goal);
+            self.view.request(goal.min(self.view.shard.applied()));
+        }
+        self.next_event(goal).await
+    }
+
+    /// The end of the step that has skipped `lsn`, or else `lsn` itself.
+    pub fn end_of_step(&self, lsn: Lsn) -> Lsn {
+        match self.view.kept.read().as_ref().and_then(|kept| kept.window.after(lsn).err()) {
+            Some(HistoryGap::Skipped { after, .. }) => after,
+            _ => lsn,
+        }
+    }
+
+    /// Adds the counts of `keys` to those of its selection, as of `at`. Returns `None` if the same keys are selected as
+    /// before. Otherwise it returns the rows that enter and leave, and continues with the changes after `at`.
+    pub fn select(&mut self, at: Lsn, keys: &RowSelection) -> Result<Option<Vec<ZBatch>>, SnapshotError> {
+        let view = self.view();
+        let Some(route) = &mut self.route else { return Ok(None) };
+        let switched = route.selection.switched_by(keys);
+        if switched.is_empty() {
+            route.selection.add_all(keys);
+            return Ok(None);
+        }
+
+        // A row can also be selected by another key, and then neither enters nor leaves.
+        let rows = SelectedRows::read(&view, at, Some(&switched))?.collect::<Result<Vec<_>, _>>()?;
+        let changes = route.selection.change(keys, rows).map_err(|error| self.view.unreadable(error))?;
+        route.update(&switched);
+
+        self.at = at;
+        self.taken.clear();
+        Ok(Some(changes))
+    }
+
+    /// Fails if the relation no longer has the rows that were read from it, for example after an erasure.
+    pub fn check_history(&self) -> Result<(), SubscriptionError> {
+        self.view.kept.read().as_ref().map_or(Ok(()), |kept| self.check_history_of(kept))
+    }
+
+    async fn next_event(&mut self, goal: Option<Lsn>) -> Result<SubscriptionEvent, SubscriptionError> {
         loop {
             if let Some(change) = self.taken.pop_front() {
+                self.check_history()?;
                 return Ok(SubscriptionEvent::Change(change));
             }
-            if let Some(lsn) = self.due.take() {
-                self.reported = Some(lsn);
-                return Ok(SubscriptionEvent::Progress(lsn));
+            if self.has_reached(goal) {
+                self.reported = Some(self.at);
+                return Ok(SubscriptionEvent::Progress(self.at));
             }
+
             self.lsn.borrow_and_update();
-            if self.switch().await? || self.take()? {
+            if let Some((at, successor)) = self.due_successor() {
+                Box::pin(self.switch(at, successor)).await?;
                 continue;
             }
-            if self.lsn.changed().await.is_err() {
-                return Err(SnapshotError::Dropped { view: self.view.name() }.into());
+            let taken = self.take()?;
+            if taken == Taken::Part
+                || !self.taken.is_empty()
+                || self.has_reached(goal)
+                || self.due_successor().is_some()
+            {
+                continue;
+            }
+
+            match &self.route {
+                Some(route) if taken == Taken::All && goal.is_none() => route.changed().await,
+                _ => self.lsn.changed().await.map_err(|_| SnapshotError::Dropped { view: self.view.name() })?,
             }
         }
     }
 
-    /// Fetches new changes. Returns false if there is nothing new.
-    fn take(&mut self) -> Result<bool, SubscriptionError> {
-        let kept = self.view.kept.read();
-        if self.view.is_stopped() {
-            return Err(self.view.refusal(self.at).into());
+    fn selection(&self) -> Option<&RowSelection> {
+        self.route.as_ref().map(|route| &route.selection)
+    }
+
+    fn has_reached(&self, goal: Option<Lsn>) -> bool {
+        self.has_begun && goal.is_some_and(|goal| goal <= self.at)
+    }
+
+    /// Fetches new changes: first those that the router has selected, and then later ones from the window.
+    fn take(&mut self) -> Result<Taken, SubscriptionError> {
+        let view = Arc::clone(&self.view);
+        let guard = view.kept.read();
+        if view.is_stopped() {
+            return Err(view.refusal(self.at).into());
         }
-        let Some(kept) = kept.as_ref().filter(|kept| kept.is_exact) else { return Ok(false) };
-        if self.view.copies.load(Ordering::Acquire) != self.copies {
-            return Err(SubscriptionError::FellBehind { view: self.view.name(), at: self.at, resume: kept.lsn });
+        let Some(kept) = guard.as_ref().filter(|kept| kept.is_readable(&view.shard)) else {
+            drop(guard);
+            return self.check_topic().map(|()| Taken::Nothing);
+        };
+
+        self.history.get_or_insert(kept.history());
+        self.check_history_of(kept)?;
+        if self.at < view.named_since() {
+            return Err(self.fell_behind(view.named_since()));
         }
-        let resume = self.view.named_since();
-        if self.at < resume {
-            return Err(SubscriptionError::FellBehind { view: self.view.name(), at: self.at, resume });
+
+        if let Some(route) = &self.route {
+            let (reached, changes) = route.take(Some(self.at).filter(|_| self.has_begun));
+            self.at = self.at.max(reached);
+            self.taken.extend(changes);
+        }
+        if !self.taken.is_empty() {
+            return Ok(Taken::Part);
         }
         // The view was reopened from an older checkpoint and is catching up.
         if kept.lsn < self.at {
-            return Ok(false);
+            return Ok(Taken::Nothing);
         }
-        let after = kept.window.after(self.at).map_err(|gone| {
-            let resume = match gone {
-                HistoryGap::Before { oldest } => oldest,
-                HistoryGap::Skipped { after, .. } => after,
-            };
-            SubscriptionError::FellBehind { view: self.view.name(), at: self.at, resume }
+        self.take_from_window(kept)
+    }
+
+    fn take_from_window(&mut self, kept: &Published) -> Result<Taken, SubscriptionError> {
+        let after = kept.window.after(self.at).map_err(|gone| match gone {
+            HistoryGap::Before { oldest } => self.fell_behind(oldest),
+            HistoryGap::Skipped { after, .. } => self.fell_behind(after),
         })?;
+        self.has_begun = true;
 
         // The changes before a failure are still delivered.
         let failure = self.view.first_failure(self.at, kept.lsn);
-        let mut is_full = false;
-        for piece in after.take_while(|piece| failure.as_ref().is_none_or(|(lsn, _)| piece.lsn < *lsn)) {
-            let change = self.view.retained(kept, piece)?;
-            let is_large = piece.rows.is_none() && change.batch.rows.get_array_memory_size() > LOADED_BYTES_MAX;
-            self.taken.push_back(change);
+        let pieces = after.take_while(|piece| failure.as_ref().is_none_or(|(lsn, _)| piece.lsn < *lsn));
+        let mut bytes = 0;
+        for (number, piece) in pieces.enumerate() {
+            if number == TAKEN_MAX || bytes >= TAKEN_BYTES_MAX {
+                return Ok(Taken::Part);
+            }
 
-            is_full = is_large || self.taken.len() == TAKEN_MAX;
-            if is_full {
-                break;
+            let change = self.view.retained(kept, piece)?;
+            bytes += change.batch.rows.get_array_memory_size();
+            let selected = match self.selection() {
+                Some(selection) => selection.part_of(&change).map_err(|error| self.view.unreadable(error))?,
+                None => Some(change),
+            };
+            self.taken.extend(selected);
+            self.at = piece.lsn;
+        }
+
+        match failure {
+            Some((_, error)) if self.taken.is_empty() => Err(error.into()),
+            Some(_) => Ok(Taken::Part),
+            None => {
+                self.at = kept.lsn;
+                Ok(Taken::All)
             }
         }
-        let reached = match (self.taken.back(), failure) {
-            (None, Some((_, error))) => return Err(error.into()),
-            (Some(last), failure) if failure.is_some() || is_full => last.lsn,
-            _ => kept.lsn,
-        };
-        let is_news = self.reported != Some(reached);
-        if is_news {
-            (self.at, self.due) = (reached, Some(reached));
+    }
+
+    fn check_history_of(&self, kept: &Published) -> Result<(), SubscriptionError> {
+        let is_copied = self.view.copies.load(Ordering::Acquire) != self.copies;
+        let is_rewritten = self.history.is_some_and(|history| history != kept.history());
+        if is_copied || is_rewritten { Err(self.fell_behind(kept.lsn)) } else { Ok(()) }
+    }
+
+    /// A table whose topic was deleted waits for a new one. Its subscribers must not keep the rows meanwhile.
+    fn check_topic(&self) -> Result<(), SubscriptionError> {
+        let catalog = self.view.shard.catalog();
+        let is_deleted = self.view.about.lock().topics.iter().any(|topic| catalog.topic_by_id(*topic).is_none());
+        if self.view.is_table && self.has_begun && is_deleted {
+            let cause = "its topic was deleted; subscribe again".to_owned();
+            return Err(SnapshotError::Unreadable { view: self.view.name(), cause }.into());
         }
-        Ok(is_news)
+        Ok(())
+    }
+
+    fn fell_behind(&self, resume: Lsn) -> SubscriptionError {
+        SubscriptionError::FellBehind { view: self.view.name(), at: self.at, resume }
     }
 }

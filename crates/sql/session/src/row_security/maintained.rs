@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
+use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
-use daybook_query::{CreateFunction, Named, Names, SqlError, Versions};
+use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
 use daybook_text::stored_name;
 
 use super::RowAccess;
@@ -36,7 +38,11 @@ impl Names for MaintainedNames {
     }
 
     fn constant(&self, call: &Function) -> Result<Option<Expr>, SqlError> {
-        self.session.constant_in_policy(call)
+        self.session.session_constant(call)
+    }
+
+    fn parameters(&self) -> &[(FieldRef, ScalarValue)] {
+        self.session.parameters()
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
@@ -63,8 +69,8 @@ impl Names for MaintainedNames {
         self.view.row_versions(name, table)
     }
 
-    fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {
-        self.view.event_time(table)
+    fn finality(&self, table: &dyn TableProvider) -> Option<Finality> {
+        self.view.finality(table)
     }
 
     fn known(&self) -> Vec<String> {

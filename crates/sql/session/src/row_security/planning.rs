@@ -119,9 +119,10 @@ impl SessionNames {
         inside
     }
 
-    /// In a policy, the value of a call that depends only on the session.
-    pub(crate) fn constant_in_policy(&self, call: &Function) -> Result<Option<Expr>, SqlError> {
-        if self.policy_context.enclosing.is_empty() {
+    /// In a policy or a subscription, the value of a call that depends only on the session.
+    pub(crate) fn session_constant(&self, call: &Function) -> Result<Option<Expr>, SqlError> {
+        let is_in_policy = !self.policy_context.enclosing.is_empty();
+        if !is_in_policy && self.bound_parameters.is_none() {
             return Ok(None);
         }
         let parts = call.name.0.iter().filter_map(ObjectNamePart::as_ident);
@@ -137,8 +138,11 @@ impl SessionNames {
 
         let user = &self.privileges.identity;
         let value = match (name, constant_arguments(call).as_deref()) {
-            ("current_user" | "current_role" | "user", Some([])) => Some(user.current_user()),
-            ("session_user", Some([])) => Some(user.name()),
+            ("current_user" | "current_role" | "user", Some([])) if is_in_policy => Some(user.current_user()),
+            ("session_user", Some([])) if is_in_policy => Some(user.name()),
+            // As in a query. On a server without users, this is the name that the client has given.
+            ("current_user" | "current_role" | "user", Some([])) => Some(self.settings.current_user()),
+            ("session_user", Some([])) => Some(self.settings.session_user()),
             ("current_setting", Some([Value::SingleQuotedString(name), Value::Boolean(true)])) => {
                 self.settings.get(name).ok()
             }

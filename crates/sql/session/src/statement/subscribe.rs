@@ -1,9 +1,11 @@
-//! `SUBSCRIBE [TO] (SELECT …) | name [WITH (SNAPSHOT, PROGRESS)] [AS OF LSN n]`.
+//! `SUBSCRIBE [TO] (SELECT …) | name [WITH (SNAPSHOT, PROGRESS, RESUME ['position'])] [AS OF LSN n]`.
 
+use datafusion::arrow::datatypes::DataType;
+use datafusion::scalar::ScalarValue;
 use daybook_query::{AsOf, SqlError};
 use daybook_text::{Token, TokenCursor};
 
-use super::query::QueryStatement;
+use super::query::{QueryStatement, parameter_index};
 
 /// A request for the changes of a query's answer.
 #[derive(Debug)]
@@ -14,6 +16,16 @@ pub(crate) struct Subscribe {
     /// Changes after this LSN instead of a snapshot first.
     pub as_of: Option<AsOf>,
     pub options: SubscribeOptions,
+    pub resume: Option<Resume>,
+}
+
+/// The value of the option RESUME.
+#[derive(Debug)]
+pub(crate) enum Resume {
+    /// Empty for a first subscription.
+    Position(String),
+    /// The index of the parameter that has the position.
+    Parameter(usize),
 }
 
 /// Options that add output besides changes.
@@ -43,9 +55,10 @@ impl Subscribe {
         };
         let mut options = SubscribeOptions { snapshot: true, progress: false };
         let mut as_of = None;
+        let mut resume = None;
         while !words.is_end() {
             if words.accept(&["WITH"]) {
-                options = self::options(&mut words)?;
+                options = self::options(&mut words, &mut resume)?;
             } else if words.accept(&["AS", "OF"]) {
                 as_of = Some(from(&mut words)?);
             } else {
@@ -53,8 +66,46 @@ impl Subscribe {
             }
         }
         let query = QueryStatement::from_text(&select.0).map_err(|error| error.moved_by(select.1))?;
-        Ok(Self { select: query.text.clone(), as_of: as_of.or_else(|| query.as_of.clone()), query, options })
+        Ok(Self { select: query.text.clone(), as_of: as_of.or_else(|| query.as_of.clone()), query, options, resume })
     }
+
+    /// The position from which the client wants to continue.
+    pub fn position<'a>(&'a self, parameters: &'a [ScalarValue]) -> Option<&'a str> {
+        let position = match self.resume.as_ref()? {
+            Resume::Position(text) => text.as_str(),
+            Resume::Parameter(index) => parameters.get(*index)?.try_as_str()??,
+        };
+        Some(position).filter(|position| !position.is_empty())
+    }
+
+    /// The types with which the query is planned for these parameters.
+    pub fn types_of(&self, parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
+        self.with_option_types(crate::execute::types_of(parameters))
+    }
+
+    /// Adds the types of the parameters outside the query to those that the client has given.
+    pub fn with_option_types(&self, mut given: Vec<Option<DataType>>) -> Vec<Option<DataType>> {
+        crate::plan::give_position(self.as_of.as_ref(), &mut given);
+        if let Some(Resume::Parameter(index)) = self.resume {
+            given.resize(given.len().max(index + 1), None);
+            given[index] = Some(DataType::Utf8);
+        }
+        given
+    }
+}
+
+fn resume_value(words: &mut TokenCursor<'_>) -> Resume {
+    let value = words.peek().and_then(|word| match &word.token {
+        Token::SingleQuotedString(text) => Some(Resume::Position(text.clone())),
+        Token::Placeholder(name) => parameter_index(name).map(Resume::Parameter),
+        _ => None,
+    });
+    if value.is_some() {
+        words.advance();
+    } else {
+        words.accept(&["NULL"]);
+    }
+    value.unwrap_or(Resume::Position(String::new()))
 }
 
 fn from(words: &mut TokenCursor<'_>) -> Result<AsOf, SqlError> {
@@ -74,7 +125,7 @@ fn from(words: &mut TokenCursor<'_>) -> Result<AsOf, SqlError> {
     Ok(if is_lsn { AsOf::Lsn(expression) } else { AsOf::Timestamp(expression) })
 }
 
-fn options(words: &mut TokenCursor<'_>) -> Result<SubscribeOptions, SqlError> {
+fn options(words: &mut TokenCursor<'_>, resume: &mut Option<Resume>) -> Result<SubscribeOptions, SqlError> {
     let mut options = SubscribeOptions { snapshot: true, progress: false };
     words.expect_token(&Token::LParen)?;
     loop {
@@ -90,9 +141,12 @@ fn options(words: &mut TokenCursor<'_>) -> Result<SubscribeOptions, SqlError> {
         match name.as_str() {
             "snapshot" => options.snapshot = on,
             "progress" => options.progress = on,
+            "resume" => *resume = on.then(|| resume_value(words)),
             _ => {
                 let error = SqlError::invalid_parameter(format!("SUBSCRIBE has no option \"{name}\""));
-                return Err(error.with_hint("the options are SNAPSHOT and PROGRESS").at_byte(words.text, start));
+                return Err(error
+                    .with_hint("the options are SNAPSHOT, PROGRESS and RESUME")
+                    .at_byte(words.text, start));
             }
         }
         if !words.accept_token(&Token::Comma) {

@@ -2,7 +2,8 @@
 
 use daybook_query::AsOf;
 
-use super::{CursorStatement, Kind, SettingStatement, Statement, SubscribeOptions, TransactionStatement};
+use super::subscribe::SubscribeOptions;
+use super::{CursorStatement, Kind, SettingStatement, Statement, TransactionStatement};
 use crate::CopyFormat;
 
 fn one(text: &str) -> Statement {

@@ -20,6 +20,7 @@ mod hidden_data;
 mod identity_columns;
 mod indexes;
 mod key_lookups;
+mod live_queries;
 mod log_scans;
 mod owners;
 mod partitioned_writes;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::ZBatch;
-use daybook_types::TimestampMs;
+use daybook_types::{Lsn, TimestampMs};
 
-use super::Subscription;
+use super::{SelectedRows, Subscription};
 use crate::change_history::Change;
 use crate::difference::{counted_once, difference};
 use crate::error::SnapshotError;
@@ -14,38 +15,42 @@ use crate::handle::ViewHandle;
 use crate::links::Role;
 use crate::row_codec::RowCodec;
 use crate::runner::RunError;
-use crate::snapshot::Snapshot;
 use crate::step::cannot_encode;
 
 impl Subscription {
-    /// Returns false unless the subscription has taken the last change of a replaced view. Cancel safe.
-    pub(super) async fn switch(&mut self) -> Result<bool, SnapshotError> {
-        let Role::Replaced { at, successor, .. } = self.view.links().role.clone() else { return Ok(false) };
-        if self.at.0 < at.0.saturating_sub(1) {
-            return Ok(false);
+    /// The LSN of the switch and the new view, once the subscription has taken the last change of a replaced view.
+    pub(super) fn due_successor(&self) -> Option<(Lsn, ViewHandle)> {
+        match &self.view.links().role {
+            Role::Replaced { at, successor, .. } if self.at.0 >= at.0.saturating_sub(1) => {
+                Some((*at, ViewHandle { shared: Arc::clone(successor) }))
+            }
+            _ => None,
         }
-        if successor.schema != self.view.schema || self.at >= at {
+    }
+
+    /// Continues with the view `new`, which has had the name since `at`. Cancel safe.
+    pub(super) async fn switch(&mut self, at: Lsn, new: ViewHandle) -> Result<(), SnapshotError> {
+        if new.schema() != self.view.schema || self.at >= at {
             return Err(self.view.replaced(at));
         }
 
-        let new = ViewHandle { shared: successor };
         new.wait(at, crate::views::REPLACED_KEPT).await?;
-        let first = new.scan(at).or_else(|_| new.scan(new.latest()))?;
-        let lsn = first.lsn;
-        let batch = between(self.view.snapshot(Some(self.at))?, [first, new.scan(lsn)?]);
+        let new_rows = |lsn: Lsn| SelectedRows::read(&new, lsn, self.selection()).map(|rows| (lsn, rows));
+        let (lsn, first) = new_rows(at).or_else(|_| new_rows(new.latest()))?;
+        let batch = between(new.schema(), self.rows(self.at)?, [first, new_rows(lsn)?.1]);
         let batch = batch.map_err(|error| self.view.unreadable(error))?;
 
         let change = Change { lsn, time: TimestampMs::NONE, after: self.at, skips_lsns: lsn > at, batch };
         let reported = self.at();
-        *self = new.subscribe(lsn);
+        *self = new.subscribe_to(lsn, self.selection().cloned());
         self.from = reported;
         self.taken.push_back(Arc::new(change));
-        Ok(true)
+        Ok(())
     }
 }
 
-fn between(old: Snapshot, new: [Snapshot; 2]) -> Result<ZBatch, RunError> {
-    let codec = RowCodec::new(old.schema(), None).map_err(cannot_encode)?;
+fn between(schema: SchemaRef, old: SelectedRows, new: [SelectedRows; 2]) -> Result<ZBatch, RunError> {
+    let codec = RowCodec::new(schema, None).map_err(cannot_encode)?;
     let read = |rows: Result<RecordBatch, SnapshotError>| rows.map_err(|error| RunError::Blocked(error.to_string()));
     let old = counted_once(&codec, old.map(read));
 

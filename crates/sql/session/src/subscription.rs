@@ -1,0 +1,254 @@
+//! Subscriptions: the rows of a query, and then their changes (decision 208).
+//!
+//! `plan.rs` binds the parameters, the user and the policies, and `keys.rs` finds the rows of each input that the query
+//! needs. `inputs.rs` reads their changes, `computation.rs` turns those into changes of the result, and `feed.rs` returns
+//! them while `guard.rs` allows it. A running subscription keeps neither its session nor its plan. If it cannot continue, a
+//! resumable one is planned again from its text.
+
+mod computation;
+mod feed;
+mod guard;
+mod inputs;
+mod keys;
+mod plan;
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::scalar::ScalarValue;
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use daybook_world::Backoff;
+use futures::stream::{BoxStream, unfold};
+use futures::{Stream, StreamExt};
+use tokio::sync::watch;
+
+use self::feed::Feed;
+use crate::backend::Listing;
+use crate::privileges::Privileges;
+use crate::running_statement::RunningStatement;
+use crate::settings::ChangedSettings;
+use crate::statement::{Kind, Subscribe};
+use crate::{Notices, Session, Sql, SqlError, Statement};
+
+/// The subscriptions that are planned again at the same time. One changed policy can affect thousands.
+pub(crate) const CONCURRENT_RESTARTS_MAX: usize = 4;
+/// How often a subscription starts again without reaching a complete result.
+const RESTARTS_MAX: usize = 3;
+const RESTART_PAUSE_MIN: Duration = Duration::from_millis(10);
+const RESTART_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// What a subscriber receives.
+#[derive(Debug)]
+pub enum LiveEvent {
+    /// The subscriber must discard its rows and its position. The current rows follow, possibly with other columns.
+    Reset,
+    /// Each row is added as often as its diff says, or removed if that is negative.
+    Changes {
+        lsn: Lsn,
+        rows: RecordBatch,
+        diffs: Vec<i64>,
+    },
+    /// The changes so far make the result at `lsn`. A later subscription can continue from `position`.
+    Progress {
+        lsn: Lsn,
+        position: String,
+    },
+    Notice(SqlError),
+}
+
+pub(crate) type Events = BoxStream<'static, Result<LiveEvent, SqlError>>;
+
+/// A subscription without a session. It computes only while it is polled, and ends after an error.
+pub struct LiveQuery {
+    running: Option<(Events, Arc<RunningStatement>)>,
+    _listing: Arc<Listing>,
+}
+
+/// How a subscription reports to its client.
+#[derive(Clone)]
+pub(crate) struct Reporting {
+    pub notices: Notices,
+    /// Each change asks for progress up to the LSN that is applied then.
+    pub progress_requests: watch::Receiver<()>,
+    /// Whether it also reports progress once a second.
+    pub has_periodic_progress: bool,
+    /// Whether the client understands [`LiveEvent::Reset`].
+    pub is_resumable: bool,
+}
+
+/// What is needed to plan a subscription again.
+struct Restart {
+    privileges: Privileges,
+    database: String,
+    settings: ChangedSettings,
+    text: String,
+    parameters: Vec<ScalarValue>,
+    /// Since the last complete result.
+    attempts: usize,
+}
+
+impl Session {
+    /// Runs a SUBSCRIBE, and frees the session except for its [`crate::Backend`].
+    ///
+    /// With the `position` of an earlier subscription, it continues from there, or begins with [`LiveEvent::Reset`].
+    /// Progress follows the first rows and each change. Whenever `progress_requests` changes, the subscription also reports
+    /// progress up to the LSN that this member has applied.
+    pub async fn follow(
+        mut self,
+        statement: &Statement,
+        parameters: Vec<ScalarValue>,
+        position: Option<&str>,
+        progress_requests: watch::Receiver<()>,
+    ) -> Result<LiveQuery, SqlError> {
+        let running = self.start_statement(statement)?;
+        self.privileges.identity.audit_statement(&running.text);
+        self.catch_up(&statement.kind).await?;
+        self.admit()?;
+
+        let notices = self.notices();
+        let reporting = Reporting { notices, progress_requests, has_periodic_progress: false, is_resumable: true };
+        let opened = running.run(pin!(self.open_subscription(&statement.kind, &parameters, position, reporting))).await;
+        let (_, events) = opened.map_err(|error| self.privileges.redact(error, &[]).moved_by(statement.offset))?;
+        running.account.set_timeout(None);
+
+        let events = unfold((events, self.notices()), |(mut events, notices)| async move {
+            let event = tokio::select! {
+                biased;
+                notice = notices.wait() => Ok(LiveEvent::Notice(notice)),
+                event = events.next() => event?,
+            };
+            Some((event, (events, notices)))
+        });
+        Ok(LiveQuery { running: Some((events.boxed(), running)), _listing: Arc::clone(&self.listing) })
+    }
+
+    /// Starts the subscription of the running statement. Returns the columns of its query, and its events without notices.
+    pub(crate) async fn open_subscription(
+        &mut self,
+        kind: &Arc<Kind>,
+        parameters: &[ScalarValue],
+        position: Option<&str>,
+        reporting: Reporting,
+    ) -> Result<(SchemaRef, Events), SqlError> {
+        let subscribe = subscribe_of(kind)?;
+        self.count_against(&self.backend.subscriptions)?;
+        let as_of = subscribe.as_of.as_ref().filter(|_| position.is_none());
+        if as_of.is_none() {
+            self.wait_for_query(kind, &subscribe.query, &subscribe.types_of(parameters)).await?;
+        }
+
+        let plan = self.plan_subscription(kind, subscribe, parameters, reporting.is_resumable)?;
+        let wanted = self.wanted(as_of, parameters).await?;
+        let start = plan.start(wanted, position, self.settings.wait(), &reporting.notices).await?;
+        let restart = reporting.is_resumable.then(|| Restart {
+            privileges: self.privileges.committed(),
+            database: self.database.clone(),
+            settings: self.settings.changed(),
+            // The newline ends a comment in the query.
+            text: format!("SUBSCRIBE ({}\n) WITH (SNAPSHOT {})", subscribe.select, subscribe.options.snapshot),
+            parameters: parameters.to_vec(),
+            attempts: 0,
+        });
+
+        let schema = Arc::clone(&plan.schema);
+        let events = unfold(Some(Box::new((Feed::new(plan, start, reporting), restart))), |state| async move {
+            let mut state = state?;
+            let (feed, restart) = &mut *state;
+            // A step of the dataflow polls its plans until they finish, so they must not wait for a new task budget.
+            let event = tokio::task::unconstrained(next_event(feed, restart)).await;
+            let state = event.is_ok().then_some(state);
+            Some((event, state))
+        });
+        Ok((schema, events.boxed()))
+    }
+}
+
+async fn next_event(feed: &mut Feed, restart: &mut Option<Restart>) -> Result<LiveEvent, SqlError> {
+    loop {
+        let error = match feed.next().await {
+            Ok(event) => return Ok(event),
+            Err(error) => error,
+        };
+        let Some(restart) = restart else { return Err(error) };
+        if !restart.is_worthwhile(&error, feed.has_reported_progress()) {
+            return Err(error);
+        }
+
+        let reporting = feed.reporting.clone();
+        *feed = Box::pin(restart.open(reporting)).await?;
+    }
+}
+
+impl Restart {
+    /// Whether a new start can overcome `error`. If its cause persists, that start reports it.
+    fn is_worthwhile(&mut self, error: &SqlError, has_reported_progress: bool) -> bool {
+        self.attempts = if has_reported_progress { 1 } else { self.attempts + 1 };
+        let is_outdated = matches!(
+            error.sqlstate,
+            sqlstate::INVALID_PARAMETER_VALUE
+                | sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE
+                | sqlstate::UNDEFINED_TABLE
+                | sqlstate::SYSTEM_ERROR
+                | sqlstate::IO_ERROR
+        );
+        // A row that has failed in the past may have been corrected since.
+        let is_past_row = error.sqlstate.starts_with("22") && self.attempts == 1;
+        (is_outdated || is_past_row) && self.attempts <= RESTARTS_MAX
+    }
+
+    async fn open(&self, reporting: Reporting) -> Result<Feed, SqlError> {
+        let Privileges { identity, shared, .. } = &self.privileges;
+        // A waiting subscription is not polled while its client is slow, so it must not queue for a permit.
+        let mut backoff = Backoff::new(RESTART_PAUSE_MIN, RESTART_PAUSE_MAX);
+        let _permit = loop {
+            match shared.subscription_restarts.try_acquire() {
+                Ok(permit) => break permit,
+                Err(_) => tokio::time::sleep(backoff.next_pause()).await,
+            }
+        };
+
+        self.privileges.admit()?;
+        let mut session =
+            Sql { shared: Arc::clone(shared) }.session(identity.clone(), identity.name(), &self.database, "");
+        session.settings.restore(&self.settings);
+        let statement = Statement::split(&self.text, &[])?.pop();
+        let kind = statement.ok_or_else(|| SqlError::internal("a subscription has no statement"))?.kind;
+
+        let plan = session.plan_subscription(&kind, subscribe_of(&kind)?, &self.parameters, true);
+        let plan = plan.map_err(|error| SqlError { position: None, ..self.privileges.redact(error, &[]) })?;
+        let start = feed::Start { after: None, least: shared.shard.applied(), is_reset: true };
+        Ok(Feed::new(plan, start, reporting))
+    }
+}
+
+fn subscribe_of(kind: &Kind) -> Result<&Subscribe, SqlError> {
+    match kind {
+        Kind::Subscribe(subscribe) => Ok(subscribe),
+        _ => Err(SqlError::syntax("the query must be a SUBSCRIBE or a SELECT")),
+    }
+}
+
+impl Stream for LiveQuery {
+    type Item = Result<LiveEvent, SqlError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some((events, statement)) = &mut self.running else { return Poll::Ready(None) };
+        let next = ready!(statement.poll(context, |context| events.poll_next_unpin(context)));
+        let next = statement.check().and(next).unwrap_or_else(|error| Some(Err(error)));
+        if !matches!(next, Some(Ok(_))) {
+            self.running = None;
+        }
+        Poll::Ready(next)
+    }
+}
+
+impl std::fmt::Debug for LiveQuery {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LiveQuery").finish_non_exhaustive()
+    }
+}

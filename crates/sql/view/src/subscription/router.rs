@@ -1,0 +1,241 @@
+//! Passes each change of a relation to the subscriptions whose keys it has, and wakes only those.
+//!
+//! One task reads the changes for all of them. Each subscription has a small inbox. The inbox only saves work: whatever it
+//! does not cover, the subscription reads from the window. So if an inbox is full, or the relation has a problem, the router
+//! closes the inbox and wakes its subscription, which then finds the remaining changes or the error itself.
+//!
+//! Invariant: an inbox has all selected changes after `from`, up to `closed_at` or else up to `routed`.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+
+use daybook_types::Lsn;
+use futures::future::select;
+use hashbrown::{HashMap, HashSet};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::selection::{Key, keys_of, with_rows};
+use super::{RowSelection, Subscription, Taken};
+use crate::change_history::Change;
+use crate::links::Role;
+use crate::shared::Shared;
+
+const INBOX_BYTES_MAX: usize = 64 * 1024;
+/// A change with more selected rows than this is not copied to an inbox.
+const CHANGE_ROWS_MAX: usize = 1024;
+
+/// The routes of one relation. Its task runs while there are any.
+#[derive(Default)]
+pub(crate) struct Router {
+    /// Its lock is taken after that of the relation's rows, or alone.
+    routes: Mutex<Routes>,
+    emptied: Notify,
+}
+
+#[derive(Default)]
+struct Routes {
+    /// Every change up to here was passed on.
+    routed: Lsn,
+    /// By the numbers of the key's columns. No map or set is empty.
+    by_key: BTreeMap<Vec<usize>, HashMap<Key, HashSet<RouteId>>>,
+    inboxes: HashMap<RouteId, Inbox>,
+    last_id: RouteId,
+    has_task: bool,
+}
+
+type RouteId = u64;
+
+#[derive(Default)]
+struct Inbox {
+    from: Lsn,
+    closed_at: Option<Lsn>,
+    changes: Vec<Arc<Change>>,
+    bytes: usize,
+    changed: Arc<Notify>,
+}
+
+/// The entry of one subscription in the router. It is removed on drop.
+pub(super) struct Route {
+    view: Arc<Shared>,
+    id: RouteId,
+    pub selection: RowSelection,
+    changed: Arc<Notify>,
+}
+
+impl Route {
+    pub fn new(view: &Arc<Shared>, selection: RowSelection) -> Self {
+        let latest = *view.lsn.borrow();
+        let reader = Subscription::new(Arc::clone(view), latest);
+
+        let mut routes = view.router.routes.lock();
+        if !std::mem::replace(&mut routes.has_task, true) {
+            routes.routed = latest;
+            tokio::spawn(route_changes(reader));
+        }
+        routes.last_id += 1;
+        let route = Self { view: Arc::clone(view), id: routes.last_id, selection, changed: Arc::default() };
+        route.update_in(&mut routes, &route.selection);
+        route
+    }
+
+    /// Notifies the router that these keys were added to the selection or removed from it. The inbox starts again.
+    pub fn update(&self, keys: &RowSelection) {
+        let mut routes = self.view.router.routes.lock();
+        self.update_in(&mut routes, keys);
+    }
+
+    /// Empties and opens the inbox. If it has the changes that follow `after`, it returns them, and the LSN up to which
+    /// they are complete. Otherwise that LSN is 0.
+    pub fn take(&self, after: Option<Lsn>) -> (Lsn, Vec<Arc<Change>>) {
+        let mut routes = self.view.router.routes.lock();
+        let mut inbox = self.replace_inbox(&mut routes).expect("a route has an inbox until it is dropped");
+        let Some(after) = after.filter(|after| *after >= inbox.from) else { return (Lsn(0), Vec::new()) };
+
+        inbox.changes.retain(|change| change.lsn > after);
+        (inbox.closed_at.unwrap_or(routes.routed), inbox.changes)
+    }
+
+    /// Waits until the inbox gets a change or is closed. Cancel safe.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    fn update_in(&self, routes: &mut Routes, keys: &RowSelection) {
+        for (columns, key, _) in keys.iter() {
+            if self.selection.count(columns, key) > 0 {
+                routes.by_key.entry(columns.to_vec()).or_default().entry(key.into()).or_default().insert(self.id);
+            } else {
+                routes.remove_key(self.id, columns, key);
+            }
+        }
+        self.replace_inbox(routes);
+    }
+
+    fn replace_inbox(&self, routes: &mut Routes) -> Option<Inbox> {
+        let empty = Inbox { from: routes.routed, changed: Arc::clone(&self.changed), ..Inbox::default() };
+        routes.inboxes.insert(self.id, empty)
+    }
+}
+
+impl Drop for Route {
+    fn drop(&mut self) {
+        let mut routes = self.view.router.routes.lock();
+        self.selection.iter().for_each(|(columns, key, _)| routes.remove_key(self.id, columns, key));
+        routes.inboxes.remove(&self.id);
+        if routes.inboxes.is_empty() {
+            self.view.router.emptied.notify_one();
+        }
+    }
+}
+
+/// `reader` follows all rows.
+async fn route_changes(mut reader: Subscription) {
+    let view = Arc::clone(&reader.view);
+    let mut published = view.lsn.subscribe();
+    loop {
+        let latest = *published.borrow_and_update();
+        let taken = reader.take().ok();
+        if taken.is_none() {
+            reader = Subscription::new(Arc::clone(&view), latest);
+        }
+        let needs_attention = taken.is_none() || matches!(view.links().role, Role::Replaced { .. });
+
+        {
+            let mut routes = view.router.routes.lock();
+            if routes.inboxes.is_empty() {
+                assert!(routes.by_key.is_empty(), "a route removes all its keys");
+                *routes = Routes::default();
+                return;
+            }
+            reader.taken.drain(..).for_each(|change| routes.deliver(&change));
+            if needs_attention {
+                routes.close_all();
+            }
+            routes.routed = reader.at;
+        }
+
+        if taken == Some(Taken::Part) {
+            tokio::task::yield_now().await;
+        } else {
+            select(pin!(published.changed()), pin!(view.router.emptied.notified())).await;
+        }
+    }
+}
+
+impl Routes {
+    fn deliver(&mut self, change: &Change) {
+        match self.recipients(change) {
+            Some(recipients) => {
+                for (id, rows) in recipients {
+                    let inbox = self.inboxes.get_mut(&id).expect("only a route with an inbox has keys");
+                    inbox.add(change, rows, self.routed);
+                }
+            }
+            None => self.close_all(),
+        }
+        self.routed = change.lsn;
+    }
+
+    /// The numbers of the rows that each route selects. A list that exceeds [`CHANGE_ROWS_MAX`] is incomplete. `None` if
+    /// the keys cannot be encoded.
+    fn recipients(&self, change: &Change) -> Option<HashMap<RouteId, Vec<u32>>> {
+        let mut recipients = HashMap::<RouteId, Vec<u32>>::new();
+        for (columns, routes) in &self.by_key {
+            let keys = keys_of(&change.batch.rows, columns).ok()?;
+            let mut rows_by_key = HashMap::<&[u8], Vec<u32>>::new();
+            for (row, key) in (0..).zip(keys.iter()).filter(|(_, key)| routes.contains_key(key.data())) {
+                rows_by_key.entry(key.data()).or_default().push(row);
+            }
+
+            for (key, rows) in rows_by_key {
+                for id in &routes[key] {
+                    let selected = recipients.entry(*id).or_default();
+                    let room = CHANGE_ROWS_MAX + 1 - selected.len();
+                    selected.extend(rows.iter().take(room));
+                }
+            }
+        }
+        Some(recipients)
+    }
+
+    fn close_all(&mut self) {
+        self.inboxes.values_mut().for_each(|inbox| inbox.close(self.routed));
+    }
+
+    fn remove_key(&mut self, id: RouteId, columns: &[usize], key: &[u8]) {
+        let Some(routes) = self.by_key.get_mut(columns) else { return };
+        if routes.get_mut(key).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+            routes.remove(key);
+        }
+        if routes.is_empty() {
+            self.by_key.remove(columns);
+        }
+    }
+}
+
+impl Inbox {
+    /// Adds some `rows` of the change that follows the LSN `routed`.
+    fn add(&mut self, change: &Change, mut rows: Vec<u32>, routed: Lsn) {
+        if self.closed_at.is_some() || rows.len() > CHANGE_ROWS_MAX {
+            return self.close(routed);
+        }
+
+        rows.sort_unstable();
+        rows.dedup();
+        let Ok(selected) = with_rows(change, rows) else { return self.close(routed) };
+        self.bytes += size_of::<Change>() + selected.batch.rows.get_array_memory_size();
+        if self.bytes > INBOX_BYTES_MAX {
+            return self.close(routed);
+        }
+
+        self.changes.push(selected);
+        self.changed.notify_one();
+    }
+
+    fn close(&mut self, routed: Lsn) {
+        self.closed_at.get_or_insert(routed);
+        self.changed.notify_one();
+    }
+}
