@@ -14,6 +14,14 @@ import urllib.parse
 import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+# The statements of app.js. A customer cannot send any others, such as very expensive ones.
+STATEMENTS = [
+    "SELECT product, note, status, placed FROM orders WHERE status <> $1",
+    "SELECT * FROM leaderboard",
+    "SELECT * FROM products",
+    "INSERT INTO orders (customer, product, note) VALUES (current_user, $1, $2)",
+]
+
 
 class SignIn(http.server.ThreadingHTTPServer):
     def __init__(self, files):
@@ -34,9 +42,9 @@ class SignIn(http.server.ThreadingHTTPServer):
             "security.jwt_groups_claim": "roles",
         }
 
-    def token(self, name, seconds=None):
+    def token(self, name, seconds=None, **claims):
         # Without the prefix, a customer named "admin" would be Daybook's administrator.
-        claims = {"sub": f"customer:{name}", "roles": ["customers"], "iss": self.origin, "aud": "daybook"}
+        claims |= {"sub": f"customer:{name}", "roles": ["customers"], "iss": self.origin, "aud": "daybook"}
         return jwt.encode(claims | {"exp": int(time.time()) + (seconds or self.token_seconds)}, self.key, "EdDSA")
 
 
@@ -48,7 +56,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         elif self.path == "/session":
             cookie = http.cookies.SimpleCookie(self.headers["cookie"]).get("session")
             name = cookie and site.names_by_session.get(cookie.value)
-            self.send_json({"name": name, "token": name and site.token(name), "daybook": site.daybook_urls})
+            self.send_json({"name": name, "token": name and site.token(name, daybook_statements=STATEMENTS), "daybook": site.daybook_urls})
         elif file := site.files.get("/index.html" if self.path == "/" else self.path):
             self.send(200, {"content-type": mimetypes.guess_type(file)[0]}, file.read_bytes())
         else:

@@ -57,9 +57,9 @@ def short_disconnection(cluster, ann, bob):
 
 def waiting_for_a_write(cluster, ann, bob):
     """A client can wait for a write that does not change its result, and an error ends only its own subscription."""
-    outcome = bob.page.evaluate("""async (url) => {
+    outcome = bob.page.evaluate("""async ([url, jwt]) => {
         const { Daybook } = await import("./daybook.js");
-        const daybook = new Daybook({ url, accessToken: async () => (await (await fetch("session")).json()).token });
+        const daybook = new Daybook({ url, accessToken: () => jwt });
         const first = (query) => new Promise((resolve) => {
             const subscription = daybook.subscribe({ query }, ({ status }) => status !== "connecting" && resolve(subscription));
         });
@@ -71,7 +71,7 @@ def waiting_for_a_write(cluster, ann, bob):
         await products.waitFor(token);
         products.close();
         return [products.state.rows.length, wrong.state.error.problem.sqlstate, refusal];
-    }""", bob.network.urls)
+    }""", [bob.network.urls, bob.site.token("bob")])
     assert outcome == [3, "42501", "22023"], outcome
 
 
@@ -119,7 +119,7 @@ def long_disconnection(cluster, ann, bob):
 def expired_token(site, cluster, customer):
     usual_seconds = site.token_seconds
     site.token_seconds = 3
-    customer.open(site)
+    customer.reload()
     wait_until("the end of the token", lambda: customer.network.count(EXPIRED))
     site.token_seconds = usual_seconds
 
@@ -143,6 +143,7 @@ def sql(cluster, query, *parameters):
 class Customer:
     def __init__(self, name, chromium, site, members):
         self.name = name
+        self.site = site
         self.network = Network(members)
         self.errors = []
         self.page = chromium.new_page(viewport={"width": 1000, "height": 520})
@@ -155,9 +156,9 @@ class Customer:
         self.page.get_by_role("button", name="Sign in").click()
         expect(self.status).to_have_text("Live")
 
-    def open(self, site):
-        site.daybook_urls = self.network.urls
-        self.page.goto(site.origin)
+    def reload(self):
+        self.site.daybook_urls = self.network.urls
+        self.page.reload()
         expect(self.page.locator("#customer")).to_have_text(self.name)
 
     def order(self, product):

@@ -7,7 +7,10 @@ import json
 
 import httpx
 import jwt
+import psycopg
+import pytest
 from harness import WAIT_SECONDS_MAX, wait_until
+from sign_in import STATEMENTS
 
 # Parts of the other customers' rows and names.
 SECRETS = ["for ann", "for bob", "customer:ann", "customer:bob"]
@@ -29,6 +32,10 @@ REFUSED = [
 
 
 def check(site, node):
+    send_other_statements(site.token("eve", daybook_statements=STATEMENTS), node)
+    print("The token of the page allows only the statements of the page.")
+
+    # The rows must also be safe from a token that allows every statement.
     with client(node, site.token("eve")) as eve, client(node, site.token("ann")) as ann:
         with subscribe(ann, ORDERS) as messages:
             position = read_until(messages, "progress")[-1][1]["position"]
@@ -40,6 +47,16 @@ def check(site, node):
         print("A customer who exceeds a limit does not affect the others.")
         lose_access(eve, node)
         print("Blocking a customer or revoking a token ends its subscriptions.")
+
+
+def send_other_statements(token, node):
+    with client(node, token) as eve:
+        assert eve.post("/sql", json={"query": "SELECT * FROM products"}).status_code == 200
+        assert eve.post("/sql", json={"query": "SELECT * FROM products; SELECT 1"}).status_code == 403
+        with subscribe(eve, ORDERS) as messages:
+            assert next(messages)[1]["status"] == 403
+    with pytest.raises(psycopg.OperationalError, match="daybook_statements"):
+        psycopg.connect(f"postgresql://token:{token}@{node.addresses['sql']}/daybook")
 
 
 def read_other_rows(eve, position_of_ann):

@@ -21,6 +21,7 @@ mod extended_query;
 mod frame;
 pub mod http;
 mod interrupt;
+mod listed_statements;
 mod message_validation;
 mod meter;
 mod options;

@@ -10,6 +10,7 @@ use pgwire::messages::startup::Authentication;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::frame::Input;
+use crate::listed_statements;
 use crate::output::Output;
 use crate::termination::{End, Failure};
 
@@ -44,7 +45,9 @@ pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         let response = ask(Authentication::CleartextPassword, input, output).await?;
         let secret = response.strip_suffix(b"\0").and_then(|secret| std::str::from_utf8(secret).ok());
         let secret = secret.ok_or_else(|| End::protocol("malformed password message"))?;
-        return Ok(sign_in_token(access, from, secret).await.map_err(refused)?);
+        let identity = sign_in_token(access, from, secret).await.map_err(refused)?;
+        listed_statements::authorize_connection(&identity)?;
+        return Ok(identity);
     }
 
     let certificate = remote.channel_binding.as_deref();

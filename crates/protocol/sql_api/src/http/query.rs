@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::parameters::{JsonParameter, bind};
-use super::{Api, configure, run};
+use super::{Api, configure, problem, run};
+use crate::listed_statements;
 use crate::termination::sql_error;
 
 const ROWS_DEFAULT: usize = 1000;
@@ -85,6 +86,7 @@ pub(super) async fn run_all(
     client: Client,
     Json(request): Json<SqlRequest>,
 ) -> Result<Json<SqlResult>, Problem> {
+    listed_statements::authorize(&client, &request.query).map_err(|error| problem(&error))?;
     api.in_session(&client, |session| execute(session, request)).await.map(Json)
 }
 

@@ -16,6 +16,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use daybook_route::{Client, Json, Problem, Query};
 use daybook_session::SqlError;
+use daybook_types::Lsn;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde::Deserialize;
@@ -124,13 +125,13 @@ impl OneSubscription {
         })?;
         let parameters = serde_json::from_str(self.parameters.as_deref().unwrap_or("[]"))
             .map_err(|error| SqlError::invalid_parameter(format!("parameters is not a JSON array: {error}")))?;
-        let mut start = Start { statement: statement(&query), parameters, position: None, token: self.token };
+        let mut start = Start { query, parameters, after_lsn: None, position: None, token: self.token };
 
         let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty());
         match (last_id, self.from) {
             (None, None) => {}
             (Some(id), _) => start.position = Some(id.to_owned()),
-            (None, Some(lsn)) if lsn.parse::<u64>().is_ok() => start.statement += &format!("\nAS OF LSN {lsn}"),
+            (None, Some(lsn)) if lsn.parse::<u64>().is_ok() => start.after_lsn = lsn.parse().ok().map(Lsn),
             (None, Some(position)) if position.contains('.') => start.position = Some(position),
             (None, Some(other)) => {
                 return Err(SqlError::invalid_parameter(format!("from={other} is neither a position nor an LSN"))
@@ -162,21 +163,7 @@ impl SubscribeRequest {
 impl SqlSubscription {
     async fn follow(self, stream: &EventStream) {
         let Self { id, query, parameters, from: position, token } = self;
-        let start = Start { statement: statement(&query), parameters, position, token };
-        drop(query);
-
-        let opened = stream.open(start).await;
+        let opened = stream.open(Start { query, parameters, after_lsn: None, position, token }).await;
         stream.send_all(opened, Messages::with_id(&id)).await;
-    }
-}
-
-/// Accepts a complete SUBSCRIBE statement or only its SELECT.
-fn statement(query: &str) -> String {
-    const KEYWORD: &str = "SUBSCRIBE";
-    let query = query.trim().trim_end_matches(';');
-    match query.get(..KEYWORD.len()).is_some_and(|start| start.eq_ignore_ascii_case(KEYWORD)) {
-        true => query.to_owned(),
-        // The newline terminates any trailing comment in the query.
-        false => format!("SUBSCRIBE ({query}\n) WITH (SNAPSHOT, PROGRESS)"),
     }
 }

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use daybook_auth::Identity;
 use daybook_session::{Interruption, LiveEvent, LiveQuery, Session, SqlError, interrupted};
 use daybook_text::sqlstate;
+use daybook_types::Lsn;
 use daybook_value::Zone;
 use futures::{StreamExt, stream};
 use metrics::Gauge;
@@ -19,14 +20,17 @@ use super::QUEUED_CHUNKS_MAX;
 use super::messages::Messages;
 use crate::http::parameters::{JsonParameter, bind};
 use crate::http::{Api, TerminateOnDrop, configure, parse_one, signalled};
+use crate::listed_statements;
 
 /// While a subscription starts, it has a whole session and counts as a running statement of its user.
 const STARTING_MAX: usize = 4;
 
 /// What a client asks for in one subscription.
 pub(super) struct Start {
-    pub statement: String,
+    /// A complete SUBSCRIBE statement, or only its SELECT.
+    pub query: String,
     pub parameters: Vec<JsonParameter>,
+    pub after_lsn: Option<Lsn>,
     pub position: Option<String>,
     pub token: Option<String>,
 }
@@ -124,6 +128,7 @@ impl EventStream {
     }
 
     async fn open_in_session(&self, start: Start) -> Result<Box<Subscriber>, SqlError> {
+        listed_statements::authorize(&self.client, &start.query)?;
         let permit = Arc::clone(&self.api.subscribers).try_acquire_owned().map_err(|_| {
             let message =
                 format!("the limit of {} open subscriptions has been reached", self.api.options.subscribers_max);
@@ -149,7 +154,7 @@ impl EventStream {
 
     async fn start(&self, mut session: Session, start: Start) -> Result<(LiveQuery, Zone), SqlError> {
         configure(&mut session, &start.token, &self.time_zone).await?;
-        let statement = parse_one(&session, &start.statement)?;
+        let statement = parse_one(&session, &start.statement())?;
         let parameters = bind(&mut session, &statement, &start.parameters).await?;
         let zone = Zone::named(session.time_zone());
 
@@ -178,6 +183,20 @@ impl EventStream {
     async fn send(&self, message: String) {
         // If the client has left, `run` ends.
         let _ = self.chunks.send(message).await;
+    }
+}
+
+impl Start {
+    fn statement(&self) -> String {
+        const KEYWORD: &str = "SUBSCRIBE";
+        let query = self.query.trim().trim_end_matches(';');
+
+        // Each newline ends any trailing comment in the query.
+        let as_of = self.after_lsn.map(|lsn| format!("\nAS OF LSN {lsn}")).unwrap_or_default();
+        match query.get(..KEYWORD.len()).is_some_and(|start| start.eq_ignore_ascii_case(KEYWORD)) {
+            true => format!("{query}{as_of}"),
+            false => format!("SUBSCRIBE ({query}\n) WITH (SNAPSHOT, PROGRESS){as_of}"),
+        }
     }
 }
 
