@@ -50,7 +50,13 @@ fn dataflow(sql: &str) -> Dataflow {
     let plan = optimize_for_maintenance(plan, &context.state()).expect("a plan");
     let source = |scan: &TableScan| {
         let id = SourceId(usize::from(scan.table_name.table() == "b"));
-        Some(Source { id, keyed: false, append_only: false, key: None, event_time: None, is_event_topic: false })
+        Some(Source {
+            id,
+            keyed: false,
+            finality: daybook_query::Finality::changing("any row can change"),
+            key: None,
+            is_event_topic: false,
+        })
     };
     let mut dataflow = compile(&plan, &context.state(), &source, StateTables::in_memory()).expect("compiles");
     if sql.contains("JOIN") {

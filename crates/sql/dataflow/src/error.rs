@@ -47,6 +47,9 @@ pub enum DataflowError {
     /// More copies of a row were retracted than inserted, which is a bug in an operator or in its input.
     #[error("the state of the operator {operator} has a negative number of rows")]
     NegativeCount { operator: &'static str },
+    /// A bug in an operator, or in the rules of [`daybook_query::Finality`].
+    #[error("the operator {operator} has retracted a row that was final")]
+    RetractedFinalRow { operator: &'static str },
     #[error("an earlier step failed; reopen the dataflow from its committed state")]
     Poisoned,
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
+use daybook_query::Finality;
 
 use crate::ZBatch;
 
@@ -15,12 +16,10 @@ pub struct Source {
     pub id: SourceId,
     /// Whether the source provides [`Input::Keyed`] rather than [`Input::Changes`].
     pub keyed: bool,
-    /// Whether the source never retracts a row.
-    pub append_only: bool,
+    /// Which rows of the table are final. Operators delete state because of it, so the input must respect it.
+    pub finality: Finality,
     /// Columns of the table that identify a row, where that is known.
     pub key: Option<Vec<usize>>,
-    /// The column of the table that has a watermark.
-    pub event_time: Option<usize>,
     /// Whether its columns `stream` and `version` identify a row.
     pub is_event_topic: bool,
 }

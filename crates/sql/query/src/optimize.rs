@@ -23,6 +23,7 @@ use crate::correlated_subqueries::JoinUncorrelated;
 use crate::row_filter::add_lookups;
 use crate::subquery_order::PastPlaceholders;
 use crate::time::clock::guards_a_term;
+use crate::time::emit::SEPARATE_FILTERS;
 use crate::workarounds::computed_lists::COMPUTED_LISTS;
 use crate::workarounds::dependencies::{DISTINCT_AS_AGGREGATE, WholeKeysOnly};
 use crate::workarounds::filter_constants::NormalizedFirst;
@@ -44,7 +45,7 @@ pub(crate) type Replacement<R> = (&'static str, fn(R) -> Vec<R>);
 pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
     ("common_sub_expression_eliminate", |rule| vec![unless(has_dependent_window_calls, unless(guards_a_term, rule))]),
     ("decorrelate_predicate_subquery", |rule| vec![Arc::new(NULLABLE_OPERANDS), rule]),
-    ("eliminate_cross_join", |rule| vec![unless(has_inner_join_of_nulls, rule)]),
+    ("eliminate_cross_join", |rule| vec![unless(has_inner_join_of_nulls, rule), Arc::new(SEPARATE_FILTERS)]),
     ("eliminate_duplicated_expr", |rule| vec![Arc::new(WholeKeysOnly), rule]),
     ("eliminate_group_by_constant", |rule| vec![unless(repeats_a_key_name, rule)]),
     ("eliminate_join", |rule| vec![Arc::new(WholeKeysOnly), rule]),

@@ -1,19 +1,25 @@
 //! Conditions on the log's clock and on watermarks (decisions 79 and 80).
 //!
 //! Their values change while their arguments stay the same, so the optimizer must not evaluate them. They are calls of a
-//! [`TimeCondition`]. A view computes these with an operator, and a query replaces them once its position is known.
+//! [`TimeCondition`] or a [`clock::ClockComparison`]. A view computes these with an operator, and a query replaces them once
+//! its position is known.
 
 pub(crate) mod clock;
 pub(crate) mod emit;
+pub(crate) mod finality;
+pub(crate) mod intervals;
+pub(crate) mod watermark;
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TableScan, Volatility,
+    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use daybook_function::fixed_length_us;
 use daybook_value::calendar::{DAY_MICROS, HOUR_MICROS, MINUTE_MICROS, SECOND_MICROS};
 use daybook_value::{Zone, interval_of_text};
+
+use self::watermark::ColumnWatermark;
 
 /// Stands for `EMIT ON WINDOW CLOSE` until the query has a plan.
 pub(crate) const EMIT_MARK: &str = "daybook_emit_on_window_close";
@@ -31,21 +37,12 @@ pub(crate) fn split_function_schema(schema: &str) -> Option<(&'static str, Optio
     Some((function, written))
 }
 
-/// Compares a row's time with a time of the log. The row's time is the least sum of an argument and its offset.
+/// Whether a watermark has reached a row's time. The row's time is the least sum of an argument and its offset.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct TimeCondition {
-    pub kind: TimeConditionKind,
+    pub watermark: ColumnWatermark,
     pub offsets_us: Vec<i64>,
     signature: Signature,
-}
-
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub enum TimeConditionKind {
-    /// The clock is at or after the row's time.
-    ClockReached,
-    ClockBefore,
-    /// The watermarks of all these tables are at or after the row's time.
-    WindowClosed(Vec<TableScan>),
 }
 
 impl TimeCondition {
@@ -55,20 +52,20 @@ impl TimeCondition {
         Some((call.func.inner().downcast_ref()?, &call.args))
     }
 
-    fn call(kind: TimeConditionKind, times: impl IntoIterator<Item = (Expr, i64)>) -> Expr {
+    fn call(watermark: ColumnWatermark, times: impl IntoIterator<Item = (Expr, i64)>) -> Expr {
         let (arguments, offsets_us) = times.into_iter().unzip();
-        ScalarUDF::new_from_impl(Self { kind, offsets_us, signature: Signature::variadic_any(Volatility::Immutable) })
-            .call(arguments)
+        ScalarUDF::new_from_impl(Self {
+            watermark,
+            offsets_us,
+            signature: Signature::variadic_any(Volatility::Immutable),
+        })
+        .call(arguments)
     }
 }
 
 impl ScalarUDFImpl for TimeCondition {
     fn name(&self) -> &str {
-        match self.kind {
-            TimeConditionKind::ClockReached => "clock_reached",
-            TimeConditionKind::ClockBefore => "clock_before",
-            TimeConditionKind::WindowClosed(_) => "window_closed",
-        }
+        "window_closed"
     }
 
     fn signature(&self) -> &Signature {
@@ -80,12 +77,12 @@ impl ScalarUDFImpl for TimeCondition {
     }
 
     fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        plan_err!("a materialized view can compare now() only with a time from its input")
+        plan_err!("EMIT ON WINDOW CLOSE needs a time from the input of the query")
     }
 }
 
 /// A column and an offset whose sum is at most `time`, or at most each element if `time` is a list.
-pub fn lower_bound(time: &Expr, schema: &DFSchema) -> Option<(usize, i64)> {
+fn lower_bound(time: &Expr, schema: &DFSchema) -> Option<(usize, i64)> {
     let mut uses_local_days = false;
     let (inner, offset_us) = match time {
         Expr::Column(column) => return Some((schema.maybe_index_of_column(column)?, 0)),

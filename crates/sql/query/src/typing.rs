@@ -40,6 +40,7 @@ use datafusion::logical_expr::{
 use crate::correlated_subqueries::is_correlated;
 use crate::subquery_order::Destination;
 use crate::walk::plan::transform_expr;
+pub(crate) use expressions::needs_key;
 use expressions::{comparable, key, order_keys};
 use numbers::narrowed;
 pub(crate) use numbers::{element, is_untyped, with_element};

@@ -53,6 +53,7 @@ pub use subject::with_schema_ids;
 pub use table::{REMOVAL_HEADER, comparable, is_removal};
 pub use time_unit::TimeUnit;
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
+pub use watermark::watermark_id;
 
 #[cfg(test)]
 mod tests;

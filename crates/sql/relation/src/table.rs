@@ -244,7 +244,7 @@ impl TableDecoder {
         let decoded = self.finish(output, records).and_then(|mut decoded| {
             self.identify(decoded.changes.as_deref_mut().unwrap_or_default(), records, partition)?;
             match &self.versions {
-                Some(versions) => versions.convert(decoded, partition),
+                Some(versions) => versions.convert(decoded, partition, self.lateness.as_ref()),
                 None => Ok(decoded),
             }
         });

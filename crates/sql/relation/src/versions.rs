@@ -2,6 +2,9 @@
 //!
 //! Its columns are those of the table; for each of them whether the change has a value for it; and then the record's key, the
 //! time of the version, the partition, the offset, and whether the row exists after the change.
+//!
+//! No version begins before the watermark of the table. A late record is omitted, as in the table itself. A change without an
+//! event time, such as a deletion, begins at the timestamp of its record or at the watermark, whichever is later.
 
 use std::sync::Arc;
 
@@ -17,6 +20,7 @@ use daybook_types::PartitionId;
 use crate::decode::{Change, Decoded, Rejected};
 use crate::definition::TableDefinition;
 use crate::relation::Relation;
+use crate::watermark::Lateness;
 
 /// Converts the changes of a table to rows.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +39,7 @@ impl Relation {
 
         let rows = VersionRows::new(schema, definition.watermark.map(|watermark| watermark.column));
         let schema = Arc::clone(&rows.schema);
-        let definition = TableDefinition { watermark: None, versions: Some(Box::new(rows)), ..definition.clone() };
+        let definition = TableDefinition { versions: Some(Box::new(rows)), ..definition.clone() };
         Some((Self::Table { definition, schema }, key))
     }
 }
@@ -62,7 +66,17 @@ impl VersionRows {
         }
     }
 
-    pub(crate) fn convert(&self, mut decoded: Decoded, partition: PartitionId) -> Result<Decoded, ArrowError> {
+    /// The index of the column with the time at which a version begins.
+    pub(crate) fn start_column(&self) -> usize {
+        self.schema.fields().iter().rposition(|field| field.name() == "daybook_time").expect("versions have a time")
+    }
+
+    pub(crate) fn convert(
+        &self,
+        mut decoded: Decoded,
+        partition: PartitionId,
+        lateness: Option<&Lateness>,
+    ) -> Result<Decoded, ArrowError> {
         let mut changes = decoded.changes.take().unwrap_or_default();
         for Change { offset, time, .. } in changes.extract_if(.., |change| change.clears) {
             let reason = "FOR SYSTEM_TIME AS OF ignores TRUNCATE; delete the rows instead".to_owned();
@@ -79,7 +93,7 @@ impl VersionRows {
 
         let places = UInt64Array::from_iter(changes.iter().map(|change| change.row.map(|row| row as u64)));
         let mut columns = take_arrays(decoded.rows.columns(), &places, None)?;
-        let times = self.times(&columns, &changes);
+        let times = self.times(&columns, &changes, lateness);
 
         let flags =
             |test: &dyn Fn(&Change) -> bool| Arc::new(BooleanArray::from(Vec::from_iter(changes.iter().map(test))));
@@ -97,11 +111,14 @@ impl VersionRows {
         Ok(decoded)
     }
 
-    fn times(&self, columns: &[ArrayRef], changes: &[Change]) -> ArrayRef {
+    fn times(&self, columns: &[ArrayRef], changes: &[Change], lateness: Option<&Lateness>) -> ArrayRef {
         let declared = self.time_column.map(|column| columns[column].as_primitive::<TimestampMicrosecondType>());
         let times = changes.iter().enumerate().map(|(at, change)| match declared {
             Some(times) if times.is_valid(at) => times.value(at),
-            _ => change.time.0.saturating_mul(1000),
+            _ => {
+                let watermark_us = lateness.and_then(|lateness| lateness.watermark_us(change.offset));
+                change.time.0.saturating_mul(1000).max(watermark_us.unwrap_or(i64::MIN))
+            }
         });
         Arc::new(TimestampMicrosecondArray::from_iter_values(times).with_data_type(self.time_type.clone()))
     }

@@ -3,9 +3,11 @@
 //! A row is late if its time is before the watermark that was in force when its record became visible. That depends only on
 //! the log, and not on the order in which records are read. A row whose time is null is never late.
 
+use daybook_catalog::Catalog;
+use daybook_query::{Finality, WatermarkKey};
 use daybook_record::DecodedRecords;
 use daybook_shards::{ShardClient, WatermarkId};
-use daybook_types::{Offset, PartitionId, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::definition::{Column, Envelope, TableDefinition};
 use crate::relation::Relation;
@@ -33,8 +35,12 @@ impl Lateness {
     }
 
     pub fn is_late(&self, offset: Offset, time_us: i64) -> bool {
-        let batches = &self.limits[..self.limits.partition_point(|(base, _)| *base <= offset)];
-        batches.last().is_some_and(|(_, limit)| Some(time_us) < *limit)
+        Some(time_us) < self.watermark_us(offset)
+    }
+
+    /// The watermark that was in force when the record at `offset` became visible.
+    pub fn watermark_us(&self, offset: Offset) -> Option<i64> {
+        self.limits[..self.limits.partition_point(|(base, _)| *base <= offset)].last()?.1
     }
 }
 
@@ -69,16 +75,36 @@ impl TableDefinition {
 }
 
 impl Relation {
-    /// The column in which new rows are never before the watermark. A keyed table has none, because it retracts old rows.
-    pub fn event_time(&self) -> Option<usize> {
-        let Self::Table { definition, .. } = self else { return None };
-        Some(definition.watermark.filter(|_| !definition.is_keyed() && !definition.is_late_rows)?.column)
+    /// Which of its rows are final.
+    pub fn finality(&self) -> Finality {
+        let (Self::Table { definition, .. }, Some((column, key))) = (self, self.watermark()) else {
+            return match self.is_keyed() {
+                true => Finality::changing(format!("{self} can update or delete rows, and has no watermark")),
+                false => Finality::growing(format!("{self} has no watermark")),
+            };
+        };
+
+        match &definition.versions {
+            Some(versions) => Finality::of_event_time(versions.start_column(), key),
+            None if self.is_keyed() => {
+                let cause = format!("{self} can update or delete rows that are older than its watermark");
+                Finality::changing(cause).with_versions(column, key)
+            }
+            None => Finality::of_event_time(column, key),
+        }
     }
 
-    /// Identifies the watermark of [`Self::event_time`].
-    pub fn watermark_id(&self, topic: TopicId) -> Option<WatermarkId> {
+    /// The column of the table that has a watermark, and that watermark. Late rows have none.
+    pub fn watermark(&self) -> Option<(usize, WatermarkKey)> {
         let Self::Table { definition, .. } = self else { return None };
-        self.event_time().and_then(|_| definition.watermark_id(topic))
+        let id = definition.watermark_id(TopicId::default()).filter(|_| !definition.is_late_rows)?;
+        let key = WatermarkKey {
+            topic: definition.topic.as_str().into(),
+            clause: id.clause,
+            created: id.created.0,
+            table: definition.name.as_str().into(),
+        };
+        Some((definition.watermark?.column, key))
     }
 
     /// The rows that a table omits because they are late. `None` if it has no watermark.
@@ -88,4 +114,9 @@ impl Relation {
             .watermark
             .map(|_| Self::table(TableDefinition { is_late_rows: true, ..TableDefinition::clone(definition) }))
     }
+}
+
+/// Returns the id under which the log stores the watermark `key`. `None` if its topic does not exist.
+pub fn watermark_id(key: &WatermarkKey, catalog: &Catalog) -> Option<WatermarkId> {
+    Some(WatermarkId { created: Lsn(key.created), topic: catalog.topic(&key.topic)?.id, clause: key.clause })
 }

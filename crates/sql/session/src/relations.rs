@@ -48,21 +48,6 @@ pub(crate) struct TopicScan {
 }
 
 impl TopicScan {
-    /// The table's watermark at the position of the statement.
-    pub fn watermark_us(&self) -> Result<Option<i64>, SqlError> {
-        let (topics, lsn) = (self.relation.topics(&self.shard.catalog()).unwrap_or_default(), self.at.lsn());
-        let Some(id) = topics.first().and_then(|topic| self.relation.watermark_id(*topic)) else { return Ok(None) };
-
-        match self.shard.watermark_at(id, lsn) {
-            (time_us, true) => Ok(time_us),
-            _ => Err(SqlError::invalid_parameter(format!(
-                "the watermark of {} as of LSN {lsn} is no longer available",
-                self.relation
-            ))
-            .with_hint("replace EMIT ON WINDOW CLOSE with a condition on window_end")),
-        }
-    }
-
     /// Whether a client that compares this column with a value can expect a lookup. If a table declares no key, any of
     /// its columns can be the key.
     fn is_key(&self, name: &str) -> bool {

@@ -12,7 +12,7 @@ use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{Expr, TableScan};
 use datafusion::physical_plan::ExecutionPlan;
-use daybook_query::{CreateFunction, Named, Names, SqlError, Versions};
+use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
 use daybook_relation::{Relation, RelationId};
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{Binding, BoundInput, Content, SqlCatalog};
@@ -50,6 +50,8 @@ pub(crate) struct StoredResult {
     pub table: Arc<dyn TableProvider>,
     pub key: Option<Vec<String>>,
     pub shape: Arc<Shape>,
+    /// For the columns of `table`.
+    pub finality: Finality,
 }
 
 /// A relation as a table that can be planned with, but not scanned.
@@ -134,7 +136,10 @@ impl DefinedNames {
         }
 
         let fields: Vec<_> = fields.into_iter().map(|field| field.clone().with_nullable(true)).collect();
-        let result = StoredResult { table: Arc::new(EmptyTable::new(Arc::new(Schema::new(fields)))), key, shape };
+        let columns = fields.iter().map(|field| shape.schema.index_of(field.name()).ok());
+        let finality = shape.finality.of_view(name).select(columns);
+        let result =
+            StoredResult { table: Arc::new(EmptyTable::new(Arc::new(Schema::new(fields)))), key, shape, finality };
         Ok(Arc::clone(&self.asked.lock().results.entry(name.to_owned()).or_insert(result).table))
     }
 
@@ -217,8 +222,14 @@ impl Names for DefinedNames {
         Ok(Arc::new(EmptyTable::new(crate::RowVersions::schema_of(&table.schema()))))
     }
 
-    fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {
-        table.downcast_ref::<Input>()?.relation.event_time()
+    fn finality(&self, table: &dyn TableProvider) -> Option<Finality> {
+        if let Some(input) = table.downcast_ref::<Input>() {
+            return Some(input.relation.finality());
+        }
+
+        let asked = self.asked.lock();
+        let result = asked.results.values().find(|result| std::ptr::addr_eq(Arc::as_ptr(&result.table), table))?;
+        Some(result.finality.clone())
     }
 
     fn known(&self) -> Vec<String> {

@@ -70,7 +70,7 @@ pub(crate) fn step_failed(error: DataflowError) -> RunError {
     match error {
         DataflowError::State(error) => state_failed(error),
         DataflowError::Malformed => RunError::Rebuild(error.to_string()),
-        DataflowError::NegativeCount { .. } => broken_invariant(error),
+        DataflowError::NegativeCount { .. } | DataflowError::RetractedFinalRow { .. } => broken_invariant(error),
         error => RunError::InvalidRow(format!("{error}; restart the server, or replace the view with another query")),
     }
 }

@@ -8,6 +8,7 @@
 
 mod consumed;
 mod feed;
+mod final_rows;
 mod pass;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_dataflow::{Source, SourceId, ZBatch};
 use daybook_kv::{Tables, TablesBatch};
+use daybook_query::Finality;
 use daybook_relation::Relation;
 use daybook_types::Lsn;
 
@@ -56,6 +58,10 @@ pub(crate) struct ViewInput {
     pub read: SchemaRef,
     /// `None` for a view.
     pub relation: Option<Arc<Relation>>,
+    /// For the columns of `table`.
+    pub finality: Finality,
+    /// Whether the operators rely on `finality`. The reader then cannot keep its state when this input is replaced.
+    pub is_relied_on: bool,
 }
 
 /// The materialized views and the tables whose stored rows a view reads.
@@ -92,7 +98,16 @@ impl ViewInput {
     /// `None` if `plan` does not scan the result.
     pub fn of(name: String, result: StoredResult, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
         let read = result.table.schema();
-        Self { name, table: result.table, key: result.key, read, relation: None }.in_plan(plan)
+        Self {
+            name,
+            table: result.table,
+            key: result.key,
+            read,
+            relation: None,
+            finality: result.finality,
+            is_relied_on: false,
+        }
+        .in_plan(plan)
     }
 
     /// The same for a table with keys.
@@ -102,8 +117,16 @@ impl ViewInput {
         plan: &LogicalPlan,
     ) -> datafusion::common::Result<Option<Self>> {
         let (read, key) = (nullable(relation.schema()), key_names(relation.schema(), relation.key_columns()));
-        Self { name, table: Arc::new(EmptyTable::new(Arc::clone(&read))), key, read, relation: Some(relation) }
-            .in_plan(plan)
+        Self {
+            name,
+            table: Arc::new(EmptyTable::new(Arc::clone(&read))),
+            key,
+            read,
+            finality: relation.finality(),
+            relation: Some(relation),
+            is_relied_on: false,
+        }
+        .in_plan(plan)
     }
 
     fn in_plan(self, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
@@ -133,14 +156,16 @@ impl ViewInput {
     pub fn source(&self, id: SourceId) -> Source {
         let schema = self.table.schema();
         let key = self.key.as_ref().and_then(|key| key.iter().map(|name| schema.index_of(name).ok()).collect());
-        Source { id, keyed: false, append_only: false, key, event_time: None, is_event_topic: false }
+        let unknown = || Finality::changing(self.finality.change_cause().unwrap_or("its input can be replaced"));
+        let finality = if self.is_relied_on { self.finality.clone() } else { unknown() };
+        Source { id, keyed: false, finality, key, is_event_topic: false }
     }
 
-    /// Identifies the encoding of the consumed rows.
+    /// Identifies the encoding of the consumed rows, and what the reader assumes about later ones.
     pub fn layout(&self) -> String {
         let column =
             |field: &FieldRef| format!("{}\0{}\0", field.name(), daybook_dataflow::type_digest(field.data_type()));
-        self.read.fields().iter().map(column).collect()
+        self.read.fields().iter().map(column).chain(self.is_relied_on.then(|| self.finality.identity())).collect()
     }
 }
 

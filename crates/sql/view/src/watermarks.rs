@@ -65,6 +65,8 @@ struct WatchedTables {
 struct TableReader {
     decoder: Decoder,
     column: usize,
+    /// Whether the watermark also applies to the timestamp of a record, because that is the time of a deletion.
+    has_deletions: bool,
     partitions: BTreeMap<PartitionId, PartitionTimes>,
     /// All records that became visible from this LSN on were read, and none was late.
     timely_from: Lsn,
@@ -111,6 +113,7 @@ impl TableReader {
         Some(Self {
             decoder: relation.decoder(shard).ok()?,
             column,
+            has_deletions: table.is_keyed(),
             partitions: BTreeMap::new(),
             timely_from: shard.applied(),
         })
@@ -175,7 +178,13 @@ impl TableReader {
         }
 
         for records in shard.visible(partition, &from, to) {
-            let rows = self.decoder.decode_chunk(&records?, partition)?.rows;
+            let records = records?;
+            if self.has_deletions {
+                let written_us = records.records.iter().map(|record| record.timestamp.0.saturating_mul(1000));
+                earliest_us = written_us.fold(earliest_us, i64::min);
+            }
+
+            let rows = self.decoder.decode_chunk(&records, partition)?.rows;
             for time_us in rows.column(self.column).as_primitive::<TimestampMicrosecondType>().iter().flatten() {
                 earliest_us = earliest_us.min(time_us);
                 if time_us <= now_us + IGNORED_AHEAD_US {

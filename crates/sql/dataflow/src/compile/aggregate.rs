@@ -40,7 +40,8 @@ impl Compiler<'_> {
 
         // The input rows are not stored, so only the columns that the calls and the keys use are described.
         let output = Arc::clone(aggregate.schema.inner());
-        let (of_input, append_only) = (&self.nodes[input].lineage, self.nodes[input].append_only);
+        let of_input = &self.nodes[input].lineage;
+        let append_only = self.has_append_layout(&aggregate.input, input);
         let mut parts = of_input.expressions(groups.iter().chain(&aggregate.aggr_expr), schema)?;
         parts.extend(linear_calls.iter().map(|call| Digest::new(format!("{:?}", call.kind), [])));
         parts.push(of_input.rows);
@@ -191,7 +192,7 @@ fn linear<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Linear<'a>>, C
         ("sum", [DataType::Decimal128(_, from)], DataType::Decimal128(precision, scale)) if from == scale => {
             Kind::SumDecimal { precision: *precision, scale: *scale }
         }
-        ("approx_percentile", ..) => match arguments.pop().as_ref().and_then(super::intervals::literal) {
+        ("approx_percentile", ..) => match arguments.pop().as_ref().and_then(daybook_query::literal) {
             Some(&ScalarValue::Float64(Some(fraction @ 0.0..=1.0))) => Kind::Percentile { at: 0, fraction },
             _ => return Err(CompileError::unsupported(name, "its fraction must be a constant between 0 and 1")),
         },

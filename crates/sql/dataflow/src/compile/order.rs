@@ -109,6 +109,7 @@ impl Compiler<'_> {
                 input,
             )?,
         };
+        self.nodes[top].finality = self.nodes[input].finality.after_window(window);
         let top = self.close_partitions(top, &params.partition_by, schema)?;
         projections.into_iter().rev().try_fold(top, |input, projection| self.projection(projection, input))
     }
@@ -180,7 +181,7 @@ impl Compiler<'_> {
             order_codec: sort_key_codec(order, schema)?,
             input_codec: codec(schema.inner())?,
             selection: Selection { skip, end, numbering },
-            append_only: self.nodes[input].append_only,
+            append_only: self.nodes[input].finality.is_append_only(),
             output: Arc::clone(&output),
             rows: self.cache(if numbering.has_ties() { "ranked" } else { "rows" })?,
         };

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, DFSchemaRef};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
-use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable, Join, Projection, TableScan, Window};
+use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable, Join, Projection, Window};
 use daybook_query::{
-    SESSION_END, SESSION_START, TimeCondition, TimeConditionKind, constant_length_us, lower_bound, needs_guard,
+    ColumnWatermark, SESSION_END, SESSION_START, TimeCondition, constant_length_us, needs_guard, uses_clock,
 };
 
 use super::window::call;
@@ -17,44 +17,22 @@ use crate::CompileError;
 use crate::closing::Closing;
 use crate::lineage::Digest;
 use crate::operator::sessions::Sessions;
-use crate::operator::time_filter::{Bound, TimeFilter};
-use crate::state::{DueKeys, Sorted, StateError};
-use crate::time::ColumnWatermark;
+use crate::operator::time_filter::{Condition, Conditions};
+use crate::state::{DueKeys, Sorted};
 
 impl Compiler<'_> {
     /// The watermark of an expression over the rows of `input`.
     pub(super) fn watermark_of(&self, time: &Expr, schema: &DFSchema, input: usize) -> Option<ColumnWatermark> {
-        let (column, offset_us) = lower_bound(time, schema)?;
-        Some(self.nodes[input].watermarks.get(&column)?.shifted(offset_us))
+        self.nodes[input].finality.watermark_of(time, schema)
     }
 
     /// The watermarks of `values`, by their index.
-    pub(super) fn watermarks_of(
-        &self,
-        values: &[Expr],
-        schema: &DFSchema,
-        input: usize,
-    ) -> BTreeMap<usize, ColumnWatermark> {
+    fn watermarks_of(&self, values: &[Expr], schema: &DFSchema, input: usize) -> BTreeMap<usize, ColumnWatermark> {
         values
             .iter()
             .enumerate()
             .filter_map(|(at, value)| Some((at, self.watermark_of(value, schema, input)?)))
             .collect()
-    }
-
-    /// The watermarks of an output whose columns are the given columns of all `inputs`.
-    pub(super) fn passed_watermarks(
-        &self,
-        columns: impl Iterator<Item = Option<usize>>,
-        inputs: &[usize],
-    ) -> BTreeMap<usize, ColumnWatermark> {
-        let least = |column| {
-            inputs
-                .iter()
-                .map(|input| self.nodes[*input].watermarks.get(&column).cloned())
-                .reduce(|a, b| Some(a?.least(&b?)))?
-        };
-        columns.enumerate().filter_map(|(at, column)| Some((at, least(column?)?))).collect()
     }
 
     /// Like [`Self::filter`], for a predicate that can have conditions on time.
@@ -64,8 +42,10 @@ impl Compiler<'_> {
         schema: &DFSchema,
         mut input: usize,
     ) -> Result<usize, CompileError> {
-        let (timed, others): (Vec<_>, Vec<_>) =
-            split_conjunction(predicate).into_iter().cloned().partition(|term| TimeCondition::of(term).is_some());
+        let (timed, others): (Vec<_>, Vec<_>) = split_conjunction(predicate)
+            .into_iter()
+            .cloned()
+            .partition(|term| TimeCondition::of(term).is_some() || uses_clock(term));
         if timed.is_empty() {
             return self.filter(predicate, schema, input);
         }
@@ -79,79 +59,52 @@ impl Compiler<'_> {
         let mut on_clock = Vec::new();
         for term in timed {
             match TimeCondition::of(&term) {
-                Some((TimeCondition { kind: TimeConditionKind::WindowClosed(tables), .. }, _)) => {
-                    input = self.time_filter(
-                        std::slice::from_ref(&term),
-                        Some(self.lowest_watermark(tables)?),
-                        schema,
-                        input,
-                    )?;
-                }
-                _ => on_clock.push(term),
+                Some((condition, times)) => input = self.final_filter(&term, condition, times, schema, input)?,
+                None => on_clock.push(term),
             }
         }
         if !on_clock.is_empty() {
-            input = self.time_filter(&on_clock, None, schema, input)?;
+            return self.clock_filter([on_clock, last].concat(), schema, input);
         }
 
         conjunction(last).map_or(Ok(input), |last| self.filter(&last, schema, input))
     }
 
-    fn lowest_watermark(&self, tables: &[TableScan]) -> Result<ColumnWatermark, CompileError> {
-        let watermarks = tables.iter().map(|scan| Some(ColumnWatermark::of_source((self.sources)(scan)?.id)));
-        let lowest = watermarks.reduce(|a, b| Some(a?.least(&b?))).flatten();
-        lowest.ok_or_else(|| CompileError::unsupported("EMIT ON WINDOW CLOSE", "its input has no watermark"))
-    }
-
-    fn time_filter(
+    /// Compiles `term`, a filter of `EMIT ON WINDOW CLOSE` that calls `condition` with `times`.
+    fn final_filter(
         &mut self,
-        terms: &[Expr],
-        watermark: Option<ColumnWatermark>,
+        term: &Expr,
+        condition: &TimeCondition,
+        times: &[Expr],
         schema: &DFSchema,
         input: usize,
     ) -> Result<usize, CompileError> {
-        let mut parameters = self.nodes[input].lineage.expressions(terms, schema)?;
-        let (mut bounds, mut watermarks) = (Vec::new(), BTreeMap::new());
-        for (TimeCondition { kind, offsets_us, .. }, times) in terms.iter().filter_map(TimeCondition::of) {
-            parameters.extend(offsets_us.iter().map(|offset_us| Digest(*offset_us as u128)));
-            let is_end = *kind == TimeConditionKind::ClockBefore;
-            bounds.push(Bound { is_end, times: self.expressions(times, schema)?, offsets_us: offsets_us.clone() });
+        let TimeCondition { watermark, offsets_us, .. } = condition;
+        let mut parameters = self.nodes[input].lineage.expressions([term], schema)?;
+        parameters.extend(offsets_us.iter().map(|offset_us| Digest(*offset_us as u128)));
+        // The watermark of a single table has no offset, and follows from the input.
+        parameters.extend((watermark.keys().count() > 1).then(|| Digest::new(watermark.identity(), [])));
 
-            // Later output is either later input, or a row that is held back now.
-            watermarks.extend(times.iter().zip(offsets_us).filter_map(|(time, offset_us)| {
-                let held = watermark.as_ref()?.shifted(1_i64.saturating_sub(*offset_us));
-                Some((column_in(schema, time)?, self.watermark_of(time, schema, input)?.least(&held)))
-            }));
-        }
+        let sums = self.expressions(times, schema)?.into_iter().zip(offsets_us.iter().copied());
+        let required = vec![Condition { times: sums.collect(), comparison: None }];
+        let conditions = Conditions { watermark: Some(watermark.clone()), required, reported: Vec::new() };
+        let output = Arc::clone(&self.nodes[input].schema);
+        let filter = self.open_time_filter(conditions, input, &output)?;
 
-        let (key, output) = (self.nodes[input].key.clone(), Arc::clone(&self.nodes[input].schema));
-        let future = Sorted::new(self.cache("future")?);
-        let mut filter = TimeFilter {
-            watermark,
-            bounds,
-            codec: codec(&output)?,
-            schema: Arc::clone(&output),
-            future,
-            next_us: None,
-        };
-        filter.find_next().map_err(|error| match error {
-            StateError::Tables(error) => error.into(),
-            StateError::Malformed => CompileError::StateOfAnotherPlan,
-        })?;
-
+        let key = self.nodes[input].key.clone();
         let lineage = self.lineage("time filter", parameters, &[input], &output);
-        let node = self.add(filter, vec![input], output, key, lineage, NodeDescription::new("TimeFilter", list(terms)));
-        self.nodes[node].watermarks = watermarks;
-        Ok(node)
+        Ok(self.add(filter, vec![input], output, key, lineage, NodeDescription::new("TimeFilter", term)))
     }
 
     /// Compiles a window node. `reader` is the node above it, if that is a projection.
     pub(super) fn timed_window(&mut self, window: &Window, reader: Option<&Projection>) -> Result<usize, CompileError> {
         let input = self.plan(&window.input)?;
-        match SessionCalls::of(window).filter(|_| !self.has_state("rows")) {
-            Some(calls) => self.sessions(window, calls, reader, input),
-            None => self.window(window, input),
-        }
+        let node = match SessionCalls::of(window).filter(|_| !self.has_state("rows")) {
+            Some(calls) => self.sessions(window, calls, reader, input)?,
+            None => self.window(window, input)?,
+        };
+        self.nodes[node].finality = self.nodes[input].finality.after_window(window);
+        Ok(node)
     }
 
     fn sessions(
@@ -170,11 +123,9 @@ impl Compiler<'_> {
                 .flat_map(Expr::column_refs)
                 .any(|column| schema.maybe_index_of_column(column) == Some(time_column))
         };
-        let merges_rows = of_input.append_only && !reader.is_none_or(reads_time);
+        let merges_rows = self.has_append_layout(&window.input, input) && !reader.is_none_or(reads_time);
 
-        let watermark = of_input.watermarks.get(&time_column).cloned();
-        let end_columns = (schema.fields().len()..).zip(&is_end).filter(|(_, is_end)| **is_end);
-        let watermarks = end_columns.filter_map(|(at, _)| Some((at, watermark.as_ref()?.shifted(1)))).collect();
+        let watermark = of_input.finality.watermark(time_column).cloned();
 
         let keys = self.expressions(keys, schema)?;
         let sessions = Sessions {
@@ -188,22 +139,14 @@ impl Compiler<'_> {
             output: Arc::clone(&output),
             rows: Sorted::new(self.cache("sessions")?),
             watermark,
-            ends: DueKeys(Sorted::new(self.cache("ends")?)),
+            ends: DueKeys::new(Sorted::new(self.cache("ends")?)),
         };
 
         let parameters = of_input.lineage.expressions(&window.window_expr, schema)?;
         let (key, lineage) =
             (of_input.key.clone(), self.lineage(format!("sessions {merges_rows}"), parameters, &[input], &output));
-        let node = self.add(
-            sessions,
-            vec![input],
-            output,
-            key,
-            lineage,
-            NodeDescription::new("Sessions", list(&window.window_expr)),
-        );
-        self.nodes[node].watermarks = watermarks;
-        Ok(node)
+        let about = NodeDescription::new("Sessions", list(&window.window_expr));
+        Ok(self.add(sessions, vec![input], output, key, lineage, about))
     }
 
     /// Compiles an aggregate that deletes the groups of closed windows.
@@ -212,7 +155,6 @@ impl Compiler<'_> {
         let watermarks = self.watermarks_of(&aggregate.group_expr, schema, input);
 
         self.close_windows(node, &aggregate.group_expr, schema, &watermarks)?;
-        self.nodes[node].watermarks.extend(watermarks);
         Ok(node)
     }
 
@@ -226,10 +168,7 @@ impl Compiler<'_> {
             if let Some(of_left) = self.watermark_of(left_key, join.left.schema(), left)
                 && let Some(of_right) = self.watermark_of(right_key, join.right.schema(), right)
             {
-                let both = of_left.least(&of_right);
-                let columns = [left_key, right_key].into_iter().filter_map(|key| column_in(&join.schema, key));
-                self.nodes[node].watermarks.extend(columns.map(|column| (column, both.clone())));
-                watermarks.insert(at, both);
+                watermarks.insert(at, of_left.least(&of_right));
             }
         }
 
@@ -237,7 +176,7 @@ impl Compiler<'_> {
         self.close_windows(node, &keys, join.left.schema(), &watermarks).map(|()| node)
     }
 
-    /// Makes `node` delete the partitions of closed windows. Its output must begin with the columns of its input.
+    /// Makes `node` delete the partitions of closed windows.
     pub(super) fn close_partitions(
         &mut self,
         node: usize,
@@ -247,9 +186,6 @@ impl Compiler<'_> {
         let watermarks = self.watermarks_of(keys, schema, self.nodes[node].inputs[0]);
         self.close_windows(node, keys, schema, &watermarks)?;
 
-        let of_columns =
-            watermarks.into_iter().filter_map(|(at, watermark)| Some((column_in(schema, &keys[at])?, watermark)));
-        self.nodes[node].watermarks.extend(of_columns);
         Ok(node)
     }
 
@@ -270,7 +206,7 @@ impl Compiler<'_> {
         };
 
         let key_codec = self.codec_of(&self.expressions(keys, schema)?, schema.inner())?;
-        let keys = DueKeys(Sorted::new(self.cache_of(*number, "closing")?));
+        let keys = DueKeys::new(Sorted::new(self.cache_of(*number, "closing")?));
         if let NodeOperator::Other(operator) = &mut self.nodes[node].operator {
             operator.states_mut().into_iter().for_each(|state| drop(state.take_new_keys()));
             self.nodes[node].closing = Some(Closing { key_codec, column: *column, watermark: watermark.clone(), keys });

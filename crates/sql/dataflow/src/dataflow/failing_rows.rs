@@ -60,7 +60,8 @@ pub(super) fn collect(
         for (number, failed) in std::mem::take(&mut nodes[at].failed_rows).into_iter().enumerate() {
             let input = nodes[at].node.inputs[number];
             let Some(change) = changes[input].as_ref().filter(|_| !failed.is_empty()) else { continue };
-            let (origins, is_permanent) = (origins(nodes, input, changes, context)?, nodes[input].node.append_only);
+            let (origins, is_permanent) =
+                (origins(nodes, input, changes, context)?, nodes[input].node.finality.is_append_only());
 
             for (index, error) in failed {
                 let failure = Failure::new(error, &change.rows.slice(index, 1), change.weights[index])?;

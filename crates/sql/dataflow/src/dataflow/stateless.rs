@@ -13,7 +13,9 @@ impl Dataflow {
             NodeOperator::Source(_) => true,
             NodeOperator::Other(operator) => !running.node.inputs.is_empty() && !operator.follows_time(),
         };
-        self.nodes.iter().all(|running| running.node.append_only && running.states().is_empty() && maps_rows(running))
+        self.nodes
+            .iter()
+            .all(|running| running.node.finality.is_append_only() && running.states().is_empty() && maps_rows(running))
     }
 
     /// Whether an operator after the sources keeps state, as an aggregate or a join does.

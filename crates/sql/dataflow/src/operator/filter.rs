@@ -25,10 +25,6 @@ impl Operator for Filter {
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
         vec![Arc::clone(&self.predicate)]
     }
-
-    fn retracts(&self) -> bool {
-        false
-    }
 }
 
 /// Keeps the rows where `holds` is true, treating null as false.

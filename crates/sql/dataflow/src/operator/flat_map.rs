@@ -42,8 +42,4 @@ impl Operator for FlatMap {
         let parts = self.plan.run(vec![rows])?.into_iter().map(part).collect::<Result<_, DataflowError>>()?;
         Ok(ZBatch::concat(&self.output, parts)?)
     }
-
-    fn retracts(&self) -> bool {
-        false
-    }
 }

@@ -90,10 +90,6 @@ impl Operator for Join {
         self.residual.as_mut().map(|residual| &mut residual.failures)
     }
 
-    fn retracts(&self) -> bool {
-        self.left.keep != SideOutput::Nothing || self.right.keep != SideOutput::Nothing
-    }
-
     fn states(&self) -> Vec<&dyn State> {
         vec![&self.left.rows, &self.right.rows]
     }

@@ -26,10 +26,6 @@ impl Operator for Project {
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
         self.expressions.clone()
     }
-
-    fn retracts(&self) -> bool {
-        false
-    }
 }
 
 /// The values of `expressions` over the rows of `input`.

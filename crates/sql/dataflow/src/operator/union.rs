@@ -13,8 +13,4 @@ impl Operator for Union {
     fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         Ok(ZBatch::concat(&self.schema, inputs.iter().copied().cloned().collect())?)
     }
-
-    fn retracts(&self) -> bool {
-        false
-    }
 }

@@ -14,6 +14,7 @@ use datafusion::datasource::MemTable;
 use datafusion::logical_expr::TableScan;
 use datafusion::prelude::{SessionConfig, SessionContext};
 use daybook_kv::{Tables, TablesBatch, TablesOptions};
+use daybook_query::{Finality, WatermarkKey};
 
 use crate::codec::RowCodec;
 use crate::{
@@ -346,8 +347,7 @@ fn make(
         Some(Source {
             id: SourceId(at),
             keyed: keyed[at],
-            append_only: schemas[at].metadata().contains_key(APPEND_ONLY),
-            event_time: schemas[at].metadata().get(EVENT_TIME).and(schemas[at].index_of("t").ok()),
+            finality: finality(at, &schemas[at]),
             is_event_topic: false,
             key: None,
         })
@@ -361,4 +361,16 @@ fn make(
 
 fn open_tables(dir: &tempfile::TempDir) -> Tables {
     Tables::open(dir.path(), TablesOptions::default()).expect("opens")
+}
+
+fn finality(table: usize, schema: &Schema) -> Finality {
+    match [APPEND_ONLY, EVENT_TIME].map(|mark| schema.metadata().contains_key(mark)) {
+        [true, true] => Finality::of_event_time(schema.index_of("t").expect("a time"), watermark_key(table)),
+        [true, false] => Finality::growing("it has no watermark"),
+        [false, _] => Finality::changing("any row can change"),
+    }
+}
+
+pub(super) fn watermark_key(table: usize) -> WatermarkKey {
+    WatermarkKey { table: TABLES[table].into(), ..WatermarkKey::default() }
 }

@@ -17,9 +17,8 @@ fn open(sql: &str, tables: &Tables) -> Result<Dataflow, CompileError> {
         Some(Source {
             id: SourceId(0),
             keyed: false,
-            append_only: false,
+            finality: daybook_query::Finality::changing("any row can change"),
             key: None,
-            event_time: None,
             is_event_topic: false,
         })
     };

@@ -1,43 +1,86 @@
-//! `EMIT ON WINDOW CLOSE`: omits the groups to which a record that is not late could still belong.
+//! `EMIT ON WINDOW CLOSE`: omits each row until it is final and its window has closed (decisions 80 and 204).
 //!
-//! A filter is placed above each aggregate, and below each window function, that has an event time in its key. If there is
-//! none, the result is filtered. All filters use the lowest watermark, so both sides of a join get a window at the same LSN.
+//! The clause becomes filters that compare a column with its watermark. They are placed before the plan is optimized, so a
+//! query and a view have the same ones. The search begins at the result, and ends at the first nodes that have such a column.
+//! A subquery is treated like a table, so a materialized view gives the same rows whether it is read or computed again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::tree_node::Transformed;
-use datafusion::common::{Column, Result, ScalarValue};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{DataFusionError, JoinType, Result, ScalarValue};
 use datafusion::datasource::source_as_provider;
-use datafusion::logical_expr::utils::{disjunction, split_conjunction};
-use datafusion::logical_expr::{Expr, Filter, LogicalPlan, TableScan, cast, lit};
-use daybook_function::{SESSION_END, external};
+use datafusion::logical_expr::utils::{conjunction, disjunction, split_conjunction};
+use datafusion::logical_expr::{Distinct, DistinctOn, Expr, Filter, LogicalPlan, Projection, cast, lit};
+use daybook_function::external;
 use daybook_text::sqlstate;
 
-use super::TimeConditionKind::WindowClosed;
-use super::{EMIT_MARK, TimeCondition, lower_bound};
+use super::finality::{PlanFinality, TimeColumn, has_subquery};
+use super::{EMIT_MARK, TimeCondition, has_zone};
+use crate::subquery_order::columns;
 use crate::typing::{has_node, original};
-use crate::walk::plan::{rewrite, transform_plan};
-use crate::{Names, SqlError};
+use crate::walk::node_rule::NodeRule;
+use crate::walk::plan::{rewrite, transform_plan, visit_plan_expressions};
+use crate::{Finality, Names, SqlError, WatermarkKey};
 
-/// Replaces each mark of the clause with its filters.
+/// With this offset, every watermark has passed the time. It is used for the matched rows of an outer join.
+pub(super) const AT_ONCE_US: i64 = -(1 << 62);
+
+/// When the optimizer reorders inner joins, it adds their conditions to the filter above them. If that is one of these filters,
+/// the conditions would stay there, and the joins would keep all rows.
+pub(crate) const SEPARATE_FILTERS: NodeRule = NodeRule("separate_emit_filters", |node| {
+    let LogicalPlan::Filter(filter) = &node else { return Ok(Transformed::no(node)) };
+    let (own, others): (Vec<_>, Vec<_>) =
+        split_conjunction(&filter.predicate).into_iter().partition(|term| TimeCondition::of(term).is_some());
+    if own.is_empty() || others.is_empty() {
+        return Ok(Transformed::no(node));
+    }
+
+    let mut predicates = [others, own].into_iter().filter_map(|terms| conjunction(terms.into_iter().cloned()));
+    let filtered = |input: LogicalPlan, predicate| Filter::try_new(predicate, Arc::new(input)).map(LogicalPlan::Filter);
+    predicates.try_fold(LogicalPlan::clone(&filter.input), filtered).map(Transformed::yes)
+});
+
+/// Replaces each mark of the clause with its filters. Fails if a row of the result could still change.
 pub(crate) fn place_filters(plan: LogicalPlan, names: &dyn Names) -> Result<LogicalPlan> {
     let placed = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Filter(filter) if is_mark(&filter.predicate) => {
-            // The first pass only finds the tables.
-            let (mut placer, query) = (Placer { names, tables: Vec::new() }, Arc::unwrap_or_clone(filter.input));
-            placer.query(query.clone())?;
-            placer.query(query).map(Transformed::yes)
+            let query = Arc::unwrap_or_clone(filter.input).map_children(|query| only_final_rows(query, names))?;
+            match finality(&query.data, names).missing_watermark {
+                Some(cause) if !query.transformed => Err(refusal(&cause)),
+                _ => Ok(Transformed::yes(query.data)),
+            }
         }
         other => Ok(Transformed::no(other)),
     });
     Ok(placed?.data)
 }
 
-/// Whether `node` is one of these filters. Below an aggregate, it would store every row of the open windows.
+/// The finality of a plan that has its filters, but not yet its final types.
+pub(crate) fn finality(plan: &LogicalPlan, names: &dyn Names) -> Finality {
+    PlanFinality::of_untyped(plan, &|scan| {
+        let source = original(&*scan.source).unwrap_or_else(|| Arc::clone(&scan.source));
+        names.finality(&*source_as_provider(&source).ok()?)
+    })
+}
+
+/// Whether `node` is one of these filters. No condition may be moved through it.
 pub(crate) fn is_filter(node: &LogicalPlan) -> bool {
-    let closes = |term| matches!(TimeCondition::of(term), Some((TimeCondition { kind: WindowClosed(_), .. }, _)));
+    let closes = |term| TimeCondition::of(term).is_some();
     matches!(node, LogicalPlan::Filter(filter) if split_conjunction(&filter.predicate).into_iter().any(closes))
+}
+
+/// Returns the watermarks for which `EMIT ON WINDOW CLOSE` waits in `plan`.
+pub fn awaited_watermarks(plan: &LogicalPlan) -> Result<BTreeSet<WatermarkKey>> {
+    let mut keys = BTreeSet::new();
+    visit_plan_expressions(plan, &mut |_, part| {
+        if let Some((condition, _)) = TimeCondition::of(part) {
+            keys.extend(condition.watermark.keys().cloned());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(keys)
 }
 
 /// Replaces the filters of a query by comparisons with the watermarks at its position.
@@ -46,18 +89,16 @@ pub(crate) fn with_watermarks(plan: &LogicalPlan, names: &dyn Names) -> Result<L
         return Ok(plan.clone());
     }
 
-    rewrite(plan.clone(), &|expression, _| {
-        let Some((TimeCondition { kind: WindowClosed(tables), offsets_us, .. }, times)) =
-            TimeCondition::of(&expression)
-        else {
-            return Ok(Transformed::no(expression));
-        };
-        let watermarks =
-            tables.iter().map(|scan| names.watermark_us(&*source_as_provider(&scan.source)?).map_err(external));
-        let lowest = watermarks.collect::<Result<Vec<_>>>()?.into_iter().min().flatten();
+    let mut watermarks_us = BTreeMap::new();
+    for key in awaited_watermarks(plan)? {
+        watermarks_us.extend(names.watermark_us(&key).map_err(external)?.map(|time_us| (key, time_us)));
+    }
 
-        let closed = times.iter().zip(offsets_us).filter_map(|(time, offset_us)| {
-            Some(cast(time.clone(), DataType::Int64).lt_eq(lit(lowest?.saturating_sub(*offset_us))))
+    rewrite(plan.clone(), &|expression, _| {
+        let Some((condition, times)) = TimeCondition::of(&expression) else { return Ok(Transformed::no(expression)) };
+        let reached_us = condition.watermark.at(&watermarks_us);
+        let closed = times.iter().zip(&condition.offsets_us).filter_map(|(time, offset_us)| {
+            Some(cast(time.clone(), DataType::Int64).lt_eq(lit(reached_us?.saturating_sub(*offset_us))))
         });
         Ok(Transformed::yes(disjunction(closed).unwrap_or_else(|| lit(false))))
     })
@@ -67,119 +108,96 @@ fn is_mark(predicate: &Expr) -> bool {
     matches!(predicate, Expr::IsNotNull(value) if matches!(&**value, Expr::Literal(ScalarValue::Utf8(Some(text)), _) if text == EMIT_MARK))
 }
 
-struct Placer<'a> {
-    names: &'a dyn Names,
-    tables: Vec<TableScan>,
+/// Adds filters to `node` or below it, so that none of its rows changes. A condition on `now()` can still let one expire.
+fn only_final_rows(node: LogicalPlan, names: &dyn Names) -> Result<Transformed<LogicalPlan>> {
+    let node = with_all_columns(node)?;
+    let passes_rows = match &node {
+        LogicalPlan::Projection(_) | LogicalPlan::Filter(_) => !has_subquery(&node),
+        LogicalPlan::SubqueryAlias(_) | LogicalPlan::Union(_) | LogicalPlan::Unnest(_) => true,
+        LogicalPlan::Sort(sort) => sort.fetch.is_none(),
+        _ => false,
+    };
+
+    // The select list and HAVING can fail for an incomplete window. Other conditions belong to the join or ranking below them.
+    let is_candidate = match &node {
+        LogicalPlan::Filter(filter) if !matches!(*filter.input, LogicalPlan::Aggregate(_)) => true,
+        LogicalPlan::SubqueryAlias(_) => true,
+        _ => !passes_rows,
+    };
+    if is_candidate {
+        let rows = finality(&node, names);
+        if let Some(condition) = final_condition(&node, &rows, names) {
+            return Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(condition, Arc::new(node))?)));
+        }
+        if rows.is_append_only() {
+            return Ok(Transformed::no(node));
+        }
+    }
+
+    let placed = node.map_children(|input| only_final_rows(input, names))?;
+    if passes_rows {
+        return Ok(placed);
+    }
+
+    let rows = finality(&placed.data, names);
+    match rows.change_cause() {
+        Some(cause) => Err(refusal(rows.missing_watermark.as_deref().unwrap_or(cause))),
+        None => Ok(placed),
+    }
 }
 
-/// A value that is at least the event time of its record plus an offset.
-struct EventTime {
-    tables: Vec<TableScan>,
-    offset_us: i64,
+/// Moves the select list of `DISTINCT ON` into a projection, because it can omit the time.
+fn with_all_columns(node: LogicalPlan) -> Result<LogicalPlan> {
+    match node {
+        LogicalPlan::Distinct(Distinct::On(own)) if own.select_expr != columns(&own.input) => {
+            let first = DistinctOn::try_new(own.on_expr, columns(&own.input), own.sort_expr, own.input)?;
+            let first = Arc::new(LogicalPlan::Distinct(Distinct::On(first)));
+            Projection::try_new(own.select_expr, first).map(LogicalPlan::Projection)
+        }
+        other => Ok(other),
+    }
 }
 
-impl Placer<'_> {
-    fn query(&mut self, query: LogicalPlan) -> Result<LogicalPlan> {
-        let mut placed = transform_plan(query, &mut |node| self.node(node))?;
-        if !placed.transformed {
-            placed = self.filter_by_columns(placed.data)?;
-        }
-        if placed.transformed {
-            return Ok(placed.data);
-        }
-
-        let error = SqlError::new(
-            sqlstate::INVALID_OBJECT_DEFINITION,
-            "EMIT ON WINDOW CLOSE needs a window over a column with a watermark",
-        );
-        Err(external(
-            error.with_hint("declare WATERMARK FOR the time column of an append-only table, and GROUP BY window_end"),
-        ))
-    }
-
-    fn node(&mut self, node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-        match node {
-            LogicalPlan::Aggregate(_) => self.filter_by_columns(node),
-            LogicalPlan::Window(mut window) => {
-                let keys = match window.window_expr.first().cloned().map(Expr::unalias) {
-                    Some(Expr::WindowFunction(call)) => call.params.partition_by,
-                    _ => Vec::new(),
-                };
-                let input = self.filter(Arc::unwrap_or_clone(window.input), keys)?;
-                window.input = Arc::new(input.data);
-                Ok(Transformed::new_transformed(LogicalPlan::Window(window), input.transformed))
-            }
-            other => Ok(Transformed::no(other)),
-        }
-    }
-
-    fn filter_by_columns(&mut self, input: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-        let columns = input.schema().columns().into_iter().map(Expr::Column).collect();
-        self.filter(input, columns)
-    }
-
-    fn filter(&mut self, input: LogicalPlan, keys: Vec<Expr>) -> Result<Transformed<LogicalPlan>> {
-        let mut times = Vec::from_iter(keys.into_iter().filter_map(|key| Some((self.of_value(&key, &input)?, key))));
-        if times.is_empty() {
-            return Ok(Transformed::no(input));
-        }
-
+/// The condition under which a row of `node` is emitted. `None` if no column shows that, or if no row needs to wait.
+fn final_condition(node: &LogicalPlan, rows: &Finality, names: &dyn Names) -> Option<Expr> {
+    let is_time = |column: usize| has_zone(node.schema().field(column).data_type()).is_some();
+    let awaited = |is_set: &dyn Fn(usize, &TimeColumn) -> bool| {
+        let times =
+            rows.times.iter().filter(|(at, time)| is_time(**at) && time.watermark.is_some() && is_set(**at, time));
+        let (windows, others): (Vec<_>, Vec<_>) = times.partition(|(_, time)| time.is_window);
         // A row waits for the end of its window, and not only for its own time.
-        if times.iter().any(|(time, _)| time.offset_us != 0) {
-            times.retain(|(time, _)| time.offset_us != 0);
+        Some(if windows.is_empty() && !rows.is_append_only() { others } else { windows }).filter(|all| !all.is_empty())
+    };
+
+    let times = match node {
+        // Each row has the time of at least one side.
+        LogicalPlan::Join(join) if join.join_type == JoinType::Full => {
+            let of_side = |side: &LogicalPlan, first: usize| {
+                let input = finality(side, names);
+                awaited(&|at, _| at >= first && input.times.get(&(at - first)).is_some_and(|time| !time.is_padded))
+            };
+            [of_side(&join.left, 0)?, of_side(&join.right, join.left.schema().fields().len())?].concat()
         }
-        for scan in times.iter().flat_map(|(time, _)| &time.tables) {
-            if !self.tables.iter().any(|known| Arc::ptr_eq(&known.source, &scan.source)) {
-                self.tables.push(scan.clone());
-            }
-        }
+        _ => awaited(&|_, time| !time.is_padded)?,
+    };
 
-        let ends = times.into_iter().map(|(time, key)| (key, 1_i64.saturating_sub(time.offset_us)));
-        let predicate = TimeCondition::call(WindowClosed(self.tables.clone()), ends);
-        Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(input))?)))
-    }
+    // The filter has one watermark. Each column's bound is at least that watermark plus the column's own offset.
+    let bounds = Vec::from_iter(times.iter().filter_map(|(at, time)| Some((**at, time.watermark.as_ref()?))));
+    let relative = bounds.iter().map(|(_, bound)| bound.shifted(bound.greatest_offset_us().saturating_neg()));
+    let watermark = relative.reduce(|all, next| all.least(&next))?;
+    let ends = bounds.iter().map(|(at, bound)| (*at, 1_i64.saturating_sub(bound.greatest_offset_us())));
 
-    fn of_value(&self, value: &Expr, input: &LogicalPlan) -> Option<EventTime> {
-        let (column, offset_us) = match value {
-            Expr::Alias(alias) => return self.of_value(&alias.expr, input),
-            Expr::WindowFunction(call) if call.fun.name() == SESSION_END => {
-                (input.schema().maybe_index_of_column(call.params.args.first()?.try_as_col()?)?, 1)
-            }
-            _ => lower_bound(value, input.schema())?,
-        };
+    let has_window = times.iter().any(|(_, time)| time.is_window);
+    let matched = rows.times.iter().find(|(at, time)| time.proves_match && is_time(**at) && !has_window);
+    let all = columns(node);
+    let times = ends.chain(matched.map(|(at, _)| (*at, AT_ONCE_US)));
+    Some(TimeCondition::call(watermark, times.map(|(at, offset_us)| (all[at].clone(), offset_us))))
+}
 
-        let time = self.of_column(column, input)?;
-        Some(EventTime { offset_us: time.offset_us.checked_add(offset_us)?, ..time })
-    }
-
-    fn of_column(&self, column: usize, node: &LogicalPlan) -> Option<EventTime> {
-        match node {
-            LogicalPlan::TableScan(scan) => {
-                let source = original(&*scan.source).unwrap_or_else(|| Arc::clone(&scan.source));
-                let name =
-                    source.schema().field(self.names.event_time(&*source_as_provider(&source).ok()?)?).name().clone();
-                let tables = vec![TableScan { source, ..scan.clone() }];
-                (*node.schema().field(column).name() == name).then_some(EventTime { tables, offset_us: 0 })
-            }
-            LogicalPlan::Projection(projection) => self.of_value(projection.expr.get(column)?, &projection.input),
-            LogicalPlan::Aggregate(aggregate) => self.of_value(aggregate.group_expr.get(column)?, &aggregate.input),
-            LogicalPlan::SubqueryAlias(alias) => self.of_column(column, &alias.input),
-            LogicalPlan::Unnest(unnest) => self.of_column(*unnest.dependency_indices.get(column)?, &unnest.input),
-            LogicalPlan::Window(window) => match column.checked_sub(window.input.schema().fields().len()) {
-                Some(call) => self.of_value(window.window_expr.get(call)?, &window.input),
-                None => self.of_column(column, &window.input),
-            },
-            LogicalPlan::Union(union) => {
-                let times =
-                    union.inputs.iter().map(|input| self.of_column(column, input)).collect::<Option<Vec<_>>>()?;
-                let offset_us = times.iter().map(|time| time.offset_us).min()?;
-                Some(EventTime { tables: times.into_iter().flat_map(|time| time.tables).collect(), offset_us })
-            }
-            LogicalPlan::Filter(_) | LogicalPlan::Join(_) | LogicalPlan::Sort(_) | LogicalPlan::Distinct(_) => {
-                let name = Expr::Column(Column::from(node.schema().qualified_field(column)));
-                node.inputs().into_iter().find_map(|input| self.of_value(&name, input))
-            }
-            _ => None,
-        }
-    }
+fn refusal(cause: &str) -> DataFusionError {
+    let message = format!("EMIT ON WINDOW CLOSE cannot determine when a row is final, because {cause}");
+    external(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message).with_hint(
+        "each table needs a watermark, each GROUP BY a window_end, and each join a limit on time or FOR SYSTEM_TIME AS OF; \
+         to process final rows further, put the clause in a subquery",
+    ))
 }

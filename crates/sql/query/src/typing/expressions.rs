@@ -194,7 +194,7 @@ pub(super) fn order_keys(order: &mut Vec<SortExpr>, schema: &DFSchema) {
     }
 }
 
-pub(super) fn needs_key(value: &Expr, schema: &DFSchema) -> bool {
+pub(crate) fn needs_key(value: &Expr, schema: &DFSchema) -> bool {
     has_key(&type_of(value, schema)) || json::is_jsonb(value, schema) || compared_text::needs_key(value, schema)
 }
 

@@ -130,6 +130,10 @@ fn operator_line(operator: &daybook_dataflow::OperatorStatus) -> String {
         line.push_str(&format!(" (state {} rows, {} bytes)", operator.state_rows, operator.state_bytes));
     }
 
+    if !operator.finality.is_empty() {
+        line.push_str(&format!(" ({})", operator.finality));
+    }
+
     line + match operator.growth {
         Growth::Bounded => "",
         Growth::WithKeys => " (grows with the number of keys)",

@@ -113,10 +113,8 @@ impl<'a> Live<'a> {
             shared.hold.set(position.lsn);
             shared.about.lock().stored_offsets = position.first_unread();
         }
-        let mut about = shared.about.lock();
-        about.checkpoint = Some((position.lsn, time));
-        about.state_bytes = self.state.stored_bytes();
-        drop(about);
+        shared.about.lock().checkpoint = Some((position.lsn, time));
+        self.state.report();
 
         self.fit_memory_share()?;
         shared.checkpoints.send_modify(|made| *made += 1);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use daybook_query::Finality;
 use daybook_relation::Relation;
 use daybook_shards::{DefinitionKind, ViewReport};
 use daybook_sql_catalog::{Binding, SqlCatalog};
@@ -9,6 +10,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_types::NodeId;
 
 use super::Views;
+use crate::ViewHandle;
 use crate::dump::state_name;
 use crate::planner::Planner;
 use crate::removed_input::{Completeness, StoredInput, ViewOrigin};
@@ -34,6 +36,15 @@ impl Views {
             Err(RunError::Blocked(cause)) => Err(SqlError::new(sqlstate::IO_ERROR, cause)),
             Err(error) => Ok(Some(error.to_string())),
         }
+    }
+
+    /// Which rows of `view` are final. `None` if it has no plan, or was dropped.
+    pub fn finality(&self, view: &ViewHandle) -> Option<Finality> {
+        let name = view.name();
+        let set = self.inner.running.lock();
+        let mut all = set.views.values().chain(set.replaced.iter().map(|(_, old)| old));
+        let running = all.find(|running| Arc::ptr_eq(&running.shared, &view.shared))?;
+        Some(running.planned.as_ref()?.shape.finality.of_view(&name))
     }
 
     /// Whether the view only filters and converts single rows of its inputs. False if it has no plan.

@@ -6,8 +6,8 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::collect;
-use daybook_query::{Named, Names, QueryContext, SqlError};
-use daybook_relation::{Relation, RelationTable};
+use daybook_query::{Finality, Named, Names, QueryContext, SqlError, WatermarkKey};
+use daybook_relation::{Relation, RelationTable, watermark_id};
 use daybook_shards::{Cut, DefinitionKind, ShardClient, ShardHandle};
 use daybook_sql_catalog::SqlCatalog;
 
@@ -40,13 +40,12 @@ impl Names for AsOf {
         Some(self.table(table.downcast_ref::<RelationTable>()?.relation().late_rows()?))
     }
 
-    fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {
-        table.downcast_ref::<RelationTable>()?.relation().event_time()
+    fn finality(&self, table: &dyn TableProvider) -> Option<Finality> {
+        Some(table.downcast_ref::<RelationTable>()?.relation().finality())
     }
 
-    fn watermark_us(&self, table: &dyn TableProvider) -> Result<Option<i64>, SqlError> {
-        let relation = table.downcast_ref::<RelationTable>().unwrap().relation();
-        let id = relation.watermark_id(relation.topics(&self.shard.catalog()).unwrap()[0]).unwrap();
+    fn watermark_us(&self, key: &WatermarkKey) -> Result<Option<i64>, SqlError> {
+        let id = watermark_id(key, &self.shard.catalog()).unwrap();
         Ok(ShardClient::from(self.shard.clone()).watermark_at(id, self.cut.lsn).0)
     }
 

@@ -5,22 +5,17 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{DFSchema, JoinType, NullEquality};
 use datafusion::logical_expr::utils::split_conjunction;
-use datafusion::logical_expr::{Expr, ExprSchemable, Join, Operator};
+use datafusion::logical_expr::{Expr, Join, Operator};
 use datafusion::physical_expr::PhysicalExpr;
-use daybook_query::day_variation_us;
+use daybook_query::{ColumnWatermark, shifted_time};
 
 use super::{detail, kept};
 use crate::CompileError;
-use crate::compile::intervals::shifted_time;
 use crate::compile::{Compiler, NodeDescription, codec};
 use crate::lineage::{Digest, Lineage};
 use crate::operator::join::sorted::{PeriodColumns, SortedJoin, TimedRows};
 use crate::operator::join::{Residual, Side, SideOutput};
 use crate::state::Sorted;
-use crate::time::ColumnWatermark;
-
-/// No time zone has changed its offset before this year.
-const FIRST_ZONE_YEAR: i64 = 1840;
 
 /// The two input nodes of a join over sorted state, and their periods.
 #[derive(Clone, Copy)]
@@ -37,12 +32,14 @@ impl Compiler<'_> {
         for (side, other) in [(0, 1), (1, 0)] {
             let conditions = join.filter.iter().flat_map(split_conjunction);
             let limits = conditions.filter_map(|condition| time_limit(condition, schemas[side], schemas[other]));
-            let has_watermark = |column| self.nodes[nodes[side]].watermarks.contains_key(&column);
+            let has_watermark = |column| self.nodes[nodes[side]].finality.watermark(column).is_some();
             let best = limits.min_by_key(|&(start, (end, added_us))| (!has_watermark(start), added_us, start, end));
             (periods[side].start, periods[other].end) = best.unzip();
         }
 
-        let only_appends = join.join_type == JoinType::Inner && nodes.iter().all(|node| self.nodes[*node].append_only);
+        let only_appends = join.join_type == JoinType::Inner
+            && self.has_append_layout(&join.left, nodes[0])
+            && self.has_append_layout(&join.right, nodes[1]);
         let is_suitable = only_appends || periods[0] != PeriodColumns::default();
         (is_suitable && !self.has_state("left")).then_some(SortedInputs { nodes, periods })
     }
@@ -73,14 +70,7 @@ impl Compiler<'_> {
             if periods[0] == PeriodColumns::default() { "Join" } else { "IntervalJoin" },
             detail(join),
         );
-        let node = self.add(operator, vec![left, right], output, key, lineage, about);
-
-        let right_start = if pairs { join.left.schema().fields().len() } else { 0 };
-        for (side, keep, first_column) in [(0, keep_left, 0), (1, keep_right, right_start)] {
-            let found = self.output_watermark(inputs, side).filter(|_| pairs || keep != SideOutput::Nothing);
-            self.nodes[node].watermarks.extend(found.map(|(column, watermark)| (first_column + column, watermark)));
-        }
-        Ok(node)
+        Ok(self.add(operator, vec![left, right], output, key, lineage, about))
     }
 
     fn sorted_side(
@@ -108,14 +98,7 @@ impl Compiler<'_> {
     }
 
     fn start_watermark(&self, inputs: &SortedInputs, side: usize) -> Option<&ColumnWatermark> {
-        self.nodes[inputs.nodes[side]].watermarks.get(&inputs.periods[side].start?)
-    }
-
-    /// The end column of a side. A row is output when it changes, or when a change of the other side overlaps it.
-    fn output_watermark(&self, inputs: &SortedInputs, side: usize) -> Option<(usize, ColumnWatermark)> {
-        let (column, added_us) = inputs.periods[side].end?;
-        let of_stored_rows = self.start_watermark(inputs, 1 - side)?.shifted(added_us.checked_neg()?);
-        Some((column, self.nodes[inputs.nodes[side]].watermarks.get(&column)?.least(&of_stored_rows)))
+        self.nodes[inputs.nodes[side]].finality.watermark(inputs.periods[side].start?)
     }
 }
 
@@ -134,8 +117,7 @@ fn time_limit(condition: &Expr, side: &DFSchema, other: &DFSchema) -> Option<(us
 
 /// A timestamp column, with the least and the greatest amount that `value` adds to it.
 fn time_column(value: &Expr, schema: &DFSchema) -> Option<(usize, (i64, i64))> {
-    let variation_us = day_variation_us(&value.get_type(schema).ok()?, FIRST_ZONE_YEAR);
-    let (time, added_us) = shifted_time(value, variation_us).unwrap_or((value, (0, 0)));
+    let (time, added_us) = shifted_time(value, schema).unwrap_or((value, (0, 0)));
     let column = schema.maybe_index_of_column(time.try_as_col()?)?;
     matches!(schema.field(column).data_type(), DataType::Timestamp(TimeUnit::Microsecond, _))
         .then_some((column, added_us))

@@ -11,13 +11,12 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::window::{PlainAggregateWindowExpr, WindowExpr};
 use datafusion::physical_planner::create_window_expr;
+use daybook_query::{ColumnWatermark, length_range_us, literal};
 
-use crate::compile::intervals::{length_range_us, literal};
 use crate::compile::order::sort_key_codec;
 use crate::compile::{Compiler, NodeDescription, codec, list, row_codec};
 use crate::operator::window::{self as operator, Call, Codecs, Extent, FrameEnd, Method, Reach};
 use crate::state::{Sorted, Timers};
-use crate::time::ColumnWatermark;
 use crate::{CompileError, batch_plan};
 
 /// The aggregates that meet the conditions of [`Method::Aggregate`].
@@ -58,7 +57,7 @@ impl Compiler<'_> {
         }
 
         let event_time = self.event_time_order(order, schema, input);
-        let timers = event_time.as_ref().map(|(_, watermark)| self.timers("timers", watermark.clone())).transpose()?;
+        let timers = event_time.map(|watermark| self.timers("timers", watermark)).transpose()?;
         let partition = self.expressions(partition_by, schema)?;
         let codecs = Codecs {
             partition: self.codec_of(&partition, schema.inner())?,
@@ -77,6 +76,7 @@ impl Compiler<'_> {
             output: Arc::clone(&output),
             rows: Sorted::new(self.cache("sorted")?),
             timers,
+            failures: Default::default(),
         };
 
         let mut computed = self.nodes[input].lineage.expressions(&window.window_expr, schema)?;
@@ -91,9 +91,7 @@ impl Compiler<'_> {
             NodeDescription::new("Window", list(&window.window_expr)),
         );
 
-        if let Some((Expr::Column(column), watermark)) = event_time.filter(|_| !reach.affects_earlier_rows()) {
-            self.nodes[node].watermarks.insert(schema.index_of_column(column)?, watermark);
-        }
+        self.nodes[node].finality = self.nodes[input].finality.after_window(window);
         self.close_partitions(node, partition_by, schema)
     }
 
@@ -128,18 +126,13 @@ impl Compiler<'_> {
         Ok(Some((Call { method, arguments, filter, results: start..types.len() }, reach)))
     }
 
-    /// The first sort key, if no row can arrive before its watermark. A row with NULL can arrive at any time.
-    fn event_time_order<'a>(
-        &self,
-        order: &'a [SortExpr],
-        schema: &DFSchema,
-        input: usize,
-    ) -> Option<(&'a Expr, ColumnWatermark)> {
+    /// The watermark of the first sort key, if no row can arrive before it. A row with NULL can arrive at any time.
+    fn event_time_order(&self, order: &[SortExpr], schema: &DFSchema, input: usize) -> Option<ColumnWatermark> {
         let time = match &order.first().filter(|key| key.asc && !key.nulls_first)?.expr {
             Expr::ScalarFunction(call) if call.name() == "daybook_range_key" => &call.args[0],
             time => time,
         };
-        Some((time, self.watermark_of(time, schema, input).filter(|_| is_timestamp(time, schema))?))
+        self.watermark_of(time, schema, input).filter(|_| is_timestamp(time, schema))
     }
 }
 

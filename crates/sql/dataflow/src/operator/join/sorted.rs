@@ -88,10 +88,6 @@ impl Operator for SortedJoin {
         self.residual.as_mut().map(|residual| &mut residual.failures)
     }
 
-    fn retracts(&self) -> bool {
-        self.sides.iter().any(|side| side.keep != SideOutput::Nothing)
-    }
-
     fn states(&self) -> Vec<&dyn State> {
         let mut states: Vec<&dyn State> = Vec::new();
         for Side { rows, .. } in &self.sides {
@@ -244,9 +240,17 @@ impl TimedRows {
             }
             row.extend_from_slice(change.row(index));
 
+            // A row is deleted once the other side can no longer match it, but its own side can still retract it.
+            let key = change.keys.row(index);
+            let mut weight = change.input.weights[index];
+            if weight < 0 && self.timers.is_some() {
+                let Some(stored) = self.sorted.read(key, &row, |stored| stored.weight)? else { continue };
+                weight = weight.max(-stored);
+            }
+
             value.clear();
             matches.into_iter().for_each(|matches| varint::put_signed(&mut value, matches[index].into()));
-            self.sorted.add_with_value(change.keys.row(index), &row, change.input.weights[index], &value)?;
+            self.sorted.add_with_value(key, &row, weight, &value)?;
         }
 
         let Some(timers) = &mut self.timers else { return Ok(()) };

@@ -42,11 +42,6 @@ impl Reach {
         Self { preceding: self.preceding.union(other.preceding), following: self.following.union(other.following) }
     }
 
-    /// Whether a change can affect a row with a lower sort key.
-    pub fn affects_earlier_rows(&self) -> bool {
-        self.following.counts_rows() || self.following.distance > 0
-    }
-
     pub(super) fn is_only_distance(&self) -> bool {
         !self.preceding.counts_rows() && !self.following.counts_rows()
     }

@@ -1,12 +1,17 @@
 //! Constant intervals in a plan.
 
-use datafusion::common::ScalarValue;
-use datafusion::logical_expr::{Expr, Operator};
+use datafusion::common::{DFSchema, ScalarValue};
+use datafusion::logical_expr::{Expr, ExprSchemable, Operator};
+use daybook_value::calendar::DAY_MICROS;
+use daybook_value::interval_of_text;
 
-/// The length of a day on which the offset of the time zone does not change.
-const DAY_US: i64 = 86_400_000_000;
+use super::day_variation_us;
 
-pub(super) fn literal(expression: &Expr) -> Option<&ScalarValue> {
+/// No time zone has changed its offset before this year.
+const FIRST_ZONE_YEAR: i64 = 1840;
+
+/// The value of a constant, which can have an alias.
+pub fn literal(expression: &Expr) -> Option<&ScalarValue> {
     match expression {
         Expr::Alias(alias) => literal(&alias.expr),
         other => other.as_literal(),
@@ -15,11 +20,14 @@ pub(super) fn literal(expression: &Expr) -> Option<&ScalarValue> {
 
 /// The least and the greatest amount that `interval` can add to a time. `day_variation_us` is the most by which local
 /// days differ from multiples of 24 hours.
-pub(super) fn length_range_us(interval: &ScalarValue, day_variation_us: i64) -> Option<(i64, i64)> {
-    let ScalarValue::IntervalMonthDayNano(Some(interval)) = interval else { return None };
+pub fn length_range_us(interval: &ScalarValue, day_variation_us: i64) -> Option<(i64, i64)> {
+    let interval = match interval {
+        ScalarValue::IntervalMonthDayNano(interval) => (*interval)?,
+        text => interval_of_text(text.try_as_str()??, "second").ok()?,
+    };
     let length = |month_days: i64| {
         let days = i64::from(interval.months) * month_days + i64::from(interval.days);
-        days.checked_mul(DAY_US)?.checked_add(interval.nanoseconds / 1000)
+        days.checked_mul(DAY_MICROS)?.checked_add(interval.nanoseconds / 1000)
     };
 
     let (short, long) = (length(28)?, length(31)?);
@@ -28,7 +36,7 @@ pub(super) fn length_range_us(interval: &ScalarValue, day_variation_us: i64) -> 
 }
 
 /// Splits `time + interval` or `time - interval` into the time, and the least and the greatest amount that is added to it.
-pub(super) fn shifted_time(expression: &Expr, day_variation_us: i64) -> Option<(&Expr, (i64, i64))> {
+pub fn shifted_time<'a>(expression: &'a Expr, schema: &DFSchema) -> Option<(&'a Expr, (i64, i64))> {
     let (left, operator, right) = match expression {
         Expr::BinaryExpr(both) => (&*both.left, both.op, &*both.right),
         Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
@@ -39,7 +47,8 @@ pub(super) fn shifted_time(expression: &Expr, day_variation_us: i64) -> Option<(
         _ => return None,
     };
 
-    let length = |operand| length_range_us(literal(operand)?, day_variation_us);
+    let variation_us = day_variation_us(&expression.get_type(schema).ok()?, FIRST_ZONE_YEAR);
+    let length = |operand| length_range_us(literal(operand)?, variation_us);
     match (length(left), operator, length(right)) {
         (_, Operator::Plus, Some(added)) => Some((left, added)),
         (Some(added), Operator::Plus, _) => Some((right, added)),

@@ -1,0 +1,271 @@
+//! Derives the finality of each node of a plan from that of its inputs.
+//!
+//! The rules apply to a plan as it was written, in which `EMIT ON WINDOW CLOSE` is placed, and to the optimized plan of a view.
+
+use std::collections::HashMap;
+use std::marker::PhantomData;
+
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, JoinType};
+use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, Filter, LogicalPlan, TableScan, Union};
+use daybook_function::{NOW_FUNCTIONS, STAND_IN};
+
+use super::Finality;
+use super::joins::{Side, of_join};
+use crate::correlated_subqueries::is_correlated;
+use crate::subquery_order::columns;
+use crate::time::emit::AT_ONCE_US;
+use crate::time::{TimeCondition, clock, has_zone};
+use crate::typing::{element, needs_key};
+use crate::walk::plan::subquery;
+
+/// Besides [`NOW_FUNCTIONS`].
+const CLOCK_FUNCTIONS: [&str; 4] = ["today", "current_date", "current_time", "localtime"];
+
+/// The finality of a plan and of the nodes in it.
+pub struct PlanFinality<'a> {
+    /// By the address of the node, which is unique while the plan is borrowed.
+    nodes: HashMap<*const LogicalPlan, Finality>,
+    plan: PhantomData<&'a LogicalPlan>,
+    /// That of the whole plan.
+    pub result: Finality,
+}
+
+/// Returns the finality of a scanned table, with all its columns.
+type Tables<'a> = &'a dyn Fn(&TableScan) -> Option<Finality>;
+
+struct Derivation<'a> {
+    tables: Tables<'a>,
+    /// Whether the plan has passed the stage `typing`.
+    is_typed: bool,
+    nodes: HashMap<*const LogicalPlan, Finality>,
+}
+
+impl<'a> PlanFinality<'a> {
+    /// Derives the finality of an optimized plan. Any row can change in a table for which `tables` returns `None`.
+    pub fn of(plan: &'a LogicalPlan, tables: Tables<'_>) -> Self {
+        let mut derivation = Derivation { tables, is_typed: true, nodes: HashMap::new() };
+        let result = derivation.of(plan);
+        Self { nodes: derivation.nodes, plan: PhantomData, result }
+    }
+
+    /// The finality of a node. `None` for a copy of a node, and inside a recursive query.
+    pub fn of_node(&self, node: &LogicalPlan) -> Option<&Finality> {
+        self.nodes.get(&std::ptr::from_ref(node))
+    }
+
+    pub(in crate::time) fn of_untyped(plan: &LogicalPlan, tables: Tables<'_>) -> Finality {
+        Derivation { tables, is_typed: false, nodes: HashMap::new() }.of(plan)
+    }
+}
+
+impl Derivation<'_> {
+    fn of(&mut self, node: &LogicalPlan) -> Finality {
+        if let Some(known) = self.nodes.get(&std::ptr::from_ref(node)) {
+            return known.clone();
+        }
+
+        let mut finality = self.by_rule(node);
+        if let Some(cause) = hidden_input(node) {
+            finality = Finality { is_constant: false, ..finality }.unbounded(cause);
+        }
+        self.nodes.insert(node, finality.clone());
+        finality
+    }
+
+    fn by_rule(&mut self, node: &LogicalPlan) -> Finality {
+        match node {
+            LogicalPlan::TableScan(scan) => self.scan(scan),
+            LogicalPlan::Values(_) | LogicalPlan::EmptyRelation(_) => {
+                Finality { is_constant: true, ..Finality::without_times() }
+            }
+            LogicalPlan::Projection(own) => {
+                let rows = self.of(&own.input);
+                let schema = own.input.schema();
+                let rows = own.expr.iter().fold(rows, |rows, value| self.with_subqueries(rows, schema, value, false));
+                rows.project(&own.expr, schema)
+            }
+            LogicalPlan::Filter(filter) => self.filter(filter),
+            LogicalPlan::SubqueryAlias(own) => self.of(&own.input),
+            LogicalPlan::Subquery(own) => self.of(&own.subquery),
+            LogicalPlan::Repartition(own) => self.of(&own.input),
+            LogicalPlan::Unnest(own) => self.of(&own.input).select(own.dependency_indices.iter().copied().map(Some)),
+            LogicalPlan::Union(union) => self.union(union),
+            LogicalPlan::Join(join) => of_join(join, [&self.of(&join.left), &self.of(&join.right)], &[]),
+            LogicalPlan::Aggregate(own) => match own.group_expr[..] {
+                [Expr::GroupingSet(_)] => self.of(&own.input).after_aggregate(own),
+                _ if own.aggr_expr.is_empty() => self.distinct(&own.input, &own.group_expr),
+                _ => self.of(&own.input).after_aggregate(own),
+            },
+            LogicalPlan::Distinct(Distinct::All(input)) => self.distinct(input, &columns(input)),
+            LogicalPlan::Distinct(Distinct::On(own)) => self.of(&own.input).after_distinct_on(own),
+            LogicalPlan::Window(own) => self.of(&own.input).after_window(own),
+            LogicalPlan::Sort(own) if own.fetch.is_none() => self.of(&own.input),
+            LogicalPlan::Limit(own) if own.fetch.is_none() && own.skip.as_deref().is_none_or(is_zero) => {
+                self.of(&own.input)
+            }
+            LogicalPlan::Sort(_) | LogicalPlan::Limit(_) => {
+                self.of(node.inputs()[0]).unbounded("a later row can change which rows LIMIT or OFFSET keeps")
+            }
+            LogicalPlan::RecursiveQuery(_) => Finality::changing("any row of a recursive query can change"),
+            _ => Finality::changing("a part of the query can change any row"),
+        }
+    }
+
+    fn scan(&self, scan: &TableScan) -> Finality {
+        let unknown = || Finality::changing(format!("\"{}\" has no watermark", scan.table_name.table()));
+        let table = (self.tables)(scan).unwrap_or_else(unknown);
+        match &scan.projection {
+            Some(columns) => table.select(columns.iter().copied().map(Some)),
+            None => table,
+        }
+    }
+
+    fn filter(&mut self, filter: &Filter) -> Finality {
+        let terms = split_conjunction(&filter.predicate);
+        let schema = filter.input.schema();
+
+        let mut rows = self.satisfying(&filter.input, &terms);
+        for term in terms {
+            rows = self.with_subqueries(rows, schema, term, true);
+            if let Some((condition, times)) = TimeCondition::of(term) {
+                rows = rows.when_final(condition, times, schema);
+            }
+            if let Expr::IsNotNull(value) = term
+                && let Some(time) = column_in(schema, value).and_then(|column| rows.times.get_mut(&column))
+            {
+                time.is_padded = false;
+            }
+        }
+        rows
+    }
+
+    /// The rows of `node` that satisfy `conditions`. In `FROM a, b WHERE …`, these are the conditions of the join.
+    fn satisfying(&mut self, node: &LogicalPlan, conditions: &[&Expr]) -> Finality {
+        let all_rows = self.of(node);
+        match node {
+            LogicalPlan::Join(join) if join.join_type == JoinType::Inner && hidden_input(node).is_none() => {
+                of_join(join, [&self.satisfying(&join.left, conditions), &self.of(&join.right)], conditions)
+            }
+            _ => all_rows,
+        }
+    }
+
+    /// `rows` after a node has computed `value` for each. If `is_condition` is set, it keeps the rows for which that is true.
+    fn with_subqueries(&mut self, mut rows: Finality, schema: &DFSchema, value: &Expr, is_condition: bool) -> Finality {
+        let stays_true = match value {
+            Expr::Exists(test) => is_condition && !test.negated,
+            Expr::InSubquery(test) => is_condition && !test.negated,
+            _ => false,
+        };
+
+        let plans = subqueries(value);
+        for plan in &plans {
+            let result = self.of(plan);
+            if result.is_constant {
+                continue;
+            }
+
+            let bounded = match correlation(plan) {
+                Some(filter) => {
+                    let inner = Side { rows: &self.of(&filter.input), schema: filter.input.schema() };
+                    Side { rows: &rows, schema }.with_subquery(inner, &filter.predicate)
+                }
+                None => rows.bounded_by(Vec::new()),
+            };
+            rows = bounded.with_input(&result);
+            if !stays_true || plans.len() > 1 {
+                rows = rows.retracting("a later row can change the result of a subquery");
+            }
+        }
+        rows
+    }
+
+    fn union(&mut self, union: &Union) -> Finality {
+        let branches = union.inputs.iter().map(|input| self.of(input));
+        let mut all = branches.reduce(|all, next| all.union(&next)).unwrap_or_else(Finality::without_times);
+
+        // The conversion of a local time to an instant would change its value.
+        all.times.retain(|column, _| {
+            let zone = |schema: &DFSchema| has_zone(element(schema.field(*column).data_type()));
+            union.inputs.iter().all(|input| zone(input.schema()) == zone(&union.schema))
+        });
+        all
+    }
+
+    /// Of equal values such as 1.0 and 1.00, the smallest encoding is shown. Typing adds an aggregate call for that.
+    fn distinct(&mut self, input: &LogicalPlan, keys: &[Expr]) -> Finality {
+        let schema = input.schema();
+        let has_several_forms =
+            |key: &Expr| needs_key(key, schema) || key.get_type(schema).is_ok_and(|own| *element(&own) == STAND_IN);
+
+        let rows = self.of(input).project(keys, schema);
+        if self.is_typed || !keys.iter().any(has_several_forms) {
+            return rows;
+        }
+        rows.retracting("DISTINCT can replace a value by an equal one, such as 1.00 by 1.0")
+    }
+}
+
+impl Finality {
+    /// The output of a filter of `EMIT ON WINDOW CLOSE`, which is placed so that it passes only final rows. Later output is
+    /// either later input, or a row that waits now.
+    fn when_final(&self, condition: &TimeCondition, times: &[Expr], schema: &DFSchema) -> Self {
+        let awaited = times.iter().zip(&condition.offsets_us).filter(|(_, offset_us)| **offset_us != AT_ONCE_US);
+        let bounds = awaited.filter_map(|(time, offset_us)| {
+            Some((column_in(schema, time)?, condition.watermark.shifted(1_i64.saturating_sub(*offset_us))))
+        });
+        Self { change_cause: None, is_constant: false, ..self.bounded_by(bounds.collect()) }
+    }
+}
+
+/// Whether an expression of `node` has a subquery.
+pub(in crate::time) fn has_subquery(node: &LogicalPlan) -> bool {
+    matches!(node.apply_subqueries(|_| Ok(TreeNodeRecursion::Stop)), Ok(TreeNodeRecursion::Stop))
+}
+
+/// Why `node` can change although the inputs that its rule considers do not.
+fn hidden_input(node: &LogicalPlan) -> Option<&'static str> {
+    const CLOCK: &str = "a condition on now() can remove rows";
+    match node {
+        LogicalPlan::Filter(filter) => reads_clock(&filter.predicate).then_some(CLOCK),
+        LogicalPlan::Join(join) if join.filter.as_ref().is_some_and(reads_clock) => Some(CLOCK),
+        LogicalPlan::Projection(_) | LogicalPlan::Sort(_) => None,
+        _ => has_subquery(node).then_some("a later row can change the result of a subquery"),
+    }
+}
+
+fn reads_clock(condition: &Expr) -> bool {
+    let is_clock = |name: &str| NOW_FUNCTIONS.contains(&name) || CLOCK_FUNCTIONS.contains(&name);
+    let found = condition.exists(|part| Ok(matches!(part, Expr::ScalarFunction(call) if is_clock(call.name()))));
+    found.unwrap_or(true) || clock::is_in(condition)
+}
+
+fn subqueries(value: &Expr) -> Vec<&LogicalPlan> {
+    let mut plans = Vec::new();
+    let visited = value.apply(|part| {
+        plans.extend(subquery(part).map(|own| &*own.subquery));
+        Ok(TreeNodeRecursion::Continue)
+    });
+    visited.expect("the visitor does not fail");
+    plans
+}
+
+/// The filter with a reference to the outer row through which a subquery reads all its input.
+fn correlation(node: &LogicalPlan) -> Option<&Filter> {
+    match (node, &node.inputs()[..]) {
+        _ if has_subquery(node) || hidden_input(node).is_some() || crate::time::emit::is_filter(node) => None,
+        (LogicalPlan::Filter(filter), _) if !is_correlated(&filter.input) => Some(filter),
+        (_, &[input]) => correlation(input),
+        _ => None,
+    }
+}
+
+fn is_zero(count: &Expr) -> bool {
+    count.as_literal().is_some_and(|count| count.to_string() == "0")
+}
+
+fn column_in(schema: &DFSchema, value: &Expr) -> Option<usize> {
+    schema.maybe_index_of_column(value.try_as_col()?)
+}
