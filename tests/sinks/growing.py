@@ -30,6 +30,28 @@ OPERATORS = [
 ]
 
 
+@scenario("verifies")
+def growing_restore(test):
+    """A backup has rows that the sink delivers afterwards. After a restore, they are not appended again."""
+    backup = test.directory / "backup-of-growing"
+    inputs = Inputs(test)
+    inputs.change(10)
+    for target in test.targets:
+        inputs.sink(target, OPERATORS[0].format(a=inputs.streams[0], b=inputs.streams[1]))
+    test.compare()
+
+    with paused(test):
+        inputs.change(10)
+        test.daybook.flush()
+        test.daybook.command("backup", backup)
+    test.compare()
+
+    test.daybook.restore(backup)
+    inputs.change(10)
+    test.each(lambda sink: sink.alter("RESUME"))
+    test.compare()
+
+
 @scenario("appends", members=3)
 def growing_plans(test):
     """Random plans over inputs that are out of order, through kills, an outage, and members that compute their views again."""
@@ -59,30 +81,6 @@ def growing_plans(test):
     with killed(test, [target for target in test.targets if target.is_durable and (test.options.long or target.kills_max is None)]):
         inputs.change(60)
         inputs.close_windows()
-    test.compare()
-
-
-@scenario("appends")
-def growing_restore(test):
-    """A backup has rows that the sink delivers afterwards. After a restore, they are not appended again."""
-    backup = test.directory / "backup-of-growing"
-    inputs = Inputs(test)
-    inputs.change(10)
-    for target in test.targets:
-        # The position of a webhook is in the log, so a restore takes it back too.
-        if target.kind.upper() != "WEBHOOK":
-            inputs.sink(target, OPERATORS[0].format(a=inputs.streams[0], b=inputs.streams[1]))
-    test.compare()
-
-    with paused(test):
-        inputs.change(10)
-        test.daybook.flush()
-        test.daybook.command("backup", backup)
-    test.compare()
-
-    test.daybook.restore(backup)
-    inputs.change(10)
-    test.each(lambda sink: sink.alter("RESUME"))
     test.compare()
 
 

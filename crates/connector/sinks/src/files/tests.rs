@@ -128,7 +128,6 @@ async fn only_a_load_into_an_empty_directory_commits_in_parts() {
 #[tokio::test]
 async fn a_partition_column_that_no_table_has_gets_a_notice() {
     let root = tempfile::tempdir().unwrap();
-    std::fs::create_dir_all(root.path().join("allowed")).unwrap();
     let mut table = spec(root.path(), "out");
     table.table.name = Some(daybook_sink_target::SinkTableName { schema: "public".into(), table: "t".into() });
     table.options.0.insert("partition_by".to_owned(), "day(craeted)".to_owned());
