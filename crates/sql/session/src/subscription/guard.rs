@@ -134,14 +134,18 @@ impl Guard {
     }
 
     /// A subscription decodes a table as it was planned. After `DROP COLUMN` or a change of `NOT NULL`, it would take its
-    /// rows from other records than the table.
+    /// rows from other records than the table. Its plan can also contain the order of the labels of a captured enum.
     fn has_changed_columns(&self, name: &str, current: &SqlCatalog) -> bool {
-        let old = self.committed.get(name).filter(|old| old.kind == DefinitionKind::Table && old.captured().is_none());
+        let old = self.committed.get(name).filter(|old| old.kind == DefinitionKind::Table);
+        let is_captured = old.is_some_and(|old| old.captured().is_some());
         let new =
             old.and_then(|old| current.get(&current.by_id(old.id).filter(|new| new.altered != old.altered)?.name));
         let (Some(Ok(old)), Some(Ok(new))) = (old.map(|old| old.table()), new.map(|new| new.table())) else {
             return false;
         };
+        if is_captured {
+            return old.schema() != new.schema();
+        }
         !old.columns.iter().all(|column| new.columns.contains(column))
     }
 }
