@@ -66,9 +66,8 @@ def growing_plans(test):
     for number in range(12 if test.options.long else 2):
         leader = cluster.settle()[0]
         with changing([inputs]):
-            if number % 3 == 2:
-                send_signal(process_tree(leader.process.pid)[1:], signal.SIGKILL)
-            else:
+            send_signal(process_tree(leader.process.pid)[1:], signal.SIGKILL)
+            if number % 3 != 2:
                 leader.kill()
         if number % 3 == 0:
             # A new state reaches the position of a sink in one step, and so has other steps than the other members.
