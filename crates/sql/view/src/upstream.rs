@@ -31,7 +31,7 @@ use daybook_types::Lsn;
 use self::consumed::ConsumedRows;
 pub(crate) use self::feed::Feed;
 use self::feed::{FeedRows, History, Read, Reading};
-pub(crate) use self::pass::{Span, before};
+pub(crate) use self::pass::{Span, before, next_readable};
 use crate::change_history::Piece;
 use crate::difference::encoded;
 use crate::links::Role;

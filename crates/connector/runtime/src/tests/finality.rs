@@ -138,6 +138,19 @@ async fn an_interval_join_accepts_the_retraction_of_a_row_that_it_has_forgotten(
     assert_eq!(sorted(&mut node, "SELECT * FROM v").await, sorted(&mut node, &select).await);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_that_keeps_every_lsn_passes_those_that_its_input_has_skipped() {
+    let mut node = node().await;
+    node.sql("CREATE MATERIALIZED VIEW copied AS SELECT at FROM fast").await;
+    node.sql("CREATE MATERIALIZED VIEW kept WITH (retain = '1 hour') AS SELECT at FROM copied").await;
+    state_rows(&node).await;
+
+    // With this limit, the first view skips whenever it is behind.
+    let mut node = node.crash(0).await;
+    write_periods(&node, 0, 0..10).await;
+    assert_eq!(sorted(&mut node, "SELECT at FROM kept").await, sorted(&mut node, "SELECT at FROM fast").await);
+}
+
 struct Random(u64);
 
 impl Random {

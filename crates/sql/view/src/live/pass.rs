@@ -13,7 +13,7 @@ use crate::links::{Links, Role};
 use crate::runner::RunError;
 use crate::status::ViewState;
 use crate::step::Goal;
-use crate::upstream::{Span, before};
+use crate::upstream::{Span, before, next_readable};
 
 impl Live<'_> {
     /// Advances to the log's current position. Returns false if there was nothing to do.
@@ -214,7 +214,8 @@ impl Live<'_> {
         }
 
         let steps = self.input.repeats_steps().then(|| Vec::from_iter(steps.into_values().take(steps_max.max(1))))?;
-        *last = steps.last()?.lsn;
+        // If an upstream view has skipped all these steps, the pass must continue to the end of that gap.
+        *last = next_readable(spans, steps.last()?.lsn).min(*last);
         Some(steps)
     }
 

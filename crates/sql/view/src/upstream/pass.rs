@@ -83,22 +83,29 @@ impl Upstreams {
 
 /// The last LSN up to `lsn` that no step of an input has skipped.
 fn readable_in_all(spans: &[Span], mut lsn: Lsn) -> Lsn {
-    let skipped_from = |span: &Span, lsn| match span
-        .view
-        .kept
-        .read()
-        .as_ref()
-        .filter(|kept| kept.is_exact)?
-        .window
-        .pieces_after(lsn)
-    {
-        Err(HistoryGap::Skipped { before, .. }) => Some(before),
-        _ => None,
-    };
-    while let Some(earlier) = spans.iter().find_map(|span| skipped_from(span, lsn)) {
+    while let Some((earlier, _)) = skipping_step(spans, lsn) {
         lsn = earlier;
     }
     lsn
+}
+
+/// The first LSN from `lsn` on that no step of an input has skipped.
+pub(crate) fn next_readable(spans: &[Span], mut lsn: Lsn) -> Lsn {
+    while let Some((_, later)) = skipping_step(spans, lsn) {
+        lsn = later;
+    }
+    lsn
+}
+
+/// The LSNs before and after a step in which an input has skipped `lsn`.
+fn skipping_step(spans: &[Span], lsn: Lsn) -> Option<(Lsn, Lsn)> {
+    spans.iter().find_map(|span| {
+        let kept = span.view.kept.read();
+        match kept.as_ref().filter(|kept| kept.is_exact)?.window.pieces_after(lsn).err()? {
+            HistoryGap::Skipped { before, after } => Some((before, after)),
+            _ => None,
+        }
+    })
 }
 
 pub(crate) fn before(lsn: Lsn) -> Lsn {
