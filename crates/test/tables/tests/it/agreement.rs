@@ -7,6 +7,7 @@ mod markdown;
 mod members;
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use self::members::Members;
 
@@ -23,6 +24,9 @@ async fn views_and_batch_queries_agree() {
     let mut members = Members::start(data.path()).await;
     let mut failed = Vec::new();
     for scenario in scenarios {
+        if scenario.blocks.iter().any(|block| block.text.contains("current_date")) {
+            avoid_midnight().await;
+        }
         for block in &scenario.blocks {
             if let Err(problem) = members.run(block).await {
                 eprintln!("FAILED {}, line {}: {problem}\n", scenario.name, block.line);
@@ -36,6 +40,17 @@ async fn views_and_batch_queries_agree() {
     assert!(members.has_skipped() || !only.is_empty(), "no view has skipped entries");
     drop(members);
     assert!(failed.is_empty(), "{failed:#?}");
+}
+
+/// Waits for the next full hour if that is near. A record of today would otherwise become one of yesterday in some time zone.
+async fn avoid_midnight() {
+    const HOUR_SECONDS: u64 = 3600;
+    const SCENARIO_SECONDS_MAX: u64 = 60;
+
+    let left_seconds = HOUR_SECONDS - UNIX_EPOCH.elapsed().unwrap().as_secs() % HOUR_SECONDS;
+    if left_seconds <= SCENARIO_SECONDS_MAX {
+        tokio::time::sleep(Duration::from_secs(left_seconds)).await;
+    }
 }
 
 fn files() -> Vec<PathBuf> {
