@@ -23,6 +23,8 @@ use self::watermark::ColumnWatermark;
 
 /// Stands for `EMIT ON WINDOW CLOSE` until the query has a plan.
 pub(crate) const EMIT_MARK: &str = "daybook_emit_on_window_close";
+/// Precedes the aliases of the columns that a time window adds, until names are resolved.
+pub(crate) const WINDOW_MARK: &str = "daybook_added_";
 /// `late_rows(t)` is the relation `t` of this schema.
 pub(crate) const LATE_ROWS_SCHEMA: &str = "daybook_late_rows";
 /// The same for `row_versions(t)`.

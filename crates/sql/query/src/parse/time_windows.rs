@@ -15,7 +15,7 @@ use super::parse_query;
 use crate::SqlError;
 use crate::build::table_alias as alias;
 use crate::rewrite::folded;
-use crate::time::{EMIT_MARK, LATE_ROWS_SCHEMA, ROW_VERSIONS_SCHEMA};
+use crate::time::{EMIT_MARK, LATE_ROWS_SCHEMA, ROW_VERSIONS_SCHEMA, WINDOW_MARK};
 use crate::walk::ast::{Pass, walk};
 
 /// Each function with its arguments after the table.
@@ -149,14 +149,15 @@ fn selects(name: &str, arguments: &[&Expr]) -> Option<Vec<String>> {
 
     let all = format!("{time}, {}", list(lengths));
     let select = |start: String, end: String| {
-        format!("SELECT *, {start} AS window_start, {end} AS window_end FROM t WHERE {time} IS NOT NULL")
+        let bounds = format!("{start} AS {WINDOW_MARK}window_start, {end} AS {WINDOW_MARK}window_end");
+        format!("SELECT *, {bounds} FROM t WHERE {time} IS NOT NULL")
     };
     Some(match (name, lengths) {
         ("tumble", [_] | [_, _]) => vec![select(format!("tumble({all})"), format!("tumble_end({all})"))],
         ("cumulate", [_, size]) => vec![select(format!("tumble({time}, {size})"), format!("unnest(cumulate({all}))"))],
         ("hop", [_, size]) => vec![
-            format!("SELECT *, hop({all}) AS window_start FROM t"),
-            format!("SELECT *, hop_end(window_start, {size}) AS window_end FROM t"),
+            format!("SELECT *, hop({all}) AS {WINDOW_MARK}window_start FROM t"),
+            format!("SELECT *, hop_end(window_start, {size}) AS {WINDOW_MARK}window_end FROM t"),
         ],
         ("session", [Expr::Interval(_) | Expr::Value(_)]) => {
             let partition = if keys.is_empty() { String::new() } else { format!("PARTITION BY {}", list(keys)) };

@@ -263,6 +263,7 @@ impl Resolver<'_> {
         if scope.needs_expansion || self.merges > 0 && !scope.is_partial {
             scope.expand(&mut select.projection)?;
         }
+        scope.replace_window_bounds(&mut select.projection)?;
         scope.distinguish(&mut select.projection, &outputs)?;
         positions::resolve(select, &scope)?;
         if !self.scopes.is_empty() {

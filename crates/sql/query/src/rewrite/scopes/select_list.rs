@@ -11,6 +11,7 @@ use super::{ColumnNames, Scope, column_name, folded, item_name, last, quoted, un
 use crate::SqlError;
 use crate::rewrite::output_name;
 use crate::rewrite::result_names::marked;
+use crate::time::WINDOW_MARK;
 use crate::walk::ast::{EachExpr, walk};
 
 impl Scope {
@@ -51,6 +52,29 @@ impl Scope {
             }
             _ => None,
         }
+    }
+
+    /// Names the columns that a time window adds. They replace input columns of the same names, so windows can be nested.
+    pub(super) fn replace_window_bounds(&self, projection: &mut Vec<SelectItem>) -> Result<(), SqlError> {
+        let added_name = |item: &SelectItem| match item {
+            SelectItem::ExprWithAlias { alias, .. } => alias.value.strip_prefix(WINDOW_MARK).map(str::to_owned),
+            _ => None,
+        };
+        let added = Vec::from_iter(projection.iter().filter_map(added_name));
+        if added.iter().any(|name| self.has(name)) {
+            self.expand(projection)?;
+            let is_replaced = |name: String| added.iter().any(|new| new == output_name(&name));
+            projection.retain(|item| !item_name(item).is_some_and(is_replaced));
+        }
+
+        for item in projection {
+            if let Some(name) = added_name(item)
+                && let SelectItem::ExprWithAlias { alias, .. } = item
+            {
+                alias.value = name;
+            }
+        }
+        Ok(())
     }
 
     /// Gives the columns different names for the planner. Fails if one of `keys` names columns with different values.
