@@ -71,7 +71,7 @@ pub(crate) fn of_erased_rows(name: &str) -> SqlError {
 /// The reason for a rejection quotes the record.
 fn without_details(subject: &str) -> SqlError {
     SqlError::new(WARNING, format!("{subject} rejected records"))
-        .with_hint("a user who may read their topic gets the details")
+        .with_hint("a user who may read their topic gets the details; late_rows(table) returns those that were late")
 }
 
 struct ReportOnDrop {

@@ -450,9 +450,15 @@ fn canonical(cells: Cells) -> Cells {
     }
 }
 
+const KEY_AND_WATERMARK: &str = "it has both a PRIMARY KEY and a WATERMARK";
+
 fn unwritable(action: &str, table: &TableDefinition, cause: &str) -> SqlError {
-    SqlError::unsupported(format!("SQL cannot {action} table \"{}\": {cause}", table.name))
-        .with_hint("define the table without that, or write to a topic with a Kafka client")
+    let hint = if cause == KEY_AND_WATERMARK {
+        "omit the key, insert each version as a row, and use ASOF JOIN; or write to a topic with a Kafka client"
+    } else {
+        "define the table without that, or write to a topic with a Kafka client"
+    };
+    SqlError::unsupported(format!("SQL cannot {action} table \"{}\": {cause}", table.name)).with_hint(hint)
 }
 
 fn not_plain(column: &Column) -> String {
@@ -493,7 +499,7 @@ fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
         Envelope::Upsert if key.is_empty() || !is_primary => {
             "the key of its records is not declared as its PRIMARY KEY"
         }
-        Envelope::Upsert if table.watermark.is_some() => "it has both a PRIMARY KEY and a WATERMARK",
+        Envelope::Upsert if table.watermark.is_some() => KEY_AND_WATERMARK,
         Envelope::Upsert | Envelope::Append | Envelope::Changes => return None,
     };
     Some(cause.to_owned())

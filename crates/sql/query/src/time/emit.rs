@@ -16,7 +16,7 @@ use datafusion::logical_expr::{Distinct, DistinctOn, Expr, Filter, LogicalPlan, 
 use daybook_function::external;
 use daybook_text::sqlstate;
 
-use super::finality::{PlanFinality, TimeColumn, has_subquery};
+use super::finality::{CLOCK_CAUSE, PlanFinality, TimeColumn, has_subquery};
 use super::{EMIT_MARK, TimeCondition, has_zone};
 use crate::subquery_order::columns;
 use crate::typing::{has_node, original};
@@ -196,8 +196,12 @@ fn final_condition(node: &LogicalPlan, rows: &Finality, names: &dyn Names) -> Op
 
 fn refusal(cause: &str) -> DataFusionError {
     let message = format!("EMIT ON WINDOW CLOSE cannot determine when a row is final, because {cause}");
-    external(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message).with_hint(
-        "each table needs a watermark, each GROUP BY a window_end, and each join a limit on time or FOR SYSTEM_TIME AS OF; \
-         to process final rows further, put the clause in a subquery",
-    ))
+    let hint = if cause == CLOCK_CAUSE {
+        "to let final rows expire, move the condition to the outermost query, as in HAVING window_end > now() - INTERVAL '7 days'"
+    } else {
+        "each table needs a watermark, and each join a limit on time or FOR SYSTEM_TIME AS OF. \
+         Each GROUP BY needs a window_end, or date_trunc to a day or less; a cast to date does not count. \
+         To process final rows further, put the clause in a subquery"
+    };
+    external(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message).with_hint(hint))
 }

@@ -19,7 +19,7 @@ use datafusion::common::DFSchema;
 use datafusion::logical_expr::Expr;
 
 pub use self::nodes::PlanFinality;
-pub(super) use self::nodes::has_subquery;
+pub(super) use self::nodes::{CLOCK_CAUSE, has_subquery};
 use super::lower_bound;
 use super::watermark::{ColumnWatermark, WatermarkKey};
 

@@ -225,12 +225,14 @@ pub(in crate::time) fn has_subquery(node: &LogicalPlan) -> bool {
     matches!(node.apply_subqueries(|_| Ok(TreeNodeRecursion::Stop)), Ok(TreeNodeRecursion::Stop))
 }
 
+/// Why the result of a node that reads the clock can change.
+pub(crate) const CLOCK_CAUSE: &str = "a condition on now() can remove rows";
+
 /// Why `node` can change although the inputs that its rule considers do not.
 fn hidden_input(node: &LogicalPlan) -> Option<&'static str> {
-    const CLOCK: &str = "a condition on now() can remove rows";
     match node {
-        LogicalPlan::Filter(filter) => reads_clock(&filter.predicate).then_some(CLOCK),
-        LogicalPlan::Join(join) if join.filter.as_ref().is_some_and(reads_clock) => Some(CLOCK),
+        LogicalPlan::Filter(filter) => reads_clock(&filter.predicate).then_some(CLOCK_CAUSE),
+        LogicalPlan::Join(join) if join.filter.as_ref().is_some_and(reads_clock) => Some(CLOCK_CAUSE),
         LogicalPlan::Projection(_) | LogicalPlan::Sort(_) => None,
         _ => has_subquery(node).then_some("a later row can change the result of a subquery"),
     }
