@@ -56,3 +56,8 @@ pub fn enforce(limits: ProcessLimits, failed_view: &'static AtomicU64) -> io::Re
     LIMITS.get_or_init(|| limits);
     daybook_world::spawn_detached("sql-monitor", move || monitor::run(&limits))
 }
+
+/// Whether the process uses at most half of its memory limit. Work that will need more memory to end can stop in time with this.
+pub fn has_spare_memory() -> bool {
+    LIMITS.get().is_none_or(|limits| counters::process_bytes() <= limits.process_bytes_max / 2)
+}

@@ -50,6 +50,9 @@ pub enum DataflowError {
     /// A bug in an operator, or in the rules of [`daybook_query::Finality`].
     #[error("the operator {operator} has retracted a row that was final")]
     RetractedFinalRow { operator: &'static str },
+    /// Unlike its limit, this depends on the process, so it is not a [`crate::Failure`].
+    #[error("recursive query \"{name}\" needs more memory than is available")]
+    RecursionMemory { name: String },
     #[error("an earlier step failed; reopen the dataflow from its committed state")]
     Poisoned,
 }

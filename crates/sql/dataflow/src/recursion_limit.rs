@@ -7,7 +7,7 @@ const MEGABYTE: u64 = 1024 * 1024;
 const ITERATIONS_MAX: u32 = 1_000_000;
 const MEGABYTES_MAX: u32 = 16 * 1024;
 /// Is added to the bytes of each row, because small rows also need memory and time.
-const ROW_OVERHEAD_BYTES: usize = 128;
+pub(crate) const ROW_OVERHEAD_BYTES: usize = 128;
 /// A larger row exceeds every limit. A value that doubles in each iteration would soon be too large to store.
 pub(crate) const ROW_BYTES_MAX: usize = 4 * MEGABYTE as usize;
 

@@ -58,7 +58,8 @@ pub(crate) struct Runner {
     pub options: ViewOptions,
     pub memory: MemoryShare,
     pub wake_ups: Arc<WakeUps>,
-    /// No step should end before this LSN, because compaction has made an earlier cut of the input unreadable.
+    /// No step should end before this LSN, because compaction has made an earlier cut of the input unreadable, or
+    /// the result at such a cut does not fit in memory.
     pub readable_from: Mutex<Lsn>,
 }
 
@@ -95,6 +96,9 @@ pub(crate) enum RunError {
     /// An external failure, such as a disk error. Retry from the last checkpoint until it is fixed.
     #[error("{0}")]
     Blocked(String),
+    /// Like `Blocked`, but a later change of the data can be the fix, so the retry skips to the latest position.
+    #[error("{0}")]
+    OutOfMemory(String),
     /// A stop was requested.
     #[error("stopped")]
     Stopped,
@@ -172,6 +176,10 @@ impl Runner {
                     }
                 }
                 Err(RunError::Blocked(reason)) => self.rest_blocked(&reason)?,
+                Err(RunError::OutOfMemory(reason)) => {
+                    self.rest_blocked(&reason)?;
+                    *self.readable_from.lock() = self.shard.applied();
+                }
                 Err(RunError::Rebuild(reason) | RunError::RestartBackfill(reason)) => {
                     return Err(RunError::Stalled(format!(
                         "{reason}; this interrupted all {STARTS_MAX} attempts to rebuild the view. Restart the \

@@ -69,6 +69,9 @@ pub(crate) fn reject(runner: &Runner, table: impl FnOnce() -> String, records: &
 pub(crate) fn step_failed(error: DataflowError) -> RunError {
     match error {
         DataflowError::State(error) => state_failed(error),
+        DataflowError::RecursionMemory { .. } => RunError::OutOfMemory(format!(
+            "{error}; if the data has a cycle, remove it, or else raise sql.process_memory_bytes_max"
+        )),
         DataflowError::Malformed => RunError::Rebuild(error.to_string()),
         DataflowError::NegativeCount { .. } | DataflowError::RetractedFinalRow { .. } => broken_invariant(error),
         error => RunError::InvalidRow(format!("{error}; restart the server, or replace the view with another query")),
@@ -87,6 +90,9 @@ pub(crate) fn relation_failed(error: RelationError) -> RunError {
     match error {
         RelationError::Indexing { .. } | RelationError::Index { .. } => RunError::Reopen(error.to_string()),
         RelationError::Decoder(_) => RunError::Rebuild(error.to_string()),
+        RelationError::Definition(error) if error.sqlstate == daybook_text::sqlstate::FEATURE_NOT_SUPPORTED => {
+            RunError::Stalled(error.to_string())
+        }
         RelationError::State(error) => step_failed(error),
         RelationError::UnknownTopic { .. }
         | RelationError::UnknownEventTopic { .. }

@@ -26,7 +26,7 @@ use indexmap::IndexMap;
 use super::{Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
 use crate::failure::Failures;
-use crate::recursion_limit::ROW_BYTES_MAX;
+use crate::recursion_limit::{ROW_BYTES_MAX, ROW_OVERHEAD_BYTES};
 use crate::state::{Cache, Copies, Derivations, Sorted, State, StateError};
 use crate::{Arena, DataflowError, Failure, RecursionLimit, ZBatch, varint};
 
@@ -36,6 +36,8 @@ const SIZE: &[u8] = &[1];
 /// The limit is checked between batches of the work table, so one batch should produce only about this many bytes.
 const BATCH_OUTPUT_BYTES: usize = 1024 * 1024;
 const BATCH_ROWS_MAX: usize = 4096;
+/// A step that has produced less does not fail because other work uses the memory.
+const CHECKED_STEP_BYTES_MIN: usize = 2 * BATCH_OUTPUT_BYTES;
 const PROGRAM_LIMIT_EXCEEDED: &str = "54000";
 
 /// Its inputs are the non-recursive term and the recursive term. [`Operator::step`] only begins a step, and
@@ -44,6 +46,7 @@ pub(crate) struct Recursive {
     pub name: String,
     pub is_distinct: bool,
     pub limit: RecursionLimit,
+    pub has_spare_memory: fn() -> bool,
     /// The nodes from the work table to the end of the recursive term. Each reads the one before it.
     pub path: Vec<usize>,
     pub output: SchemaRef,
@@ -64,6 +67,8 @@ pub(crate) struct CurrentStep {
     was_exceeded: bool,
     /// The size of all produced rows, including those of earlier steps.
     size_bytes: i128,
+    /// The size of the rows that this step has produced or taken back.
+    recorded_bytes: usize,
     /// The accepted rows that have lost a derivation which they need, each after its iteration.
     unsupported: BTreeSet<Vec<u8>>,
     /// How the accepted rows have changed. No weight is zero.
@@ -187,7 +192,7 @@ impl Recursive {
         Ok(ZBatch { rows, weights: step.changes.into_values().collect() })
     }
 
-    /// Counts produced rows, whose iterations `iteration_of` gives by their index. Returns their encoded size in bytes.
+    /// Counts produced rows, whose iterations `iteration_of` gives by their index. Returns their size in bytes.
     fn record(&mut self, change: &ZBatch, iteration_of: impl Fn(usize) -> u32) -> Result<usize, DataflowError> {
         if change.is_empty() {
             return Ok(0);
@@ -198,12 +203,17 @@ impl Recursive {
         for (index, weight) in change.weights.iter().enumerate() {
             let row = encoded.row(index);
             let iteration = iteration_of(index);
-            bytes += row.len();
+            bytes += row.len() + ROW_OVERHEAD_BYTES;
+            if self.current.recorded_bytes + bytes >= CHECKED_STEP_BYTES_MIN && !(self.has_spare_memory)() {
+                return Err(DataflowError::RecursionMemory { name: self.name.clone() });
+            }
+
             self.current.size_bytes += self.limit.cost(row) * i128::from(*weight);
             if row.len() <= ROW_BYTES_MAX {
                 self.update(iteration, row, |derivations| derivations.add(iteration, *weight))?;
             }
         }
+        self.current.recorded_bytes += bytes;
         Ok(bytes)
     }
 

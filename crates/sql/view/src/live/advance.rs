@@ -242,8 +242,12 @@ impl Live<'_> {
     }
 
     fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        let is_partial = self.is_chunk_full(step);
         (step.records, step.input_bytes) = (0, 0);
-        let changes = self.state.step(std::mem::take(&mut step.inputs))?;
+        let changes = self.state.step(std::mem::take(&mut step.inputs)).map_err(|error| match error {
+            RunError::OutOfMemory(reason) if self.needs_new_state(is_partial) => RunError::Reload(reason),
+            error => error,
+        })?;
 
         let offsets = std::mem::take(&mut step.offsets);
         for failure in self.state.take_failures() {
@@ -257,6 +261,18 @@ impl Live<'_> {
             self.input.reject_outranked(outranked);
         }
         self.output.buffer(changes, step)
+    }
+
+    /// Whether to build the view again after a lack of memory, because further retries could fail even with corrected data.
+    ///
+    /// If the input `is_partial`, the correction can be in a later chunk. If the view has failing rows, its state can have
+    /// more rows of an endless recursion than one step can retract.
+    fn needs_new_state(&self, is_partial: bool) -> bool {
+        let compiled = &self.runner.compiled;
+        let loses_nothing = compiled.reads_stored_tables && compiled.inputs.is_empty();
+        let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.runner.readable_from.lock();
+        let has_failing_rows = self.runner.shared.kept.read().as_ref().is_some_and(|kept| kept.failing.count() > 0);
+        loses_nothing && is_retry && (is_partial || has_failing_rows)
     }
 
     /// Limits the memory of a step. The dataflow must have processed exactly the input up to the position.

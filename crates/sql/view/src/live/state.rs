@@ -52,7 +52,9 @@ impl<'a> LiveState<'a> {
         records: Option<Arc<Mutex<LastRecords>>>,
         has_stepped: bool,
     ) -> Result<Self, RunError> {
-        let state = StateTables::stored(tables.clone()).with_due_rows_max(runner.options.chunk_records);
+        let state = StateTables::stored(tables.clone())
+            .with_due_rows_max(runner.options.chunk_records)
+            .with_memory_check(daybook_account::has_spare_memory);
         let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
             CompileError::State(error) => RunError::Rebuild(error.to_string()),

@@ -162,6 +162,25 @@ async fn a_large_query_fails_alone_if_only_the_process_has_a_low_limit() {
     assert_eq!(restarts(&server), 0);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recursion_that_exceeds_the_memory_stalls_until_its_data_is_corrected() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Launch::on(data.path()).set("sql.process_memory_bytes_max", "128MiB").start().unwrap();
+    let database = Database::connect(&server).await;
+    database.client.batch_execute("CREATE TABLE links (a INT, b INT, PRIMARY KEY (a, b))").await.unwrap();
+    let paths = "CREATE MATERIALIZED VIEW paths AS WITH RECURSIVE r(node, path) AS (
+        SELECT 1, repeat('x', 1000) UNION ALL SELECT b, path || b FROM r JOIN links ON a = node) SELECT * FROM r";
+    database.client.batch_execute(paths).await.unwrap();
+    let count = "SELECT count(*) FROM paths";
+    until(&server, count, |read| read.is_ok()).await;
+
+    database.client.batch_execute("INSERT INTO links VALUES (1, 2), (1, 3), (2, 1), (3, 1)").await.unwrap();
+    until(&server, count, |read| read.is_err_and(|error| error.contains("needs more memory than is available"))).await;
+    database.client.batch_execute("DELETE FROM links WHERE b = 1").await.unwrap();
+    until(&server, count, |read| read.is_ok_and(|count| count == "3")).await;
+    assert_eq!(restarts(&server), 0);
+}
+
 /// Creates the table and its view, with the number 1.
 async fn with_numbers(server: &Server) -> Database {
     let database = Database::connect(server).await;
