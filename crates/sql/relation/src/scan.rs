@@ -342,5 +342,10 @@ fn topics_of(partitions: &[(PartitionId, PartitionCut)]) -> Vec<TopicId> {
 }
 
 fn external(error: impl Into<RelationError>) -> DataFusionError {
-    DataFusionError::External(Box::new(error.into()))
+    match error.into() {
+        RelationError::Definition(error) if error.sqlstate == daybook_text::sqlstate::FEATURE_NOT_SUPPORTED => {
+            DataFusionError::External(Box::new(error))
+        }
+        error => DataFusionError::External(Box::new(error)),
+    }
 }

@@ -241,7 +241,11 @@ impl TableDecoder {
             }
         }
 
-        let decoded = self.finish(output, records).and_then(|mut decoded| {
+        let decoded = self.finish(output, records);
+        if let (Ok(decoded), Some(_)) = (&decoded, &self.versions) {
+            VersionRows::refuse_truncation(decoded, partition)?;
+        }
+        let decoded = decoded.and_then(|mut decoded| {
             self.identify(decoded.changes.as_deref_mut().unwrap_or_default(), records, partition)?;
             match &self.versions {
                 Some(versions) => versions.convert(decoded, partition, self.lateness.as_ref()),

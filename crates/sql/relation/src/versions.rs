@@ -15,9 +15,10 @@ use datafusion::arrow::array::{
 use datafusion::arrow::compute::take_arrays;
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit, TimestampMicrosecondType};
 use datafusion::arrow::error::ArrowError;
+use daybook_text::SqlError;
 use daybook_types::PartitionId;
 
-use crate::decode::{Change, Decoded, Rejected};
+use crate::decode::{Change, Decoded};
 use crate::definition::TableDefinition;
 use crate::relation::Relation;
 use crate::watermark::Lateness;
@@ -71,6 +72,19 @@ impl VersionRows {
         self.schema.fields().iter().rposition(|field| field.name() == "daybook_time").expect("versions have a time")
     }
 
+    /// Fails if a truncation can have removed rows. Its record has no keys, so their versions would never end.
+    pub(crate) fn refuse_truncation(decoded: &Decoded, partition: PartitionId) -> Result<(), SqlError> {
+        let mut changes = decoded.changes.iter().flatten();
+        let Some(truncation) = changes.rfind(|change| change.clears && change.offset.0 > 0) else { return Ok(()) };
+        Err(SqlError::unsupported(format!(
+            "FOR SYSTEM_TIME AS OF cannot read a table that its source has truncated (partition {}, offset {}); remove \
+             the records up to and including this one with daybook topic trim, and create the views and sinks with this \
+             join again",
+            partition.index, truncation.offset
+        )))
+    }
+
+    /// Converts changes that have passed [`Self::refuse_truncation`].
     pub(crate) fn convert(
         &self,
         mut decoded: Decoded,
@@ -78,18 +92,7 @@ impl VersionRows {
         lateness: Option<&Lateness>,
     ) -> Result<Decoded, ArrowError> {
         let mut changes = decoded.changes.take().unwrap_or_default();
-        for Change { offset, time, .. } in changes.extract_if(.., |change| change.clears) {
-            let reason = "FOR SYSTEM_TIME AS OF ignores TRUNCATE; delete the rows instead".to_owned();
-            decoded.rejected.push(Rejected {
-                partition,
-                offset,
-                records: 1,
-                time,
-                reason,
-                null_columns: vec![],
-                value: None,
-            });
-        }
+        changes.retain(|change| !change.clears);
 
         let places = UInt64Array::from_iter(changes.iter().map(|change| change.row.map(|row| row as u64)));
         let mut columns = take_arrays(decoded.rows.columns(), &places, None)?;
