@@ -51,6 +51,11 @@ pub enum SubscriptionError {
          as of LSN {resume} or later, or from a snapshot"
     )]
     FellBehind { view: String, at: Lsn, resume: Lsn },
+    #[error(
+        "the changes of table \"{table}\" at LSN {lsn} are too large for the subscription; subscribe again, and use \
+         smaller transactions or raise sql.view_memory_bytes_max"
+    )]
+    TooLarge { table: String, lsn: Lsn },
     #[error(transparent)]
     View(#[from] SnapshotError),
 }

@@ -15,6 +15,7 @@ use crate::change_history::{Change, Piece};
 use crate::marks::{MarkedBatch, MarkedInput};
 use crate::runner::RunError;
 use crate::shared::Shared;
+use crate::subscription::Subscribers;
 
 /// The LSN up to which a view has stored the changes of its inputs. It holds all changes until its state is open.
 pub(crate) struct Hold(Mutex<Option<Lsn>>);
@@ -25,6 +26,7 @@ pub(crate) struct Holders {
     views: Vec<Weak<Hold>>,
     /// By name. A sink that is missing here holds all changes.
     sinks: BTreeMap<String, Lsn>,
+    pub subscribers: Weak<Subscribers>,
 }
 
 /// The changes that one reader holds in one relation, beyond the history of that relation.
@@ -97,8 +99,15 @@ impl ViewHandle {
             .max_by_key(|held| (held.is_lost, held.bytes))
     }
 
-    /// What a sink holds of the changes of this relation. `None` if it does not read them.
+    /// What a sink holds of the changes of this relation, or of its outbox. `None` if it does not read them.
     pub fn held_by_sink(&self, sink: &str) -> Option<HeldBytes> {
+        if let Some(kept) = self.shared.kept.read().as_ref()
+            && let Some(outbox) = &kept.outbox
+        {
+            let bytes_max = kept.window.held.bytes_max as u64;
+            return Some(HeldBytes { bytes: outbox.bytes(), bytes_max, is_lost: false });
+        }
+
         let committed = *self.shared.holders.lock().sinks.get(sink)?;
         self.shared.held_bytes(committed, committed)
     }
@@ -121,7 +130,8 @@ impl Shared {
 
         let holders = self.holders.lock();
         let views = holders.views.iter().filter_map(|hold| *hold.upgrade()?.0.lock());
-        let views = views.chain(self.changelog_hold());
+        let subscribers = holders.subscribers.upgrade().and_then(|subscribers| subscribers.hold());
+        let views = views.chain(self.changelog_hold()).chain(subscribers);
         views.chain(links.sinks.iter().map(|sink| holders.sinks.get(sink).copied().unwrap_or_default())).min()
     }
 

@@ -91,7 +91,7 @@ pub use sink_input::{
 };
 pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
-pub use subscription::{RowSelection, SelectedRows, Subscription, SubscriptionEvent};
+pub use subscription::{ChangeFilter, RowSelection, SelectedRows, Subscription, SubscriptionEvent};
 pub use table::{RowVersions, TableHandle, VERSION_COLUMNS};
 pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, StoredMatches, Views, required_columns};
 

@@ -109,6 +109,8 @@ pub(crate) struct Published {
     pub chunks: Arc<RelationChunks>,
     pub window: Window,
     pub held: HeldStore,
+    /// How much of one held step a subscription may combine in memory.
+    pub combined_bytes_max: usize,
     pub failing: FailingRows,
     /// The LSN of the result. Only valid while `is_exact` is true.
     pub lsn: Lsn,

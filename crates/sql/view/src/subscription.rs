@@ -3,6 +3,7 @@
 //! A subscription reads the relation's window of recent changes. A slow subscription gets an error once the window has
 //! moved past it, and never blocks the relation. A subscription to some keys is woken only by changes of those keys.
 
+mod continuation;
 mod router;
 mod selection;
 mod switch;
@@ -11,10 +12,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
 use tokio::sync::watch;
 
+pub use self::continuation::ChangeFilter;
+use self::continuation::Continuation;
+pub(crate) use self::continuation::Subscribers;
 use self::router::Route;
 pub(crate) use self::router::Router;
 pub use self::selection::{RowSelection, SelectedRows};
@@ -31,6 +36,9 @@ const TAKEN_BYTES_MAX: usize = 64 * 1024;
 /// Follows one view or table.
 pub struct Subscription {
     view: Arc<Shared>,
+    /// The columns at its start.
+    schema: SchemaRef,
+    continuation: Option<Box<Continuation>>,
     /// `None` if it follows all rows.
     route: Option<Route>,
     /// Every change up to here was taken.
@@ -103,7 +111,20 @@ impl Subscription {
         let copies = view.copies.load(Ordering::Acquire);
         let history = view.kept.read().as_ref().filter(|kept| kept.is_exact).map(Published::history);
         let taken = VecDeque::new();
-        Self { view, route: None, at: from, has_begun: false, reported: None, from, copies, history, taken, lsn }
+        Self {
+            schema: Arc::clone(&view.schema),
+            view,
+            continuation: None,
+            route: None,
+            at: from,
+            has_begun: false,
+            reported: None,
+            from,
+            copies,
+            history,
+            taken,
+            lsn,
+        }
     }
 
     /// The last progress reported. A new subscription from this LSN continues without a gap.
@@ -138,7 +159,9 @@ impl Subscription {
 
     /// The end of the step that has skipped `lsn`, or else `lsn` itself.
     pub fn end_of_step(&self, lsn: Lsn) -> Lsn {
-        match self.view.kept.read().as_ref().and_then(|kept| kept.window.after(lsn).err()) {
+        let kept = self.view.kept.read();
+        let gap = kept.as_ref().filter(|kept| kept.is_exact).and_then(|kept| kept.window.pieces_after(lsn).err());
+        match gap {
             Some(HistoryGap::Skipped { after, .. }) => after,
             _ => lsn,
         }
@@ -162,7 +185,8 @@ impl Subscription {
 
         self.at = at;
         self.taken.clear();
-        Ok(Some(changes))
+        self.forget_held_step();
+        changes.into_iter().map(|rows| self.without_new_columns(rows)).collect::<Result<_, _>>().map(Some)
     }
 
     /// Fails if the relation no longer has the rows that were read from it, for example after an erasure.
@@ -172,8 +196,11 @@ impl Subscription {
 
     async fn next_event(&mut self, goal: Option<Lsn>) -> Result<SubscriptionEvent, SubscriptionError> {
         loop {
-            if let Some(change) = self.taken.pop_front() {
+            if let Some(mut change) = self.taken.pop_front() {
                 self.check_history()?;
+                if change.batch.rows.num_columns() > self.schema.fields().len() {
+                    change = Arc::new(Change { batch: self.without_new_columns(change.batch.clone())?, ..*change });
+                }
                 return Ok(SubscriptionEvent::Change(change));
             }
             if self.has_reached(goal) {
@@ -186,7 +213,14 @@ impl Subscription {
                 Box::pin(self.switch(at, successor)).await?;
                 continue;
             }
-            let taken = self.take()?;
+            let taken = match self.take() {
+                Err(_) if self.follow_latest_run() => continue,
+                taken => taken?,
+            };
+            // A large step takes long to read, and the statement must notice a cancellation meanwhile.
+            if taken == Taken::Part && self.taken.is_empty() && self.continuation.is_some() {
+                tokio::task::yield_now().await;
+            }
             if taken == Taken::Part
                 || !self.taken.is_empty()
                 || self.has_reached(goal)
@@ -228,11 +262,7 @@ impl Subscription {
             return Err(self.fell_behind(view.named_since()));
         }
 
-        if let Some(route) = &self.route {
-            let (reached, changes) = route.take(Some(self.at).filter(|_| self.has_begun));
-            self.at = self.at.max(reached);
-            self.taken.extend(changes);
-        }
+        self.take_from_inbox();
         if !self.taken.is_empty() {
             return Ok(Taken::Part);
         }
@@ -240,7 +270,18 @@ impl Subscription {
         if kept.lsn < self.at {
             return Ok(Taken::Nothing);
         }
-        self.take_from_window(kept)
+
+        let Some(step) = self.next_held_step(kept) else { return self.take_from_window(kept) };
+        drop(guard);
+        self.take_piece(step)
+    }
+
+    fn take_from_inbox(&mut self) {
+        if let Some(route) = &self.route {
+            let (reached, changes) = route.take(Some(self.at).filter(|_| self.has_begun));
+            self.at = self.at.max(reached);
+            self.taken.extend(changes);
+        }
     }
 
     fn take_from_window(&mut self, kept: &Published) -> Result<Taken, SubscriptionError> {

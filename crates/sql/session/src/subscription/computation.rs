@@ -14,6 +14,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use daybook_dataflow::{Dataflow, DataflowError, Input, Source, SourceId, StateTables, ZBatch, compile};
 use daybook_query::{Finality, QueryContext, SqlError, to_sql_error};
 use daybook_text::sqlstate;
+use daybook_view::ChangeFilter;
 use parking_lot::Mutex;
 
 use super::keys::Scans;
@@ -30,6 +31,7 @@ pub(super) enum Computation {
     Dataflow { dataflow: Box<Mutex<Dataflow>>, has_state: bool, skips_errors: bool },
 }
 
+#[derive(Clone)]
 pub(super) enum RowStep {
     Columns(Vec<usize>),
     Filter(Arc<dyn PhysicalExpr>),
@@ -62,6 +64,13 @@ impl Computation {
     /// Whether the result of a change depends on the rows before it. If not, there is exactly one scan.
     pub fn has_state(&self) -> bool {
         matches!(self, Self::Dataflow { has_state: true, .. })
+    }
+
+    /// Finds the parts of a large transaction that the subscription need not keep in memory.
+    pub fn change_filter(&self) -> ChangeFilter {
+        let Self::Rows(steps) = self else { return Box::new(|_| true) };
+        let steps = steps.clone();
+        Box::new(move |change| !apply_steps(&steps, change.clone()).is_ok_and(|result| result.is_empty()))
     }
 
     /// The changes to the result, given those of each scan. With state, the first call must pass all selected rows.

@@ -47,6 +47,8 @@ pub(super) struct Feed {
     result: LiveResult,
     guard: Guard,
     pub reporting: Reporting,
+    /// Receives the progress of views that are being built. That counts hidden rows too, so not every client gets it.
+    build_notices: Notices,
     isolations: watch::Receiver<()>,
     next_tick: Option<Instant>,
     captured: CapturedInputs,
@@ -62,6 +64,7 @@ struct LiveResult {
     source: ResultSource,
     positions: Positions,
     inputs: Inputs,
+    is_resumable: bool,
     phase: Phase,
     /// The LSN for which the client awaits progress.
     wanted: Option<Lsn>,
@@ -82,22 +85,32 @@ enum Phase {
 impl Feed {
     pub fn new(plan: SubscriptionPlan, start: Start, reporting: Reporting) -> Self {
         let SubscriptionPlan { schema, source, guard, captured, positions, sends_snapshot, .. } = plan;
-        if guard.sees_inputs() {
-            report_missing_indexes(&source, &reporting.notices);
-        }
+        let build_notices = if guard.sees_inputs() { reporting.notices.clone() } else { Notices::default() };
+        report_missing_indexes(&source, &build_notices);
 
         let result = LiveResult {
             schema,
             source,
             positions,
             inputs: Inputs::default(),
+            is_resumable: reporting.is_resumable,
             phase: Phase::Starting { start, sends_snapshot },
             wanted: Some(start.least),
             reported: None,
             ready: VecDeque::from_iter(start.is_reset.then_some(LiveEvent::Reset)),
         };
         let isolations = guard.privileges.shared.isolations();
-        Self { result, guard, reporting, isolations, next_tick: None, captured, source_notices: None, rejected: 0 }
+        Self {
+            result,
+            guard,
+            reporting,
+            build_notices,
+            isolations,
+            next_tick: None,
+            captured,
+            source_notices: None,
+            rejected: 0,
+        }
     }
 
     pub fn has_reported_progress(&self) -> bool {
@@ -122,7 +135,7 @@ impl Feed {
             tokio::select! {
                 biased;
                 Ok(()) = self.reporting.progress_requests.changed(), if accepts_request => self.request_progress(),
-                advanced = self.result.advance(&self.reporting.notices) => match advanced {
+                advanced = self.result.advance(&self.build_notices) => match advanced {
                     Ok(()) => self.report_inputs(),
                     // A changed definition explains more than the error that it has caused.
                     Err(error) => return self.guard.check().and(Err(self.guard.redact(final_error(error)))),
@@ -235,7 +248,8 @@ impl LiveResult {
 
     /// Opens the inputs at `lsn`, and reads their rows if the client or the computation needs them.
     fn open(&mut self, lsn: Lsn, sends_rows: bool) -> Result<(), SqlError> {
-        self.inputs = Inputs::open(&self.source.inputs, lsn);
+        let continued = (!self.is_resumable).then_some(&self.source.computation);
+        self.inputs = Inputs::open(&self.source.inputs, lsn, continued);
         if self.source.computation.has_state() {
             let rows = self.inputs.load(&self.source.inputs)?;
             if sends_rows {

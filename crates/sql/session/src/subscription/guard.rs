@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use daybook_auth::AccessState;
 use daybook_catalog::Catalog;
 use daybook_query::SqlError;
+use daybook_relation::TableDefinition;
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
@@ -130,7 +131,17 @@ impl Guard {
 
         // The subscription follows a materialized view through its replacements.
         let has_same_rows = old.kind == DefinitionKind::MaterializedView || old.text == new.text;
-        !is_taken && (has_same_rows || may_keep_plan)
+        let tables = old.table().ok().zip(current.get(&new.name).and_then(|new| new.table().ok()));
+        let is_extended = tables.is_some_and(|(old, new)| self.ignores_added_columns(old, new));
+        !is_taken && (has_same_rows || is_extended || may_keep_plan)
+    }
+
+    /// Whether `new` has further columns after those of `old`, and the subscription continues without them.
+    fn ignores_added_columns(&self, old: &TableDefinition, new: &TableDefinition) -> bool {
+        !self.is_resumable
+            && old.topic == new.topic
+            && old.columns.len() < new.columns.len()
+            && new.schema().fields().starts_with(old.schema().fields())
     }
 
     /// A subscription decodes a table as it was planned. After `DROP COLUMN` or a change of `NOT NULL`, it would take its
@@ -144,7 +155,8 @@ impl Guard {
             return false;
         };
         if is_captured {
-            return old.schema() != new.schema();
+            let has_same_columns = old.schema() == new.schema();
+            return !has_same_columns && !self.ignores_added_columns(old, new);
         }
         !old.columns.iter().all(|column| new.columns.contains(column))
     }

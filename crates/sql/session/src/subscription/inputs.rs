@@ -12,7 +12,7 @@ use daybook_types::Lsn;
 use daybook_view::{Change, SelectedRows, Subscription, SubscriptionError, SubscriptionEvent, ViewHandle};
 use futures::future::select_all;
 
-use super::computation::check_memory;
+use super::computation::{Computation, check_memory};
 use super::keys::Keys;
 use crate::relations::snapshot_error;
 use crate::running_statement::check_interruption;
@@ -42,10 +42,14 @@ struct Input {
 }
 
 impl Inputs {
-    /// Subscribes to the changes after `at`.
-    pub fn open(plans: &[InputPlan], at: Lsn) -> Self {
+    /// Subscribes to the changes after `at`. A subscription that cannot be reset passes its computation as `continued`,
+    /// and then also follows large transactions and added columns.
+    pub fn open(plans: &[InputPlan], at: Lsn, continued: Option<&Computation>) -> Self {
         let open = |plan: &InputPlan| {
-            let subscription = plan.view.subscribe_to(at, plan.keys.as_ref().map(|keys| keys.constant.clone()));
+            let mut subscription = plan.view.subscribe_to(at, plan.keys.as_ref().map(|keys| keys.constant.clone()));
+            if let Some(computation) = continued {
+                subscription = subscription.continuing(computation.change_filter());
+            }
             Input { subscription, pending: VecDeque::new(), reached: None }
         };
         Self { all: plans.iter().map(open).collect(), at }
@@ -157,8 +161,10 @@ impl Input {
 
 fn ended(error: &SubscriptionError) -> SqlError {
     match error {
-        SubscriptionError::FellBehind { .. } => SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, error.to_string())
-            .with_hint("SUBSCRIBE … WITH (RESUME) sends the current rows instead of this error"),
+        SubscriptionError::FellBehind { .. } | SubscriptionError::TooLarge { .. } => {
+            SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, error.to_string())
+                .with_hint("SUBSCRIBE … WITH (RESUME) sends the current rows instead of this error")
+        }
         SubscriptionError::View(error) => snapshot_error(error),
     }
 }

@@ -72,3 +72,34 @@ async fn a_part_of_a_view_follows_that_view() {
     assert_eq!(take(&mut stream(&mut client, "SUBSCRIBE (SELECT count(*) FROM spend)").await, 1).await, ["1|false|3"]);
     assert_eq!(client.error("SUBSCRIBE (SELECT now() FROM spend)").await.sqlstate, "42P17");
 }
+
+#[tokio::test]
+async fn a_table_is_followed_through_a_large_transaction_and_a_new_column() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    client.done("CREATE TABLE t (id int PRIMARY KEY, n int)").await;
+    client.done("ALTER TABLE t SET (retain = '16 kB')").await;
+    client.done("INSERT INTO t SELECT i, -1 FROM generate_series(1, 3000) i").await;
+    let mut subscribers = Vec::new();
+    for query in ["SELECT * FROM t WHERE id = 1", "SELECT * FROM t WHERE id < 2", "SELECT min(id), max(n) FROM t"] {
+        let mut session = node.client();
+        let mut changes = stream(&mut session, &format!("SUBSCRIBE ({query})")).await;
+        assert_eq!(take(&mut changes, 1).await, ["1|false|1|-1"]);
+        subscribers.push((session, changes));
+    }
+    // A subscription that has returned a change has finished its scan.
+    client.done("UPDATE t SET n = 0 WHERE id = 1").await;
+    for (_, changes) in &mut subscribers {
+        take(changes, 2).await;
+    }
+
+    for statement in
+        ["UPDATE t SET n = 1", "ALTER TABLE t ADD COLUMN m int", "UPDATE t SET m = 7", "UPDATE t SET n = 2"]
+    {
+        client.done(statement).await;
+        client.sorted("SELECT count(*) FROM t").await;
+    }
+    for (_, changes) in &mut subscribers {
+        assert_eq!(take(changes, 4).await, ["-1|false|1|0", "-1|false|1|1", "1|false|1|1", "1|false|1|2"]);
+    }
+}

@@ -76,6 +76,7 @@ impl<'a> LiveOutput<'a> {
             chunks: Arc::clone(&chunks),
             window,
             held,
+            combined_bytes_max: runner.options.memory_bytes_max / 4,
             failing: FailingRows::open(tables)?,
             lsn,
             is_exact,
@@ -101,6 +102,26 @@ impl<'a> LiveOutput<'a> {
         let Some((marks, mut outbox)) = marks.of_own_sink().zip(self.outbox()) else { return false };
         self.has_changed |= outbox.forget(marks.delivered);
         outbox.has_more_removals()
+    }
+
+    /// Decides whether the view must stay at `lsn`, because too many rows wait for its sink. It always advances to a
+    /// mark, which the sink sets only after it has delivered its batch.
+    pub fn waits_for_sink(&mut self, marks: &Marks, lsn: Lsn, may_wait: bool) -> bool {
+        self.forget_delivered(marks);
+        let Some((marks, mut outbox)) = marks.of_own_sink().zip(self.outbox()) else { return false };
+        let is_full = outbox.bytes() > self.runner.options.held_bytes_max as u64;
+        let must_wait = may_wait && is_full && marks.lsns.last().is_none_or(|mark| *mark <= lsn);
+        let has_waited = std::mem::replace(&mut outbox.is_blocking, must_wait);
+        drop(outbox);
+
+        let shared = &self.runner.shared;
+        if must_wait && !has_waited && daybook_shards::is_new_error(&format_args!("outbox of {}", shared.name())) {
+            tracing::warn!(
+                view = %shared.name(),
+                "the rows that wait for a sink exceed sql.held_changes_bytes_max, so its query waits until they are delivered"
+            );
+        }
+        must_wait
     }
 
     /// Adds changes of the result to those that `step` will publish.
@@ -133,6 +154,11 @@ impl<'a> LiveOutput<'a> {
     ) -> Result<(), RunError> {
         let changes = self.combine(step.changes, goal)?;
         self.has_changed |= !changes.batch.is_empty() || !phase.is_exact();
+        // Such a change leaves the window at once, or removes most other changes from it.
+        let bytes = changes.batch.rows.get_array_memory_size() + size_of_val(&*changes.batch.weights);
+        if phase == Phase::Between || bytes > self.runner.definition.retain.bytes / 2 {
+            self.runner.shared.hold_large_step(after);
+        }
 
         let (lsn, batch) = (goal.cut.lsn, changes.batch.clone());
         let change = Arc::new(Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch });
@@ -159,6 +185,7 @@ impl<'a> LiveOutput<'a> {
         let changes = self.combine(std::mem::take(&mut step.changes), goal)?;
         step.changes_bytes = 0;
         self.has_changed = true;
+        self.runner.shared.hold_large_step(after);
 
         let mut kept = self.apply(&changes)?;
         let lsn = goal.cut.lsn;

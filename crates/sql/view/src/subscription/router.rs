@@ -67,7 +67,7 @@ pub(super) struct Route {
 impl Route {
     pub fn new(view: &Arc<Shared>, selection: RowSelection) -> Self {
         let latest = *view.lsn.borrow();
-        let reader = Subscription::new(Arc::clone(view), latest);
+        let reader = reader_after(view, latest);
 
         let mut routes = view.router.routes.lock();
         if !std::mem::replace(&mut routes.has_task, true) {
@@ -130,6 +130,10 @@ impl Drop for Route {
     }
 }
 
+fn reader_after(view: &Arc<Shared>, lsn: Lsn) -> Subscription {
+    Subscription::new(Arc::clone(view), lsn).continuing(Box::new(|_| true))
+}
+
 /// `reader` follows all rows.
 async fn route_changes(mut reader: Subscription) {
     let view = Arc::clone(&reader.view);
@@ -138,7 +142,7 @@ async fn route_changes(mut reader: Subscription) {
         let latest = *published.borrow_and_update();
         let taken = reader.take().ok();
         if taken.is_none() {
-            reader = Subscription::new(Arc::clone(&view), latest);
+            reader = reader_after(&view, latest);
         }
         let needs_attention = taken.is_none() || matches!(view.links().role, Role::Replaced { .. });
 

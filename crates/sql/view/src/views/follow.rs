@@ -254,17 +254,21 @@ impl Inner {
             is_successor: binding.replaces.is_some(),
         };
 
+        let plan = plan.map(|(planned, compiled)| {
+            let shared = self.shared(&planned.view, Arc::clone(&planned.shape.schema), planned.shape.key.clone());
+            (planned, compiled, shared)
+        });
         let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared)).unwrap_or_default();
         if let Some(known) = known {
+            plan.iter().for_each(|(.., next)| known.shared.pass_subscribers_to(next));
             known.shared.stop.send_replace(Stop::Close);
             set.ending.extend(known.job);
         }
 
-        let (planned, compiled) = match plan {
+        let (planned, compiled, shared) = match plan {
             Ok(plan) => plan,
             Err(reason) => return self.stalled(definition, dir, reason),
         };
-        let shared = self.shared(&planned.view, Arc::clone(&planned.shape.schema), planned.shape.key.clone());
         shared.about.lock().report.fingerprint = planned.shape.fingerprint;
         *shared.earlier.lock() = earlier;
 
