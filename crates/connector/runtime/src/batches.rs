@@ -39,9 +39,13 @@ struct Batches {
     next_batch_at: Instant,
 }
 
-/// Waits until the view has reached `lsn`, and fails if a view that it reads has failing rows.
+/// Waits until the view has reached `lsn` or waits for the sink, and fails if a view that it reads has failing rows.
 pub(crate) async fn check_view(input: &GrowingView, lsn: Lsn) -> Result<(), Fault> {
-    when_readable(&input.view, || input.is_divided_at(lsn).and_then(|_| input.view.check_rows())).await
+    let check = || match input.is_divided_at(lsn) {
+        Err(_) if input.is_full() => Ok(()),
+        reached => reached.and_then(|_| input.view.check_rows()),
+    };
+    when_readable(&input.view, check).await
 }
 
 pub(crate) async fn run(connection: Connection, input: GrowingView) -> Result<Infallible, Fault> {

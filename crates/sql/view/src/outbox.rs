@@ -68,6 +68,8 @@ pub(crate) struct Outbox {
     /// The store has no key before this one.
     first_key: Bytes,
     has_more_removals: bool,
+    /// Whether the view has stopped reading its input, because too many rows are waiting.
+    pub is_blocking: bool,
 }
 
 #[derive(Default, Codec)]
@@ -86,6 +88,8 @@ struct Run {
     digest: RowsDigest,
     /// The time of its first step with rows.
     time: TimestampMs,
+    /// The size of its entries in the store, before compression.
+    bytes: u64,
 }
 
 /// The key of an entry is the mark of its run, followed by the storage key of its row.
@@ -118,6 +122,7 @@ impl Outbox {
             unstored_bytes: 0,
             first_key: Bytes::new(),
             has_more_removals: false,
+            is_blocking: false,
         })
     }
 
@@ -135,7 +140,7 @@ impl Outbox {
         let Some(mark) = self.current else { return Ok(()) };
         let rows =
             changes.rows.project(&self.order).and_then(|rows| self.codec.encode(&rows)).map_err(cannot_encode)?;
-        let run = self.summary.runs.entry(mark).or_insert(Run { digest: RowsDigest::default(), time });
+        let run = self.summary.runs.entry(mark).or_insert(Run { digest: RowsDigest::default(), time, bytes: 0 });
 
         for (index, copies) in changes.weights.iter().copied().enumerate() {
             let row = rows.row(index);
@@ -146,6 +151,9 @@ impl Outbox {
                 btree_map::Entry::Vacant(new) => {
                     let stored = self.table.get(new.key()).map_err(state_failed)?.map(Entry::decode).transpose()?;
                     let long_row = if row.len() > PLACE_BYTES_MAX { Bytes::copy_from_slice(row) } else { Bytes::new() };
+                    if stored.is_none() {
+                        run.bytes += (new.key().len() + size_of::<i64>() + long_row.len()) as u64;
+                    }
                     let entry = Entry { copies: stored.map_or(0, |stored| stored.copies), long_row };
                     self.unstored_bytes += entry.bytes(new.key());
                     new.insert(entry)
@@ -223,6 +231,11 @@ impl Outbox {
     /// The number of rows that it keeps.
     pub fn count(&self) -> u64 {
         u64::try_from(self.digest(Lsn(0)..Lsn(u64::MAX)).rows).unwrap_or(0)
+    }
+
+    /// The size of the rows that it keeps.
+    pub fn bytes(&self) -> u64 {
+        self.summary.runs.values().filter(|run| run.digest.rows != 0).map(|run| run.bytes).sum()
     }
 
     /// The memory that the next checkpoint frees.

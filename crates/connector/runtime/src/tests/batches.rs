@@ -173,3 +173,26 @@ async fn rows_that_the_target_lacks_are_reported() {
     assert_eq!(node.delivered().await, ["3", "2"]);
     assert!(node.parked_reasons()[0].contains("at row 0 of 1"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_query_waits_while_too_many_rows_wait_for_the_sink() {
+    let mut node = Node::with_options(ViewOptions { held_bytes_max: 100, ..ViewOptions::default() }).await;
+    node.sql("CREATE TABLE f (id int, v text)").await;
+    node.create_sink(UNION, APPEND).await;
+    node.delivered().await;
+    node.store.lock().crash = Some(Crash::BeforeCommit);
+    node.sql("INSERT INTO e SELECT n, 'a' FROM generate_series(1, 20) AS g(n)").await;
+    until(|| node.store.lock().is_down).await;
+    let held = node.views.view("(sink) s").unwrap().held_by_sink("s").unwrap();
+    assert!(held.bytes > held.bytes_max, "{held:?}");
+
+    // The second checkpoint follows a whole turn of the view.
+    node.sql("INSERT INTO f VALUES (1, 'b')").await;
+    node.checkpoint_views().await;
+    node.checkpoint_views().await;
+    assert_eq!(kept_rows(&node), 20);
+
+    let mut node = node.crash(0).await;
+    node.store.lock().is_down = false;
+    assert_delivered(&mut node, UNION).await;
+}

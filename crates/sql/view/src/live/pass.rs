@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use daybook_shards::{Cut, PartitionCut};
 use daybook_types::{Lsn, PartitionId, TopicId};
@@ -41,6 +42,13 @@ impl Live<'_> {
 
         let has_marks = self.input.marks.refresh(&self.runner.shared);
         let Some(links) = self.runner.shared.current_links().filter(|_| has_marks) else { return Ok(false) };
+        // An erasure can switch to a new state only while both states advance.
+        let is_erasing = self.runner.shared.has_erased_rows.load(Ordering::Acquire);
+        let may_wait = self.phase.is_exact() && matches!(links.role, Role::Current { .. }) && !is_erasing;
+        if self.output.waits_for_sink(&self.input.marks, self.input.position().lsn, may_wait) {
+            return Ok(false);
+        }
+
         let cuts = cuts.map(|cuts| if cuts.len() > steps_max { self.with_marks(cuts) } else { cuts });
         if !self.input.upstreams().is_empty() || matches!(links.role, Role::Replaced { .. }) {
             return self.limited_pass(&links, applied, cuts);

@@ -48,6 +48,11 @@ impl GrowingView {
         self.view.shared.with_outbox(mark, |outbox| outbox.is_divided_at(mark))
     }
 
+    /// Whether the view has so many rows that it advances only when the sink delivers them or sets a mark.
+    pub fn is_full(&self) -> bool {
+        self.view.shared.with_outbox(Lsn(0), |outbox| outbox.is_blocking).unwrap_or(false)
+    }
+
     /// Decides whether a batch should begin at the mark `delivered`.
     pub fn next_batch(&self, delivered: Lsn) -> Result<NextBatch, SnapshotError> {
         let replacement = self.views.replacement_for_erasure(&self.view.name());

@@ -33,6 +33,9 @@ impl LiveInput<'_> {
             true => Ok(()),
             false => {
                 self.check_missed(new, read_to, missed.count, phase)?;
+                if phase.was_exact() && self.runner.definition.has_outbox {
+                    self.report_unsent(new.partition, read_to, missed.count);
+                }
                 // Before a crash, readers can have received the changes that these records made.
                 if phase.was_exact() && self.position.lsn < self.opened_at {
                     self.runner.shared.kept.write().iter_mut().for_each(|kept| kept.view_history = new_history());
@@ -126,6 +129,18 @@ impl LiveInput<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Lists records that were removed while the view of a sink was behind, because the target cannot be corrected.
+    fn report_unsent(&self, partition: PartitionId, offset: Offset, records: u64) {
+        let reason = "records near this offset were compacted or erased before the query of the sink read them, so the \
+                      target can lack their rows, or have values of other versions";
+        tracing::warn!(view = %self.runner.shared.name(), %partition, %offset, records, "{reason}");
+
+        let reason = reason.to_owned();
+        let time = TimestampMs::NONE;
+        let removed = Rejected { partition, offset, records, time, reason, null_columns: Vec::new(), value: None };
+        reject(self.runner, || self.topic_name(partition.topic), &[removed]);
     }
 
     fn note_missed(&mut self, missed: MissedOffsets) -> Result<(), RunError> {
