@@ -58,9 +58,10 @@ function parseMessage(text: string): Message {
   return { event: field("event: "), data: field("data: ") };
 }
 
-/** Parses a row. A number beyond 2^53 becomes a string, in browsers that give its digits to `JSON.parse`. */
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+/** Parses a row. A number beyond 2^53 becomes a string, because `JSON.parse` would change its digits. */
 export function parseRow(json: string): unknown {
-  return JSON.parse(json, (_name, value: unknown, context?: { source: string }) =>
-    context && typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER ? context.source : value,
-  );
+  const quoteIfLarge = (text: string) => (Math.abs(Number(text)) > Number.MAX_SAFE_INTEGER ? `"${text}"` : text);
+  return JSON.parse(json.replace(STRING_OR_NUMBER, quoteIfLarge));
 }

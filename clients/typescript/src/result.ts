@@ -94,6 +94,7 @@ export class LiveResult<Row> {
   }
 
   progress(lsn: number, position: string) {
+    this.#skipUnchangedReset();
     const hasChanged = this.#isReset || this.#pending.size > 0;
     if (hasChanged || this.state.status !== "live")
       this.update({ status: "live", rows: hasChanged ? this.#apply() : this.state.rows, lsn, error: undefined });
@@ -133,6 +134,14 @@ export class LiveResult<Row> {
         throw error;
       });
     }
+  }
+
+  /** Some queries receive all rows on each new connection. If these are the same, the page need not render again. */
+  #skipUnchangedReset() {
+    if (!this.#isReset || this.#pending.size !== this.#rows.size) return;
+    for (const [json, copies] of this.#pending) if (this.#rows.get(json)?.copies !== copies) return;
+    this.#pending.clear();
+    this.#isReset = false;
   }
 
   #apply(): Row[] {
