@@ -23,6 +23,15 @@ pub(crate) fn authorize(client: &Identity, text: &str) -> Result<(), SqlError> {
     }
 }
 
+/// Fails if the client's token has the claim, because reading a statement in the past can replay the log.
+pub(crate) fn authorize_history(client: &Identity) -> Result<(), SqlError> {
+    if claim(client).is_none() {
+        return Ok(());
+    }
+    let message = format!("permission denied: a token with the claim {CLAIM} cannot run a statement in the past");
+    Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint("omit as_of_lsn, as_of_time_ms and rebuild"))
+}
+
 /// Fails if the client's token has the claim, because only the HTTP routes check it.
 pub(crate) fn authorize_connection(client: &Identity) -> Result<(), SqlError> {
     if claim(client).is_none() {

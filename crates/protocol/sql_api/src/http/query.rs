@@ -87,6 +87,9 @@ pub(super) async fn run_all(
     Json(request): Json<SqlRequest>,
 ) -> Result<Json<SqlResult>, Problem> {
     listed_statements::authorize(&client, &request.query).map_err(|error| problem(&error))?;
+    if request.rebuild || request.as_of_lsn.is_some() || request.as_of_time_ms.is_some() {
+        listed_statements::authorize_history(&client).map_err(|error| problem(&error))?;
+    }
     api.in_session(&client, |session| execute(session, request)).await.map(Json)
 }
 
