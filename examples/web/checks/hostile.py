@@ -40,6 +40,7 @@ def check(site, node):
         with subscribe(ann, ORDERS) as messages:
             position = read_until(messages, "progress")[-1][1]["position"]
             read_other_rows(eve, position)
+        guess_hidden_values(eve, node)
         forge_tokens(site, node)
         print("A hostile customer cannot read or change the orders of others, or learn their names.")
 
@@ -53,6 +54,7 @@ def send_other_statements(token, node):
     with client(node, token) as eve:
         assert eve.post("/sql", json={"query": "SELECT * FROM products"}).status_code == 200
         assert eve.post("/sql", json={"query": "SELECT * FROM products; SELECT 1"}).status_code == 403
+        assert eve.post("/sql", json={"query": "SELECT * FROM products", "rebuild": True}).status_code == 403
         with subscribe(eve, ORDERS) as messages:
             assert next(messages)[1]["status"] == 403
     with pytest.raises(psycopg.OperationalError, match="daybook_statements"):
@@ -78,6 +80,21 @@ def read_other_rows(eve, position_of_ann):
 
     with subscribe(eve, ORDERS | {"from": position_of_ann}) as messages:
         assert [event for event, _ in read_until(messages, "progress")] == ["reset", "progress"]
+
+
+def guess_hidden_values(eve, node):
+    """The query runs out of memory if its expression gets the hidden row, which would confirm Eve's guess."""
+    node.sql("CREATE TABLE coupons (id int PRIMARY KEY, code text); CREATE TABLE reserved (id int PRIMARY KEY)")
+    node.sql("INSERT INTO coupons VALUES (1, 'public'), (2, 'secret'); INSERT INTO reserved VALUES (2)")
+    node.sql("ALTER TABLE coupons ENABLE ROW LEVEL SECURITY")
+    node.sql("CREATE POLICY unreserved ON coupons USING (NOT EXISTS (SELECT 1 FROM reserved r WHERE r.id = coupons.id))")
+    node.sql("GRANT SELECT ON coupons, reserved TO customers")
+
+    guess = "SELECT generate_series(1, CASE WHEN code = 'secret' THEN 2000000000 ELSE 1 END) FROM coupons"
+    with subscribe(eve, {"id": "stored rows", "query": guess}) as messages:
+        assert [event for event, _ in read_until(messages, "progress")] == ["", "progress"]
+    with subscribe(eve, {"id": "temporary view", "query": f"{guess} WHERE to_timestamp(id) < now()"}) as messages:
+        assert "could reveal hidden rows" in next(messages)[1]["detail"]
 
 
 def forge_tokens(site, node):

@@ -59,6 +59,9 @@ pub(crate) struct Node {
     pub finality: Finality,
     /// Set if the key of its state has a watermark.
     pub closing: Option<Closing>,
+    /// Set at the barrier above a row policy. A join can add and remove a hidden row in one step, and the expressions of
+    /// the user must not get that row. The codec finds such pairs.
+    pub barrier: Option<RowCodec>,
     pub lineage: Lineage,
     pub name: &'static str,
     pub detail: String,
@@ -333,7 +336,18 @@ impl Compiler<'_> {
         let operator = NodeOperator::Other(Box::new(operator));
         // `Self::plan` replaces this for the last operator of each node of the plan.
         let finality = Finality::changing(name);
-        self.nodes.push(Node { operator, inputs, schema, key, finality, closing: None, lineage, name, detail });
+        self.nodes.push(Node {
+            operator,
+            inputs,
+            schema,
+            key,
+            finality,
+            closing: None,
+            barrier: None,
+            lineage,
+            name,
+            detail,
+        });
         self.nodes.len() - 1
     }
 

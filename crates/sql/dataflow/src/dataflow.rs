@@ -359,7 +359,10 @@ impl RunningNode {
                 change
             }
         };
-        let change = self.without_final_retractions(change)?;
+        let mut change = self.without_final_retractions(change)?;
+        if let Some(codec) = &self.node.barrier {
+            change = change.consolidate(codec)?;
+        }
         self.rows_out += change.len() as u64;
         Ok(Some(change))
     }

@@ -209,10 +209,13 @@ pub(crate) async fn reach(
     }
     for (name, view) in &uses.views {
         let reached = view.wait(lsn, wait_limit.deadline.saturating_duration_since(Instant::now()));
-        match view_progress::report_until(view, wait_limit.notices, reached).await {
+        // The progress counts the rows that a policy hides.
+        let shows_progress = !uses.restricted.contains(name);
+        let notices = if shows_progress { wait_limit.notices.clone() } else { Notices::default() };
+        match view_progress::report_until(view, &notices, reached).await {
             Ok(()) => {}
             Err(SnapshotError::NotYet { lsn: at, .. }) => {
-                if let Some(progress) = view_progress::describe(view) {
+                if shows_progress && let Some(progress) = view_progress::describe(view) {
                     return Err(late(progress)
                         .with_detail(format!("the statement waited for {}", seconds(wait_limit.wait)))
                         .with_hint("try again later, or SET daybook.wait_ms to wait longer"));

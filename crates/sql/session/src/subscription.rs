@@ -5,6 +5,7 @@
 //! them while `guard.rs` allows it. A running subscription keeps neither its session nor its plan. If it cannot continue, a
 //! resumable one is planned again from its text.
 
+mod barriers;
 mod computation;
 mod feed;
 mod guard;

@@ -29,7 +29,7 @@ pub(crate) type Restrict<'a> = &'a dyn Fn(Arc<dyn Names>) -> Arc<dyn Names>;
 
 /// A planned query.
 pub(crate) struct Compiled {
-    plan: LogicalPlan,
+    pub plan: LogicalPlan,
     context: QueryContext,
     /// The input relations, indexed by source id.
     pub inputs: Vec<Arc<Relation>>,

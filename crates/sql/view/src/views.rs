@@ -7,12 +7,13 @@ mod follow;
 mod replace;
 mod replay_table;
 mod respelled_keys;
+mod temporary;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -20,7 +21,7 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_account::{Account, Interruption, Owner};
 use daybook_command::DefinitionId;
 use daybook_dataflow::OperatorStatus;
-use daybook_query::{CreateView, SqlError, StoredQuery};
+use daybook_query::{CreateView, SqlError};
 use daybook_shards::{Definitions, ShardClient, ViewReport};
 use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
@@ -38,8 +39,8 @@ use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::dump::{DumpPages, dump, state_name};
 use crate::error::ViewsError;
-use crate::handle::{TemporaryView, ViewHandle};
-use crate::links::{Links, Role};
+use crate::handle::ViewHandle;
+use crate::links::Role;
 use crate::log_chunks::LogChunks;
 use crate::memory_budget::MemoryBudget;
 use crate::options::ViewOptions;
@@ -318,58 +319,6 @@ impl Views {
         let running = self.inner.running.lock();
         let named = running.views.values().filter(|running| !matches!(running.shared.links().role, Role::Unnamed));
         named.map(|running| ViewHandle { shared: Arc::clone(&running.shared) }).collect()
-    }
-
-    /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
-    pub fn temporary(&self, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
-        self.temporary_in("UTC", &StoredQuery::new(select), skips_errors, &|names| names)
-    }
-
-    /// Like [`Self::temporary`], in another time zone than UTC. `restrict` adds row policies to the resolver.
-    pub fn temporary_in(
-        &self,
-        time_zone: &str,
-        select: &StoredQuery,
-        skips_errors: bool,
-        restrict: crate::compiled::Restrict<'_>,
-    ) -> Result<TemporaryView, SqlError> {
-        let (started, definitions) = (self.inner.shard.applied(), self.definitions());
-        let (compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
-        let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
-        let name = format!("{TEMPORARY} {number}");
-        let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());
-        let definition = ViewDefinition {
-            name,
-            select: select.text().to_owned(),
-            retain: self.inner.options.retain,
-            skips_errors,
-            ..Default::default()
-        };
-        let shape = compiled.shape()?;
-        let shared = self.inner.shared(&definition, shape.schema, shape.key);
-
-        let mut set = self.inner.running.lock();
-        let link =
-            |name: &String| set.link(&shared, name, &definitions).ok_or_else(|| SqlError::unknown_relation(name));
-        let upstreams = compiled.views.iter().map(|input| link(&input.name)).collect::<Result<_, _>>()?;
-        shared.set_links(Links { upstreams, ..Links::default() });
-        set.link_temporary(&shared);
-
-        let owner = Owner::TemporaryView { subscription: Account::current() };
-        let start = StateStart {
-            version: Lsn(0),
-            created: self.inner.shard.applied(),
-            is_new: true,
-            moved_to: BTreeSet::new(),
-            is_successor: false,
-        };
-        let running = self.inner.run(start, definition, compiled, Arc::clone(&shared), dir, owner);
-        set.ending.retain(|job| !job.is_finished());
-        set.ending.extend(running.job);
-        set.temporary.retain(|(_, shared)| shared.strong_count() > 0);
-        set.temporary.push((started, Arc::downgrade(&shared)));
-        drop(set);
-        Ok(TemporaryView { handle: ViewHandle { shared } })
     }
 
     /// What the other members need to know about each view, by the name of its directory.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use datafusion::arrow::compute::SortOptions;
 use datafusion::arrow::datatypes::FieldRef;
 use datafusion::arrow::row::SortField;
+use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, DFSchemaRef, ScalarValue};
 use datafusion::logical_expr::expr::WindowFunctionParams;
 use datafusion::logical_expr::utils::split_conjunction;
@@ -129,7 +130,11 @@ impl Compiler<'_> {
             return Err(CompileError::unsupported("LIMIT or OFFSET", "its value isn't a constant"));
         };
         if skip == 0 && fetch.is_none() {
-            return self.plan(&limit.input);
+            let node = self.plan(&limit.input)?;
+            if limit.input.exists(|below| Ok(matches!(below, LogicalPlan::Join(_))))? {
+                self.nodes[node].barrier = Some(codec(&self.nodes[node].schema)?);
+            }
+            return Ok(node);
         }
         let span = RowRange { skip, fetch: fetch.unwrap_or(usize::MAX) };
         self.limited(&limit.input, span)

@@ -85,6 +85,7 @@ impl Compiler<'_> {
             key,
             finality,
             closing: None,
+            barrier: None,
             lineage,
             name: if source.keyed { "LastRows" } else { "Source" },
             detail: scan.table_name.to_string(),

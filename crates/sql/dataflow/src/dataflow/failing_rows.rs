@@ -112,5 +112,9 @@ fn origins(
 
     let NodeOperator::Other(operator) = &mut nodes[at].node.operator else { return Ok(Vec::new()) };
     let (output, _) = step(&mut **operator, &Vec::from_iter(&numbered), context)?;
+    // A barrier has merged rows, so their places have changed.
+    if output.len() != change.len() {
+        return Ok(Vec::new());
+    }
     Ok(output.weights.iter().map(|number| *known.get(*number as usize)?).collect())
 }

@@ -22,6 +22,7 @@ use daybook_shards::PastPosition;
 use daybook_types::{Lsn, Timelines};
 use daybook_view::{TemporaryView, ViewHandle};
 
+use super::barriers::check_incomplete_inputs;
 use super::computation::Computation;
 use super::feed::Start;
 use super::guard::Guard;
@@ -216,15 +217,16 @@ fn over_stored_rows(
 
 fn over_temporary_view(select: &StoredQuery, names: &SessionNames) -> Result<ResultSource, SqlError> {
     // The resolver of a view checks no rights.
-    if !names.privileges.identity.is_administrator() {
-        names.clone().uses_of(select)?;
-    }
+    let is_administrator = names.privileges.identity.is_administrator();
+    let uses = if is_administrator { Uses::default() } else { names.clone().uses_of(select)? };
+    let sees_inputs = names.privileges.first_denied(&uses.view_inputs).is_none();
+    let check = |plan: &LogicalPlan| if sees_inputs { Ok(()) } else { check_incomplete_inputs(plan) };
 
     let restrict =
         |view: Arc<dyn Names>| -> Arc<dyn Names> { Arc::new(MaintainedNames { view, session: names.clone() }) };
     let settings = &names.settings;
     let temporary =
-        names.shared.views.temporary_in(settings.time_zone(), select, settings.skips_errors(), &restrict)?;
+        names.shared.views.temporary_in(settings.time_zone(), select, settings.skips_errors(), &restrict, &check)?;
     let input = InputPlan { scan: 0, view: ViewHandle::clone(&temporary), keys: None };
     Ok(ResultSource { inputs: vec![input], computation: Computation::Rows(Vec::new()), temporary: Some(temporary) })
 }

@@ -1,0 +1,73 @@
+//! Starts the temporary view of a subscription.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::logical_expr::LogicalPlan;
+use daybook_account::{Account, Owner};
+use daybook_query::{SqlError, StoredQuery};
+use daybook_types::Lsn;
+
+use super::{StateStart, TEMPORARY, Views};
+use crate::definition::ViewDefinition;
+use crate::handle::{TemporaryView, ViewHandle};
+use crate::links::Links;
+
+impl Views {
+    /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
+    pub fn temporary(&self, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
+        self.temporary_in("UTC", &StoredQuery::new(select), skips_errors, &|names| names, &|_| Ok(()))
+    }
+
+    /// Like [`Self::temporary`], in another time zone than UTC. `restrict` adds row policies to the resolver, and
+    /// `check` can refuse the plan before it runs.
+    pub fn temporary_in(
+        &self,
+        time_zone: &str,
+        select: &StoredQuery,
+        skips_errors: bool,
+        restrict: crate::compiled::Restrict<'_>,
+        check: &dyn Fn(&LogicalPlan) -> Result<(), SqlError>,
+    ) -> Result<TemporaryView, SqlError> {
+        let (started, definitions) = (self.inner.shard.applied(), self.definitions());
+        let (compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
+        check(&compiled.plan)?;
+
+        let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
+        let name = format!("{TEMPORARY} {number}");
+        let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());
+        let definition = ViewDefinition {
+            name,
+            select: select.text().to_owned(),
+            retain: self.inner.options.retain,
+            skips_errors,
+            ..Default::default()
+        };
+        let shape = compiled.shape()?;
+        let shared = self.inner.shared(&definition, shape.schema, shape.key);
+
+        let mut set = self.inner.running.lock();
+        let link =
+            |name: &String| set.link(&shared, name, &definitions).ok_or_else(|| SqlError::unknown_relation(name));
+        let upstreams = compiled.views.iter().map(|input| link(&input.name)).collect::<Result<_, _>>()?;
+        shared.set_links(Links { upstreams, ..Links::default() });
+        set.link_temporary(&shared);
+
+        let owner = Owner::TemporaryView { subscription: Account::current() };
+        let start = StateStart {
+            version: Lsn(0),
+            created: self.inner.shard.applied(),
+            is_new: true,
+            moved_to: BTreeSet::new(),
+            is_successor: false,
+        };
+        let running = self.inner.run(start, definition, compiled, Arc::clone(&shared), dir, owner);
+        set.ending.retain(|job| !job.is_finished());
+        set.ending.extend(running.job);
+        set.temporary.retain(|(_, shared)| shared.strong_count() > 0);
+        set.temporary.push((started, Arc::downgrade(&shared)));
+        drop(set);
+        Ok(TemporaryView { handle: ViewHandle { shared } })
+    }
+}
