@@ -23,9 +23,9 @@ use crate::relations::{NOT_YET, PASSED, snapshot_error};
 use crate::running_statement::check_interruption;
 use crate::{Notices, omitted_records, output, view_progress};
 
-/// The interval of periodic progress, and of the check of the sources of captured tables.
+/// The interval of periodic progress, and of the checks of sources and rejected records.
 const TICK: Duration = Duration::from_secs(1);
-/// The same for the sources of a subscription to some keys, of which there can be many thousands.
+/// The interval of those checks for the subscriptions of which there can be many thousands.
 const RARE_TICK: Duration = Duration::from_secs(15);
 /// How often a subscription looks for an LSN at which all its inputs can be read, and the pause in between.
 const START_ATTEMPTS_MAX: usize = 100;
@@ -153,15 +153,18 @@ impl Feed {
 
     fn tick(&mut self) {
         let is_selective = self.result.source.inputs.iter().all(|input| input.keys.is_some());
-        let interval = if is_selective && !self.reporting.has_periodic_progress { RARE_TICK } else { TICK };
-        let needs_ticks = self.reporting.has_periodic_progress || !self.captured.is_empty();
-        self.next_tick = needs_ticks.then(|| Instant::now() + interval);
+        let is_frequent = self.reporting.has_periodic_progress
+            || self.result.source.temporary.is_some()
+            || (!is_selective && !self.captured.is_empty());
+        self.next_tick = Some(Instant::now() + if is_frequent { TICK } else { RARE_TICK });
 
         // The notices are those for the LSN of the result, so that must advance too.
-        if self.source_notices.is_some() {
+        let needs_progress = self.reporting.has_periodic_progress || !self.captured.is_empty();
+        if needs_progress && self.source_notices.is_some() {
             self.request_progress();
         }
         self.report_sources();
+        self.report_rejected();
     }
 
     /// Sends each notice about the captured tables when it begins to apply.
@@ -178,7 +181,11 @@ impl Feed {
         if self.source_notices.is_none() {
             self.tick();
         }
+        self.report_rejected();
+    }
 
+    /// Sends a notice if the inputs have rejected further records. Those change no row, so each tick also checks this.
+    fn report_rejected(&mut self) {
         let summaries = self.result.inputs.views().filter_map(|view| Some((view.rejected_summary()?, view)));
         let summaries = Vec::from_iter(summaries);
         let rejected = summaries.iter().map(|(summary, _)| summary.total).sum();
