@@ -73,7 +73,7 @@ export function explanation(reader: Reader): string | undefined {
     const problem =
       reader.status === "lost"
         ? "Its input could not hold all changes for it, so it loads that input again."
-        : `Its input holds ${held(reader)} of changes for it. Beyond that, it loads the input again.`;
+        : `Its input holds ${held(reader)} of changes for it. Beyond that, it loads the input again. If it appends the result of a query, that query waits instead.`;
     return `${problem} Make it faster, or raise ${reader.loss_cause}.`;
   }
 
