@@ -177,6 +177,8 @@ class BinlogDatabase(Database):
     partitioning = "PARTITION BY LIST (month) (PARTITION payments_1 VALUES IN (1))"
     # No server, a lost connection, a deadlock, a changed table, and a killed statement.
     TRANSIENT_ERRORS = (2003, 2006, 2013, 1213, 1412, 1053)
+    LOCK_TIMEOUT_ERROR = 1205
+    ALTER_ATTEMPTS_MAX = 5
 
     def url(self):
         return f"mysql://capture:{PASSWORD}@{self.hosts}"
@@ -189,8 +191,25 @@ class BinlogDatabase(Database):
 
     def execute(self, connection, statement):
         with connection.cursor(pymysql.cursors.DictCursor) as cursor:
-            cursor.execute(statement)
+            if statement.startswith("ALTER TABLE"):
+                self.alter_table(cursor, statement)
+            else:
+                cursor.execute(statement)
             return list(cursor.fetchall())
+
+    def alter_table(self, cursor, statement):
+        """Repeats a migration that has deadlocked with the application.
+
+        MariaDB locks the altered table, and then waits for the tables whose foreign keys refer to it. The application can take
+        these locks in the other order, and only a timeout ends that. The source takes no locks to which this timeout applies.
+        """
+        cursor.execute("SET innodb_lock_wait_timeout = 2")
+        for attempts_left in reversed(range(self.ALTER_ATTEMPTS_MAX)):
+            try:
+                return cursor.execute(statement)
+            except pymysql.OperationalError as error:
+                if error.args[0] != self.LOCK_TIMEOUT_ERROR or not attempts_left:
+                    raise
 
     def is_transient(self, error):
         return error.args[0] in self.TRANSIENT_ERRORS
