@@ -12,12 +12,13 @@ from harness.paths import PROGRAM, ROOT
 from harness.ports import free_port
 from harness.postgres import Postgres
 from harness.process import WAIT_SECONDS_MAX, end, end_all, process_tree, run, send_signal, start, wait_until
+from harness.regions import TwoRegions
 from harness.seaweedfs import SeaweedFs
 from harness.server import Server
 from harness.temporary import Existing, TemporaryDaybook, TemporaryKafka
 
 __all__ = [
     "MOVES_SECONDS_MAX", "PROGRAM", "ROOT", "WAIT_SECONDS_MAX",
-    "Cluster", "Daybook", "Existing", "Kafka", "Member", "Postgres", "SeaweedFs", "Server", "TemporaryDaybook", "TemporaryKafka",
+    "Cluster", "Daybook", "Existing", "Kafka", "Member", "Postgres", "SeaweedFs", "Server", "TemporaryDaybook", "TemporaryKafka", "TwoRegions",
     "end", "end_all", "free_port", "install", "process_tree", "run", "send_signal", "start", "wait_until",
 ]

@@ -27,6 +27,7 @@ class Cluster:
     """Members with their data and logs in `directory`. `prepare` is called with each member before its first start."""
 
     member_type = Member
+    has_stale_reads = False
 
     def __init__(self, directory, settings, size=3, program=PROGRAM, prepare=lambda member: None):
         self.directory, self.settings, self.program, self.prepare = directory, settings, program, prepare
@@ -36,13 +37,17 @@ class Cluster:
             self.add()
         self.settle()
 
+    def electable(self):
+        """The members that can vote."""
+        return self.members
+
     def addresses(self, listener):
         return ",".join(member.addresses[listener] for member in self.members)
 
-    def add(self):
-        """Starts a new member, and returns it when it serves clients."""
+    def add(self, settings=()):
+        """Starts a new member with these further settings, and returns it when it serves clients."""
         node = len(self.members + self.leaving + self.removed) + 1
-        member = self.member_type(self.directory, node, self.settings, self.program)
+        member = self.member_type(self.directory, node, self.settings | dict(settings), self.program)
         if self.members:
             member.settings["cluster.join"] = self.members[0].addresses["cluster"]
         self.prepare(member)
@@ -70,7 +75,7 @@ class Cluster:
     def balanced(self):
         """Waits until the data shards and their leaders are spread evenly, and none moves. Returns their rows in the status."""
         def is_even(nodes):
-            counts = [nodes.count(member.node) for member in self.members]
+            counts = [nodes.count(member.node) for member in self.electable()]
             return max(counts) - min(counts) <= 1
 
         def is_settled(row):
@@ -89,9 +94,9 @@ class Cluster:
 
     def status(self):
         """The leader's document of `GET /cluster`, or None."""
-        status = self.members[0].status()
-        for member in self.members[1:]:
-            if status and status["leader"] == member.node:
+        status = self.electable()[0].status()
+        for member in self.members:
+            if status and status["leader"] == member.node != status["node"]:
                 status = member.status()
         return status if status and status["leader"] == status["node"] else None
 
@@ -111,8 +116,8 @@ class Cluster:
             self.end_removed(status)
 
             roles = {row["node"]: row["role"] for row in status["members"] if not row["problem"]}
-            voters = [member for member in self.members if roles.get(member.node) != "learner"]
-            voters_min = max(count for count in (1, 3, 5) if count <= len(self.members))
+            voters = [member for member in self.members if roles.get(member.node) in ("leader", "follower")]
+            voters_min = max(count for count in (1, 3, 5) if count <= len(self.electable()))
             if len(voters) >= voters_min and all(member.node in roles for member in self.members):
                 return sorted(self.members, key=lambda member: (member.node != status["leader"], member not in voters))
 

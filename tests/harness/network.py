@@ -1,15 +1,20 @@
-"""A proxy in front of each member port, which can cut the network between members. Clients are not affected.
+"""A proxy in front of each member port, which can cut or delay the network between members. Clients are not affected.
 
 A member sends its messages on connections that it has opened itself, so a cut can have one direction. As in TCP, the bytes of a
 connection that survives a cut arrive afterwards.
 """
 
 import contextlib
+import queue
 import socket
 import threading
+import time
 
 # The caller names its advertised address in its handshake, within this many bytes.
 HANDSHAKE_BYTES_MAX = 4096
+CHUNK_BYTES_MAX = 65536
+# A sender waits when this many chunks of one connection are delayed.
+DELAYED_CHUNKS_MAX = 1024
 
 
 class Network:
@@ -32,6 +37,10 @@ class Network:
                 self.cuts = set()
                 self.changed.notify_all()
 
+    def delay(self, sender, receiver, size):
+        """The seconds that `size` bytes take from one member to another. A member that has not named itself yet is None."""
+        return 0
+
     def serve(self, caller, member):
         handshake, origin = b"", None
 
@@ -45,8 +54,42 @@ class Network:
                 self.changed.wait_for(lambda: self.resets or (origin, member) not in self.cuts)
                 return (origin, member) not in self.cuts
 
+        def delay(source, size):
+            return self.delay(origin, member, size) if source is caller else self.delay(member, origin, size)
+
         with contextlib.suppress(OSError), caller, socket.create_connection(member.addresses["cluster"].split(":")) as callee:
-            relay(caller, callee, passes)
+            relay(caller, callee, passes, delay)
+
+
+class DelayLine:
+    """Sends bytes later and in order. The delays of consecutive chunks overlap, as on a long cable."""
+
+    def __init__(self, target):
+        self.target = target
+        self.chunks = queue.Queue(DELAYED_CHUNKS_MAX)
+        self.thread = None
+
+    def send(self, data, seconds):
+        if seconds and not self.thread:
+            self.thread = threading.Thread(target=self.deliver, daemon=True)
+            self.thread.start()
+
+        if self.thread:
+            self.chunks.put((time.monotonic() + seconds, data))
+        else:
+            self.target.sendall(data)
+
+    def deliver(self):
+        for due, data in iter(self.chunks.get, None):
+            time.sleep(max(due - time.monotonic(), 0))
+            with contextlib.suppress(OSError):
+                self.target.sendall(data)
+
+    def close(self):
+        """Returns when all bytes have been sent."""
+        if self.thread:
+            self.chunks.put(None)
+            self.thread.join()
 
 
 def listen(serve, argument):
@@ -61,14 +104,17 @@ def listen(serve, argument):
     return "{}:{}".format(*listener.getsockname())
 
 
-def relay(caller, callee, passes=lambda data: True):
-    """Copies in both directions until one side closes, or `passes` returns false. It can also delay the data and the close."""
+def relay(caller, callee, passes=lambda data: True, delay=lambda source, size: 0):
+    """Copies in both directions until one side closes, or `passes` returns false. It can also hold back the data and the close.
+
+    `delay` returns the seconds after which the bytes from one of the two sockets arrive at the other.
+    """
 
     def copy(source, target):
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError), contextlib.closing(DelayLine(target)) as line:
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while (data := source.recv(65536)) and passes(data):
-                target.sendall(data)
+            while (data := source.recv(CHUNK_BYTES_MAX)) and passes(data):
+                line.send(data, delay(source, len(data)))
         passes(b"")
         with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)
