@@ -7,7 +7,7 @@ mod child;
 mod child_requests;
 mod constraints;
 mod http;
-mod memory_limit;
+pub(crate) mod memory_limit;
 mod messages;
 mod node_services;
 mod readers;
@@ -24,7 +24,7 @@ use anyhow::Context;
 use async_trait::async_trait;
 use daybook_auth::Access;
 use daybook_ipc::{Call, Link, SharedCounters};
-use daybook_member::{LocalMember, Port, SinkVerifier};
+use daybook_member::{LocalMember, Port, QueryServer, SinkVerifier};
 use daybook_remote_shard::ShardServer;
 use daybook_sampler::{Sampler, SqlReaders};
 use daybook_session::SqlError;
@@ -33,7 +33,7 @@ use daybook_shards::ViewReport;
 use daybook_sink::Verification;
 use daybook_source::SourceControl;
 use daybook_types::Lsn;
-use daybook_view::{DumpPages, ErasurePlan, ErasureRequest, RetentionHolds, ViewStates};
+use daybook_view::{DumpPages, ErasurePlan, ErasureRequest, PlacedCopy, RetentionHolds, ViewStates};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -87,7 +87,8 @@ impl SqlProcess {
             sources,
             sampler,
             other_members: member.view_fetcher(),
-            leader: member.share_sinks(Arc::new(process.clone())),
+            query_servers: Arc::new(member.share_queries(Arc::new(process.clone()))),
+            remote_sinks: member.share_sinks(Arc::new(process.clone())),
             view_reports: Arc::clone(&process.view_reports),
             holds: Arc::clone(&process.holds),
         };
@@ -129,6 +130,12 @@ impl SqlProcess {
         self.call(ToChild::declare_sink(statement, since)).await.map_err(SqlError::internal)?
     }
 
+    /// Lets all tables and views that are not stalled store their input up to `lsn`. Returns false if that takes longer
+    /// than a few seconds.
+    pub async fn store_views(&self, lsn: Lsn) -> bool {
+        self.call(ToChild::store_views(lsn)).await.unwrap_or(false)
+    }
+
     /// Waits until the child has notified its clients, stored its views and ended. Call after signalling shutdown.
     pub async fn close(mut self) {
         while self.link.changed().await.is_ok() {}
@@ -152,6 +159,10 @@ impl SqlProcess {
 impl ViewStates for SqlProcess {
     fn reports(&self) -> Vec<(String, ViewReport)> {
         self.view_reports.lock().clone()
+    }
+
+    async fn labeled_copies(&self) -> Result<Vec<PlacedCopy>, String> {
+        self.call(ToChild::labeled_copies()).await
     }
 
     fn holds(&self) -> &RetentionHolds {
@@ -179,6 +190,15 @@ impl ViewStates for SqlProcess {
 impl SinkVerifier for SqlProcess {
     async fn verify(&self, name: String, repair: bool) -> Result<Verification, SqlError> {
         self.call(ToChild::verify_sink(name, repair)).await.map_err(SqlError::internal)?
+    }
+}
+
+#[async_trait]
+impl QueryServer for SqlProcess {
+    /// Does not wait for a new child, because another member can answer meanwhile.
+    async fn connect(&self) -> io::Result<tokio::net::UnixStream> {
+        let link = self.link.borrow().clone().ok_or(io::ErrorKind::NotConnected)?;
+        Ok(link.open_async(ToChild::queries()).await?.into_socket())
     }
 }
 

@@ -111,6 +111,12 @@ impl<Sent, Received> AsyncStream<Sent, Received> {
         let _ = self.0.read_u8().await;
     }
 
+    /// Returns the socket, for a request that continues with bytes instead of messages. The side that answers must send
+    /// first, because bytes that arrive together with the request are lost.
+    pub fn into_socket(self) -> tokio::net::UnixStream {
+        self.0
+    }
+
     pub(crate) async fn send_any(&mut self, message: &impl Serialize) -> io::Result<()> {
         let mut out = Vec::new();
         encode(message, &mut out)?;

@@ -1,10 +1,11 @@
 //! What one member asks of another, and which handler answers. `proto/peer.proto` of `daybook-peer` defines the bytes.
 //!
-//! The caller has passed the handshake as a member, unless it asks to join. If a handler fails, the connection is closed
-//! without an answer.
+//! The caller has passed the handshake as a member, unless it asks to join or about a promotion. If a handler fails, the
+//! connection is closed without an answer.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use daybook_peer::wire::request::Kind;
 use daybook_peer::wire::{
     BatchRange, Change, ChangeAnswer, Description, Empty, HttpMessage, RemainingReplica, Report, Reports, ShardRead,
@@ -26,8 +27,10 @@ daybook_ipc::requests! {
     Change fn change(change: Change) -> ChangeAnswer = asked.cluster.answer_change(change.kind, asked.has_secret).await;
     VerifySink fn verify_sink(sink: VerifySink) -> SinkVerified = asked.local.verify_sink(sink).await?;
     Source fn source(request: String) -> SourceAnswer = asked.local.answer_source(request).await?;
+    Promotion fn promotion(question: Bytes) -> SnapshotPart = asked.local.answer_promotion(question).await;
     Http fn http(message: HttpMessage) -> HttpMessage = asked.http(message).await?;
     Reads fn reads(_none: Empty) -> SnapshotPart as stream receiving ShardRead = asked.local.answer_reads(stream).await;
+    Queries fn queries(_none: Empty) -> () as stream receiving () = asked.queries(stream).await;
     View fn view(name: String) -> SnapshotPart as stream receiving () = asked.local.send_view(stream, &name).await;
 
     // These are about the shard that the request names.
@@ -55,6 +58,14 @@ impl Asked<'_> {
             return Err(PeerError::WrongSecret);
         }
         self.local.answer_http(message).await
+    }
+
+    /// Each query names a signed-in client, as in [`Self::http`].
+    async fn queries(&self, stream: MemberStream<(), ()>) -> Result<(), PeerError> {
+        if !self.has_secret {
+            return Err(PeerError::WrongSecret);
+        }
+        self.local.answer_queries(stream).await
     }
 
     fn describe(&self) -> Result<Description, PeerError> {

@@ -28,6 +28,13 @@ impl<Sent, Received> MemberStream<Sent, Received> {
     }
 }
 
+impl MemberStream<(), ()> {
+    /// Copies bytes in both directions between this connection and `socket`, until one of them is closed.
+    pub async fn relay(self, socket: tokio::net::UnixStream) -> Result<(), PeerError> {
+        self.0.relay(socket).await
+    }
+}
+
 impl PeerStream {
     /// For [`daybook_ipc::requests!`]. Sends the only answer to a request.
     pub async fn reply(mut self, answer: &impl Message) -> Result<Self, PeerError> {

@@ -11,7 +11,8 @@ use daybook_net::tls_failure;
 use futures::Stream;
 use hyper_util::rt::TokioIo;
 use prost::Message;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
@@ -112,6 +113,31 @@ impl PeerStream {
             if frame.remaining == 0 {
                 return Ok(message.freeze());
             }
+        }
+    }
+
+    /// See [`crate::MemberStream::relay`].
+    pub(crate) async fn relay(mut self, mut socket: UnixStream) -> Result<(), PeerError> {
+        let (mut reader, mut writer) = socket.split();
+        let failed = |error: io::Error| PeerError::connection(&error);
+
+        let outgoing = self.outgoing.clone();
+        let send = async {
+            let mut buffer = vec![0; FRAME_BYTES];
+            while let length @ 1.. = reader.read(&mut buffer).await.map_err(failed)? {
+                let frame = Frame { parts: vec![Bytes::copy_from_slice(&buffer[..length])], ..Frame::default() };
+                outgoing.send(frame).await.map_err(|_| PeerError::closed())?;
+            }
+            Ok::<(), PeerError>(())
+        };
+        let receive = async {
+            loop {
+                writer.write_all(&self.receive_bytes().await?).await.map_err(failed)?;
+            }
+        };
+        tokio::select! {
+            ended = send => ended,
+            ended = receive => ended,
         }
     }
 

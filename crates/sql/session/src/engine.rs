@@ -96,6 +96,7 @@ pub struct Sql {
 /// State shared by all sessions.
 pub(crate) struct Shared {
     pub shard: ShardClient,
+    pub follows_bucket: bool,
     pub access: Access,
     pub views: Views,
     pub owner_rights: Arc<OwnerRights>,
@@ -108,6 +109,7 @@ pub(crate) struct Shared {
     memory: Arc<QueryMemory>,
     pub source_statuses: crate::captured_inputs::RecentStatuses,
     pub backends: Backends,
+    pub members: crate::forward::Members,
     /// See [`Self::isolations`].
     pub isolations: OnceLock<watch::Receiver<()>>,
     pub subscription_restarts: Semaphore,
@@ -131,6 +133,7 @@ impl Sql {
             .expect("a runtime without caches can be made");
         let memory = QueryMemory::new(options.memory_bytes_max, options.user_share_percent);
         let shared = Arc::new_cyclic(|shared| Shared {
+            follows_bucket: shard.follows_bucket(),
             shard,
             access,
             views,
@@ -144,6 +147,7 @@ impl Sql {
 
             source_statuses: Default::default(),
             backends: Backends::default(),
+            members: Default::default(),
             isolations: OnceLock::new(),
             subscription_restarts: Semaphore::new(crate::subscription::CONCURRENT_RESTARTS_MAX),
 
@@ -163,6 +167,11 @@ impl Sql {
     /// Without this, the tables of distances are empty.
     pub fn set_distances(&self, distances: Arc<dyn Distances>) {
         self.shared.distances.get_or_init(|| distances);
+    }
+
+    /// Without this, a query fails if it needs a relation that only other members have.
+    pub fn set_members(&self, connector: Arc<dyn crate::ConnectMember>) {
+        self.shared.members.connector.get_or_init(|| connector);
     }
 
     pub fn access(&self) -> &Access {

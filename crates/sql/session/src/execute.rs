@@ -14,6 +14,7 @@ mod own_changes;
 mod owner;
 mod owner_statements;
 pub(crate) mod pending;
+mod placement;
 mod policy;
 mod query;
 mod rename;
@@ -36,7 +37,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_text::sqlstate;
 
 pub(crate) use self::grant::{AccessChange, default_grants};
-pub(crate) use self::query::types_of;
+pub(crate) use self::query::{Rows, types_of};
 use self::write::Work;
 use crate::session::Session;
 use crate::statement::{CursorStatement, Kind, SettingStatement, TableForm};
@@ -113,7 +114,7 @@ impl Session {
             Kind::Explain { analyze, verbose, statement } => {
                 Box::pin(self.explain(*analyze, *verbose, statement, parameters)).await
             }
-            Kind::ExplainView(name) => self.explain_view(&name.stored()),
+            Kind::ExplainView(name) => Box::pin(self.explain_view(&statement.text, &name.stored())).await,
             Kind::Copy(copy) => Box::pin(self.copy(&statement.kind, copy, parameters)).await,
             Kind::Write(write) => Box::pin(self.write(Work::Rows(write, parameters))).await,
             Kind::Merge(clauses) => Box::pin(self.write(Work::Merge(clauses, parameters))).await,
@@ -132,6 +133,9 @@ impl Session {
             Kind::Drop(drop) => Box::pin(self.drop_definitions(drop)).await,
             Kind::Rename(rename) => Box::pin(self.rename_definition(rename)).await,
             Kind::Alter(alter) => Box::pin(self.alter_relation(alter)).await,
+            Kind::PlaceIndex { if_exists, name, label } => {
+                Box::pin(self.place_index(&name.stored(), label.clone(), *if_exists)).await
+            }
             Kind::DropIndex { if_exists, name } => Box::pin(self.drop_index(&name.stored(), *if_exists)).await,
             Kind::CreateFunction(function) => Box::pin(self.create_function(function)).await,
             Kind::CreateSchema { if_not_exists, name, owner } => {

@@ -7,6 +7,7 @@ use daybook_shards::{Cut, NearestCut, PastPosition, ShardClient, Token};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::SnapshotError;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::names::Uses;
@@ -17,7 +18,7 @@ use crate::{Notices, view_progress};
 pub(crate) const SOURCES_TOKEN: &str = "sources";
 
 /// The position that a statement requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RequestedPosition {
     /// This LSN or a later one.
     AtLeast(Lsn),
@@ -26,6 +27,13 @@ pub(crate) enum RequestedPosition {
     Exactly(Lsn),
     /// The state at this time.
     Time(TimestampMs),
+}
+
+impl RequestedPosition {
+    /// Whether the statement has AS OF.
+    pub fn is_as_of(self) -> bool {
+        matches!(self, Self::Exactly(_) | Self::Time(_))
+    }
 }
 
 /// A statement's deadline for waiting, and the queue for notices about the wait.
@@ -134,7 +142,7 @@ fn retained(uses: &Uses, lsn: Lsn) -> Option<Cut> {
     is_retained.then(|| without_offsets(lsn))
 }
 
-fn without_offsets(lsn: Lsn) -> Cut {
+pub(crate) fn without_offsets(lsn: Lsn) -> Cut {
     Cut::new(lsn, TimestampMs::NONE, Default::default())
 }
 

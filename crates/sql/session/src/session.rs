@@ -24,6 +24,7 @@ use crate::execute::pending::Pending;
 use crate::execute::setting::SettingsAtEnd;
 use crate::names::SessionNames;
 use crate::plan::Plans;
+use crate::position::RequestedPosition;
 use crate::privileges::{Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::settings::Settings;
@@ -57,6 +58,8 @@ pub struct Session {
     pub(crate) resolved_with: Weak<SqlCatalog>,
     /// The LSN of the last result.
     pub(crate) last_lsn: Option<Lsn>,
+    /// Set if another member has forwarded the statement, and has chosen this position for it.
+    pub(crate) forwarded_position: Option<RequestedPosition>,
     /// See [`Self::set_pipelined`].
     pub(crate) is_pipelined: bool,
     /// Remains set if a statement is interrupted while it commits rows.
@@ -170,6 +173,7 @@ impl Session {
             transaction: Transaction::idle(),
             resolved_with: Default::default(),
             last_lsn: None,
+            forwarded_position: None,
             is_pipelined: false,
             is_committing: false,
             is_partly_committed: false,
@@ -195,7 +199,7 @@ impl Session {
 
     /// Returns a statement's parameter types, from `given` or inferred, and its result schema.
     pub async fn describe(&mut self, statement: &Statement, given: &[Option<DataType>]) -> Result<Described, SqlError> {
-        self.catch_up(&statement.kind).await?;
+        self.catch_up(statement).await?;
         self.admit()?;
         self.at.files.clear();
 
@@ -223,7 +227,7 @@ impl Session {
         if !statement.is_empty() {
             self.privileges.identity.audit_statement(&running.text);
         }
-        self.catch_up(&statement.kind).await.inspect_err(|_| self.fail())?;
+        self.catch_up(statement).await.inspect_err(|_| self.fail())?;
 
         let answer = running.run(pin!(self.execute_in_request(statement, &parameters))).await;
         let answer = answer.map(|answer| running.continue_in(answer, Some(self.backend())));

@@ -8,6 +8,7 @@ use datafusion::arrow::array::timezone::Tz;
 use daybook_command::Stage;
 use daybook_query::{QuerySettings, SqlError};
 use daybook_text::sqlstate;
+use serde::{Deserialize, Serialize};
 
 /// The setting that shows the mode of the transaction.
 pub(crate) const TRANSACTION_READ_ONLY: &str = "transaction_read_only";
@@ -202,7 +203,16 @@ pub(crate) struct Settings {
 }
 
 /// The settings of a session that differ from the defaults, without the claims of its JWT.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct ChangedSettings(Vec<(Cow<'static, str>, String)>);
+
+impl ChangedSettings {
+    /// Omits the token, for a statement whose position is already chosen.
+    pub fn without_token(mut self) -> Self {
+        self.0.retain(|(name, _)| name != "daybook.token");
+        self
+    }
+}
 
 impl Settings {
     pub fn new(user: &str, application: &str, wait: Duration) -> Self {

@@ -3,7 +3,7 @@
 //! `plan.rs` binds the parameters, the user and the policies, and `keys.rs` finds the rows of each input that the query
 //! needs. `inputs.rs` reads their changes, `computation.rs` turns those into changes of the result, and `feed.rs` returns
 //! them while `guard.rs` allows it. A running subscription keeps neither its session nor its plan. If it cannot continue, a
-//! resumable one is planned again from its text.
+//! resumable one is planned again from its text. So is any subscription whose input moves, or whose member is lost.
 
 mod barriers;
 mod computation;
@@ -30,6 +30,8 @@ use tokio::sync::watch;
 
 use self::feed::Feed;
 use crate::backend::Listing;
+use crate::forward::{ForwardedFeed, MEMBER_LOST, RemoteStatement};
+use crate::position::RequestedPosition;
 use crate::privileges::Privileges;
 use crate::running_statement::RunningStatement;
 use crate::settings::ChangedSettings;
@@ -82,6 +84,12 @@ pub(crate) struct Reporting {
     pub is_resumable: bool,
 }
 
+/// Where the events of a subscription are computed.
+enum AnyFeed {
+    Local(Box<Feed>),
+    Forwarded(Box<ForwardedFeed>),
+}
+
 /// What is needed to plan a subscription again.
 struct Restart {
     privileges: Privileges,
@@ -89,6 +97,9 @@ struct Restart {
     settings: ChangedSettings,
     text: String,
     parameters: Vec<ScalarValue>,
+    reporting: Reporting,
+    /// That of the last progress, unless the client has received other events since.
+    position: Option<String>,
     /// Since the last complete result.
     attempts: usize,
 }
@@ -108,13 +119,26 @@ impl Session {
     ) -> Result<LiveQuery, SqlError> {
         let running = self.start_statement(statement)?;
         self.privileges.identity.audit_statement(&running.text);
-        self.catch_up(&statement.kind).await?;
+        self.catch_up(statement).await?;
         self.admit()?;
 
         let notices = self.notices();
         let reporting = Reporting { notices, progress_requests, has_periodic_progress: false, is_resumable: true };
+        let (_, live) = self.into_live_query(running, statement, parameters, position, reporting).await?;
+        Ok(live)
+    }
+
+    /// Starts the subscription of `running`. Returns the columns of its query, and its events with its notices.
+    pub(crate) async fn into_live_query(
+        mut self,
+        running: Arc<RunningStatement>,
+        statement: &Statement,
+        parameters: Vec<ScalarValue>,
+        position: Option<&str>,
+        reporting: Reporting,
+    ) -> Result<(SchemaRef, LiveQuery), SqlError> {
         let opened = running.run(pin!(self.open_subscription(&statement.kind, &parameters, position, reporting))).await;
-        let (_, events) = opened.map_err(|error| self.privileges.redact(error, &[]).moved_by(statement.offset))?;
+        let (schema, events) = opened.map_err(|error| self.privileges.redact(error, &[]).moved_by(statement.offset))?;
         running.account.set_timeout(None);
 
         let events = unfold((events, self.notices()), |(mut events, notices)| async move {
@@ -125,7 +149,7 @@ impl Session {
             };
             Some((event, (events, notices)))
         });
-        Ok(LiveQuery { running: Some((events.boxed(), running)), _listing: Arc::clone(&self.listing) })
+        Ok((schema, LiveQuery { running: Some((events.boxed(), running)), _listing: Arc::clone(&self.listing) }))
     }
 
     /// Starts the subscription of the running statement. Returns the columns of its query, and its events without notices.
@@ -143,21 +167,32 @@ impl Session {
             self.wait_for_query(kind, &subscribe.query, &subscribe.types_of(parameters)).await?;
         }
 
-        let plan = self.plan_subscription(kind, subscribe, parameters, reporting.is_resumable)?;
         let wanted = self.wanted(as_of, parameters).await?;
-        let start = plan.start(wanted, position, self.settings.wait(), &reporting.notices).await?;
-        let restart = reporting.is_resumable.then(|| Restart {
+        let (schema, feed) = match self.remote_subscription(kind, parameters, wanted)? {
+            Some(statement) => {
+                let feed = Box::pin(self.forward_subscription(statement, position, reporting.clone())).await?;
+                (Arc::clone(&feed.schema), AnyFeed::Forwarded(feed))
+            }
+            None => {
+                let plan = self.plan_subscription(kind, subscribe, parameters, reporting.is_resumable)?;
+                let start = plan.start(wanted, position, self.settings.wait(), &reporting.notices).await?;
+                (Arc::clone(&plan.schema), AnyFeed::Local(Box::new(Feed::new(plan, start, reporting.clone()))))
+            }
+        };
+
+        // The member of the client starts a forwarded subscription again, because it can choose another member.
+        let restart = self.forwarded_position.is_none().then(|| Restart {
             privileges: self.privileges.committed(),
             database: self.database.clone(),
             settings: self.settings.changed(),
-            // The newline ends a comment in the query.
-            text: format!("SUBSCRIBE ({}\n) WITH (SNAPSHOT {})", subscribe.select, subscribe.options.snapshot),
+            text: text_of(subscribe),
             parameters: parameters.to_vec(),
+            reporting,
+            position: None,
             attempts: 0,
         });
 
-        let schema = Arc::clone(&plan.schema);
-        let events = unfold(Some(Box::new((Feed::new(plan, start, reporting), restart))), |state| async move {
+        let events = unfold(Some(Box::new((feed, restart))), |state| async move {
             let mut state = state?;
             let (feed, restart) = &mut *state;
             // A step of the dataflow polls its plans until they finish, so they must not wait for a new task budget.
@@ -167,28 +202,65 @@ impl Session {
         });
         Ok((schema, events.boxed()))
     }
+
+    /// The subscription as a statement for another member. `None` if it runs here.
+    fn remote_subscription<'a>(
+        &mut self,
+        kind: &Arc<Kind>,
+        parameters: &'a [ScalarValue],
+        wanted: RequestedPosition,
+    ) -> Result<Option<RemoteStatement<'a>>, SqlError> {
+        let subscribe = subscribe_of(kind)?;
+        let planned = self.planned(kind, &subscribe.query, &subscribe.types_of(parameters))?;
+        let inputs = self.remote_inputs(&planned, &subscribe.query)?;
+        Ok(inputs.map(|inputs| RemoteStatement { inputs, text: text_of(subscribe), parameters, wanted }))
+    }
 }
 
-async fn next_event(feed: &mut Feed, restart: &mut Option<Restart>) -> Result<LiveEvent, SqlError> {
+async fn next_event(feed: &mut AnyFeed, restart: &mut Option<Restart>) -> Result<LiveEvent, SqlError> {
     loop {
-        let error = match feed.next().await {
-            Ok(event) => return Ok(event),
-            Err(error) => error,
-        };
-        let Some(restart) = restart else { return Err(error) };
-        if !restart.is_worthwhile(&error, feed.has_reported_progress()) {
-            return Err(error);
+        let next = feed.next().await;
+        let Some(restart) = restart else { return next };
+        match next {
+            Ok(event) => return restart.note(event),
+            Err(error) if restart.is_worthwhile(&error) => *feed = Box::pin(restart.open()).await?,
+            Err(error) => return Err(error),
         }
+    }
+}
 
-        let reporting = feed.reporting.clone();
-        *feed = Box::pin(restart.open(reporting)).await?;
+impl AnyFeed {
+    async fn next(&mut self) -> Result<LiveEvent, SqlError> {
+        match self {
+            Self::Local(feed) => feed.next().await.map_err(|error| if feed.has_lost_input() { moved() } else { error }),
+            Self::Forwarded(feed) => feed.next().await,
+        }
     }
 }
 
 impl Restart {
+    /// Records an event on its way to the client. Fails for a reset that the client would not understand.
+    fn note(&mut self, event: LiveEvent) -> Result<LiveEvent, SqlError> {
+        match &event {
+            LiveEvent::Reset if !self.reporting.is_resumable => return Err(moved()),
+            LiveEvent::Reset | LiveEvent::Changes { .. } => self.position = None,
+            LiveEvent::Progress { position, .. } => {
+                self.position = Some(position.clone());
+                self.attempts = 0;
+            }
+            LiveEvent::Notice(_) => {}
+        }
+        Ok(event)
+    }
+
     /// Whether a new start can overcome `error`. If its cause persists, that start reports it.
-    fn is_worthwhile(&mut self, error: &SqlError, has_reported_progress: bool) -> bool {
-        self.attempts = if has_reported_progress { 1 } else { self.attempts + 1 };
+    fn is_worthwhile(&mut self, error: &SqlError) -> bool {
+        self.attempts += 1;
+        if error.sqlstate == MEMBER_LOST {
+            return self.attempts <= RESTARTS_MAX;
+        }
+
+        self.position = None;
         let is_outdated = matches!(
             error.sqlstate,
             sqlstate::INVALID_PARAMETER_VALUE
@@ -199,14 +271,15 @@ impl Restart {
         );
         // A row that has failed in the past may have been corrected since.
         let is_past_row = error.sqlstate.starts_with("22") && self.attempts == 1;
-        (is_outdated || is_past_row) && self.attempts <= RESTARTS_MAX
+        self.reporting.is_resumable && (is_outdated || is_past_row) && self.attempts <= RESTARTS_MAX
     }
 
-    async fn open(&self, reporting: Reporting) -> Result<Feed, SqlError> {
+    /// Starts the subscription again. It begins with a reset unless it can continue from the position.
+    async fn open(&self) -> Result<AnyFeed, SqlError> {
         let Privileges { identity, shared, .. } = &self.privileges;
         // A waiting subscription is not polled while its client is slow, so it must not queue for a permit.
         let mut backoff = Backoff::new(RESTART_PAUSE_MIN, RESTART_PAUSE_MAX);
-        let _permit = loop {
+        let permit = loop {
             match shared.subscription_restarts.try_acquire() {
                 Ok(permit) => break permit,
                 Err(_) => tokio::time::sleep(backoff.next_pause()).await,
@@ -220,11 +293,40 @@ impl Restart {
         let statement = Statement::split(&self.text, &[])?.pop();
         let kind = statement.ok_or_else(|| SqlError::internal("a subscription has no statement"))?.kind;
 
-        let plan = session.plan_subscription(&kind, subscribe_of(&kind)?, &self.parameters, true);
-        let plan = plan.map_err(|error| SqlError { position: None, ..self.privileges.redact(error, &[]) })?;
-        let start = feed::Start { after: None, least: shared.shard.applied(), is_reset: true };
-        Ok(Feed::new(plan, start, reporting))
+        let reporting = self.reporting.clone();
+        let least = shared.shard.applied();
+        let wanted = RequestedPosition::AtLeast(least);
+        let redact = |error| SqlError { position: None, ..self.privileges.redact(error, &[]) };
+        if let Some(statement) = session.remote_subscription(&kind, &self.parameters, wanted).map_err(redact)? {
+            drop(permit);
+            // A position that is not valid causes a reset.
+            let position = Some(self.position.as_deref().unwrap_or_default());
+            return session.forward_subscription(statement, position, reporting).await.map(AnyFeed::Forwarded);
+        }
+
+        let plan = session.plan_subscription(&kind, subscribe_of(&kind)?, &self.parameters, reporting.is_resumable);
+        let plan = plan.map_err(redact)?;
+        drop(permit);
+        let start = match self.position.as_deref() {
+            None => feed::Start { after: None, least, is_reset: true },
+            position => plan.start(wanted, position, session.settings.wait(), &reporting.notices).await?,
+        };
+        Ok(AnyFeed::Local(Box::new(Feed::new(plan, start, reporting))))
     }
+}
+
+/// The statement without the options that choose its position or its reports.
+fn text_of(subscribe: &Subscribe) -> String {
+    // The newline ends a comment in the query.
+    format!("SUBSCRIBE ({}\n) WITH (SNAPSHOT {})", subscribe.select, subscribe.options.snapshot)
+}
+
+fn moved() -> SqlError {
+    SqlError::new(
+        MEMBER_LOST,
+        "the subscription had to move to another member, and cannot continue from its position there",
+    )
+    .with_hint("subscribe again; a subscription WITH (RESUME) does that by itself")
 }
 
 fn subscribe_of(kind: &Kind) -> Result<&Subscribe, SqlError> {

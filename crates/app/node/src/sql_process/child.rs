@@ -91,7 +91,8 @@ fn prepare_process() -> io::Result<()> {
 
     // Many busy threads here must not outweigh the few that take writes. Linux schedules a session as one group, except
     // in a container, where the nice value applies instead; see "The autogroup feature" in sched(7).
-    let _ = (rustix::process::setsid(), rustix::process::nice(NICE_INCREMENT));
+    let _ = rustix::process::setsid();
+    daybook_world::lower_thread_priority(NICE_INCREMENT);
 
     // If the machine runs out of memory, the kernel must choose this process and not the node. A sandbox can refuse these.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
@@ -145,6 +146,7 @@ async fn serve(
         sinks: control,
         options,
     });
+    sql.set_members(node.clone());
     sql.set_distances(node);
 
     let mut tls_tasks = JoinSet::new();

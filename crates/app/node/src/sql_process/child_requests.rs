@@ -1,6 +1,7 @@
 //! What the node asks of the SQL process, and how that process answers.
 
 use std::io;
+use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use daybook_session::{Sql, SqlError};
 use daybook_shards::ShardClient;
 use daybook_sink::{SinkControl, SinkStatus, Verification};
 use daybook_types::Lsn;
-use daybook_view::{ErasurePlan, ErasureRequest, Views};
+use daybook_view::{ErasurePlan, ErasureRequest, PlacedCopy, ViewState, Views};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -40,11 +41,15 @@ daybook_ipc::requests! {
         let sql = child.sql.clone();
         child.runtime.block_on(child.runtime.spawn(async move { sql.check_batch(&topic, &batch).await }))?
     };
+    LabeledCopies fn labeled_copies() -> Vec<PlacedCopy> = child.labeled_copies()?;
+    StoreViews fn store_views(lsn: Lsn) -> bool = child.store_views(lsn)?;
     PlanErasure fn plan_erasure(request: ErasureRequest) -> Result<ErasurePlan, String> = child.plan_erasure(request)?;
 
     /// The first page is empty. It is sent once the checkpoints are fixed.
     Dump fn dump(only: Option<String>) -> Option<Page> as stream receiving () = child.dump(only.as_deref(), stream);
     Http fn http(request: Box<ForwardedRequest>) -> ResponsePart as stream receiving () = child.http(*request, stream);
+    /// Continues with the bytes of another member's SQL process.
+    Queries fn queries() -> () as stream receiving () = child.queries(stream);
     /// Has no answer, because the process ends.
     Stop fn stop() -> () as _stream receiving () = child.stop();
 }
@@ -68,8 +73,25 @@ impl ChildServices {
     }
 
     fn verify_sink(&self, name: &str, repair: bool) -> Result<Verification, SqlError> {
-        let sinks = self.sinks.as_ref().ok_or_else(|| SqlError::unsupported("the leader was started without sinks"))?;
+        let sinks = self.sinks.as_ref().ok_or_else(|| SqlError::unsupported("its member was started without sinks"))?;
         self.runtime.block_on(sinks.verify(name, repair))
+    }
+
+    fn store_views(&self, lsn: Lsn) -> io::Result<bool> {
+        const WAIT_MAX: Duration = Duration::from_secs(5);
+
+        let views = self.views.clone();
+        let all = self.runtime.block_on(self.runtime.spawn_blocking(move || {
+            let definitions = views.definitions();
+            let replacements = definitions.all().filter(|item| item.future_name().is_some());
+            Vec::from_iter(replacements.filter_map(|item| views.view(&item.name)).chain(views.with_tables()))
+        }))?;
+        let store = all.iter().map(|view| async move {
+            let has_read = view.wait(lsn, WAIT_MAX).await.is_ok();
+            let is_stored = has_read && tokio::time::timeout(WAIT_MAX, view.checkpoint_and_wait()).await.is_ok();
+            is_stored || matches!(view.status().state, ViewState::Stalled { .. })
+        });
+        Ok(!self.runtime.block_on(futures::future::join_all(store)).contains(&false))
     }
 
     fn plan_erasure(&self, request: ErasureRequest) -> io::Result<Result<ErasurePlan, String>> {
@@ -77,6 +99,13 @@ impl ChildServices {
         let views = self.views.clone();
         let plan = self.runtime.block_on(self.runtime.spawn_blocking(move || views.plan_erasure(&request)))?;
         Ok(plan.map_err(|error| error.message))
+    }
+
+    fn labeled_copies(&self) -> io::Result<Vec<PlacedCopy>> {
+        let views = self.views.clone();
+        let mut copies = self.runtime.block_on(self.runtime.spawn_blocking(move || views.copies()))?;
+        copies.retain(|copy| copy.label.is_some());
+        Ok(copies)
     }
 
     fn dump(&self, only: Option<&str>, mut stream: Stream<Option<Page>, ()>) -> io::Result<()> {
@@ -88,6 +117,21 @@ impl ChildServices {
 
     fn http(&self, request: ForwardedRequest, stream: Stream<ResponsePart, ()>) -> io::Result<()> {
         self.runtime.spawn(http::answer(self.routes.clone(), self.access.clone(), request, stream));
+        Ok(())
+    }
+
+    /// Closes the connection when this process begins to stop, so that the other member sends its queries elsewhere.
+    fn queries(&self, stream: Stream<(), ()>) -> io::Result<()> {
+        let _runtime = self.runtime.enter();
+        let answer = self.sql.clone().answer_forwarded(stream.into_async()?.into_socket());
+        let mut stopping = self.stop.subscribe();
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stopping| *stopping) => {}
+                () = answer => {}
+            }
+        });
         Ok(())
     }
 

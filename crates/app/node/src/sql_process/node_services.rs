@@ -8,10 +8,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_auth::{Access, AuditEvent};
 use daybook_distance::{Distances, FrequentKey, Sample};
-use daybook_ipc::{Call, Link};
-use daybook_member::{LeaderSinks, LeaderSources};
+use daybook_ipc::{Call, Link, Stream};
+use daybook_member::{LeaderSources, OtherQueryServers, RemoteSinks};
 use daybook_sampler::Sampler;
-use daybook_session::SqlError;
+use daybook_session::{ConnectMember, SqlError};
 use daybook_shards::ViewReport;
 use daybook_sink::Verification;
 use daybook_source::{
@@ -21,6 +21,7 @@ use daybook_types::NodeId;
 use daybook_view::{OtherMembers, RetentionHolds, StoredOffsets};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -38,12 +39,13 @@ daybook_ipc::requests! {
     Sample fn sample() -> Arc<Sample> = node.sampler.wait().current();
     FrequentKeys fn frequent_keys(topic: String) -> Vec<FrequentKey> = node.frequent_keys(&topic);
 
+    ConnectMember fn connect_member(to: NodeId) -> () as stream receiving () = node.connect_member(to, stream);
     FetchView fn fetch_view(from: NodeId, name: String) -> Option<Page> as stream receiving () = {
         let mut pages = node.other_members.fetch(from, name);
         send_pages(stream, std::iter::from_fn(move || pages.blocking_recv()))
     };
-    VerifySinkOnLeader fn verify_sink_on_leader(name: String, repair: bool) -> Result<Verification, SqlError> =
-        node.runtime.block_on(node.leader.verify(name, repair));
+    VerifySinkOn fn verify_sink_on(holder: NodeId, name: String, repair: bool) -> Result<Verification, SqlError> =
+        node.runtime.block_on(node.remote_sinks.verify(holder, name, repair));
 
     ExamineSource fn examine_source(source: String, is_new: bool) -> Result<Vec<String>, SqlError> =
         node.runtime.block_on(node.sources.examine(&parse(&source)?, is_new));
@@ -68,7 +70,8 @@ pub(super) struct NodeServices {
     pub access: Access,
     pub sources: Arc<dyn SourceControl>,
     pub other_members: Arc<dyn OtherMembers>,
-    pub leader: LeaderSinks,
+    pub query_servers: Arc<OtherQueryServers>,
+    pub remote_sinks: RemoteSinks,
     pub leader_sources: LeaderSources,
     /// Set right after the start of the process, because the sampler also calls the process.
     pub sampler: Arc<OnceLock<Sampler>>,
@@ -81,6 +84,18 @@ pub(super) struct NodeServices {
 pub(super) struct NodeClient(pub Arc<Link>);
 
 impl NodeServices {
+    fn connect_member(&self, node: NodeId, stream: Stream<(), ()>) -> io::Result<()> {
+        let _runtime = self.runtime.enter();
+        let socket = stream.into_async()?.into_socket();
+        let servers = Arc::clone(&self.query_servers);
+        tokio::spawn(async move {
+            if let Err(error) = servers.relay(node, socket).await {
+                tracing::debug!(%node, %error, "the connection for forwarded queries has ended");
+            }
+        });
+        Ok(())
+    }
+
     fn frequent_keys(&self, topic: &str) -> Vec<FrequentKey> {
         let sampler = self.sampler.wait();
         sampler.current().topic(topic).map(|load| sampler.frequent_keys(load)).unwrap_or_default()
@@ -134,6 +149,13 @@ impl SourceControl for NodeClient {
 
     fn status(&self, name: &str) -> Option<SourceStatus> {
         self.0.call(ToNode::source_status(name.to_owned())).ok()?
+    }
+}
+
+#[async_trait]
+impl ConnectMember for NodeClient {
+    async fn connect(&self, node: NodeId) -> io::Result<UnixStream> {
+        Ok(Arc::clone(&self.0).open_async(ToNode::connect_member(node)).await?.into_socket())
     }
 }
 

@@ -11,9 +11,11 @@ use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
 use super::query::Positioned;
+use crate::forward::RemoteStatement;
 use crate::internal_relations::is_internal;
 use crate::interruptible_plan::{interruptible, without_checks};
 use crate::plan::plan;
+use crate::position::RequestedPosition;
 use crate::session::Session;
 use crate::statement::{Kind, QueryStatement};
 use crate::{Answer, RowsTag, output};
@@ -63,6 +65,11 @@ impl Session {
             self.wait_for_inputs(&planned.uses).await?;
         }
         let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
+        if let Some(inputs) = self.remote_inputs(&planned, query)? {
+            let text = format!("EXPLAIN (ANALYZE {analyze}, VERBOSE {verbose}) {}", query.text);
+            return self.forward_explain(RemoteStatement { inputs, text, parameters, wanted }).await;
+        }
+
         let mut text = Vec::new();
         if verbose {
             text.extend(planned.plan.display_indent_schema().to_string().lines().map(str::to_owned));
@@ -91,7 +98,7 @@ impl Session {
         Ok(lines(text.into_iter()))
     }
 
-    pub(super) fn explain_view(&mut self, name: &str) -> Result<Answer, SqlError> {
+    pub(super) async fn explain_view(&mut self, text: &str, name: &str) -> Result<Answer, SqlError> {
         let found = self.shared.definitions().get(name).filter(|found| !is_internal(found)).cloned();
         let Some(view) = found.as_ref().and_then(|_| self.shared.views.view(name)) else {
             let error = match found {
@@ -103,6 +110,14 @@ impl Session {
         };
 
         self.privileges.committed().refuse_stopped(&[name.to_owned()], &self.shared.definitions())?;
+
+        if view.is_elsewhere() {
+            let inputs = Vec::from_iter(found);
+            let wanted = RequestedPosition::Available;
+            return self
+                .forward_explain(RemoteStatement { inputs, text: text.to_owned(), parameters: &[], wanted })
+                .await;
+        }
 
         let status = view.status();
         let state = match &status.state {

@@ -61,7 +61,11 @@ impl Session {
             return false;
         }
         let Ok(inputs) = self.names().inputs_of(&view.name()) else { return true };
+        self.has_written(&inputs)
+    }
 
+    /// Whether the open transaction has written to one of `inputs`.
+    pub(crate) fn has_written(&self, inputs: &[Readable]) -> bool {
         let writes = self.at.writes.lock();
         inputs.iter().any(|input| match input {
             Readable::Table { topic, .. } | Readable::Topic(topic) => {

@@ -18,6 +18,7 @@ use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
 use crate::files::FileExport;
+use crate::forward::{Purpose, RemoteStatement};
 use crate::functions::set_config::SettingChange;
 use crate::index_join::with_index_joins;
 use crate::index_scan::with_ordered_limits;
@@ -70,13 +71,13 @@ impl Session {
 
         let planned = self.planned_for_client(kind, query, parameters).await?;
         if !planned.sets_config {
-            let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters).await?;
+            let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters, Purpose::Read).await?;
             return Ok(Answer::Rows { schema, rows, tag: RowsTag::Select });
         }
 
         // The query runs to its end now, so that the settings do not depend on how many rows the client fetches.
         *self.at.setting_changes.lock() = Some(Vec::new());
-        let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters).await?;
+        let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters, Purpose::Read).await?;
         let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
         self.apply_setting_changes()?;
 
@@ -113,7 +114,7 @@ impl Session {
     ) -> Result<Answer, SqlError> {
         let file = copy.file.as_ref().map(|file| FileExport::authorize(&self.privileges, file)).transpose()?;
         let planned = self.planned_for_client(kind, &copy.query, parameters).await?;
-        let (_, (schema, rows)) = self.rows_of_plan(planned, kind, &copy.query, parameters).await?;
+        let (_, (schema, rows)) = self.rows_of_plan(planned, kind, &copy.query, parameters, Purpose::Read).await?;
 
         match file {
             Some(file) => {
@@ -134,6 +135,7 @@ impl Session {
         let definitions = self.definitions();
         if let Some(planned) = self.plans.get(kind, given, &definitions)
             && planned.policies.are_current(&self.privileges.identity, &definitions)
+            && !self.has_moved_input(&planned.uses)
         {
             self.privileges.authorize_reads(&planned.uses.reads)?;
             return Ok(planned);
@@ -193,7 +195,7 @@ impl Session {
         let given = types_of(parameters);
         self.wait_for_query(kind, query, &given).await?;
         let planned = self.planned(kind, query, &given)?;
-        self.rows_of_plan(planned, kind, query, parameters).await
+        self.rows_of_plan(planned, kind, query, parameters, Purpose::Write).await
     }
 
     async fn rows_of_plan(
@@ -202,13 +204,27 @@ impl Session {
         kind: &Arc<Kind>,
         query: &QueryStatement,
         parameters: &[ScalarValue],
+        purpose: Purpose,
     ) -> Result<(Arc<Planned>, Rows), SqlError> {
         let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
-        if let Some(rows) = self.look_up_now(&planned, parameters, wanted) {
-            self.report_rejected(&planned);
-            return Ok((planned, output::one(rows)));
-        }
-        Box::pin(self.rows_at(wanted, planned, kind, query, parameters)).await
+        let inputs = match self.remote_inputs(&planned, query)? {
+            Some(inputs) => inputs,
+            None => {
+                if let Some(rows) = self.look_up_now(&planned, parameters, wanted) {
+                    self.report_rejected(&planned);
+                    return Ok((planned, output::one(rows)));
+                }
+                match Box::pin(self.rows_at(wanted, Arc::clone(&planned), kind, query, parameters)).await {
+                    // An input can have moved while the query waited for its position.
+                    Err(error) => self.remote_inputs(&planned, query)?.ok_or(error)?,
+                    rows => return rows,
+                }
+            }
+        };
+
+        let statement = RemoteStatement { inputs, text: query.text.clone(), parameters, wanted };
+        let rows = Box::pin(self.forward_query(&planned, statement, purpose)).await?;
+        Ok((planned, rows))
     }
 
     /// Waits for the `wanted` position, and runs the plan there.
@@ -247,7 +263,7 @@ impl Session {
         }
 
         // `now()` is a constant in the plan, and its value is known only with the position.
-        if query_at.is_ok() && (query.as_of.is_some() || self.transaction.reads_history) && planned.reads_clock {
+        if query_at.is_ok() && (wanted.is_as_of() || self.transaction.reads_history) && planned.reads_clock {
             let cut = nearest(&self.shared.shard, PastPosition::Lsn(self.at.lsn()), &self.at.notices)?;
             let names = Arc::new(if is_rebuild { self.names().rebuilt() } else { self.names() });
             planned = Arc::new(plan(&context.with_timeout(timeout).with_now(cut.time.0), &names, query, &given)?);
@@ -262,7 +278,7 @@ impl Session {
                 execute_stream(interruptible(physical)?, context.task()).map_err(to_sql_error)?
             }
         };
-        let is_past = is_rebuild || query.as_of.is_some() || self.transaction.reads_history;
+        let is_past = is_rebuild || wanted.is_as_of() || self.transaction.reads_history;
         let rows = if is_past { self.past_read(is_rebuild).guard(rows)? } else { rows };
 
         let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
@@ -324,7 +340,7 @@ impl Session {
         parameters: &[ScalarValue],
         wanted: RequestedPosition,
     ) -> Result<Positioned, SqlError> {
-        let is_as_of = matches!(wanted, RequestedPosition::Exactly(_) | RequestedPosition::Time(_));
+        let is_as_of = wanted.is_as_of();
         if is_as_of || self.transaction.reads_history {
             self.privileges.authorize_history(&planned.uses.view_inputs)?;
         } else if planned.uses.row_versions {
@@ -389,7 +405,7 @@ impl Session {
         self.privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)
     }
 
-    fn has_read(&mut self, cut: &Cut, is_as_of: bool) {
+    pub(crate) fn has_read(&mut self, cut: &Cut, is_as_of: bool) {
         self.last_lsn = Some(cut.lsn);
         // In a request without BEGIN, AS OF concerns only its own statement.
         if self.keeps_snapshot() && self.transaction.snapshot.is_none() && (self.is_in_block() || !is_as_of) {
@@ -405,6 +421,10 @@ impl Session {
         as_of: Option<&AsOf>,
         parameters: &[ScalarValue],
     ) -> Result<RequestedPosition, SqlError> {
+        if let Some(position) = self.forwarded_position {
+            return Ok(position);
+        }
+
         match as_of {
             Some(AsOf::Lsn(text)) => match Box::pin(self.evaluate(text, DataType::Int64, parameters)).await? {
                 ScalarValue::Int64(Some(lsn @ 0..)) => Ok(RequestedPosition::Exactly(Lsn(lsn.unsigned_abs()))),

@@ -31,7 +31,7 @@ pub(super) use self::commit::RowChanges;
 pub(crate) use self::constraints::WrittenTable;
 pub use self::copy_in::CopyIn;
 pub(crate) use self::plan::WritePlan;
-pub(crate) use self::reads::StatementReads;
+pub(crate) use self::reads::{StatementReads, ViewReads};
 pub(crate) use self::written_rows::{WrittenRows, is_blind_target, written_relation};
 use super::done;
 use super::pending::Change;

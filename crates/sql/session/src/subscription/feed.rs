@@ -46,7 +46,7 @@ pub(super) struct Start {
 pub(super) struct Feed {
     result: LiveResult,
     guard: Guard,
-    pub reporting: Reporting,
+    reporting: Reporting,
     /// Receives the progress of views that are being built. That counts hidden rows too, so not every client gets it.
     build_notices: Notices,
     isolations: watch::Receiver<()>,
@@ -113,8 +113,9 @@ impl Feed {
         }
     }
 
-    pub fn has_reported_progress(&self) -> bool {
-        self.result.reported.is_some()
+    /// Whether an input has moved to other members.
+    pub fn has_lost_input(&self) -> bool {
+        self.result.source.inputs.iter().any(|input| input.view.is_elsewhere())
     }
 
     /// Waits for the next event. It must not be called again after an error.

@@ -105,7 +105,11 @@ impl Session {
         };
         let uses = names.uses();
         for used in uses.definitions.iter().filter_map(|name| names.definitions.get(name)) {
-            (used.id, used.altered).hash(&mut hasher);
+            // A move changes the text of a materialized view, but its rows change only with a new state.
+            match used.binding().and_then(|binding| binding.origin.as_ref()) {
+                Some(origin) => (used.id, &origin.state).hash(&mut hasher),
+                None => (used.id, used.altered).hash(&mut hasher),
+            }
         }
 
         let policies = AppliedPolicies::of(&names, &roles);

@@ -218,6 +218,7 @@ impl WritePlan {
                         let query = build::after_with(write.with.as_ref(), ast::Query::clone(&source.query));
                         Source::Query(Query::new(QueryStatement {
                             as_of: source.as_of.clone(),
+                            text: if write.with.is_none() { source.text.clone() } else { String::new() },
                             ..QueryStatement::of(query)
                         }))
                     }

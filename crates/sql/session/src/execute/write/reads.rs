@@ -4,6 +4,7 @@ use daybook_command::{Derivation, DerivedFrom};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::ViewHandle;
+use serde::{Deserialize, Serialize};
 
 use super::plan::Source;
 use super::rows::Run;
@@ -22,6 +23,17 @@ pub(crate) struct StatementReads {
     /// A view that still has erased records.
     outdated_view: Option<String>,
     daybook_relations: Vec<String>,
+    /// Set if another member has run the last query, because only that member knows the state of its views.
+    pub forwarded: Option<ViewReads>,
+}
+
+/// What the views of one query have read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ViewReads {
+    /// Each topic with the LSN up to which a view has obeyed its erasures.
+    topics: Vec<(String, Lsn)>,
+    /// A view that still has erased records.
+    outdated_view: Option<String>,
 }
 
 impl Session {
@@ -32,6 +44,7 @@ impl Session {
 
     /// Adds a query of the running write, after its position was chosen.
     pub(super) fn add_reads(&mut self, uses: &Uses) {
+        let of_views = self.transaction.reads.forwarded.take().unwrap_or_else(|| self.reads_of_views(uses));
         let reads = &mut self.transaction.reads;
         let shard = &self.shared.shard;
         for readable in uses.reads.iter().chain(&uses.view_inputs) {
@@ -44,9 +57,19 @@ impl Session {
             }
         }
 
+        of_views.topics.iter().for_each(|(topic, read_at)| reads.from.add(topic, Derivation::Copy, *read_at));
+        reads.outdated_view = of_views.outdated_view.or(reads.outdated_view.take());
+        reads.daybook_relations.extend(uses.daybook_relations.iter().cloned());
+        self.add_quoted_records();
+    }
+
+    /// Returns what the views of a query have read on this member.
+    pub(crate) fn reads_of_views(&self, uses: &Uses) -> ViewReads {
+        let shard = &self.shared.shard;
+        let mut reads = ViewReads::default();
         for (name, view) in &uses.views {
             let from = view.derived_from(Derivation::Copy);
-            reads.from.add_all(&from);
+            reads.topics.extend(from.iter().map(|(topic, _, read_at)| (topic.to_owned(), read_at)));
 
             let catalog = shard.catalog();
             let is_erased = |topic: &str, read_at: Lsn| {
@@ -58,9 +81,7 @@ impl Session {
                 reads.outdated_view = Some(name.clone());
             }
         }
-
-        reads.daybook_relations.extend(uses.daybook_relations.iter().cloned());
-        self.add_quoted_records();
+        reads
     }
 
     /// Adds the inputs of the views and sinks whose errors or parked rows the write can have read in the schema `daybook`.
