@@ -18,6 +18,7 @@ import org.apache.flink.connector.kafka.sink.KafkaSink;
 import org.apache.flink.connector.kafka.source.KafkaSource;
 import org.apache.flink.connector.kafka.source.enumerator.initializer.OffsetsInitializer;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
+import org.apache.flink.table.api.TableEnvironment;
 import org.apache.flink.util.Collector;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
@@ -29,7 +30,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** A job of Apache Flink that copies a topic exactly once. Arguments and report are those of ../java's Main. */
+/** Jobs of Apache Flink that copy a topic exactly once, and join tables. Arguments and report are those of ../java's Main. */
 public final class Flink {
     private static final int PARTITIONS = 2;
     private static final int RECORDS = 2_000;
@@ -47,6 +48,7 @@ public final class Flink {
     static {
         SCENARIOS.put("exactly_once", Flink::exactlyOnce);
         SCENARIOS.put("server_restart", Flink::serverRestart);
+        SCENARIOS.put("described_tables", Flink::describedTables);
     }
 
     /** Shared with the job, which runs in this process: the number of processed records, and the failure to inject at a
@@ -92,6 +94,50 @@ public final class Flink {
                 }
             }
         });
+    }
+
+    /** Flink SQL joins two tables into a third one, with the definitions that {@code daybook table describe} prints. */
+    private void describedTables() throws Exception {
+        String schema = from.replace("-", "_");
+        daybook("sql", "-c", """
+                CREATE SCHEMA %1$s;
+                CREATE TABLE %1$s.prices (item TEXT PRIMARY KEY, price NUMERIC(10, 2));
+                CREATE TABLE %1$s.sales (id BIGINT, item TEXT, tags TEXT[], due DATE, sold TIMESTAMPTZ, paid TIMESTAMPTZ UNIT SECONDS,
+                    WATERMARK FOR sold AS sold - INTERVAL '90' MINUTE WITH (idle = '1 minute'));
+                CREATE TABLE %1$s.totals (id BIGINT PRIMARY KEY, price NUMERIC(10, 2), tags TEXT[], due DATE, sold TIMESTAMP, paid TIMESTAMP);
+                INSERT INTO %1$s.prices VALUES ('tea', 1), ('jam', 2);
+                INSERT INTO %1$s.sales VALUES (1, 'tea', '{a}', '2027-02-01', '2027-01-01 12:00:00.25+02', '2027-01-02 08:00+00'),
+                    (2, 'jam', NULL, NULL, '2027-01-01 12:00+02', NULL);
+                """.formatted(schema));
+        daybook("sql", "-c", "UPDATE %1$s.prices SET price = 1.25; DELETE FROM %1$s.prices WHERE item = 'jam'".formatted(schema));
+
+        var flink = TableEnvironment.create(Configuration.fromMap(Map.of("parallelism.default", "1", "table.local-time-zone", "UTC")));
+        for (String table : List.of("prices", "sales", "totals")) {
+            flink.executeSql(daybook("table", "describe", schema + "." + table, "--flink"));
+        }
+        flink.executeSql("""
+                INSERT INTO `%1$s.totals`
+                SELECT id, price, tags, due, sold_utc, CAST(paid_utc AS TIMESTAMP), CAST(id AS STRING)
+                FROM `%1$s.sales` %2$s JOIN `%1$s.prices` %2$s USING (item)
+                """.formatted(schema, "/*+ OPTIONS('scan.bounded.mode' = 'latest-offset') */")).await();
+
+        String want = "id,price,tags,due,sold,paid\n1,1.25,{a},2027-02-01,2027-01-01 10:00:00.25,2027-01-02 08:00:00\n";
+        String got = daybook("sql", "--format", "csv", "-c", "SELECT * FROM " + schema + ".totals");
+        if (!got.equals(want)) {
+            throw new AssertionError("want " + want + ", got " + got);
+        }
+    }
+
+    /** Runs the daybook program, and returns its output. */
+    private String daybook(String... words) throws Exception {
+        var command = new ArrayList<>(List.of(System.getProperty("daybook.program"), "--bootstrap", bootstrap));
+        command.addAll(List.of(words));
+        Process process = new ProcessBuilder(command).start();
+        String output = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+        if (process.waitFor() != 0) {
+            throw new IOException(new String(process.getErrorStream().readAllBytes(), StandardCharsets.UTF_8));
+        }
+        return output;
     }
 
     private void copy(Trouble inTheMiddle) throws Exception {

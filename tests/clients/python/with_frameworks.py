@@ -17,7 +17,7 @@ import confluent_kafka as ck
 
 import scenario
 from client import Record, ServerError
-from harness import ROOT, Kafka, free_port
+from harness import PROGRAM, ROOT, Kafka, free_port
 from list_offsets_relay import relay
 from scenario import Wrong, equal, that
 from with_confluent_kafka import Confluent
@@ -162,9 +162,20 @@ def table_engine(job):
 def resumed_query(job):
     source, target = job.topic(2), job.topic()
     opens = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ["sun.nio.ch", "java.nio", "sun.util.calendar"]]
+    daybook = [PROGRAM, "--bootstrap", job.bootstrap]
+    columns = "n BIGINT, price NUMERIC(10, 2), sold TIMESTAMPTZ, WATERMARK FOR sold AS sold - INTERVAL '5' SECOND"
+    job.run(*daybook, "sql", "-c", f'CREATE TABLE "{source}" ({columns}) FROM TOPIC "{source}"')
+
+    # In Java, unlike in Python and Scala, readStream needs parentheses.
+    table = subprocess.check_output([*daybook, "table", "describe", f'"{source}"', "--spark"], text=True)
+    program = job.directory / "Copy.java"
+    template = (PROGRAMS / "spark" / "Copy.java").read_text()
+    program.write_text(template.replace("DESCRIBED_TABLE", table.replace("readStream", "readStream()")))
+
     for numbers in [range(100), range(100, 150)]:
-        job.write_numbers(source, numbers)
-        job.run(*java("spark", *opens, PROGRAMS / "spark" / "Copy.java", job.bootstrap, source, target))
+        rows = [{"n": number, "price": 1.25, "sold": "2027-01-01T12:00:00+02:00"} for number in numbers]
+        job.send([Record(source, json.dumps(row).encode(), partition=row["n"] % 2) for row in rows])
+        job.run(*java("spark", *opens, program, job.bootstrap, target))
         equal(list(range(numbers.stop)), job.numbers(target), "the copy")
 
 

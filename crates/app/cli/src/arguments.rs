@@ -31,6 +31,7 @@ use crate::commands::sql::SqlArguments;
 use crate::commands::status::StatusArguments;
 use crate::commands::stream::StreamArguments;
 use crate::commands::subscription::SubscriptionArguments;
+use crate::commands::table::TableArguments;
 use crate::commands::token::TokenArguments;
 use crate::commands::topic::TopicArguments;
 use crate::commands::transaction::TransactionArguments;
@@ -102,6 +103,8 @@ pub enum Command {
     Source(SourceArguments),
     /// List sinks, handle their parked rows, verify their targets and wait for them.
     Sink(SinkArguments),
+    /// Print the definition of a table, also for Apache Flink and Apache Spark.
+    Table(TableArguments),
     /// Remove the data of people from topics, views, sinks and the bucket.
     Erase(EraseArguments),
     /// Print all definitions, users and rights as SQL that recreates them on an empty server.

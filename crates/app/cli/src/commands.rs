@@ -29,6 +29,7 @@ pub mod status;
 pub mod stream;
 pub mod subscription;
 mod system_rows;
+pub mod table;
 pub mod token;
 pub mod topic;
 pub mod transaction;

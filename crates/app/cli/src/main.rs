@@ -74,6 +74,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Schema(arguments) => commands::schema::run(&session, arguments),
         Command::Config(arguments) => commands::config::run(&session, &arguments),
         Command::Erase(arguments) => commands::erase::run(&session, arguments),
+        Command::Table(arguments) => commands::table::run(&session, &arguments),
         Command::Dump(arguments) => commands::dump::run(&session, &arguments),
         Command::Backup(arguments) => commands::backup::backup(&session, &arguments),
         Command::Restore(arguments) => commands::restore::run(&session, &arguments),

@@ -1,0 +1,147 @@
+//! `daybook table describe`: prints the definition of a table for Daybook, for Apache Flink or for Apache Spark.
+//!
+//! Flink and Spark read the topic of the table through their Kafka connectors.
+
+mod flink;
+mod spark;
+
+use anyhow::{Context, bail};
+use arrow::datatypes::DataType;
+use clap::{Args, Subcommand};
+use daybook_client::addresses::Protocol;
+use daybook_client::output::{print_json, print_line};
+use daybook_client::session::Session;
+use daybook_relation::{Column, Envelope, Format, JsonPath, Step, TableDefinition};
+use serde::Serialize;
+
+use super::sql::Client;
+
+/// The column that has the key of each record, if the table has no such column.
+const KEY_COLUMN: &str = "record_key";
+
+#[derive(Debug, Args)]
+pub struct TableArguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print the definition of a table.
+    Describe {
+        /// The name as in SQL, such as orders or shop.orders.
+        name: String,
+        /// Print a CREATE TABLE statement for Flink SQL that reads and writes the topic of the table.
+        #[arg(long, conflicts_with = "spark")]
+        flink: bool,
+        /// Print an expression for Spark, in Python or Scala, that reads the topic of the table as a stream.
+        #[arg(long)]
+        spark: bool,
+    },
+}
+
+#[derive(Serialize)]
+struct Description {
+    definition: String,
+    /// How the definition differs from the table.
+    notes: Vec<String>,
+}
+
+pub fn run(session: &Session, arguments: &TableArguments) -> anyhow::Result<()> {
+    let Action::Describe { name, flink, spark } = &arguments.action;
+    let statement = statement_of(session, name)?;
+    let description = if *flink || *spark {
+        let table = readable_table(name, &statement)?;
+        let describe = if *flink { flink::describe } else { spark::describe };
+        describe(&table, session.address(Protocol::Kafka)?)
+    } else {
+        Description { definition: statement, notes: Vec::new() }
+    };
+
+    if session.is_json {
+        return print_json(&description);
+    }
+    description.notes.iter().for_each(|note| eprintln!("note: {note}"));
+    print_line(&description.definition)
+}
+
+fn statement_of(session: &Session, name: &str) -> anyhow::Result<String> {
+    // The server parses the name, which must not begin a second statement.
+    if name.contains(';') {
+        bail!("{name:?} contains a semicolon; give only the name of a table");
+    }
+
+    let rows = Client::new(session)?.rows(&format!("SHOW CREATE TABLE {name}"))?;
+    rows.into_iter().flatten().nth(1).flatten().context("the server has returned no definition")
+}
+
+/// Parses the statement. Fails if the connectors of the other engines cannot decode the records of its table.
+fn readable_table(name: &str, statement: &str) -> anyhow::Result<TableDefinition> {
+    const ADVICE: &str =
+        "write it to a JSON topic with a sink and describe a table over that topic, or use an Iceberg sink";
+
+    let Ok(table) = TableDefinition::parse(statement) else { bail!("{name} is not a table; {ADVICE}") };
+    if table.format != Format::Json && !table.format.is_whole() {
+        bail!("the records of {name} need a schema, but only plain JSON, TEXT and BYTES can be described; {ADVICE}");
+    }
+    if table.has_removals() {
+        bail!("{name} has no key, and only Daybook understands the records that remove its rows; {ADVICE}");
+    }
+    Ok(table)
+}
+
+/// The notes that apply to both engines.
+fn general_notes(table: &TableDefinition) -> Vec<String> {
+    let mut notes = Vec::new();
+    if table.envelope == Envelope::Debezium {
+        notes.push(
+            "each change must have the whole old and new row; in PostgreSQL, set REPLICA IDENTITY FULL".to_owned(),
+        );
+    } else if table.format == Format::Json && table.own_topic.is_none() {
+        notes.push("unlike in Daybook, a column is NULL if its field in the records differs in case".to_owned());
+    }
+    notes
+}
+
+fn omitted(column: &Column) -> String {
+    format!("column {} is omitted, because it is not a top-level field; extract it in the job", column.name)
+}
+
+/// The name of the field, if the path leads to a field of the outermost object.
+fn top_level_field(path: &JsonPath) -> Option<&str> {
+    if let [Step::Field(name)] = &path.steps[..] { Some(name) } else { None }
+}
+
+/// The type that both engines use for a value in JSON. They differ only in their names for timestamps.
+fn type_name(data_type: &DataType, timestamp: &str, timestamp_with_zone: &str) -> String {
+    let name = match data_type {
+        DataType::Boolean => "BOOLEAN",
+        DataType::Int16 => "SMALLINT",
+        DataType::Int32 => "INT",
+        DataType::Int64 => "BIGINT",
+        DataType::Float32 => "FLOAT",
+        DataType::Float64 => "DOUBLE",
+        DataType::Date32 => "DATE",
+        DataType::Timestamp(_, None) => timestamp,
+        DataType::Timestamp(_, Some(_)) => timestamp_with_zone,
+        DataType::Decimal128(precision, scale) => return format!("DECIMAL({precision}, {scale})"),
+        DataType::List(item) => {
+            return format!("ARRAY<{}>", type_name(item.data_type(), timestamp, timestamp_with_zone));
+        }
+        _ => "STRING",
+    };
+    name.to_owned()
+}
+
+/// The type of the values in the records. A time with a unit is a number there.
+fn stored_type(column: &Column) -> DataType {
+    match (&column.data_type, column.unit) {
+        (data_type, None) => data_type.clone(),
+        (DataType::List(_), Some(_)) => DataType::new_list(DataType::Int64, true),
+        (_, Some(_)) => DataType::Int64,
+    }
+}
+
+fn backquoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
