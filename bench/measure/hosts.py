@@ -1,4 +1,4 @@
-"""Hosts on one machine, each with a network namespace and a limit for its link and for its disk. Needs root and iproute2."""
+"""Hosts on one machine, each with a network namespace and limits for its link, its disk and its processors. Needs root and iproute2."""
 
 import atexit
 import contextlib
@@ -12,6 +12,8 @@ from harness import run, start
 CLONE_NEWNET = 0x4000_0000
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
 IS_CGROUP_V1 = (CGROUPS / "blkio").is_dir()
+# The kernel grants the processor time of a cgroup for each such period.
+DEFAULT_PERIOD_US = 100_000
 
 
 def isolate():
@@ -25,9 +27,7 @@ def isolate():
 class Host:
     def __init__(self, number, data):
         self.number, self.data, self.address, self.port = number, data, f"10.77.0.{number}", f"port{number}"
-        self.cgroup = CGROUPS / ("blkio" if IS_CGROUP_V1 else "") / f"daybook-bench-{os.getpid()}-{number}"
-        self.cgroup.mkdir()
-        atexit.register(self.cgroup.rmdir)
+        self.cgroup, in_cgroup = new_cgroup("blkio", number)
 
         self.holder = start(["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
         self.holder.stdout.readline()
@@ -37,7 +37,7 @@ class Host:
             run(*self.enter, "ip", *words.split())
 
         # These words run a program on this host.
-        self.launcher = ["sh", "-c", f'echo $$ >{self.cgroup}/cgroup.procs && exec "$@"', "sh", *self.enter]
+        self.launcher = [*in_cgroup, *self.enter]
 
     def sent_bytes(self):
         counters = pathlib.Path(f"/proc/{self.holder.pid}/net/dev").read_text()
@@ -68,3 +68,30 @@ class Host:
             yield
         finally:
             (self.cgroup / name).write_text(f"{disk} {prefix}{unlimited}")
+
+
+class ProcessorShare:
+    """A cgroup whose processes can be limited to a share of the processors."""
+
+    def __init__(self, number):
+        if not IS_CGROUP_V1:
+            (CGROUPS / "cgroup.subtree_control").write_text("+cpu")
+        self.cgroup, self.launcher = new_cgroup("cpu", number)
+
+    @contextlib.contextmanager
+    def limit(self, cores):
+        name, unlimited = ("cpu.cfs_quota_us", "-1") if IS_CGROUP_V1 else ("cpu.max", "max")
+        (self.cgroup / name).write_text(str(round(cores * DEFAULT_PERIOD_US)))
+        try:
+            yield
+        finally:
+            (self.cgroup / name).write_text(unlimited)
+
+
+def new_cgroup(controller, number):
+    """Returns the directory of a cgroup that is removed at exit, and the words that run a program in it."""
+    cgroup = CGROUPS / (controller if IS_CGROUP_V1 else "") / f"daybook-bench-{os.getpid()}-{number}"
+    if not cgroup.exists():
+        cgroup.mkdir()
+        atexit.register(cgroup.rmdir)
+    return cgroup, ["sh", "-c", f'echo $$ >{cgroup}/cgroup.procs && exec "$@"', "sh"]
