@@ -38,6 +38,7 @@ mod cache_budget;
 mod data_dir;
 mod daybook;
 mod error;
+mod free_kept_wal;
 mod install_snapshot;
 mod local_storage;
 mod open_shard;

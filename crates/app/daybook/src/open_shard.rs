@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
+use crate::free_kept_wal::free_kept_wal;
 use crate::options::{Options, TierConnection};
 
 const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -86,6 +87,7 @@ impl OpenShard {
         let shard = Shard::start_member(storage, state, Arc::new(RealClock), options, cluster).await?;
         let handle =
             handle.connected(shard.sender(), shard.status()).running_on(shard.runtime()).with_clock(shard.clock());
+        tokio::spawn(free_kept_wal(Arc::downgrade(&stores.files), stores.wal()));
         Ok(Self { shard, handle, pins, stores })
     }
 }
@@ -146,5 +148,7 @@ pub(crate) fn open_storage(
     }
     let mut storage = Storage::with_index(&disk, &dir, kv, &options.wal).map_err(cannot_open)?;
     storage.space = space;
+    storage.references.is_allowed = Arc::clone(&data.allows_references);
+    storage.references.bytes_min = budget.options.reference_bytes_min;
     Ok((storage, state))
 }

@@ -320,6 +320,9 @@ settings! {
         /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup. At most a fifth of
         /// memory.cache_bytes_max takes effect.
         wal_bytes: ByteSize = "48MiB" in 1048576 ..= 68719476736;
+        /// A batch of at least this size is written to the disk only once: it stays in its file of the log, and its
+        /// partition refers to it. Smaller batches are copied. 0 copies all.
+        reference_bytes_min: ByteSize = "0" in 0 ..= 1073741824;
         /// Milliseconds after which a checkpoint is taken if anything was written.
         interval_ms: u64 = "60000" in 100 ..= 86400000;
     }

@@ -7,11 +7,13 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
 /// The directory of all partitions, below that of their shard.
 pub const PARTITIONS_DIR: &str = "partitions";
 
-/// Which of a segment's two files.
+/// Which of a segment's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum FileKind {
     Data,
     Index,
+    /// Only a segment with batches in kept files of the WAL has it.
+    References,
 }
 
 /// Which segment of a partition.
@@ -27,6 +29,7 @@ pub(crate) fn file(segment: SegmentName, kind: FileKind) -> PathBuf {
     let end = match kind {
         FileKind::Data => "seg",
         FileKind::Index => "idx",
+        FileKind::References => "seg.refs",
     };
     let SegmentName { base, generation } = segment;
     match generation {

@@ -12,7 +12,7 @@ mod thread;
 
 pub use backoff::Backoff;
 pub use clock::{Clock, RealClock};
-pub use disk::{Disk, DiskError, DiskFile, Verb, is_damage};
+pub use disk::{Disk, DiskError, DiskFile, FilePart, FileUsage, Verb, is_damage};
 pub use durable_file::{durable_copies, read_durable, repair_durable, write_durably};
 pub use os_disk::RealDisk;
 pub use thread::{drop_in_background, spawn_detached};

@@ -16,6 +16,7 @@ use thiserror::Error;
 
 use crate::checkpoint_trigger::ArchivedLog;
 use crate::disk_space::DiskSpace;
+use crate::large_batches::ReferenceOptions;
 use crate::log_time::LogTime;
 
 /// Keys of the index store that belong to the shard itself. Disk format.
@@ -41,6 +42,7 @@ pub struct Storage {
     /// Does not measure, unless the caller replaces it.
     pub space: DiskSpace,
     pub archived: ArchivedLog,
+    pub references: ReferenceOptions,
     pub(crate) witness: Witness,
     pub(crate) raft_meta: Option<Bytes>,
     pub(crate) log_time: LogTime,
@@ -106,6 +108,7 @@ impl Storage {
             wal: Arc::new(wal),
             space: DiskSpace::default(),
             archived: ArchivedLog::default(),
+            references: ReferenceOptions::default(),
             witness,
             raft_meta,
             log_time,
@@ -226,7 +229,7 @@ impl Storage {
     }
 
     pub fn wal_dir(dir: &Path) -> PathBuf {
-        dir.join("wal")
+        dir.join(daybook_segment::WAL_DIR)
     }
 }
 

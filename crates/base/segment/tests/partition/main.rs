@@ -4,6 +4,7 @@
 
 mod damage;
 mod fixture;
+mod kept_wal;
 mod model;
 mod power_cut;
 mod reconstruct;
