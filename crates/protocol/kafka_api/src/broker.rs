@@ -11,7 +11,7 @@ use daybook_shards::{ServiceHandle, Shards};
 use daybook_share_coordinator::config::GroupSettings;
 use daybook_share_coordinator::{ShareCoordinator, ShareDelivery, ShareError};
 use daybook_types::{GroupId, TimestampMs};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::arrival::Arrival;
 use crate::delayed_requests::DelayedRequests;
@@ -19,6 +19,7 @@ use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::quota::{QuotaClient, Quotas};
+use crate::session::ShardThreadPermits;
 use crate::telemetry::{Client, Telemetry};
 use crate::wire::messages::{ApiKey, BrokerId};
 use crate::wire::{StrBytes, text};
@@ -37,8 +38,7 @@ pub(crate) struct Broker {
     pub advertised: Endpoint,
     /// Becomes true when shutdown begins.
     pub stopping: watch::Receiver<bool>,
-    /// One permit for each connection that the shard's thread may serve.
-    pub on_shard: Arc<Semaphore>,
+    pub on_shard: ShardThreadPermits,
     pub uploads: UploadBudget,
     pub started: Instant,
     pub constraints: OnceLock<Box<dyn crate::ConstraintChecker>>,
@@ -109,7 +109,7 @@ impl Broker {
     pub async fn refresh(&self, api_key: i16) {
         const WAIT_MAX: Duration = Duration::from_millis(500);
         let shard = self.shards.of_metadata();
-        if shard.follows() && ApiKey::try_from(api_key).is_ok_and(reads_local_state) {
+        if shard.follows() && ApiKey::try_from(api_key).is_ok_and(reads_local_state) && !shard.is_isolated() {
             let _ = tokio::time::timeout(WAIT_MAX, shard.catch_up()).await;
         }
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use daybook_auth::Access;
 use daybook_listen::{Connection, Limits, Listener, LogLimit, Protocol, Task, UploadBudget};
 use daybook_shards::Shards;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
@@ -19,7 +19,7 @@ use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::quota::Quotas;
-use crate::session::{End, ON_SHARD_CONNECTIONS_MAX, Session};
+use crate::session::{End, Session, ShardThreadPermits};
 use crate::telemetry::Telemetry;
 
 /// The maximum number of log lines about misbehaving peers per time window.
@@ -61,7 +61,7 @@ impl Server {
             shards,
             coordinators,
             stopping,
-            on_shard: Arc::new(Semaphore::new(ON_SHARD_CONNECTIONS_MAX)),
+            on_shard: ShardThreadPermits::default(),
         };
         Ok(Self { listener, extras: Vec::new(), broker: Arc::new(broker), stop })
     }

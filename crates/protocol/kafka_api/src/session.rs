@@ -41,7 +41,7 @@ use crate::wire::ApiKey;
 use crate::write_response::transmit;
 
 pub(crate) use end::End;
-pub(crate) use placement::ON_SHARD_CONNECTIONS_MAX;
+pub(crate) use placement::ShardThreadPermits;
 
 /// How many connections there were.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);

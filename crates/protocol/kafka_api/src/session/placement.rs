@@ -1,11 +1,13 @@
-//! Which thread serves a connection (decision 0047).
+//! Which thread serves a connection (decisions 47 and 220).
 //!
-//! A writer that sends small requests and waits for each answer spends more time in hand-overs between threads than in
-//! its own work. Such a connection moves to the shard's thread, and returns before any other kind of request.
+//! A writer that sends small requests spends more time in hand-overs between threads than in its own work.
+//! Such a connection moves to the shard's thread, and returns before any other kind of request.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_record::{BatchHeader, Compression};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use super::{End, Session};
@@ -15,18 +17,49 @@ use crate::wire::ApiKey;
 use crate::wire::messages::ProduceRequest;
 
 /// Connections on the shard's thread. Further ones stay on the other threads, so that they use the other processors.
-pub(crate) const ON_SHARD_CONNECTIONS_MAX: usize = 256;
-const SMALL_REQUEST_BYTES_MAX: usize = 4096;
-/// Small produce requests in a row after which a connection moves.
-const SMALL_REQUESTS_MIN: u32 = 16;
+const CONNECTIONS_MAX: usize = 256;
+/// Those among them with [`Demand::Heavy`]. With more writers than this, one wake-up already serves many requests.
+const HEAVY_CONNECTIONS_MAX: usize = 2;
+const LIGHT_REQUEST_BYTES_MAX: usize = 4096;
+/// Has room for one batch of the Java client, which has 16 KiB by default.
+const REQUEST_BYTES_MAX: usize = 20 * 1024;
+/// Suitable requests in a row after which a connection moves.
+const RUN_REQUESTS: u32 = 16;
+
+/// Limits the connections that the shard's thread serves.
+#[derive(Debug)]
+pub(crate) struct ShardThreadPermits {
+    all: Arc<Semaphore>,
+    heavy: Arc<Semaphore>,
+}
+
+/// How much of the shard's thread a connection can use with requests like this one.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Demand {
+    /// One small request at a time.
+    #[default]
+    Light,
+    /// Pipelined or larger requests.
+    Heavy,
+}
 
 #[derive(Default)]
 pub(super) struct Placement {
-    small_requests: u32,
+    run_requests: u32,
+    /// The highest demand among those requests.
+    run_demand: Demand,
     /// Held while the connection belongs on the shard's thread.
     permit: Option<OwnedSemaphorePermit>,
+    /// Held there in addition, from a heavy request until a whole run has none.
+    heavy_permit: Option<OwnedSemaphorePermit>,
     /// The current request, if the decision needed its contents.
     pub decoded: Option<ProduceRequest>,
+}
+
+impl Default for ShardThreadPermits {
+    fn default() -> Self {
+        Self { all: Arc::new(Semaphore::new(CONNECTIONS_MAX)), heavy: Arc::new(Semaphore::new(HEAVY_CONNECTIONS_MAX)) }
+    }
 }
 
 impl Session {
@@ -64,21 +97,47 @@ impl Session {
 
     /// Whether another thread must handle `request`.
     pub(super) fn must_move_for(&mut self, request: &Bytes) -> bool {
-        let Placement { small_requests, permit, decoded } = &mut self.placement;
-        let is_short =
-            request.len() <= SMALL_REQUEST_BYTES_MAX && self.in_flight.is_empty() && self.sign_in_limits.is_none();
-        *decoded = is_short.then(|| decode_produce(request)).flatten();
-        let is_small = decoded.as_ref().is_some_and(suits_shard);
-        *small_requests = if is_small { (*small_requests + 1) % SMALL_REQUESTS_MIN } else { 0 };
-        if !is_small {
-            return permit.take().is_some();
-        }
+        let is_short = request.len() <= REQUEST_BYTES_MAX && self.sign_in_limits.is_none();
+        let is_light = request.len() <= LIGHT_REQUEST_BYTES_MAX && self.in_flight.is_empty();
+        let placement = &mut self.placement;
+        let was_on_shard = placement.permit.is_some();
+        placement.decoded = is_short.then(|| decode_produce(request)).flatten();
+
         // Data shards have their own threads, and all of them wait for the main shard's.
-        if permit.is_some() || *small_requests > 0 || self.broker.shards.of_metadata().has_data_shards() {
-            return false;
+        if placement.decoded.as_ref().is_some_and(suits_shard) && !self.broker.shards.of_metadata().has_data_shards() {
+            placement.count(if is_light { Demand::Light } else { Demand::Heavy }, &self.broker.on_shard);
+        } else {
+            placement.leave();
         }
-        *permit = self.broker.on_shard.clone().try_acquire_owned().ok();
-        permit.is_some()
+        was_on_shard != placement.permit.is_some()
+    }
+}
+
+impl Placement {
+    /// Counts a request that the shard's thread could handle, and takes or returns permits.
+    fn count(&mut self, demand: Demand, permits: &ShardThreadPermits) {
+        let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
+        self.run_requests += 1;
+        self.run_demand = self.run_demand.max(demand);
+        let is_heavy = self.run_demand == Demand::Heavy;
+
+        if self.run_requests == RUN_REQUESTS {
+            self.run_requests = 0;
+            self.run_demand = Demand::Light;
+            self.permit = self.permit.take().or_else(|| acquire(&permits.all));
+            self.heavy_permit.take_if(|_| !is_heavy);
+        }
+
+        if is_heavy && self.permit.is_some() && self.heavy_permit.is_none() {
+            self.heavy_permit = acquire(&permits.heavy);
+            if self.heavy_permit.is_none() {
+                self.leave();
+            }
+        }
+    }
+
+    fn leave(&mut self) {
+        *self = Self { decoded: self.decoded.take(), ..Self::default() };
     }
 }
 
@@ -96,3 +155,6 @@ fn suits_shard(request: &ProduceRequest) -> bool {
     let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     request.acks == -1 && partitions.all(|partition| partition.records.as_ref().is_some_and(is_plain))
 }
+
+#[cfg(test)]
+mod tests;

@@ -321,8 +321,10 @@ async fn a_connection_loses_no_request_when_it_changes_threads() {
     let mut client = node.connect().await;
     client.create_topic("t", 1, &[]).await;
     let mut offsets = 0..;
-    // A run of small requests moves it to the shard's thread. Large, pipelined and other requests move it back.
-    for lengths in [&[5000][..], &[1, 1, 5000, 1], &[]] {
+    // A run of small requests moves it to the shard's thread. Large and other requests move it back.
+    // Both moves can happen while earlier requests are in flight.
+    let pipelined = [[16_000; 20].as_slice(), &[50_000]].concat().repeat(3);
+    for lengths in [&[50_000][..], &[1, 1, 50_000, 1], &pipelined, &[]] {
         for offset in offsets.by_ref().take(20) {
             assert_eq!(client.produce("t", 0, batch(&[b"a"])).await.base_offset, offset);
         }
