@@ -47,7 +47,7 @@ pub async fn repeat_scrub(settings: ScrubSettings, mut pass: impl Fn(Worked<'_>)
 
         let mut pace = Pace::new(settings.bytes_per_second_max.0, stop.clone());
         let thread = spawn_blocking(move || {
-            pass(&mut |bytes| pace.worked(bytes).is_ok());
+            daybook_world::paced_scan(|| pass(&mut |bytes| pace.worked(bytes).is_ok()));
             pass
         });
         match thread.await {

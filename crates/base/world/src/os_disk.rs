@@ -12,6 +12,7 @@ use std::sync::Arc;
 use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::Errno;
 
+use crate::priority::{observe_read, observe_sync};
 use crate::{Disk, DiskError, DiskFile, FileUsage, Verb};
 
 /// Linux takes at most this many parts in one pwritev (`UIO_MAXIOV`).
@@ -171,7 +172,9 @@ impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], at: u64) -> Result<usize, DiskError> {
         let mut filled = 0;
         while filled < buffer.len() {
-            match self.file.read_at(&mut buffer[filled..], at + filled as u64) {
+            let from = at + filled as u64;
+            let range = from..at.saturating_add(buffer.len() as u64);
+            match observe_read(&self.path, range, || self.file.read_at(&mut buffer[filled..], from)) {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -182,7 +185,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> Result<(), DiskError> {
-        self.file.sync_data().map_err(fail(Verb::Sync, &self.path))
+        observe_sync(|| self.file.sync_data()).map_err(fail(Verb::Sync, &self.path))
     }
 
     fn len(&self) -> Result<u64, DiskError> {

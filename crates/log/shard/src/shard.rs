@@ -205,6 +205,7 @@ fn spawn(tasks: Arc<TaskGroup>, main: BoxFuture<'static, ()>, thread_name: Optio
         let span = tracing::Span::current();
         daybook_world::spawn_detached(&name, move || {
             let _entered = span.enter();
+            daybook_world::mark_log_thread();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let _ = ended_sender.send(runtime.map(|runtime| runtime.block_on(run)));
         })?;

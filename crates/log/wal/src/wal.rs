@@ -145,7 +145,10 @@ impl Wal {
             is_open: false,
         };
         if threads {
-            wal.spawn("wal-sync", move || syncer.run())?;
+            wal.spawn("wal-sync", move || {
+                daybook_world::mark_log_thread();
+                syncer.run();
+            })?;
             let syncer = wal.syncer.clone();
             wal.spawn("wal-prepare", move || spares.run(&syncer))?;
         }
@@ -297,6 +300,13 @@ impl Wal {
             self.syncer.check()?;
             writer.continue_in(Some(spare), bytes)
         })
+    }
+
+    /// Repeats the last purge. This frees the file that was still being written then, without a further entry.
+    pub fn repeat_purge(&self) -> Result<(), Failure> {
+        let writer = self.writer.lock();
+        self.syncer.check()?;
+        self.purged().map_or(Ok(()), |through| self.purge(writer, through))
     }
 
     /// Waits for the removal of purged files. Returns whether all files from before [`Self::begin_erasure`] are gone.

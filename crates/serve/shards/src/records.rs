@@ -8,7 +8,7 @@ use daybook_partition::{Tail, TailBatch};
 use daybook_record::{BatchError, STAMP_BYTES, batches};
 use daybook_segment::FileSlice;
 use daybook_types::{FaultKind, Offset, PartitionId, ShardId, TimestampMs};
-use daybook_world::DiskError;
+use daybook_world::{DiskError, scan_step};
 use thiserror::Error;
 
 use crate::aborted_records::{Isolation, until};
@@ -113,7 +113,7 @@ impl ShardHandle {
         offsets: Range<Offset>,
         bytes_max: usize,
     ) -> Result<BatchRange, ReadError> {
-        let fetched = self.read_here(id, offsets.clone(), bytes_max, true)?;
+        let fetched = scan_step(|| self.read_here(id, offsets.clone(), bytes_max, true))?;
         let bytes = fetched.to_bytes()?;
 
         let mut transactional = Vec::new();

@@ -57,7 +57,8 @@ async fn keep_indexing(shard: ShardHandle) {
 async fn advance(shard: &ShardHandle, partition: PartitionId, mut from: Offset) -> Result<(), String> {
     loop {
         let handle = shard.clone();
-        let step = tokio::task::spawn_blocking(move || step(&handle, partition, from)).await;
+        let read = move || daybook_world::scan_step(|| step(&handle, partition, from));
+        let step = tokio::task::spawn_blocking(read).await;
         let commands = step.map_err(|error| error.to_string())??;
         let Some(last) = commands.last() else { return Ok(()) };
         from = last.to;

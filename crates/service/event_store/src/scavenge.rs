@@ -149,6 +149,7 @@ impl EventStore {
         let shard = match self.shard.leads() {
             // The proposals of a run are valid under any leader.
             _ if self.shard.leader().is_some() && self.shard.is_replicated() => self.shard.clone(),
+            _ if self.shard.follows_bucket() && !is_origin => self.shard.clone(),
             Some(leadership) => self.shard.fenced(leadership.term),
             None => return Err(StartScavengeError::NotLeader),
         };
@@ -183,9 +184,9 @@ impl EventStore {
             return Err(StartScavengeError::Running { id });
         }
         let takeover = Takeover::new(shard, Handle::current(), self.scavenger.stop.clone());
-        let request = self.shard.member_infos().scavenge_requested;
+        let request = self.shard.scavenge_requested();
         let run = Run { store: self.clone(), is_origin, request, takeover, runtime: Handle::current() };
-        match daybook_world::spawn_detached("scavenge", move || run.run()) {
+        match daybook_world::spawn_detached("scavenge", move || daybook_world::paced_scan(|| run.run())) {
             Ok(()) => Ok(new),
             Err(error) => {
                 let cause = error.to_string();

@@ -70,7 +70,7 @@ impl Cleaner {
     pub async fn run(self, shard: ShardHandle, stop: StopSignal) {
         let worker = Worker::new(shard, self.clock, self.options);
         let guard = worker.stop().on_drop();
-        let thread = tokio::task::spawn_blocking(move || worker.run());
+        let thread = tokio::task::spawn_blocking(move || daybook_world::paced_scan(|| worker.run()));
         stop.wait().await;
         drop(guard);
         if let Err(error) = thread.await {

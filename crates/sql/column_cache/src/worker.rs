@@ -90,8 +90,7 @@ impl Worker {
     }
 
     fn run(&self, cache: &Weak<CacheInner>) {
-        // On Linux this affects only the calling thread.
-        let _ = rustix::process::nice(NICE_INCREMENT);
+        daybook_world::lower_thread_priority(NICE_INCREMENT);
 
         let mut checked_at = Instant::now();
         let mut pacing: Option<Pacing> = None;

@@ -23,7 +23,8 @@ pub(super) fn is_exceeded(pid: u32, bytes_max: u64) -> bool {
     resident > bytes_max.saturating_add(bytes_max / 4 + UNCOUNTED_BYTES)
 }
 
-fn available_bytes() -> u64 {
+/// The memory of the machine or container.
+pub(crate) fn available_bytes() -> u64 {
     let machine = kibibytes_in("/proc/meminfo", "MemTotal:").map_or(UNKNOWN_MACHINE_BYTES, |total| total * 1024);
 
     // See cgroups(7). In version 2, every ancestor of the process's group can have a limit.

@@ -7,6 +7,7 @@ use daybook_auth::Operation;
 use daybook_catalog::Catalog;
 use daybook_shards::{AbortedTransaction, FileSlice, Isolation, Piece, ReadError, ShardHandle};
 use daybook_types::{Offset, PartitionId};
+use daybook_world::{read_ahead, scan_step};
 use tokio::sync::oneshot;
 use tracing::error;
 
@@ -144,12 +145,12 @@ pub(super) async fn gather(
     let (shard, targets) = (shard.clone(), Arc::new(targets));
     let (wanted, (sender, result)) = (Arc::clone(&targets), oneshot::channel());
     tokio::task::spawn_blocking(move || {
-        let gathered = read_all(&shard, &wanted, limits);
+        let gathered = scan_step(|| read_all(&shard, &wanted, limits));
         let slices: Vec<_> = gathered.iter().filter_map(PartitionReadResult::last_slice).collect();
         drop((shard, wanted));
 
         if sender.send(gathered).is_ok() {
-            slices.iter().for_each(|slice| slice.verify_ahead(Instant::now()));
+            read_ahead(|| slices.iter().for_each(|slice| slice.verify_ahead(Instant::now())));
         }
     });
 

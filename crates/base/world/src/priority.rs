@@ -1,0 +1,194 @@
+//! Gives the log priority over scans, for the processor, the disk and the page cache (decision 221).
+//!
+//! A *scan* reads many stored records in order: for a query, a new view, a sink, or a consumer that is behind.
+//!
+//! Invariants:
+//! - A scan pauses only at the end of [`scan_step`], where it holds no lock, and for at most [`PAUSE_MAX`].
+//! - A write or an fsync takes no lock of this module.
+//! - A scan of data that is already in the page cache evicts nothing.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::fs::File;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::linux;
+
+/// When a thread wakes, it can interrupt one with a longer slice. The default is 0.7 to 3 ms, depending on the number of
+/// cores. A much shorter slice would end in the middle of the work for one entry.
+const LOG_SLICE: Duration = Duration::from_micros(500);
+/// All scans together compete with fsyncs of the log during one of this many parts of the time.
+const DISK_SHARES: u32 = 2;
+/// Far below the timeouts of clients and of other members.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// A smaller load counts as this much, which limits the length of the list of loads.
+const LOAD_BYTES_MIN: u64 = 128 * 1024;
+/// Limits that list on a machine with very much memory.
+const LOADS_MAX: usize = 32 * 1024;
+
+static RUNNING_LOG_SYNCS: AtomicUsize = AtomicUsize::new(0);
+static DISK_TIME: Mutex<DiskTime> = Mutex::new(DiskTime { used_until: None });
+static LOADS: Mutex<Loads> = Mutex::new(Loads { oldest_first: VecDeque::new(), bytes: 0, bytes_max: 1 << 30 });
+
+thread_local! {
+    static IS_LOG: Cell<bool> = const { Cell::new(false) };
+    /// Set during a scan: how long it has waited for the disk while the log did too.
+    static CONTENDED: Cell<Option<Duration>> = const { Cell::new(None) };
+}
+
+/// Declares that writers wait for the calling thread. It gets a processor sooner, and scans yield to its fsyncs.
+pub fn mark_log_thread() {
+    IS_LOG.set(true);
+    linux::set_slice(LOG_SLICE);
+}
+
+/// Sets how much of what scans have loaded stays in the page cache. The default is 1 GiB.
+pub fn set_scan_cache_bytes(bytes_max: u64) {
+    lock(&LOADS).bytes_max = bytes_max;
+}
+
+/// Runs one step of a scan, and then pauses if the step has competed with the log for the disk.
+///
+/// The caller must hold no lock. Without a read of a file, this makes no system call.
+pub fn scan_step<T>(read: impl FnOnce() -> T) -> T {
+    let scan = Scan::begin();
+    let result = read();
+    let contended = CONTENDED.get().unwrap_or_default();
+    drop(scan);
+
+    if !contended.is_zero() && !IS_LOG.get() {
+        let pause = lock(&DISK_TIME).charge(contended, Instant::now());
+        std::thread::sleep(pause);
+    }
+    result
+}
+
+/// Like [`scan_step`], for an optional read that no client waits for. A pause after it would not slow the client, so it is
+/// omitted while scans compete with the log.
+pub fn read_ahead(read: impl FnOnce()) {
+    let is_contended = lock(&DISK_TIME).used_until.is_some_and(|until| Instant::now() < until + PAUSE_MAX);
+    if !is_contended {
+        scan_step(read);
+    }
+}
+
+/// Runs a scan that limits its own rate. Only its use of the page cache is limited here.
+pub fn paced_scan<T>(read: impl FnOnce() -> T) -> T {
+    let _scan = Scan::begin();
+    read()
+}
+
+/// Runs an fsync.
+pub(crate) fn observe_sync<T>(sync: impl FnOnce() -> T) -> T {
+    let count = usize::from(IS_LOG.get());
+    RUNNING_LOG_SYNCS.fetch_add(count, Relaxed);
+    let result = sync();
+    RUNNING_LOG_SYNCS.fetch_sub(count, Relaxed);
+    result
+}
+
+/// Runs a read of `range` in the file at `path`. During a scan, it records what the read has cost.
+pub(crate) fn observe_read<T>(path: &Path, range: Range<u64>, read: impl FnOnce() -> T) -> T {
+    let Some(contended) = CONTENDED.get() else { return read() };
+    let began = Instant::now();
+    let before = linux::thread_usage();
+    let result = read();
+    let after = linux::thread_usage();
+
+    // One sample is enough: the more time the log spends in fsyncs, the more reads are counted.
+    if after.waits > before.waits && RUNNING_LOG_SYNCS.load(Relaxed) > 0 {
+        CONTENDED.set(Some(contended + began.elapsed()));
+    }
+
+    let bytes = after.loaded_bytes.saturating_sub(before.loaded_bytes);
+    if bytes > 0 {
+        // When a reader enters the window that was read ahead, the kernel loads the window after it.
+        let range = range.start..range.end + 2 * bytes;
+        let excess = lock(&LOADS).add(Load { path: path.to_owned(), range, bytes: bytes.max(LOAD_BYTES_MIN) });
+        excess.into_iter().for_each(Load::evict);
+    }
+    result
+}
+
+/// Marks the calling thread as scanning, until it is dropped.
+struct Scan {
+    outer: Option<Duration>,
+}
+
+impl Scan {
+    fn begin() -> Self {
+        Self { outer: CONTENDED.replace(Some(Duration::ZERO)) }
+    }
+}
+
+impl Drop for Scan {
+    fn drop(&mut self) {
+        CONTENDED.set(self.outer);
+    }
+}
+
+/// The share of the disk's time that all scans have in common.
+struct DiskTime {
+    used_until: Option<Instant>,
+}
+
+impl DiskTime {
+    /// Counts reads that took `contended` and have just ended. Returns how long their scan must pause.
+    fn charge(&mut self, contended: Duration, now: Instant) -> Duration {
+        let alone = now + contended * (DISK_SHARES - 1);
+        let after_others = self.used_until.map_or(alone, |until| until + contended * DISK_SHARES);
+        *self.used_until.insert(alone.max(after_others).min(now + PAUSE_MAX)) - now
+    }
+}
+
+/// What scans have brought into the page cache. As in PostgreSQL's buffer rings, a long scan replaces its own pages.
+struct Loads {
+    oldest_first: VecDeque<Load>,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+struct Load {
+    /// An open file would keep the disk space of a removed segment.
+    path: PathBuf,
+    /// Contains the loaded bytes.
+    range: Range<u64>,
+    bytes: u64,
+}
+
+impl Loads {
+    /// Adds a load, and returns those that no longer fit.
+    fn add(&mut self, load: Load) -> Vec<Load> {
+        self.bytes += load.bytes;
+        self.oldest_first.push_back(load);
+
+        let mut excess = Vec::new();
+        while (self.bytes > self.bytes_max || self.oldest_first.len() > LOADS_MAX)
+            && let Some(oldest) = self.oldest_first.pop_front()
+        {
+            self.bytes -= oldest.bytes;
+            excess.push(oldest);
+        }
+        excess
+    }
+}
+
+impl Load {
+    fn evict(self) {
+        if let Ok(file) = File::open(&self.path) {
+            linux::evict(&file, self.range);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;
