@@ -119,10 +119,11 @@ impl Steps {
         }
         let changes = (self.changed.len() - before) as u32;
         if changes > 0 || time > self.steps.back().map_or(self.from_time, |last| last.time) {
-            self.steps.push_back(Step { lsn, time, changes });
-            while self.steps.len() > self.steps_max || self.changed.len() > CHANGES_MAX && self.steps.len() > 1 {
+            // Make room first. One step beyond the limit would double the capacity, and a ring uses all of its memory.
+            while !self.steps.is_empty() && (self.steps.len() >= self.steps_max || self.changed.len() > CHANGES_MAX) {
                 self.forget_oldest();
             }
+            self.steps.push_back(Step { lsn, time, changes });
         }
     }
 
@@ -213,6 +214,11 @@ impl Steps {
             let Some(history) = self.partitions.get_mut(&id) else { continue };
             while history.after.front().is_some_and(|(lsn, _)| *lsn <= step.lsn) {
                 history.before = history.after.pop_front().map(|(_, cut)| cut);
+            }
+
+            // Otherwise each partition that was once busy would keep the memory for a whole history.
+            if history.after.capacity() > 4 * history.after.len() {
+                history.after.shrink_to(2 * history.after.len());
             }
         }
     }

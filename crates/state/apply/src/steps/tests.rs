@@ -75,3 +75,16 @@ fn a_partition_that_is_gone_is_in_no_cut() {
     }
     assert_eq!(steps.at(Lsn(19), None), cuts(&[(2, 19)]));
 }
+
+#[test]
+fn memory_does_not_grow_when_one_partition_after_another_is_busy() {
+    const KEPT: usize = 256;
+    let mut steps = Steps::new(Lsn(0), std::iter::empty()).with_steps_max(KEPT);
+    for lsn in 1..20 * KEPT {
+        steps.note(Lsn(lsn as u64), TimestampMs(0), [(id((lsn / KEPT) as u8), cut(lsn as i64))].into_iter());
+
+        let capacity: usize = steps.partitions.values().map(|history| history.after.capacity()).sum();
+        assert!(capacity <= 4 * KEPT, "room for {capacity} cuts at LSN {lsn}");
+        assert!(steps.steps.capacity() <= KEPT);
+    }
+}
