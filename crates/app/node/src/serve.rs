@@ -7,11 +7,12 @@ use daybook_member::{Ending, LocalMember};
 use daybook_session::STACK_BYTES;
 use daybook_settings::Settings;
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-use crate::node::{Node, catch_up, engine_options, install_metrics};
+use crate::node::{Node, catch_up, install_metrics, open_member};
 
 /// Names the running executable, even after an upgrade has replaced its file.
 const THIS_PROGRAM: &str = "/proc/self/exe";
@@ -41,6 +42,9 @@ pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
+    // The rest of the page cache remains for recent records.
+    daybook_world::set_scan_cache_bytes(crate::sql_process::memory_limit::available_bytes() / 8);
+
     // Sources and compaction parse table definitions that the SQL process has accepted with this stack.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -54,6 +58,7 @@ pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         settings.sources.clear();
         settings.defined_sinks.clear();
     }
+    crate::follow::prepare(&mut settings)?;
     runtime.block_on(run(&settings, options))
 }
 
@@ -61,7 +66,7 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
     let stop = stop_requested(options.is_supervised)?.shared();
     let metrics = install_metrics()?;
     let member = tokio::select! {
-        member = LocalMember::open(settings, engine_options(settings), options.is_supervised) => member?,
+        member = open_member(settings, options.is_supervised) => member?,
         // An interrupted recovery is repeated at the next start.
         () = stop.clone() => return Ok(AfterServe::Exit),
     };
@@ -70,6 +75,7 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         () = member.must_stop() => false,
         () = stop.clone() => false,
     };
+    let mut restarts_follower = false;
     let ending = if has_caught_up {
         let node = tokio::select! {
             node = Node::serve_clients(THIS_PROGRAM.as_ref(), settings, member, metrics) => node?,
@@ -83,6 +89,9 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         }
         tokio::select! {
             () = node.member.must_stop() => {}
+            Some(()) = OptionFuture::from(node.follower.as_ref().map(|follower| follower.must_restart())) => {
+                restarts_follower = true;
+            }
             () = report_voters(&node.member), if options.is_supervised => {}
             () = stop.clone() => {}
         }
@@ -91,6 +100,9 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         member.close().await?
     };
     match ending {
+        None if restarts_follower && stop.clone().now_or_never().is_none() => {
+            Ok(AfterServe::Restart { is_announced: true })
+        }
         Some(Ending::Duplicate) => bail!(
             "{} is a copy of a member that is running; to add a member, use --join with an empty directory, and to use the \
              copy separately, run `daybook cluster recover` on it",
@@ -101,6 +113,10 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         }
         Some(Ending::DamagedLog) if stop.clone().now_or_never().is_none() => {
             tracing::warn!("restarting to repair the log");
+            Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })
+        }
+        Some(Ending::OtherTimeline) if stop.clone().now_or_never().is_none() => {
+            tracing::info!("restarting to continue on a new timeline");
             Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })
         }
         Some(Ending::Snapshot(lsn)) if stop.clone().now_or_never().is_none() => {
