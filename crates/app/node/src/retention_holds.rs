@@ -24,6 +24,7 @@ impl Holds for ClusterHolds {
         let copies = Copies {
             this_node: self.shard.node(),
             members: members.iter().map(|member| (member.id.node, member.role == Role::Voter)).collect(),
+            catalog: self.shard.catalog(),
             has_bucket: self.has_bucket,
             leader: self.shard.leader().map(|leader| leader.node),
         };

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_command::{MemberStatus, ShardStatus};
-use daybook_membership::RETRY_PAUSE;
+use daybook_command::{MemberId, MemberStatus, ShardStatus};
+use daybook_membership::{LagHistory, RETRY_PAUSE};
 use daybook_peer::wire::{CompactedPartition, Empty, Report, ReportedPlace, ReportedView, Reports};
 use daybook_peer::{MemberStream, PeerError};
-use daybook_shards::{MemberReport, MissedOffsets, PlaceReport, Scavenged, ViewReport};
+use daybook_shards::{MemberReport, MissedOffsets, PlaceReport, Presence, Scavenged, ViewReport};
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, Term, TopicId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -31,6 +31,7 @@ const NEW_LEADER_TIME: Duration = Duration::from_secs(1);
 pub struct ReceivedReports {
     term: Term,
     began: Option<Instant>,
+    history: LagHistory,
     by_node: BTreeMap<u32, Report>,
 }
 
@@ -62,7 +63,7 @@ impl Local {
             stored_offsets: self.views.get().map(|views| views.holds().report()).unwrap_or_default(),
             sources: self.main.shard.own_source_reports().into_iter().collect(),
             places: self.main.shard.own_places().into_iter().map(encode_place).collect(),
-            incarnations: self.replicas_if_full().into_iter().collect(),
+            incarnations: self.replicas_to_judge().into_iter().collect(),
             ..Report::default()
         }
     }
@@ -152,13 +153,23 @@ impl LocalShard {
         if std::mem::replace(&mut received.term, term) != term {
             received.by_node.clear();
             received.began = Some(Instant::now());
+            received.history = LagHistory::continuing(&self.shard.member_reports());
         }
+        let now = received.began.map_or(Duration::ZERO, |began| began.elapsed());
+        received.history.note(self.shard.applied(), now);
+
         received.by_node.extend(report.map(|report| (report.node, report)));
         let members = self.shard.members();
         received.by_node.retain(|node, _| members.iter().any(|member| member.id.node.0 == *node));
+
+        let lag = |id: MemberId| {
+            let applied = received.by_node.get(&id.node.0).map_or(Some(0), |report| report.applied_lsn)?;
+            Some(if id == self.member.id { Duration::ZERO } else { received.history.lag(id.node, Lsn(applied), now) })
+        };
         let complete = |member: &MemberStatus| Report {
             node: member.id.node.0,
             in_sync: member.in_sync,
+            lag_ms: lag(member.id).map(|lag| lag.as_millis() as u64),
             silent_ms: member.silent_for.unwrap_or_default().as_millis() as u64,
             ..received.by_node.get(&member.id.node.0).cloned().unwrap_or_default()
         };
@@ -185,6 +196,7 @@ impl LocalShard {
             node: self.member.id.node.0,
             is_disk_full: status.is_disk_full,
             can_fall_behind: true,
+            applied_lsn: Some(self.shard.applied().0),
             compacted: if is_final { self.compacted() } else { Vec::new() },
             ..of_node()
         }
@@ -206,9 +218,36 @@ impl LocalShard {
 }
 
 fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
-    let ViewReport { fingerprint, missed, is_live, is_stalled, has_lost_input } = view;
-    let (missed_count, missed_checksum) = (missed.count, missed.checksum);
-    ReportedView { name, fingerprint, missed_count, missed_checksum, is_live, is_stalled, has_lost_input }
+    ReportedView {
+        name,
+        missed_count: view.missed.count,
+        missed_checksum: view.missed.checksum,
+        presence: view.presence as u32,
+        continues_at: view.continues_at.map(|lsn| lsn.0),
+        fingerprint: view.fingerprint,
+        is_live: view.is_live,
+        is_stalled: view.is_stalled,
+        has_lost_input: view.has_lost_input,
+        has_failing_rows: view.has_failing_rows,
+        lag_records: view.lag_records,
+        lag_ms: view.lag_ms,
+    }
+}
+
+fn decode_view(view: &ReportedView) -> (String, ViewReport) {
+    let report = ViewReport {
+        missed: MissedOffsets { count: view.missed_count, checksum: view.missed_checksum },
+        presence: Presence::from_number(view.presence),
+        continues_at: view.continues_at.map(Lsn),
+        fingerprint: view.fingerprint,
+        is_live: view.is_live,
+        is_stalled: view.is_stalled,
+        has_lost_input: view.has_lost_input,
+        has_failing_rows: view.has_failing_rows,
+        lag_records: view.lag_records,
+        lag_ms: view.lag_ms,
+    };
+    (view.name.clone(), report)
 }
 
 fn encode_place(PlaceReport { place, topics, done, reason, is_out_of_reach, rewrites }: PlaceReport) -> ReportedPlace {
@@ -227,21 +266,18 @@ fn decode_place(reported: ReportedPlace) -> PlaceReport {
 fn decode(report: &Report) -> MemberReport {
     let compacted =
         |entry: &CompactedPartition| Some((partition_of(&entry.topic_id, entry.index)?, Offset(entry.offset)));
-    let view = |view: &ReportedView| {
-        let ReportedView { fingerprint, is_live, is_stalled, has_lost_input, .. } = *view;
-        let missed = MissedOffsets { count: view.missed_count, checksum: view.missed_checksum };
-        (view.name.clone(), ViewReport { fingerprint, missed, is_live, is_stalled, has_lost_input })
-    };
     MemberReport {
         sources: report.sources.clone().into_iter().collect(),
         places: report.places.iter().cloned().map(decode_place).collect(),
         in_sync: report.in_sync,
+        applied: report.applied_lsn.map(Lsn),
+        lag_ms: report.lag_ms,
         silent_for: Duration::from_millis(report.silent_ms),
         is_disk_full: report.is_disk_full,
         obsolete_replicas: report.incarnations.clone().into_iter().collect(),
         compacted: report.compacted.iter().filter_map(compacted).collect(),
         scavenged: Scavenged { ended: Lsn(report.scavenge_ended), finished: Lsn(report.scavenge_finished) },
-        views: report.views.iter().map(view).collect(),
+        views: report.views.iter().map(decode_view).collect(),
         disk_free_bytes: report.disk_free_bytes,
         replicas: report.replicas.iter().map(decode_replica).collect(),
         is_disconnected: report.is_disconnected,

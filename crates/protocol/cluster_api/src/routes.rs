@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use daybook_auth::Operation;
 use daybook_membership::{ChangeError, abandon_shard};
-use daybook_peer::wire::{Changed, Empty, change};
+use daybook_peer::wire::{Changed, Empty, Switchover, change};
 use daybook_route::Permission::{self, Administrator};
-use daybook_route::{Json, Path, Problem, Route, Routes, State};
+use daybook_route::{Client, Json, Path, Problem, Route, Routes, State};
 use daybook_types::{NodeId, Offset, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::Cluster;
-use crate::{CanStop, ClusterStatus};
+use crate::{CanStop, ClusterStatus, PromoteRequest, PromotionReport};
 
 type Shared = State<Arc<Cluster>>;
 
@@ -29,6 +29,16 @@ struct ClusterChanged {
 struct ShardCount {
     /// The number of data shards afterwards. It cannot decrease.
     count: u32,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SwitchoverRequest {
+    /// The region whose standbys become the voters.
+    region: String,
+    /// Continue although it has fewer than three standbys.
+    #[serde(default)]
+    accept_one_voter: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -95,6 +105,11 @@ pub fn routes(cluster: Arc<Cluster>) -> Routes {
             |cluster: Shared| change(cluster, change::Kind::Upgrade(Empty {})),
         )
         .add(
+            Route::post("/cluster/switchover", "Begin to move the voters to another region", Administrator)
+                .audited("switchover"),
+            switchover,
+        )
+        .add(
             Route::post("/cluster/shards", "Create data shards", Administrator).audited("create_shards"),
             |cluster: Shared, Json(body): Json<ShardCount>| change(cluster, change::Kind::Shards(body.count)),
         )
@@ -108,6 +123,11 @@ pub fn routes(cluster: Arc<Cluster>) -> Routes {
                 .audited("recover_shard"),
             recover,
         )
+        .add(
+            Route::post("/cluster/promote", "Continue in this region after the primary one is lost", Administrator)
+                .audited("promote_standby"),
+            promote,
+        )
         .finish()
 }
 
@@ -116,8 +136,9 @@ pub async fn starting() -> Problem {
     Problem::unavailable("this member has not caught up with a leader yet; see /readyz, or use another member")
 }
 
-async fn status(State(cluster): Shared) -> Json<ClusterStatus> {
-    Json(cluster.local.cluster_status().await)
+async fn status(State(cluster): Shared, Client(identity): Client) -> Json<ClusterStatus> {
+    let (status, placements) = tokio::join!(cluster.local.cluster_status(), cluster.local.placement_rows(&identity));
+    Json(ClusterStatus { placements, ..status })
 }
 
 async fn can_stop(State(cluster): Shared, Path(node): Path<u32>) -> Result<Json<CanStop>, Problem> {
@@ -129,6 +150,11 @@ async fn change(State(cluster): Shared, change: change::Kind) -> Result<Json<Clu
     require_caught_up(&cluster).await?;
     let Changed { node, rules, .. } = cluster.change(&change).await.map_err(problem)?;
     Ok(Json(ClusterChanged { node, rules }))
+}
+
+async fn switchover(cluster: Shared, Json(body): Json<SwitchoverRequest>) -> Result<Json<ClusterChanged>, Problem> {
+    let request = Switchover { region: body.region, accepts_one_voter: body.accept_one_voter };
+    change(cluster, change::Kind::Switchover(request)).await
 }
 
 async fn abandon(State(cluster): Shared, Path(shard): Path<u32>) -> Result<Json<ShardAbandoned>, Problem> {
@@ -149,6 +175,11 @@ async fn recover(
     let recovery = cluster.local.recover_shard(ShardId(shard), body.accept_loss).await.map_err(problem)?;
     let lost = describe_loss(&cluster, recovery.lost);
     Ok(Json(ShardRecovered { node: recovery.node.0, started: recovery.is_started, lost }))
+}
+
+/// A standby that has restarted without a leader never catches up, so this uses the users that it knows.
+async fn promote(State(cluster): Shared, Json(body): Json<PromoteRequest>) -> Result<Json<PromotionReport>, Problem> {
+    Ok(Json(cluster.local.promote(&body).await.map_err(problem)?))
 }
 
 fn describe_loss(cluster: &Cluster, lost: daybook_command::LostOffsets) -> Vec<LostOffsets> {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role};
-use daybook_membership::Safety;
+use daybook_membership::{Safety, switching_shards};
 use daybook_peer::wire::{Description, Empty};
+use daybook_types::{NodeId, NodeRole};
 use daybook_world::{Disk, RealDisk};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,11 +14,14 @@ use crate::cluster::Local;
 use crate::hints::hints;
 use crate::job_status::{JobRow, job_rows};
 use crate::local_shard::LocalShard;
+use crate::placement_status::PlacementRow;
 use crate::requests::ToMember;
 use crate::safety::{StopRisk, stop_risks};
 use crate::shard_status::ShardRow;
 
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A standby can receive shard 0 in time, and yet be unable to apply it because one of its data shards is behind.
+const STANDBY_BEHIND_MS: u64 = 10_000;
 
 /// The document of `GET /cluster`.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -26,11 +30,17 @@ pub struct ClusterStatus {
     /// The member that answered. Roles are as this member knows them.
     pub node: u32,
     pub leader: Option<u32>,
+    /// The region whose members vote.
+    #[serde(default)]
+    pub primary_region: String,
     pub term: u64,
     /// The version of the apply rules that is in force.
     pub rules: u32,
     /// Whether a change of members has not been committed yet.
     pub changing: bool,
+    /// Set on the read-only server of `daybook restore --follow`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub following: Option<crate::FollowStatus>,
     /// Ordered by node id.
     pub members: Vec<MemberRow>,
     /// The data shards, ordered by id.
@@ -42,6 +52,11 @@ pub struct ClusterStatus {
     /// The moves and removals that are running, and the last 100 that have ended, ordered by id.
     #[serde(default)]
     pub jobs: Vec<JobRow>,
+    /// The shards that a switchover still has to move to the primary region, including shard 0.
+    #[serde(default)]
+    pub switching_shards: Vec<u32>,
+    /// What has the option `members`, as far as the client may see it. `None` if the SQL process does not answer.
+    pub placements: Option<Vec<PlacementRow>>,
     /// Why data is not divided evenly among the members, and what to do about it.
     #[serde(default)]
     pub hints: Vec<String>,
@@ -63,11 +78,17 @@ pub struct MemberRow {
     pub lsn: Option<u64>,
     /// Entries behind the most advanced member.
     pub lag: Option<u64>,
+    /// The age of the oldest entry that it has not applied, as the leader knows it. Also set if it does not answer.
+    pub lag_seconds: Option<f64>,
     pub disk_free_bytes: Option<u64>,
     pub version: Option<String>,
     /// The newest apply rules that its program supports.
     pub rules_max: Option<u32>,
     pub rack: Option<String>,
+    #[serde(default)]
+    pub region: String,
+    #[serde(default)]
+    pub labels: Vec<String>,
     /// Advertised addresses, as `HOST:PORT`.
     pub cluster: String,
     pub kafka: Option<String>,
@@ -75,13 +96,21 @@ pub struct MemberRow {
     pub sql: Option<String>,
 }
 
-/// Leaders and followers vote; learners only receive the log.
+/// Leaders and followers vote; the others only receive the log. A learner can get a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberRole {
     Leader,
     Follower,
     Learner,
+    Serving,
+    Standby,
+}
+
+impl MemberRole {
+    pub fn votes(self) -> bool {
+        matches!(self, Self::Leader | Self::Follower)
+    }
 }
 
 impl Local {
@@ -101,14 +130,26 @@ impl Local {
             cluster_id: self.main.network.credentials().cluster_id.clone(),
             node: self.main.member.id.node.0,
             leader: status.leader.map(|leader| leader.node.0),
+            primary_region: self.primary_region(),
             term: status.term.0,
             rules: self.main.shard.rules().0,
             changing: status.changing_members,
+            following: self.follower.get().map(|follower| follower.status()),
             members,
             shards: self.shard_rows(&descriptions, &safety),
             draining,
             jobs: job_rows(&self.main.shard),
+            switching_shards: switching_shards(&self.main.shard).iter().map(|shard| shard.0).collect(),
+            placements: None,
             hints: hints(&self.main.shard),
+        }
+    }
+
+    /// A single node has not recorded its region yet.
+    fn primary_region(&self) -> String {
+        match self.main.shard.is_replicated() {
+            true => self.main.shard.member_roles().primary_region().to_owned(),
+            false => self.info().profile.region,
         }
     }
 
@@ -119,7 +160,7 @@ impl Local {
             problem: self.main.problem().or_else(|| is_starting.then(|| "starting".to_owned())),
             is_unsynced: self.file.get().unsynced_boot.is_some(),
             replicas: self.describe_replicas(),
-            waiting_for: self.awaited(),
+            waiting_for: self.awaited().or_else(|| self.awaited_for_promotion()),
             ..self.main.describe()
         }
     }
@@ -147,10 +188,15 @@ impl Local {
             role: match member.role {
                 _ if leads => MemberRole::Leader,
                 Role::Voter => MemberRole::Follower,
-                Role::Learner => MemberRole::Learner,
+                Role::Learner => match self.main.shard.member_roles().role(member.id.node) {
+                    NodeRole::Voter => MemberRole::Learner,
+                    NodeRole::Serving => MemberRole::Serving,
+                    NodeRole::Standby => MemberRole::Standby,
+                },
             },
             lsn: answer.map(|answer| answer.applied_lsn),
             lag: None,
+            lag_seconds: self.lag_seconds(member.id.node),
             disk_free_bytes: answer.and_then(|answer| answer.disk_free_bytes),
             problem: described.as_ref().map_or_else(|cause| Some(cause.clone()), |answer| answer.problem.clone()),
             waiting_for: answer.and_then(|answer| answer.waiting_for.clone()),
@@ -158,11 +204,33 @@ impl Local {
             version: info.map(|info| info.version.clone()),
             rules_max: info.map(|info| info.rules_max.0),
             rack: info.and_then(|info| info.rack.clone()),
+            region: info.map(|info| info.profile.region.clone()).unwrap_or_default(),
+            labels: info.iter().flat_map(|info| &info.profile.labels).cloned().collect(),
             cluster,
             kafka: listeners.map(|all| all.kafka.to_string()),
             http: listeners.map(|all| all.http.to_string()),
             sql: listeners.map(|all| all.sql.to_string()),
         }
+    }
+
+    /// `None` without a leader, because the last report is then out of date.
+    fn lag_seconds(&self, node: NodeId) -> Option<f64> {
+        self.main.shard.leader()?;
+        Some(self.main.shard.member_reports().get(&node)?.lag_ms? as f64 / 1e3)
+    }
+
+    fn set_standby_gauges(&self, leads: bool) {
+        let roles = self.main.shard.member_roles();
+        let reports = self.main.shard.member_reports();
+        let standbys = || roles.nodes_with(NodeRole::Standby).filter(|_| leads);
+        let least_lag = standbys().filter_map(|node| self.lag_seconds(node)).reduce(f64::min);
+        let is_current = |node: &NodeId| {
+            reports.get(node).is_some_and(|report| report.in_sync && report.lag_ms < Some(STANDBY_BEHIND_MS))
+        };
+
+        metrics::gauge!("daybook_cluster_standby_lag_seconds").set(least_lag.unwrap_or(0.0));
+        metrics::gauge!("daybook_cluster_standbys_behind")
+            .set(standbys().filter(|node| !is_current(node)).count() as f64);
     }
 
     /// Updates the gauges until the shard stops.
@@ -181,6 +249,7 @@ impl Local {
             metrics::gauge!("daybook_cluster_voters_behind")
                 .set(voters().filter(|voter| leads && !voter.in_sync).count() as f64);
             metrics::gauge!("daybook_cluster_lag_entries").set(status.applied.0.saturating_sub(slowest.0) as f64);
+            self.set_standby_gauges(leads);
             if watch.changed().await.is_err() {
                 return;
             }

@@ -10,12 +10,14 @@
 mod aborted_records;
 mod applied_state;
 mod client;
+mod consistent_prefix;
 mod cut;
 mod data_shards;
 mod decoding;
 mod erasures;
 mod handle;
 mod leader_service;
+mod leases;
 mod member_reports;
 mod partition_leader;
 mod past_cuts;
@@ -35,15 +37,16 @@ mod watch;
 pub use aborted_records::Isolation;
 pub use applied_state::PartitionEnds;
 pub use client::{Answer, BatchRange, ProposalTerms, Proposed, Query, QueryError, ShardClient, ShardConnection};
+pub use consistent_prefix::ConsistentPrefix;
 pub use cut::Cut;
 pub use data_shards::{PartitionLeader, Replica};
 pub use daybook_apply::{CLOCK_TOPIC, Digest, OrderProgress, RecoveryPlan, StageProgress};
-pub use daybook_catalog::{Job, JobKind, JobState, Members, SPREAD_CONFIG, ShardInfo, ShardMap};
+pub use daybook_catalog::{Job, JobKind, JobState, MemberRoles, Members, SPREAD_CONFIG, ShardInfo, ShardMap};
 pub use daybook_command::{DefinitionId, WatermarkId};
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_definition::{
     Definition, DefinitionKind, Definitions, Dependency, PUBLIC_SCHEMA, Progress, SQL_ONLY_TOPIC_KEY,
-    SequencesOfDefinition, StoredParkedRow, StoredSink, connection_name, policy_name, property_key,
+    SequencesOfDefinition, StoredLease, StoredParkedRow, StoredSink, connection_name, policy_name, property_key,
 };
 pub use daybook_erasure_rule::{
     Erasure, ErasureRule, Erasures, RecordChange, Selector, SelectorKind, earlier_origin_header,
@@ -56,7 +59,8 @@ pub use decoding::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, on_decoding_thread, rep
 pub use erasures::{ErasurePlace, PlaceReport, PlaceState};
 pub use handle::ShardHandle;
 pub use leader_service::{Service, ServiceHandle, Services, StopSignal};
-pub use member_reports::{MemberReport, MissedOffsets, ReplicaReport, Scavenged, ViewReport};
+pub use leases::{HeldLease, LeaseKeeper};
+pub use member_reports::{MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport};
 pub use partition_leader::LeadingTerm;
 pub use past_cuts::{NearestCut, PastPosition, TopicHistory};
 pub use picked::{PickedRecord, RecordPicker};

@@ -8,8 +8,12 @@ use daybook_command::MemberStatus;
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 
+use crate::DefinitionId;
 use crate::erasures::PlaceReport;
 use crate::handle::ShardHandle;
+
+/// Begins the keys of sinks in [`MemberReport::sources`]. No name of a source can contain it.
+const SINK_PREFIX: char = '\0';
 
 /// The last report of one member, and the leader's view of that member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +21,10 @@ pub struct MemberReport {
     /// As in [`MemberStatus`].
     pub in_sync: bool,
     pub silent_for: Duration,
+    /// The last entry that it has applied. `None` until it has reported, and from a program of release 0.1.
+    pub applied: Option<Lsn>,
+    /// The time since the leader applied the first entry that this member has not reported as applied.
+    pub lag_ms: Option<u64>,
     pub is_disk_full: bool,
     /// The replicas that a full member must delete: their incarnations by the number of the data shard.
     pub obsolete_replicas: BTreeMap<u32, u32>,
@@ -26,6 +34,7 @@ pub struct MemberReport {
     /// By the name of the view's directory.
     pub views: BTreeMap<String, ViewReport>,
     /// The status of each source that runs on it, as JSON, by `NAME-LSN` of its definition.
+    /// It also carries [`Self::sink_lag_ms`].
     pub sources: BTreeMap<String, String>,
     /// The progress of erasures.
     pub places: Vec<PlaceReport>,
@@ -64,9 +73,40 @@ pub struct ViewReport {
     pub missed: MissedOffsets,
     /// It is readable, and other members can copy it.
     pub is_live: bool,
+    /// It does not advance on this member, so no other member should wait for it. That includes [`Presence::Elsewhere`].
     pub is_stalled: bool,
     /// It is stalled because input that it needs was removed.
     pub has_lost_input: bool,
+    pub has_failing_rows: bool,
+    pub presence: Presence,
+    /// For the replacement of the view of a sink that appends: the delivered mark, if it can continue from there.
+    pub continues_at: Option<Lsn>,
+    /// The records in the member's log that it has not processed, and the age of the oldest of them.
+    pub lag_records: u64,
+    pub lag_ms: u64,
+}
+
+/// Whether a member keeps a table or a materialized view (decision 215). The numbers are sent between members.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Presence {
+    #[default]
+    Kept = 0,
+    /// It is placed on the member, which has not caught up with it and stored it yet.
+    Arriving = 1,
+    /// It is no longer placed on the member, which keeps it until its new members have it.
+    Leaving = 2,
+    /// Its new members have it. It remains only for the statements that have begun.
+    HandedOver = 3,
+    /// The member has its plan, but no state.
+    Elsewhere = 4,
+}
+
+impl Presence {
+    /// The reverse of `as u32`. Nothing relies on a member that sends an unknown number.
+    pub fn from_number(number: u32) -> Self {
+        let with_state = [Self::Kept, Self::Arriving, Self::Leaving, Self::HandedOver];
+        with_state.into_iter().find(|known| *known as u32 == number).unwrap_or(Self::Elsewhere)
+    }
 }
 
 /// Identifies the offsets whose records were already removed when a reader reached them. Fewer offsets sort first.
@@ -75,6 +115,13 @@ pub struct MissedOffsets {
     pub count: u64,
     /// Does not depend on the order of the reads, or on how they were divided.
     pub checksum: u64,
+}
+
+impl MemberReport {
+    /// The lag of a placed sink, if this member has its input.
+    pub fn sink_lag_ms(&self, sink: DefinitionId) -> Option<u64> {
+        self.sources.get(&format!("{SINK_PREFIX}{sink}"))?.parse().ok()
+    }
 }
 
 impl MissedOffsets {
@@ -109,9 +156,20 @@ impl ShardHandle {
         self.log.own_sources.borrow().clone()
     }
 
-    /// Replaces [`Self::own_source_reports`] for all clones of this handle.
+    /// Replaces the sources in [`Self::own_source_reports`] for all clones of this handle.
     pub fn report_sources(&self, sources: BTreeMap<String, String>) {
-        self.log.own_sources.send_replace(sources);
+        self.log.own_sources.send_modify(|all| {
+            all.retain(|key, _| key.starts_with(SINK_PREFIX));
+            all.extend(sources);
+        });
+    }
+
+    /// Replaces what this member reports as [`MemberReport::sink_lag_ms`].
+    pub fn report_sink_lags(&self, lags: Vec<(DefinitionId, u64)>) {
+        self.log.own_sources.send_modify(|all| {
+            all.retain(|key, _| !key.starts_with(SINK_PREFIX));
+            all.extend(lags.into_iter().map(|(sink, lag_ms)| (format!("{SINK_PREFIX}{sink}"), lag_ms.to_string())));
+        });
     }
 
     /// Like [`Self::members`], but a follower adds what a leader last reported. Without a report, a member counts as in sync.

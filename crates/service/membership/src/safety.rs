@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_command::{MemberStatus, REPLICAS, Role};
-use daybook_shards::{MemberReport, ShardHandle, ShardInfo};
-use daybook_types::{Lsn, NodeId, ShardId};
+use daybook_shards::{MemberReport, MemberRoles, Presence, ShardHandle, ShardInfo};
+use daybook_types::{Lsn, NodeId, NodeRole, ShardId};
 
 use crate::replicas::is_moving;
+use crate::switchover::switching_shards;
 
 const MAIN: ShardId = ShardId(0);
 
@@ -18,7 +19,7 @@ const MAIN: ShardId = ShardId(0);
 #[derive(Clone, Debug, Default)]
 pub struct Safety {
     shards: BTreeMap<ShardId, Quorum>,
-    /// The members that are not being removed.
+    /// The members that can vote, and are not being removed.
     staying: BTreeSet<NodeId>,
     /// For each member, the number of materialized views that no other member in sync has.
     sole_views: BTreeMap<NodeId, usize>,
@@ -78,7 +79,7 @@ impl Safety {
             required: main.applied(),
             voters: voters.map(|node| (node, Voter::recorded(working.contains(&node)))).collect(),
             wanted: BTreeSet::new(),
-            is_changing: main.status().borrow().changing_members,
+            is_changing: main.status().borrow().changing_members || switching_shards(main).contains(&MAIN),
         };
 
         let mut shards = BTreeMap::from([(MAIN, of_main)]);
@@ -87,8 +88,12 @@ impl Safety {
             shards.insert(id, Quorum::of_data_shard(info, required, &working));
         }
 
-        let staying = members.iter().map(|member| member.id.node).filter(|node| !map.draining.contains(node));
-        Self { shards, staying: staying.collect(), sole_views: sole_views(&main.member_reports()) }
+        let roles = main.member_roles();
+        let stays = |node: &NodeId| roles.role(*node) == NodeRole::Voter && !map.draining.contains(node);
+        let staying = members.iter().map(|member| member.id.node).filter(stays).collect();
+
+        let sole_views = sole_views(&main.member_reports(), &roles);
+        Self { shards, staying, sole_views }
     }
 
     /// Adds the answers of one member. `answer` is called for each shard in which that member votes.
@@ -255,7 +260,7 @@ impl Voter {
 }
 
 /// A view whose input was removed cannot be built again, so its last complete state is data.
-fn sole_views(reports: &BTreeMap<NodeId, MemberReport>) -> BTreeMap<NodeId, usize> {
+fn sole_views(reports: &BTreeMap<NodeId, MemberReport>, roles: &MemberRoles) -> BTreeMap<NodeId, usize> {
     let mut holders: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for (node, report) in reports.iter().filter(|(_, report)| report.in_sync) {
         for (name, _) in report.views.iter().filter(|(_, view)| view.is_live) {
@@ -263,9 +268,19 @@ fn sole_views(reports: &BTreeMap<NodeId, MemberReport>) -> BTreeMap<NodeId, usiz
         }
     }
 
+    let is_on_a_voter = |name: &str, presence: Presence| {
+        let mut of_voters =
+            reports.iter().filter(|(node, report)| report.in_sync && roles.role(**node) == NodeRole::Voter);
+        of_voters.any(|(_, report)| report.views.get(name).is_some_and(|view| view.presence == presence))
+    };
+
     let mut counts = BTreeMap::new();
-    for nodes in holders.values() {
-        if let [node] = nodes[..] {
+    for (name, nodes) in holders {
+        // What a voter does not keep can be built again. A serving member is needed only while the voters copy from it.
+        if let [node] = nodes[..]
+            && !is_on_a_voter(name, Presence::Elsewhere)
+            && (roles.role(node) != NodeRole::Serving || is_on_a_voter(name, Presence::Arriving))
+        {
             *counts.entry(node).or_default() += 1;
         }
     }

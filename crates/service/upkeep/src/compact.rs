@@ -99,8 +99,10 @@ impl Worker {
         self.failed.retain(|_, since| since.elapsed() < RETRY_INTERVAL);
         let mut most: Option<Due> = None;
         let mut count = 0;
+        // The holds depend on the configs, so they must not be older than these.
+        let catalog = self.shard.catalog();
         let held = self.options.holds.held();
-        for topic in self.shard.catalog().topics().filter(|topic| topic.settings.is_compacted()) {
+        for topic in catalog.topics().filter(|topic| topic.settings.is_compacted()) {
             for partition in topic.partition_ids().filter(|id| !self.failed.contains_key(id)) {
                 let Some(holder) = self.only_holder(partition) else { continue };
                 let Some(plan) = self.plan(&holder, topic, partition, held.as_ref()) else { continue };

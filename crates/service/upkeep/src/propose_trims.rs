@@ -42,10 +42,12 @@ impl Worker {
     fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle, checked: &mut Checked) -> Result<(), CleanerError> {
         let shard_of = |id| self.shard.placement(id).map_or(self.shard.id(), |placement| placement.shard);
         let has_access_rules = self.shard.has_access_rules();
+        // The holds depend on the configs, so they must not be older than these.
+        let catalog = self.shard.catalog();
         let held = self.options.holds.held();
 
         let mut trims = Vec::new();
-        for topic in self.shard.catalog().topics() {
+        for topic in catalog.topics() {
             let limits = Limits::of(&topic.settings);
             if limits.is_none() {
                 continue;

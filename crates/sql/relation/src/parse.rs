@@ -16,7 +16,7 @@
 //! ) [FROM TOPIC topic | WITH (topic = '…', partitions = 1, config = value, …)]
 //!   [KEY FORMAT format] [FORMAT format]
 //!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM | CHANGES] [ON COMMIT PRESERVE ROWS | DELETE ROWS | DROP]
-//!   [WITH (retain = '…')]
+//!   [WITH (retain = '…', members = '…')]
 //! ```
 
 mod alter_table;
@@ -103,8 +103,8 @@ impl TableDefinition {
             } else if parts.on_commit.is_none() && cursor.accept(&["ON", "COMMIT"]) {
                 parts.on_commit = Some(OnCommit::read(&mut cursor)?);
                 None
-            } else if parts.retain.is_none() && cursor.accept(&["WITH"]) {
-                parts.retain = Some(own_topic::retain(&mut cursor)?);
+            } else if parts.row_options.is_empty() && cursor.accept(&["WITH"]) {
+                parts.row_options = own_topic::row_options(&mut cursor)?;
                 continue;
             } else {
                 break;

@@ -9,6 +9,7 @@ mod erasures;
 mod grants;
 mod information_schema;
 pub(crate) mod pg;
+mod placements;
 mod relations;
 pub(crate) mod sinks;
 pub(crate) mod sources;
@@ -30,7 +31,7 @@ pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, rel
 use crate::names::SessionNames;
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 25] = [
+pub(crate) const DAYBOOK: [&str; 26] = [
     "acls",
     "connections",
     "consumer_groups",
@@ -44,6 +45,7 @@ pub(crate) const DAYBOOK: [&str; 25] = [
     "indexes",
     "parked_rows",
     "partitions",
+    "placements",
     "reader_partitions",
     "readers",
     "sinks",
@@ -87,6 +89,7 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "table_errors" => Arc::new(tables::errors(names)),
         "dependencies" => Arc::new(dependencies::dependencies(names)),
         "views" => Arc::new(views::views(names)),
+        "placements" => Arc::new(placements::placements(names)),
         "indexes" => Arc::new(views::indexes(names)),
         "watermarks" => Arc::new(watermarks::watermarks(privileges)),
         "erasures" => Arc::new(erasures::erasures(names)),

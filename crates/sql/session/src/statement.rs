@@ -99,6 +99,12 @@ pub(crate) enum Kind {
     Drop(Drop),
     Alter(Alter),
     Rename(Rename),
+    /// `ALTER INDEX` with the option `members`. `None` removes it.
+    PlaceIndex {
+        if_exists: bool,
+        name: QualifiedName,
+        label: Option<String>,
+    },
     DropIndex {
         if_exists: bool,
         name: QualifiedName,
@@ -248,6 +254,7 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         }
         "DROP" if words.sees(&["DROP", "INDEX"]) => index::drop_index(words),
         "DROP" => Ok(Kind::Drop(Drop::parse(words)?)),
+        "ALTER" if words.sees(&["ALTER", "INDEX"]) => index::alter_index(words),
         "ALTER" => Alter::parse(words).map(Kind::Alter),
         "COMMENT" => Comment::parse(words).map(Kind::Comment),
         "REFRESH" => define::refresh(words),

@@ -58,6 +58,8 @@ pub struct SinkDefinition {
     pub key: Option<Vec<String>>,
     /// The option `exclude_tables`.
     pub excluded_tables: Vec<ExcludedTable>,
+    /// The label of the members that may run it.
+    pub members: Option<String>,
     pub paused: bool,
     /// The number of `RELOAD` statements so far.
     pub reloads: u64,
@@ -148,6 +150,7 @@ impl SinkDefinition {
             mode,
             key,
             excluded_tables: excluded_tables.unwrap_or_default(),
+            members: options.remove("members"),
             paused,
             reloads: 0,
             options,
@@ -342,6 +345,7 @@ impl SinkDefinition {
         let excluded = Vec::from_iter(self.excluded_tables.iter().map(ToString::to_string));
         let own = [
             ("exclude_tables", (!excluded.is_empty()).then(|| excluded.join(", "))),
+            ("members", self.members.clone()),
             ("mode", mode.map(str::to_owned)),
             (USING_OPTION, self.connection.clone()),
             (FIRST_NAME_OPTION, self.former_name.clone()),

@@ -1,7 +1,8 @@
 //! Reads the statements about sinks.
 //!
 //! ```sql
-//! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [CONNECTION c] [(option = value, …)];
+//! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [CONNECTION c] [(option = value, …)]
+//!   [WITH (members = 'label')];
 //! CREATE SINK [IF NOT EXISTS] name FROM SOURCE s | SCHEMA s | (relation, …) INTO …;
 //! ALTER SINK name PAUSE | RESUME | RELOAD | SET [CONNECTION c] (option = value, …) | RESET (option, …);
 //! ALTER SINK name RETRY [id | ALL] | SKIP id | SKIP ALL;
@@ -154,7 +155,16 @@ fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinition, SqlErr
 
     let with_form =
         |error: SqlError| error.with_hint("write INTO kind (option = 'value', …), as in INTO TOPIC (topic = 't')");
-    let options = if words.is_end() { Vec::new() } else { read_connector_options(words).map_err(with_form)? };
+    let has_options = !words.is_end() && !words.sees(&["WITH"]);
+    let mut options = if has_options { read_connector_options(words).map_err(with_form)? } else { Vec::new() };
+    if words.accept(&["WITH"]) {
+        let at = words.position();
+        let given = read_connector_options(words).map_err(with_form)?;
+        if given.iter().any(|(name, ..)| name != "members") {
+            return Err(with_form(SqlError::syntax("only the option members can follow WITH").at(at)));
+        }
+        options.extend(given);
+    }
     let options = options.into_iter().map(|(name, value, _)| (name, value));
     SinkDefinition::new(name, input, &kind, options.collect())
 }

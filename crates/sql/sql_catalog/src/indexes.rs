@@ -15,6 +15,9 @@ const PREFIX: &str = "index.";
 pub struct IndexDefinition {
     pub parts: Vec<IndexPart>,
     pub kind: IndexKind,
+    /// The option `members`. It is stored as a property of its own.
+    #[serde(skip)]
+    pub label: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -38,11 +41,16 @@ pub enum IndexKind {
 
 impl IndexDefinition {
     pub fn of_columns(columns: &[String], kind: IndexKind) -> Self {
-        Self { parts: columns.iter().cloned().map(IndexPart::Column).collect(), kind }
+        Self { parts: columns.iter().cloned().map(IndexPart::Column).collect(), kind, label: None }
     }
 
     pub fn is_unique(&self) -> bool {
         self.kind != IndexKind::Plain
+    }
+
+    /// What follows the parts in `CREATE INDEX`, with a space before it. Empty if the index has no options.
+    pub fn options_clause(&self) -> String {
+        self.label.as_ref().map(|label| format!(" WITH (members = '{label}')")).unwrap_or_default()
     }
 
     /// The parts as they are shown, separated by commas.

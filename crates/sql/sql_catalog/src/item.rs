@@ -127,7 +127,12 @@ impl CatalogItem {
     /// The statement for users. It has the current names of what it refers to, and no secrets.
     pub fn shown(&self, source_kinds: &[SourceKind]) -> String {
         if let Some(table) = self.captured() {
-            return table.text(&self.name);
+            let text = table.text(&self.name);
+            // Its last line is a comment.
+            return match self.label().zip(text.rsplit_once('\n')) {
+                Some((label, (statement, comment))) => format!("{statement} WITH (members = '{label}')\n{comment}"),
+                None => text,
+            };
         }
 
         let spelled = match self.kind {
@@ -144,7 +149,9 @@ impl CatalogItem {
             DefinitionKind::Table if is_temporary(&self.name) => {
                 self.create_table().and_then(|table| Ok(table.spelled()?.without_options()?.text().to_owned()))
             }
-            DefinitionKind::Table => self.create_table().and_then(|table| Ok(table.spelled()?.text().to_owned())),
+            DefinitionKind::Table => {
+                self.create_table().and_then(|table| Ok(table.spelled()?.with_label(self.label())?.text().to_owned()))
+            }
             DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
             _ => self.view().and_then(|view| Ok(view.spelled()?.text().to_owned())),
         };
@@ -228,6 +235,14 @@ impl CatalogItem {
 
     /// The indexes of a materialized view or a table. They are in the schema that it has now.
     pub fn indexes(&self) -> BTreeMap<String, IndexDefinition> {
+        let mut indexes = self.indexes_without_labels();
+        for (name, index) in &mut indexes {
+            index.label = crate::label_of_index(self, &name[self.schema_bytes..]).map(str::to_owned);
+        }
+        indexes
+    }
+
+    fn indexes_without_labels(&self) -> BTreeMap<String, IndexDefinition> {
         let schema = &self.name[..self.schema_bytes];
         let Some(binding) = self.binding() else {
             return indexes_of(self).map(|(name, index)| (format!("{schema}{name}"), index)).collect();
@@ -242,7 +257,9 @@ impl CatalogItem {
         };
 
         let indexes = binding.indexes.clone().into_iter();
-        indexes.map(|(name, parts)| (current(&name), IndexDefinition { parts, kind: IndexKind::Plain })).collect()
+        indexes
+            .map(|(name, parts)| (current(&name), IndexDefinition { parts, kind: IndexKind::Plain, label: None }))
+            .collect()
     }
 
     /// The same, as a binding has them.

@@ -47,6 +47,8 @@ impl ViewDefinition {
                 "format" => _ = schema_type_of_option(value).map_err(SqlError::invalid_parameter)?,
                 // These were checked when the query was planned, and the binding has them.
                 "time_zone" | "recursion_limit" => {}
+                // It decides where the view runs, so a change must not restart it.
+                "members" => daybook_sql_catalog::check_label(value)?,
                 "on_error" => {
                     view.skips_errors = value.eq_ignore_ascii_case("skip");
                     if !view.skips_errors && !value.eq_ignore_ascii_case("fail") {
@@ -66,7 +68,7 @@ impl ViewDefinition {
                 other => {
                     return Err(SqlError::invalid_parameter(format!("materialized views have no option \"{other}\""))
                         .with_hint(
-                            "the options are retain, on_error, topic, key, format, partitions, time_zone, recursion_limit and security_barrier",
+                            "the options are retain, members, on_error, topic, key, format, partitions, time_zone, recursion_limit and security_barrier",
                         ));
                 }
             }

@@ -19,6 +19,7 @@ use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED, convers
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
+pub use self::alter::table_option_change;
 use self::renames::FormerName;
 pub use self::replacement::Replacement;
 use crate::Views;

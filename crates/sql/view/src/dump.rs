@@ -27,6 +27,8 @@ pub type DumpPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
 pub trait ViewStates: std::fmt::Debug + Send + Sync {
     /// See [`crate::Views::reports`]. Does not block.
     fn reports(&self) -> Vec<(String, daybook_shards::ViewReport)>;
+    /// Those of [`crate::Views::copies`] that have a label.
+    async fn labeled_copies(&self) -> Result<Vec<crate::PlacedCopy>, String>;
     /// What retention waits for.
     fn holds(&self) -> &crate::RetentionHolds;
     /// See [`crate::Views::dump`].

@@ -245,7 +245,17 @@ impl ViewHandle {
         let _ = checkpoints.changed().await;
     }
 
-    /// Whether the view is stalled, closed or dropped.
+    /// Whether this member keeps it, and it is not moving. Much faster than [`crate::Views::is_here`], which it implies.
+    pub fn is_settled(&self) -> bool {
+        self.shared.presence() == daybook_shards::Presence::Kept
+    }
+
+    /// Whether only other members keep it. The handle then describes its columns, and refuses reads.
+    pub fn is_elsewhere(&self) -> bool {
+        self.shared.is_elsewhere()
+    }
+
+    /// Whether the view is stalled, closed, dropped or elsewhere.
     pub fn is_stopped(&self) -> bool {
         self.shared.is_stopped()
     }

@@ -70,6 +70,11 @@ impl Hold {
         self.0.lock().iter_mut().for_each(|held| *held = lsn);
     }
 
+    /// Whether the view has a checkpoint that clients can read.
+    pub fn has_checkpoint(&self) -> bool {
+        self.0.lock().is_some_and(|lsn| lsn > Lsn(0))
+    }
+
     /// For a view that will not run again. Its handles can outlive it.
     pub fn release(&self) {
         *self.0.lock() = None;

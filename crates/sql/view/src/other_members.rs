@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
-use daybook_shards::{MissedOffsets, ViewReport};
-use daybook_types::{NodeId, RulesVersion};
+use daybook_shards::{MissedOffsets, Presence, ViewReport};
+use daybook_types::{NodeId, NodeRole, RulesVersion};
 use tokio::sync::mpsc;
 
-use crate::checkpoint::{HISTORY, META};
+use crate::checkpoint::{HISTORY, META, has_checkpoint};
 use crate::dump::{import_dump, state_name};
 use crate::holds::new_history;
 use crate::runner::{RunError, Runner, park_on};
@@ -26,6 +26,11 @@ use crate::views::TEMPORARY;
 /// How often a waiting view looks at the reports, and for a request to stop.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// After this many failed copies, a relation that has moved here is built from the log.
+const ARRIVAL_COPIES_MAX: usize = 3;
+/// How long such a relation waits for the first reports after a start.
+const REPORTS_WAIT_MAX: Duration = Duration::from_secs(3);
+
 /// Reaches the views of the other members.
 pub trait OtherMembers: Debug + Send + Sync {
     /// Starts to fetch [`crate::Views::dump`] of one view. An empty page ends it, once this member has applied all that
@@ -34,6 +39,32 @@ pub trait OtherMembers: Debug + Send + Sync {
 }
 
 impl Runner {
+    /// Copies the state of a relation that was placed on this member, if another member has it.
+    ///
+    /// A view that reads only stored relations cannot continue the changes of another member, so it is built from their rows.
+    pub fn copy_arriving(&self) -> Result<(), RunError> {
+        let topics = &self.origin.topics;
+        if self.shared.presence() != Presence::Arriving || topics.named.is_empty() && !topics.has_all_events {
+            return Ok(());
+        }
+        self.wait_for_earlier_run()?;
+
+        let began = Instant::now();
+        let mut copies = 0;
+        while !has_checkpoint(&self.dir) && copies < ARRIVAL_COPIES_MAX {
+            if let Some((_, node)) = best(&self.others()) {
+                copies += 1;
+                self.copy_from(node)?;
+            } else if !self.shard.member_reports().is_empty() || began.elapsed() > REPORTS_WAIT_MAX {
+                break;
+            } else if self.rest(ViewState::Opening, CHECK_INTERVAL) {
+                return Err(RunError::Stopped);
+            }
+        }
+        self.shared.set_state(ViewState::Opening);
+        Ok(())
+    }
+
     /// Waits until another member has the view, and copies it. The view is stalled for as long as none can have it.
     /// A state that has missed more than `missed_max` is not accepted.
     pub fn recover_from_others(&self, reason: String, missed_max: Option<MissedOffsets>) -> Result<(), RunError> {
@@ -61,7 +92,7 @@ impl Runner {
     /// Replaces the stored state by that of `node`. After a failure the old state remains, and asks for a copy again.
     pub fn copy_from(&self, node: NodeId) -> Result<(), RunError> {
         let view = self.shared.name();
-        tracing::info!(%view, from = node.0, "copying a view, because input that it needs was removed");
+        tracing::info!(%view, from = node.0, "copying a view, because it has moved here or input that it needs was removed");
         // The pause limits the rate of copies if input is removed again before the view has caught up.
         let is_first = self.shared.copies.fetch_add(1, Ordering::AcqRel) == 0;
         if self
@@ -107,6 +138,8 @@ impl Runner {
     }
 
     /// This view on the other members that are in sync and have the same plan. `None` if one has not reported it yet.
+    ///
+    /// A serving member or a standby is included only while it can be copied, so that no table or view waits for it.
     pub fn others(&self) -> Vec<(NodeId, Option<ViewReport>)> {
         if self.options.other_members.is_none() || !self.shard.is_replicated() {
             return Vec::new();
@@ -121,6 +154,7 @@ impl Runner {
         let is_in_sync = |node| {
             reports.get(&node).is_none_or(|report| report.in_sync) || leader.is_some_and(|leader| leader.node == node)
         };
+        let roles = self.shard.member_roles();
         self.shard
             .member_nodes()
             .iter()
@@ -128,6 +162,7 @@ impl Runner {
             .filter(|node| *node != this_node && is_in_sync(*node))
             .map(|node| (node, reports.get(&node).and_then(|report| report.views.get(&name).copied())))
             .filter(|(_, view)| view.is_none_or(|view| view.fingerprint == fingerprint))
+            .filter(|(node, view)| roles.role(*node) == NodeRole::Voter || view.is_some_and(|view| view.is_live))
             .collect()
     }
 }

@@ -14,12 +14,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_catalog::{Catalog, Topic};
 use daybook_codec::{Codec, Reader};
-use daybook_shards::{DefinitionKind, Definitions};
+use daybook_shards::{DefinitionKind, Definitions, Presence};
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::placement::{can_lose_records, needed_topics};
 use crate::shared::Shared;
 use crate::{ViewState, Views};
 
@@ -38,6 +39,8 @@ pub struct StoredOffsets {
     of_tables: BTreeMap<TopicId, StoredTopic>,
     /// Of all tables with keys, and of the views that read the topic itself.
     of_all: BTreeMap<TopicId, StoredTopic>,
+    /// The topics of the placed relations that this member has not stored, each with whether one needs every record.
+    of_absent: BTreeMap<TopicId, bool>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
@@ -73,6 +76,8 @@ pub struct Copies {
     pub has_bucket: bool,
     /// The member that stores the restore points.
     pub leader: Option<NodeId>,
+    /// The topics with their current configs.
+    pub catalog: Arc<Catalog>,
 }
 
 /// The first offsets that retention keeps.
@@ -143,10 +148,11 @@ impl RetentionHolds {
         }
         let bucket = copies.has_bucket.then(|| copies.leader.and_then(|node| report_of(node).1).unwrap_or_default());
 
-        Some(HeldOffsets {
-            for_tables: held_for(|stored| &stored.of_tables, &own, &members, bucket.as_deref()),
-            for_all: held_for(|stored| &stored.of_all, &own, &members, bucket.as_deref()),
-        })
+        let mut for_tables = held_for(|stored| &stored.of_tables, &own, &members, bucket.as_deref());
+        let awaited = awaited_topics(&copies.catalog, &own, &members, bucket.as_deref());
+        for_tables.extend(awaited.into_iter().flat_map(Topic::partition_ids).map(|partition| (partition, Offset(0))));
+
+        Some(HeldOffsets { for_tables, for_all: held_for(|stored| &stored.of_all, &own, &members, bucket.as_deref()) })
     }
 
     fn update(&self, change: impl FnOnce(&mut Known)) {
@@ -185,6 +191,28 @@ fn held_for(
         }
     }
     held
+}
+
+/// The topics that keep all records until the voters have a relation that only other members have kept so far.
+///
+/// The reports can be older than the config that lets a topic lose records, so they name these topics in advance.
+fn awaited_topics<'c>(
+    catalog: &'c Catalog,
+    own: &StoredOffsets,
+    members: &[Arc<StoredOffsets>],
+    bucket: Option<&StoredOffsets>,
+) -> Vec<&'c Topic> {
+    let is_awaited = |topic: &&Topic| {
+        let lacks = |stored: &StoredOffsets| {
+            stored
+                .of_absent
+                .get(&topic.id)
+                .is_some_and(|needs_every_record| can_lose_records(topic, *needs_every_record))
+        };
+        let complete = members.iter().filter(|stored| stored.is_kept && !lacks(stored)).count();
+        bucket.is_some_and(lacks) || members.iter().any(|stored| lacks(stored)) && 2 * complete <= members.len()
+    };
+    own.of_all.keys().filter_map(|id| catalog.topic_by_id(*id)).map(|topic| &**topic).filter(is_awaited).collect()
 }
 
 fn last_change(definitions: &Definitions) -> Lsn {
@@ -229,6 +257,15 @@ impl Views {
             let Some((created, mut topics)) = read_topics(relation, &catalog) else { continue };
             let running = self.running_state(&relation.name).filter(|found| found.links().id == Some(relation.id));
             let is_stalled = running.as_deref().is_some_and(Shared::is_stalled);
+            let is_elsewhere = running.as_deref().is_some_and(Shared::is_elsewhere);
+            if running.as_deref().is_some_and(Shared::is_absent) {
+                let needed = needed_topics(relation, &definitions);
+                for topic in needed.existing(&catalog) {
+                    *stored.of_absent.entry(topic.id).or_default() |= needed.needs_every_record(topic);
+                    topics.push(topic);
+                }
+            }
+
             let about = running.as_ref().map(|running| running.about.lock());
             // A source can have moved a table to another topic since the view was bound.
             topics.extend(
@@ -242,7 +279,7 @@ impl Views {
             // A view that has lost input does not continue, so the remaining records are of no use to it.
             let has_ended = is_stalled && about.as_ref().is_some_and(|about| about.report.has_lost_input);
             let offset_of = |partition| match &about {
-                _ if has_ended => NOT_HELD,
+                _ if has_ended || is_elsewhere => NOT_HELD,
                 Some(about) => about.stored_offsets.get(&partition).copied().unwrap_or_default(),
                 None => Offset(0),
             };
@@ -270,6 +307,15 @@ fn read_topics<'c>(relation: &CatalogItem, catalog: &'c Catalog) -> Option<(Lsn,
 }
 
 impl Shared {
+    /// Whether its placement is the reason why retention cannot rely on this member's checkpoint.
+    fn is_absent(&self) -> bool {
+        match self.presence() {
+            Presence::Kept => false,
+            Presence::Arriving => !self.hold.has_checkpoint() && !self.is_stalled(),
+            Presence::Leaving | Presence::HandedOver | Presence::Elsewhere => true,
+        }
+    }
+
     fn is_stalled(&self) -> bool {
         matches!(*self.state.lock(), ViewState::Stalled { .. })
     }

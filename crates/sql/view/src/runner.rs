@@ -147,6 +147,8 @@ impl Runner {
             self.begin_first_build();
         }
 
+        self.copy_arriving()?;
+
         let mut starts = 0;
         loop {
             let ended = match self.follow().await {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
 use daybook_kv::Tables;
-use daybook_shards::{ShardClient, ViewReport};
+use daybook_shards::{Presence, ShardClient, ViewReport};
 use daybook_sql_catalog::CatalogReader;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use daybook_world::Clock;
@@ -33,6 +33,7 @@ use crate::subscription::Router;
 use crate::table::StoredTable;
 use crate::wake_ups::Interest;
 
+const ELSEWHERE: &str = "it is placed on other members; daybook.placements lists them";
 /// More readers than this do not wait for one table at the same time.
 const STOPS_MAX: usize = 1024;
 
@@ -52,6 +53,9 @@ pub(crate) struct Shared {
     pub failures: Mutex<FailureHistory>,
     pub about: Mutex<StatusDetails>,
     pub state: Mutex<ViewState>,
+    pub presence: Mutex<Presence>,
+    /// Set by each part of a scan, so that a move does not remove the state during one.
+    pub is_scanned: AtomicBool,
     /// The latest readable LSN. Waiters also wake when the view's state changes.
     pub lsn: watch::Sender<Lsn>,
     pub stop: watch::Sender<Stop>,
@@ -191,7 +195,17 @@ impl Shared {
         if self.is_table { "table" } else { "view" }
     }
 
+    pub fn presence(&self) -> Presence {
+        *self.presence.lock()
+    }
+
+    pub fn is_elsewhere(&self) -> bool {
+        self.presence() == Presence::Elsewhere
+    }
+
     pub fn set_state(&self, state: ViewState) {
+        // A relation that has moved away ends like a dropped one, but it still exists.
+        let state = if state == ViewState::Dropped && self.is_elsewhere() { ViewState::Elsewhere } else { state };
         *self.state.lock() = state;
         // Wake the callers waiting for an LSN that may now never be reached.
         self.lsn.send_modify(|_| {});
@@ -203,6 +217,7 @@ impl Shared {
         match &*self.state.lock() {
             ViewState::Stalled { reason } => SnapshotError::Stalled { view, reason: reason.clone() },
             ViewState::Dropped => SnapshotError::Dropped { view },
+            ViewState::Elsewhere => SnapshotError::Unreadable { view, cause: ELSEWHERE.to_owned() },
             ViewState::Closed => SnapshotError::Unreadable {
                 view,
                 cause: "the view is closed, because it was altered or the server is stopping; try again".to_owned(),
@@ -221,7 +236,10 @@ impl Shared {
 
     /// Whether the view refuses all reads.
     pub fn is_stopped(&self) -> bool {
-        matches!(*self.state.lock(), ViewState::Stalled { .. } | ViewState::Dropped | ViewState::Closed)
+        matches!(
+            *self.state.lock(),
+            ViewState::Stalled { .. } | ViewState::Dropped | ViewState::Closed | ViewState::Elsewhere
+        )
     }
 
     /// Also wakes the view, because the read may have found damage.

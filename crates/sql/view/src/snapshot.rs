@@ -107,6 +107,7 @@ impl Shared {
 
     /// Fails if a table was written again since it had `codec`. It then has other files under the same names.
     pub(crate) fn check_opening(&self, codec: &Arc<RowCodec>) -> Result<(), SnapshotError> {
+        self.is_scanned.store(true, std::sync::atomic::Ordering::Relaxed);
         if self.is_table && !self.is_opened_with(codec) { Err(self.changed_during_scan()) } else { Ok(()) }
     }
 

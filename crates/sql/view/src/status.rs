@@ -20,6 +20,8 @@ pub enum ViewState {
     Live,
     /// Stopped. The reason includes the remedy.
     Stalled { reason: String },
+    /// It is placed on other members. This one has only its plan.
+    Elsewhere,
     /// Closed with the server.
     Closed,
     /// Dropped; its state is gone.
@@ -69,6 +71,7 @@ impl fmt::Display for ViewState {
             Self::Copying { from } => write!(f, "copying from node {from}"),
             Self::Live => f.write_str("live"),
             Self::Stalled { reason } => write!(f, "stalled: {reason}"),
+            Self::Elsewhere => f.write_str("elsewhere"),
             Self::Closed => f.write_str("closed"),
             Self::Dropped => f.write_str("dropped"),
         }

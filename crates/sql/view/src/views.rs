@@ -4,6 +4,9 @@ mod cached;
 mod directories;
 mod erasure;
 mod follow;
+mod leases;
+mod location;
+mod moves;
 mod replace;
 mod replay_table;
 mod respelled_keys;
@@ -22,18 +25,19 @@ use daybook_account::{Account, Interruption, Owner};
 use daybook_command::DefinitionId;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, SqlError};
-use daybook_shards::{Definitions, ShardClient, ViewReport};
+use daybook_shards::{Definitions, ShardClient};
 use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::{Lsn, NodeId, RulesVersion};
 use futures::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use self::directories::remove_dir;
+use self::directories::{remove_dir, remove_state};
 pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, StoredMatches, required_columns};
 use self::follow::Planned;
 pub(crate) use self::follow::REPLACED_KEPT;
+pub use self::location::Location;
 use crate::changelog::check_topic;
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
@@ -45,6 +49,7 @@ use crate::log_chunks::LogChunks;
 use crate::memory_budget::MemoryBudget;
 use crate::options::ViewOptions;
 use crate::owner_check::{OwnerCheck, OwnerCheckSlot, OwnerVerdict};
+use crate::placement::Placement;
 use crate::pool::{Job, Pool};
 use crate::rejected::RejectedRecords;
 use crate::removed_input::ViewOrigin;
@@ -65,6 +70,7 @@ pub struct Views {
 
 struct Inner {
     shard: ShardClient,
+    node: NodeId,
     definitions: CatalogReader,
     log_chunks: LogChunks,
     owner_check: Arc<OwnerCheckSlot>,
@@ -79,6 +85,8 @@ struct Inner {
     running: Mutex<Set>,
     /// Held while views are planned and started. It is locked before `running`.
     following: Mutex<()>,
+    /// The relations of which this member has no state, and so needs no chunks.
+    elsewhere: Arc<Mutex<BTreeSet<DefinitionId>>>,
     temporary: AtomicU64,
     /// By the name of the sink or of the view with a changelog, each with the last change of its definition.
     sink_follow_ups: Mutex<BTreeMap<String, (Lsn, FollowUps)>>,
@@ -89,6 +97,7 @@ struct Inner {
 #[derive(Default)]
 struct Set {
     definitions: Option<Arc<SqlCatalog>>,
+    placement: Arc<Placement>,
     views: BTreeMap<String, Running>,
     /// Views that were replaced a short time ago, and when.
     replaced: Vec<(Instant, Running)>,
@@ -100,9 +109,10 @@ struct Set {
 }
 
 struct Running {
-    /// `None` if it is temporary or is not run.
+    /// `None` if it is temporary or has no plan.
     planned: Option<Planned>,
     shared: Arc<Shared>,
+    /// For a relation that has moved away, the job that removes its state.
     job: Option<Job>,
     account: Option<Account>,
     dir: PathBuf,
@@ -120,6 +130,8 @@ struct StateStart {
     moved_to: BTreeSet<String>,
     /// Whether it already has the name of an earlier state, whose readers expect the same input.
     is_successor: bool,
+    /// The job that removes an earlier copy of the same state.
+    removal: Option<Job>,
 }
 
 /// A view that can be maintained.
@@ -158,6 +170,7 @@ impl Views {
             pool: Pool::start().map_err(ViewsError::Thread)?,
             wake_ups: WakeUps::start(shard.clone(), Arc::clone(&memory)).map_err(ViewsError::Thread)?,
             memory,
+            node: shard.node(),
             started: shard.applied(),
             log_chunks: LogChunks::new(options.column_cache.clone(), definitions.clone(), shard.clone()),
             definitions,
@@ -168,6 +181,7 @@ impl Views {
             options,
             running: Mutex::default(),
             following: Mutex::default(),
+            elsewhere: Arc::default(),
             temporary: AtomicU64::new(0),
             sink_follow_ups: Mutex::default(),
             follower: Mutex::new(None),
@@ -181,15 +195,14 @@ impl Views {
         });
         started.await.expect("starting views does not panic, and is not cancelled")?;
         let definitions = Box::pin(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
-        let watermarks = Box::pin(crate::watermarks::advance_while_leading(
-            inner.shard.clone(),
-            inner.definitions.clone(),
-            inner.options.clone(),
-        ));
+        let weak = Arc::downgrade(&inner);
+        let views = move || weak.upgrade().map(|inner| Self { inner });
+        let watermarks = Box::pin(crate::watermarks::advance_under_leases(views, inner.options.clone()));
         let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
         let tombstones = Box::pin(respelled_keys::keep_tombstones(Arc::downgrade(&inner)));
         let chunks = Box::pin(inner.log_chunks.clone().maintain(inner.options.clone()));
-        let periodic = select(watermarks, select(tombstones, chunks));
+        let moves = Box::pin(moves::follow_placement(Arc::downgrade(&inner)));
+        let periodic = select(watermarks, select(tombstones, select(chunks, moves)));
         let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner })
@@ -241,6 +254,10 @@ impl Views {
         definitions: &SqlCatalog,
     ) -> Result<(), SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
+        if create.options.contains_key(daybook_sql_catalog::MEMBERS_OPTION) && !self.stores_attributes() {
+            let message = daybook_command::DefinitionRefusal::NeedsUpgrade.to_string();
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
         if let Some(name) = view.key.iter().flatten().find(|name| shape.schema.index_of(name).is_err()) {
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("key: the view has no column \"{name}\"")));
         }
@@ -308,7 +325,7 @@ impl Views {
         self.inner.follow_definitions();
     }
 
-    /// By name, ascending, without replacements that are being built.
+    /// By name, ascending, without replacements that are being built, and without the views that are elsewhere.
     pub fn all(&self) -> Vec<ViewHandle> {
         self.with_tables().into_iter().filter(|view| !view.shared.is_table).collect()
     }
@@ -318,24 +335,19 @@ impl Views {
         self.inner.follow_definitions();
         let running = self.inner.running.lock();
         let named = running.views.values().filter(|running| !matches!(running.shared.links().role, Role::Unnamed));
-        named.map(|running| ViewHandle { shared: Arc::clone(&running.shared) }).collect()
-    }
-
-    /// What the other members need to know about each view, by the name of its directory.
-    pub fn reports(&self) -> Vec<(String, ViewReport)> {
-        let report = |running: &Running| {
-            let is_live = *running.shared.state.lock() == ViewState::Live;
-            let known = running.shared.about.lock().report;
-            let is_stalled = known.has_lost_input || running.shared.is_stopped();
-            (state_name(&running.dir), ViewReport { is_live: is_live && !is_stalled, is_stalled, ..known })
-        };
-        self.inner.running.lock().views.values().map(report).collect()
+        let kept = named.filter(|running| !running.shared.is_elsewhere());
+        kept.map(|running| ViewHandle { shared: Arc::clone(&running.shared) }).collect()
     }
 
     /// The stored state of all views, or of the one with the directory name `only`, for [`crate::import_dump`]. It is
     /// not ahead of the LSN that is applied on return.
     pub async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String> {
-        let is_wanted = |running: &&Running| only.is_none_or(|name| name == state_name(&running.dir));
+        if only.is_none() {
+            self.refuse_incomplete_dump()?;
+        }
+        let is_wanted = |running: &&Running| {
+            !running.shared.is_elsewhere() && only.is_none_or(|name| name == state_name(&running.dir))
+        };
         let begin = |running: &Running| dump(ViewHandle { shared: Arc::clone(&running.shared) }, running.dir.clone());
         let dumps: Vec<_> = self.inner.running.lock().views.values().filter(is_wanted).map(begin).collect();
         if self.inner.running.lock().is_closed {
@@ -472,6 +484,8 @@ impl Inner {
             rejected: Mutex::new(RejectedRecords::new(self.options.rejected_max)),
             about: Mutex::new(StatusDetails::default()),
             state: Mutex::new(ViewState::Opening),
+            presence: Mutex::default(),
+            is_scanned: false.into(),
             lsn: interest.reached.clone(),
             stop: watch::Sender::new(Stop::Not),
             interest,
@@ -498,7 +512,7 @@ impl Inner {
 
     fn run(
         &self,
-        StateStart { version, created, is_new, moved_to, is_successor }: StateStart,
+        StateStart { version, created, is_new, moved_to, is_successor, removal }: StateStart,
         definition: ViewDefinition,
         compiled: Compiled,
         shared: Arc<Shared>,
@@ -527,13 +541,14 @@ impl Inner {
 
         let (account, temporary_dir) = (Account::open(owner), (version == Lsn(0)).then(|| dir.clone()));
         let job = self.pool.spawn(account.clone(), async move {
+            removal.into_iter().for_each(Job::join);
             runner.run().await;
             temporary_dir.inspect(|dir| remove_dir(dir));
         });
         Running { planned: None, shared, job: Some(job), account: Some(account), dir }
     }
 
-    /// Stops a dropped view. The returned job removes its state.
+    /// Stops a view that was dropped or has moved away. The returned job removes its state.
     fn end(&self, Running { shared, job, account, dir, .. }: Running) -> Job {
         shared.stop.send_replace(Stop::Drop);
         shared.set_state(ViewState::Dropped);
@@ -543,7 +558,7 @@ impl Inner {
         self.pool.spawn(Account::open(Owner::TemporaryView { subscription: None }), async move {
             job.into_iter().for_each(Job::join);
             *shared.kept.write() = None;
-            remove_dir(&dir);
+            remove_state(&dir);
         })
     }
 }

@@ -2,8 +2,14 @@
 
 mod can_stop;
 mod jobs;
+mod lost_writes;
+mod placements;
+mod promote;
 mod recover;
+mod regions;
+mod resume;
 mod shards;
+mod switchover;
 
 use std::path::PathBuf;
 
@@ -79,8 +85,16 @@ enum ClusterCommand {
         /// Node id of the member.
         node: u32,
     },
+    /// Make the standbys the voters, and the voters standbys, without losing a write. Both regions must run.
+    Switchover(switchover::SwitchoverArguments),
+    /// Resume the sources and sinks that a promotion has paused. Those that a user has paused stay paused.
+    Resume,
     /// Complete a rolling upgrade. Afterwards, older releases cannot be members.
     Upgrade,
+    /// Continue in the region of a standby after the primary region was lost. Its latest writes can be missing.
+    Promote(promote::PromoteArguments),
+    /// Show, export or replay the writes that a promotion has lost. Reads the data directory of a member on this machine.
+    LostWrites(lost_writes::LostWritesArguments),
     /// Make a new cluster from one stopped member after the majority was lost permanently, or from a file copy of a node.
     Recover(recover::RecoverArguments),
     /// Print the value for --join, which contains the secret. Reads the data directory of a member on this machine.
@@ -112,10 +126,14 @@ pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()>
         ClusterCommand::Lead { node } => {
             (format!("node {node} is the leader"), client.post(&format!("/cluster/members/{node}/lead"), "")?)
         }
+        ClusterCommand::Switchover(arguments) => switchover::run(session, arguments)?,
+        ClusterCommand::Resume => return resume::run(session),
         ClusterCommand::Upgrade => {
             let document: Value = client.post("/cluster/upgrade", "")?;
             (format!("the cluster uses version {} of the apply rules", document["rules"]), document)
         }
+        ClusterCommand::Promote(arguments) => return promote::run(session, arguments),
+        ClusterCommand::LostWrites(arguments) => return lost_writes::run(session, &arguments),
         ClusterCommand::Recover(arguments) => return recover::run(session, &arguments),
         ClusterCommand::Token { config, data } => {
             let token = join_token(&SettingFlags::of_directory(config, data).resolve_settings()?.data)?;
@@ -126,6 +144,10 @@ pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()>
 }
 
 fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
+    if let Some(following) = &status.following {
+        return print_line(&following.to_string());
+    }
+
     let mut table = Table::new(&[
         Number("NODE"),
         Text("ROLE"),
@@ -142,6 +164,8 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
             MemberRole::Leader => "leader",
             MemberRole::Follower => "follower",
             MemberRole::Learner => "learner",
+            MemberRole::Serving => "serving",
+            MemberRole::Standby => "standby",
         };
         table.row([
             member.node.to_string(),
@@ -156,7 +180,7 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
         ]);
     }
     table.print()?;
-    let voters = || status.members.iter().filter(|member| member.role != MemberRole::Learner);
+    let voters = || status.members.iter().filter(|member| member.role.votes());
     let (all, ready) = (voters().count(), voters().filter(|member| member.problem.is_none()).count());
     let outlook = match ready.checked_sub(all / 2 + 1) {
         None => format!("writes need {}", all / 2 + 1),
@@ -175,10 +199,15 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
         print_line("all members support newer apply rules; run `daybook cluster upgrade`")?;
     }
 
+    regions::print_regions(status)?;
+    placements::print_placements(status)?;
     if !status.shards.is_empty() {
         shards::print_shards(status)?;
     }
     jobs::print_running(&status.jobs)?;
+    if let Some(text) = switchover::progress_text(status) {
+        print_line(&format!("\n{text}"))?;
+    }
     status.hints.iter().try_for_each(|hint| print_line(&format!("\n{hint}")))
 }
 

@@ -147,12 +147,16 @@ fn the_only_member_with_a_complete_view_cannot_stop() {
         ..MemberReport::default()
     };
     let with_reports = |reports: [MemberReport; 3]| Safety {
-        sole_views: sole_views(&nodes(&[1, 2, 3]).into_iter().zip(reports).collect()),
+        sole_views: sole_views(&nodes(&[1, 2, 3]).into_iter().zip(reports).collect(), &MemberRoles::default()),
         ..healthy()
     };
 
     let sole = with_reports([report(true, true), report(true, false), report(false, true)]);
     assert_eq!(can_stop(&sole), [2, 3, 4]);
     assert_eq!(can_leave(&sole), [2, 3, 4]);
+
+    let mut without = report(true, false);
+    without.views.values_mut().for_each(|view| view.presence = Presence::Elsewhere);
+    assert_eq!(can_stop(&with_reports([report(true, true), without.clone(), without])), [1, 2, 3, 4]);
     assert_eq!(can_stop(&with_reports([report(true, true), report(true, true), report(true, false)])), [1, 2, 3, 4]);
 }

@@ -3,6 +3,7 @@
 //! The server completes some statements, for example with inferred columns, and `ALTER TABLE` changes them. Both set one
 //! part and print the statement from its parts, so that the others keep their layout and their comments.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use daybook_format::{Format, RegistryFormat};
@@ -33,8 +34,8 @@ pub(super) struct Parts {
     pub topic: Option<String>,
     /// The options of the topic, which are between the parentheses of `WITH`.
     pub options: Option<String>,
-    /// The value of the option `retain`.
-    pub retain: Option<String>,
+    /// The options `retain` and `members`.
+    pub row_options: BTreeMap<String, String>,
     /// The formats, each with the part of the record that it describes, and the envelope.
     pub clauses: Vec<(Option<Part>, String)>,
     /// The index of the envelope in `clauses`.
@@ -186,11 +187,23 @@ impl CreateTable {
         self.with_parts(&Parts { options: None, ..self.parts.clone() })
     }
 
-    /// The statement without the option `retain`, and its value. The option is stored beside the statement.
-    pub fn split_retain(&self) -> Result<(Self, Option<String>), SqlError> {
+    /// The statement without the options `retain` and `members`, and their values. They are stored beside the statement.
+    pub fn split_row_options(&self) -> Result<(Self, BTreeMap<String, String>), SqlError> {
         let mut parts = self.parts.clone();
-        let Some(retain) = parts.retain.take() else { return Ok((self.clone(), None)) };
-        Ok((self.with_parts(&parts)?, Some(retain)))
+        let options = std::mem::take(&mut parts.row_options);
+        let statement = if options.is_empty() { self.clone() } else { self.with_parts(&parts)? };
+        Ok((statement, options))
+    }
+
+    /// The statement with `label` as its option `members`.
+    pub fn with_label(self, label: Option<&str>) -> Result<Self, SqlError> {
+        let Some(label) = label else { return Ok(self) };
+        let mut parts = self.parts.clone();
+        match &mut parts.options {
+            Some(options) => *options = format!("members = '{label}', {options}"),
+            None => _ = parts.row_options.insert("members".to_owned(), label.to_owned()),
+        }
+        self.with_parts(&parts)
     }
 
     /// Each of `columns` is the definition of one column.
@@ -245,7 +258,11 @@ impl Parts {
         parts.extend(self.topic.clone());
         parts.extend(self.options.as_ref().map(|options| format!("WITH ({options})")));
         parts.extend(self.clauses.iter().map(|(_, clause)| clause.clone()));
-        parts.extend(self.retain.as_ref().map(|retain| format!("WITH (retain = '{}')", retain.replace('\'', "''"))));
+        if !self.row_options.is_empty() {
+            let options =
+                self.row_options.iter().map(|(name, value)| format!("{name} = '{}'", value.replace('\'', "''")));
+            parts.push(format!("WITH ({})", Vec::from_iter(options).join(", ")));
+        }
         parts.join(" ")
     }
 }

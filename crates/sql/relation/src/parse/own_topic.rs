@@ -7,8 +7,8 @@ use daybook_text::{SqlError, Token, TokenCursor, is_keyword};
 use super::create_table::Parts;
 use crate::definition::OwnTopic;
 
-/// The only option that concerns the table, and not its topic.
-const RETAIN: &str = "retain";
+/// The options that concern the stored rows of the table, and not its topic.
+const ROW_OPTIONS: [&str; 2] = ["retain", "members"];
 /// The commit of a transaction names each partition of its topics.
 const PARTITIONS_MAX: i32 = 1000;
 /// Leaves room for a number within the limit of Kafka.
@@ -30,16 +30,16 @@ pub(super) fn read(
             let start = cursor.byte();
             let name = cursor.dotted()?;
             cursor.expect_token(&Token::Eq)?;
-            let is_of_topic = name != RETAIN;
+            let is_of_topic = !ROW_OPTIONS.contains(&name.as_str());
             configs.insert(name, cursor.value()?);
             of_topic.extend(is_of_topic.then(|| cursor.text_since(start)));
         }
         cursor.expect_token(&Token::RParen)?;
 
-        parts.retain = configs.remove(RETAIN);
-        parts.options = match parts.retain {
-            Some(_) => (!of_topic.is_empty()).then(|| of_topic.join(", ")),
-            None => Some(whole.parenthesized()?.0.to_owned()),
+        parts.row_options = ROW_OPTIONS.into_iter().filter_map(|name| configs.remove_entry(name)).collect();
+        parts.options = match parts.row_options.is_empty() {
+            false => (!of_topic.is_empty()).then(|| of_topic.join(", ")),
+            true => Some(whole.parenthesized()?.0.to_owned()),
         };
     }
 
@@ -56,16 +56,20 @@ pub(super) fn read(
     Ok((name, Some(Box::new(topic))))
 }
 
-/// Reads `(retain = '…')`, after a `WITH` that does not describe a topic.
-pub(super) fn retain(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+/// Reads the list after a `WITH` that does not describe a topic.
+pub(super) fn row_options(cursor: &mut TokenCursor<'_>) -> Result<BTreeMap<String, String>, SqlError> {
     cursor.expect_token(&Token::LParen)?;
-    if !cursor.accept(&["RETAIN"]) {
-        return Err(cursor.unexpected("retain").with_hint("set the configs of a topic with `daybook topic alter`"));
+    let mut options = BTreeMap::new();
+    while options.is_empty() || cursor.accept_token(&Token::Comma) {
+        let Some(name) = ROW_OPTIONS.into_iter().find(|name| cursor.accept(&[&name.to_ascii_uppercase()])) else {
+            return Err(cursor
+                .unexpected("retain or members")
+                .with_hint("set the configs of a topic with `daybook topic alter`"));
+        };
+        cursor.expect_token(&Token::Eq)?;
+        options.insert(name.to_owned(), cursor.value()?);
     }
-
-    cursor.expect_token(&Token::Eq)?;
-    let value = cursor.value()?;
-    cursor.expect_token(&Token::RParen).map(|()| value)
+    cursor.expect_token(&Token::RParen).map(|()| options)
 }
 
 /// Reads the text of the expression after `DEFAULT`.

@@ -8,7 +8,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
-use daybook_source::{CaughtUp, CopyingRows, InquiryAction, SourceStatus};
+use daybook_source::{CaughtUp, CopyingRows, InquiryAction, Promotion, SourceStatus};
 
 use super::sinks::result;
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
@@ -60,6 +60,7 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
         text("warnings"),
         text("owner"),
         bigint("stopped_tables"),
+        text("paused_by"),
     ];
     let privileges = privileges.clone();
     SystemTable::new(fields, move || {
@@ -69,6 +70,8 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
         let rows = statuses(&privileges).into_iter().map(|(name, status)| {
             let source = definitions.get(&name).and_then(|stored| stored.source(kinds).ok());
             let owner = definitions.get(&name).and_then(|stored| stored.owner.clone());
+            let unfinished = definitions.get(&name).zip(source.filter(|source| source.promotion != Promotion::Done));
+            let pause = unfinished.map(|(stored, source)| super::sinks::paused_by(stored, source.paused));
             let (reason, remedy) = status.state.reason().unzip();
             let warnings = [status.stop_warnings(), status.warnings.clone()].concat();
             let mut row = vec![
@@ -89,6 +92,7 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
                 ScalarValue::Utf8((!warnings.is_empty()).then(|| warnings.join("\n"))),
                 ScalarValue::Utf8(owner),
                 number(status.stopped_tables().count() as u64),
+                pause.unwrap_or(ScalarValue::Utf8(None)),
             ]);
             row
         });
@@ -183,7 +187,7 @@ fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> 
     let by_topic: HashMap<_, _> = rows.iter().enumerate().rev().map(|(at, row)| (row[TOPIC].to_string(), at)).collect();
     for table in definitions.of_kind(DefinitionKind::Table) {
         let Some(row) = by_topic.get(&table.table()?.topic).and_then(|at| rows.get_mut(*at)) else { continue };
-        let Some(stored) = shared.views.table(table) else { continue };
+        let Some(stored) = shared.views.table(table).filter(|stored| !stored.rows.is_elsewhere()) else { continue };
 
         let reach = || async { tokio::time::timeout(CANCEL_INTERVAL, stored.reach(applied)).await.ok() };
         let attempts = std::iter::repeat_with(|| tokio::runtime::Handle::current().block_on(reach()));

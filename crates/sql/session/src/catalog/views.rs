@@ -76,14 +76,21 @@ fn add_lag(shared: &Shared, rows: &mut [Row]) -> Result<(), SqlError> {
 }
 
 fn row(names: &SessionNames, name: &str) -> Row {
-    let Some(view) = names.shared.views.view(name) else {
-        let mut row = vec![texts(name), texts("starting"), ScalarValue::Utf8(None)];
+    let view = names.shared.views.view(name);
+    let Some(view) = view.clone().filter(|view| !view.is_elsewhere()) else {
+        let mut row =
+            vec![texts(name), texts(if view.is_some() { "elsewhere" } else { "starting" }), ScalarValue::Utf8(None)];
         row.extend([(); 3].map(|()| ScalarValue::Int64(None)));
         row.push(ScalarValue::Float64(None));
         row.extend([(); 3].map(|()| ScalarValue::Int64(None)));
         row.push(ScalarValue::Float64(None));
         row.extend([(); 3].map(|()| ScalarValue::Int64(None)));
-        row.extend([moment(-1), ScalarValue::Utf8(None), ScalarValue::Boolean(None)]);
+        let is_rebuildable = view.as_ref().and_then(|_| names.shared.views.is_rebuildable(name));
+        row.extend([
+            moment(-1),
+            ScalarValue::Utf8(view.and_then(|view| view.status().topic)),
+            ScalarValue::Boolean(is_rebuildable),
+        ]);
         return row;
     };
     let status = view.status();
@@ -127,6 +134,7 @@ pub(super) fn shown_state(status: &ViewStatus) -> (&'static str, Option<f64>, Op
         }
         ViewState::Live => ("live", Some(1.0), None),
         ViewState::Stalled { reason } => ("stalled", None, Some(reason.clone())),
+        ViewState::Elsewhere => ("elsewhere", None, None),
         ViewState::Closed => ("closed", None, None),
         ViewState::Dropped => ("dropped", None, None),
     }

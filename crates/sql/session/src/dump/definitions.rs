@@ -95,7 +95,7 @@ impl Dump<'_> {
         }
     }
 
-    /// The indexes, the option `retain` of a table, the positions of sequences, the switches of row security and the comments.
+    /// The indexes, the options of a table, the positions of sequences, the switches of row security and the comments.
     pub(super) fn details(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
         let (all, name) = (self.definitions, self.name_of(item));
         let indexes = item.indexes();
@@ -103,7 +103,7 @@ impl Dump<'_> {
             let index = quote_identifier(all.split_name(index).1);
             let parts = Vec::from_iter(definition.parts.iter().map(IndexPart::sql)).join(", ");
             self.statement(&match definition.kind {
-                IndexKind::Plain => format!("CREATE INDEX {index} ON {name} ({parts})"),
+                IndexKind::Plain => format!("CREATE INDEX {index} ON {name} ({parts}){}", definition.options_clause()),
                 IndexKind::Unique => format!("CREATE UNIQUE INDEX {index} ON {name} ({parts})"),
                 IndexKind::Constraint => format!("ALTER TABLE {name} ADD CONSTRAINT {index} UNIQUE ({parts})"),
             });
@@ -114,6 +114,10 @@ impl Dump<'_> {
         }
 
         if item.kind == DefinitionKind::Table {
+            if let Some(label) = item.label() {
+                self.statement(&format!("ALTER TABLE {name} SET (members = {})", literal(label)));
+            }
+
             let sequences = self.session.shared.shard.sequences(item.id);
             for column in &item.table()?.columns {
                 if let Some(position) = sequences.get(&column.name) {

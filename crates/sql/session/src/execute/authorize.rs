@@ -59,7 +59,7 @@ impl Session {
             Kind::Rename(rename) => self.authorize_rename(rename.kind, &rename.name.stored(), &rename.to.stored()),
             Kind::Alter(alter) => self.authorize_alter(alter).and_then(|()| self.refuse_restricted_change(&alter.name)),
             // It is checked when the view of the index is known.
-            Kind::DropIndex { .. } => Ok(()),
+            Kind::PlaceIndex { .. } | Kind::DropIndex { .. } => Ok(()),
             // It is checked when the relation is known.
             Kind::Policy(_) => Ok(()),
             // It is checked when the definition is known.

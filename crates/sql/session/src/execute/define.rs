@@ -1,19 +1,20 @@
 //! CREATE and DROP: definitions become commands of the log.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Topic;
 use daybook_command::{
-    AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable, ProposeError,
-    Stage,
+    AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable,
+    ProposeError, Stage,
 };
 use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery};
 use daybook_relation::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_sql_catalog::stored_text;
 use daybook_text::{TEMPORARY_PREFIX, is_temporary, sqlstate};
 use daybook_types::Lsn;
-use daybook_view::Retain;
+use daybook_view::table_option_change;
 
 use crate::define_error::{propose, refusal};
 use crate::execute::done;
@@ -62,9 +63,9 @@ impl Session {
     }
 
     async fn define_table(&mut self, statement: &CreateTable, notice: Option<String>) -> Result<Answer, SqlError> {
-        let (statement, retain) = statement.split_retain()?;
+        let (statement, options) = statement.split_row_options()?;
         let table = statement.definition.clone();
-        let retain = retain.map(|value| Retain::change_of_table(&table, Some(value))).transpose()?;
+        let options = row_option_changes(&table, options)?;
         let is_skipped = self.skips_table(&table);
         if !is_skipped {
             self.refuse_ignored_removals(&table)?;
@@ -85,11 +86,11 @@ impl Session {
             Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
         };
         let create = CreateDefinition { kind: DefinitionKind::Table, name, text, uses };
-        let Some(retain) = retain.filter(|_| !is_skipped) else {
+        if options.is_empty() || is_skipped {
             return self.create(create, if_not_exists, "CREATE TABLE", notice).await;
-        };
+        }
 
-        self.change_together(vec![Change::Create(create), Change::Annotate(vec![retain])]).await?;
+        self.change_together(vec![Change::Create(create), Change::Annotate(options)]).await?;
         Ok(Answer::Done { tag: "CREATE TABLE".to_owned(), notice })
     }
 
@@ -358,6 +359,14 @@ impl Session {
             .with_detail("it uses another database, where ROLLBACK would have no effect")
             .with_hint("COMMIT first"))
     }
+}
+
+/// The changes that give a new table the options of its stored rows.
+pub(super) fn row_option_changes(
+    table: &TableDefinition,
+    options: BTreeMap<String, String>,
+) -> Result<Vec<DefinitionChange>, SqlError> {
+    options.into_iter().map(|(name, value)| table_option_change(table, &name, Some(value))).collect()
 }
 
 /// `None` unless retention can remove the record of a row that `table` keeps.

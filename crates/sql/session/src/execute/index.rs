@@ -1,9 +1,9 @@
-//! CREATE INDEX and DROP INDEX. The rows for a unique index are checked in `write/unique_index.rs`.
+//! CREATE, ALTER and DROP INDEX. The rows for a unique index are checked in `write/unique_index.rs`.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, IndexPart};
+use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, IndexPart, label_change};
 use daybook_text::{is_temporary, sqlstate, stored_name};
 use daybook_view::changelog_of;
 
@@ -49,11 +49,39 @@ impl Session {
         Ok(done(TAG))
     }
 
-    pub(super) async fn drop_index(&mut self, index: &str, if_exists: bool) -> Result<Answer, SqlError> {
+    /// Sets or removes the option `members` of an index.
+    pub(super) async fn place_index(
+        &mut self,
+        index: &str,
+        label: Option<String>,
+        if_exists: bool,
+    ) -> Result<Answer, SqlError> {
+        let name = match self.relation_of_index(index) {
+            Ok(name) => name,
+            Err(error) => return skip_if(if_exists, "ALTER INDEX", error),
+        };
+        self.privileges.authorize(Operation::Alter, Resource::view(&name))?;
+
+        let definitions = self.definitions();
+        if let Some(found) = definitions.get(&name).and_then(|relation| relation.indexes().remove(index)) {
+            refuse_placed_unique(&IndexDefinition { label: label.clone(), ..found })?;
+        }
+        let change = label_change(&name, Some(definitions.split_name(index).1), label);
+        self.change(Change::Annotate(vec![change])).await?.map_err(|error| refusal(&error))?;
+        Ok(done("ALTER INDEX"))
+    }
+
+    /// The name of the table or the view that has `index`, if the user may see it.
+    fn relation_of_index(&self, index: &str) -> Result<String, SqlError> {
         let is_visible = |view: &String| self.privileges.permits(Operation::Describe, Resource::view(view));
-        let Some(name) = self.draft().view_of_index(index).filter(is_visible) else {
-            let error = SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("index \"{index}\" does not exist"));
-            return skip_if(if_exists, "DROP INDEX", error);
+        let found = self.draft().view_of_index(index).filter(is_visible);
+        found.ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("index \"{index}\" does not exist")))
+    }
+
+    pub(super) async fn drop_index(&mut self, index: &str, if_exists: bool) -> Result<Answer, SqlError> {
+        let name = match self.relation_of_index(index) {
+            Ok(name) => name,
+            Err(error) => return skip_if(if_exists, "DROP INDEX", error),
         };
         self.privileges.authorize(Operation::Alter, Resource::view(&name))?;
 
@@ -107,6 +135,7 @@ impl Session {
 
     fn check_indexable(&self, relation: &CatalogItem, index: &IndexDefinition) -> Result<(), SqlError> {
         let (kind, name) = (relation.kind, &relation.name);
+        refuse_placed_unique(index)?;
         if index.parts.len() > PARTS_MAX {
             let message = format!("an index can have at most {PARTS_MAX} columns");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
@@ -143,6 +172,14 @@ impl Session {
         changelogs.chain(definitions.sinks().cloned()).any(|sink| sink.written_topic() == Some(topic))
             || self.shared.shard.capturing_source(topic.to_owned()).is_some()
     }
+}
+
+fn refuse_placed_unique(index: &IndexDefinition) -> Result<(), SqlError> {
+    if index.is_unique() && index.label.is_some() {
+        return Err(SqlError::unsupported("a unique index cannot have the option members")
+            .with_hint("every member that has the table needs the index to check writes; place the table instead"));
+    }
+    Ok(())
 }
 
 /// The name of a column or of the outermost function.

@@ -144,6 +144,7 @@ impl Session {
             return self.commit_alone(change).await;
         }
 
+        let before = self.shared.definitions();
         let applied = match change {
             Change::Create(create) => {
                 self.check_new_definition(&create)?;
@@ -161,6 +162,7 @@ impl Session {
         };
         let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };
         self.saw(lsn).await;
+        self.explain_placement(&before);
         Ok(outcome)
     }
 
@@ -307,7 +309,9 @@ impl Session {
     pub(super) async fn commit_changes(&mut self, pending: Vec<Pending>, rows: RowChanges) -> Result<(), SqlError> {
         let temporary = self.temporary_after(&pending)?;
         let (pending, _turn) = self.rebased(pending).await;
+        let before = pending.last().map(|last| Arc::clone(last.draft.base()));
         self.write_changes(pending, rows).await?;
+        before.inspect(|before| self.explain_placement(before));
         self.at.temporary.commit(temporary);
         Ok(())
     }

@@ -47,8 +47,9 @@ impl Session {
         }
 
         // Retention can have removed records before the replacement read them.
-        let has_missed =
-            |new: &Replacement| self.shared.views.view(&new.create.name).is_some_and(|view| view.has_missed_input());
+        let has_missed = |new: &Replacement| {
+            self.shared.views.view(&new.create.name).is_some_and(|view| view.has_missed_input() || view.is_elsewhere())
+        };
         if building.replacements.iter().any(has_missed) {
             self.refuse_loss(&building.replacements).await?;
         }
@@ -147,6 +148,9 @@ impl Session {
         let (shard, views) = (self.shared.shard.clone(), self.shared.views.clone());
         let dropped = || refusal(&daybook_command::DefinitionRefusal::Changed { name: create.name.clone() });
         let view = views.view(&create.name).ok_or_else(dropped)?;
+        if view.is_elsewhere() {
+            return self.wait_until_built_elsewhere(name, &create.name).await;
+        }
 
         let built = async {
             loop {
@@ -169,6 +173,20 @@ impl Session {
         } else {
             error.with_hint("run its query to see the cause")
         })
+    }
+
+    async fn wait_until_built_elsewhere(&mut self, name: &str, replacement: &str) -> Result<(), SqlError> {
+        let views = self.shared.views.clone();
+        while views.building_member(replacement).is_some() {
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+
+        let failing_rows = || views.has_failing_rows_elsewhere(replacement).then(|| "it has failing rows".to_owned());
+        let Some(cause) = views.failure_elsewhere(replacement).or_else(failing_rows) else { return Ok(()) };
+        let message = format!("the replacement of {} has failed, so nothing was changed", self.view_in_message(name));
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail(cause)
+            .with_hint("check its members in daybook.placements, or run its query to see the cause"))
     }
 
     fn sees_inputs_of(&self, name: &str) -> bool {

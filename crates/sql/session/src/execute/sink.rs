@@ -78,7 +78,8 @@ impl Session {
                 let (stored, old) = self.defined_sink(name)?;
                 let has_new_options = matches!(alteration, SinkAlteration::Set(_) | SinkAlteration::Reset(_));
                 let new = self.altered_sink(&old, alteration)?;
-                Ok(with_notices("ALTER SINK", &self.alter_sink(&stored, &new, has_new_options, None).await?))
+                let resume = stored.end_of_promotion_pause().filter(|_| matches!(alteration, SinkAlteration::Resume));
+                Ok(with_notices("ALTER SINK", &self.alter_sink(&stored, &new, has_new_options, resume).await?))
             }
             SinkAction::Drop { if_exists: true } if existing.is_none() => {
                 Ok(with_notices("DROP SINK", &[format!("sink \"{name}\" does not exist, skipping")]))
@@ -191,7 +192,7 @@ impl Session {
         stored: &CatalogItem,
         sink: &SinkDefinition,
         has_new_options: bool,
-        condition: Option<DefinitionChange>,
+        preceding: Option<DefinitionChange>,
     ) -> Result<Vec<String>, SqlError> {
         let mut uses = stored.uses.clone();
         uses.retain(|used| used_connection(stored).is_none_or(|former| *used != connection_name(former)));
@@ -213,7 +214,7 @@ impl Session {
             warnings.extend(self.warnings_about_tables(sink));
         }
 
-        let changes = condition.into_iter().chain([DefinitionChange::Alter(alter)]).chain(owners).collect();
+        let changes = preceding.into_iter().chain([DefinitionChange::Alter(alter)]).chain(owners).collect();
         self.change_sink(vec![(sink.name.clone(), stored.altered)], changes).await?;
         Ok(warnings)
     }
@@ -225,7 +226,7 @@ impl Session {
         let refused = |cause: &str| {
             SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot finish sink \"{name}\": {cause}"))
         };
-        if sink.paused {
+        if sink.paused || stored.is_paused_by_promotion() {
             return Err(refused("it is paused").with_hint("if it has not finished yet, run ALTER SINK … RESUME first"));
         }
         self.privileges.refuse_stopped(std::slice::from_ref(&sink.name), &self.definitions())?;
@@ -267,6 +268,12 @@ impl Session {
     fn check_sink(&mut self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
         let privileges = &self.privileges;
         privileges.authorize(Operation::Create, Resource::sink(&sink.name))?;
+        if let Some(label) = &sink.members {
+            daybook_sql_catalog::check_label(label)?;
+            if !self.shared.views.stores_attributes() {
+                return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+            }
+        }
         let connection = self.authorize_address(sink)?;
         for secret in sink.secrets() {
             privileges.authorize(Operation::Read, Resource::secret(&secret))?;
@@ -311,9 +318,11 @@ impl Session {
         expected: Vec<(String, Lsn)>,
         changes: Vec<DefinitionChange>,
     ) -> Result<(), SqlError> {
+        let before = self.shared.definitions();
         let changes = self.with_owners(changes);
         let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
         self.saw(lsn).await;
+        self.explain_placement(&before);
         outcome.map(drop).map_err(|error| refusal(&error))
     }
 

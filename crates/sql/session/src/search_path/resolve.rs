@@ -73,6 +73,11 @@ impl Session {
                 Kind::Rename(path().function_rename(rename, text)?)
             }
             Kind::Alter(alter) => Kind::Alter(path().alter(alter, text)?),
+            Kind::PlaceIndex { if_exists, name, label } => Kind::PlaceIndex {
+                if_exists: *if_exists,
+                name: QualifiedName::exact(path().index(name)),
+                label: label.clone(),
+            },
             Kind::DropIndex { if_exists, name } => {
                 Kind::DropIndex { if_exists: *if_exists, name: QualifiedName::exact(path().index(name)) }
             }

@@ -48,8 +48,6 @@ impl Alter {
             ("ALTER VIEW", Some(DefinitionKind::View))
         } else if words.accept(&["MATERIALIZED", "VIEW"]) {
             ("ALTER MATERIALIZED VIEW", Some(DefinitionKind::MaterializedView))
-        } else if words.sees(&["INDEX"]) {
-            return Err(unsupported(&words).with_hint("drop the index, and create it again"));
         } else {
             return Err(unsupported(&words));
         };

@@ -78,6 +78,7 @@ impl Statement {
             | Kind::Owner(_)
             | Kind::Alter(_)
             | Kind::Policy(_)
+            | Kind::PlaceIndex { .. }
             | Kind::DropIndex { .. } => Effect::Changes,
 
             Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) | Kind::CreateTopic(_) => {

@@ -1,7 +1,7 @@
-//! CREATE INDEX, DROP INDEX, and the parts of an index, which `ON CONFLICT` also names.
+//! CREATE, ALTER and DROP INDEX, and the parts of an index, which `ON CONFLICT` also names.
 
-use daybook_query::SqlError;
-use daybook_sql_catalog::{IndexDefinition, IndexKind, IndexPart};
+use daybook_query::{SqlError, view_options};
+use daybook_sql_catalog::{IndexDefinition, IndexKind, IndexPart, MEMBERS_OPTION, check_label};
 use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, sqlstate};
 
 use super::{Alter, AlterAction, Kind};
@@ -11,7 +11,8 @@ const EXPRESSION_BYTES_MAX: usize = 4096;
 /// Text always sorts by its bytes, so these change nothing.
 const OPERATOR_CLASSES: [&str; 3] = ["TEXT_OPS", "TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS"];
 
-/// The rest of `CREATE [UNIQUE] INDEX [CONCURRENTLY] [[IF NOT EXISTS] name] ON relation [USING method] (parts)`.
+/// The rest of `CREATE [UNIQUE] INDEX [CONCURRENTLY] [[IF NOT EXISTS] name] ON relation [USING method] (parts)
+/// [WITH (members = 'label')]`.
 pub(super) fn create_index(mut words: TokenCursor<'_>, kind: IndexKind) -> Result<Kind, SqlError> {
     words.accept(&["CONCURRENTLY"]);
     let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
@@ -26,7 +27,8 @@ pub(super) fn create_index(mut words: TokenCursor<'_>, kind: IndexKind) -> Resul
 
     let parts = index_parts(&mut words)?;
     words.accept(&["NULLS", "DISTINCT"]);
-    let options: [&[&str]; 4] = [&["WHERE"], &["INCLUDE"], &["NULLS", "NOT", "DISTINCT"], &["WITH"]];
+    let label = words.accept(&["WITH"]).then(|| label(&mut words)).transpose()?;
+    let options: [&[&str]; 3] = [&["WHERE"], &["INCLUDE"], &["NULLS", "NOT", "DISTINCT"]];
     if let Some(option) = options.into_iter().find(|option| words.sees(option)) {
         return Err(SqlError::unsupported(format!("an index with {} is not supported", option.join(" ")))
             .with_hint("omit it; instead of WHERE, index (CASE WHEN condition THEN value END)")
@@ -34,9 +36,43 @@ pub(super) fn create_index(mut words: TokenCursor<'_>, kind: IndexKind) -> Resul
     }
     words.expect_end()?;
 
-    let action = AlterAction::CreateIndex { if_not_exists, index, definition: IndexDefinition { parts, kind } };
+    let action = AlterAction::CreateIndex { if_not_exists, index, definition: IndexDefinition { parts, kind, label } };
     let (tag, name) = ("CREATE INDEX", written_name.stored());
     Ok(Kind::Alter(Alter { tag, kind: None, if_exists: false, name, written_name, action, new_schema: None }))
+}
+
+/// `ALTER INDEX [IF EXISTS] name SET (members = 'label') | RESET (members)`.
+pub(super) fn alter_index(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+    words.expect_all(&["ALTER", "INDEX"])?;
+    let if_exists = words.accept(&["IF", "EXISTS"]);
+    let name = words.name()?;
+
+    let label = if words.accept(&["SET"]) {
+        Some(label(&mut words)?)
+    } else if words.accept(&["RESET"]) {
+        words.expect_token(&Token::LParen)?;
+        words.expect("MEMBERS")?;
+        words.expect_token(&Token::RParen)?;
+        None
+    } else {
+        return Err(SqlError::unsupported("this form of ALTER is not supported")
+            .with_hint("drop the index, and create it again")
+            .at(words.position()));
+    };
+    words.expect_end()?;
+    Ok(Kind::PlaceIndex { if_exists, name, label })
+}
+
+/// Reads `(members = 'label')`.
+pub(super) fn label(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+    let at = words.position();
+    let mut options = view_options(words)?;
+    let Some(label) = options.remove(MEMBERS_OPTION).filter(|_| options.is_empty()) else {
+        return Err(SqlError::unsupported("only the option members is supported here")
+            .with_hint("omit the others")
+            .at(at));
+    };
+    check_label(&label).map(|()| label)
 }
 
 /// `DROP INDEX [CONCURRENTLY] [IF EXISTS] name [CASCADE | RESTRICT]`.

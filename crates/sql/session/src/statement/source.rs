@@ -17,6 +17,8 @@ pub(crate) struct TableOfSource {
     pub types: Vec<(String, String)>,
     pub source: String,
     pub table: TableName,
+    /// The option `members`.
+    pub label: Option<String>,
 }
 
 pub(crate) fn parse(words: &TokenCursor<'_>, kinds: &[SourceKind]) -> Result<Kind, SqlError> {
@@ -40,7 +42,13 @@ impl TableOfSource {
         let source = words.identifier()?;
         words.expect("TABLE")?;
         let shift = words.text[..words.byte()].chars().count();
-        let table = TableName::parse(words.rest()).map_err(|error| error.moved_by(shift))?;
-        Ok(Self { name: written_name.stored(), written_name, if_not_exists, types, source, table })
+        let start = words.byte();
+        words.advance();
+        super::write::until(&mut words, &[&["WITH"]]);
+        let table =
+            TableName::parse(words.text[start..words.byte()].trim_end()).map_err(|error| error.moved_by(shift))?;
+        let label = words.accept(&["WITH"]).then(|| super::index::label(&mut words)).transpose()?;
+        words.expect_end()?;
+        Ok(Self { name: written_name.stored(), written_name, if_not_exists, types, source, table, label })
     }
 }

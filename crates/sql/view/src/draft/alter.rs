@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_query::SqlError;
-use daybook_relation::refuse_renamed_fields;
+use daybook_relation::{TableDefinition, refuse_renamed_fields};
 use daybook_shards::{Definition, DefinitionKind, SQL_ONLY_TOPIC_KEY};
 use daybook_sql_catalog::{
-    Binding, CatalogItem, Commented, IndexDefinition, IndexPart, conversion_change, index_change, indexes_of,
+    Binding, CatalogItem, Commented, IndexDefinition, IndexPart, MEMBERS_OPTION, check_label, conversion_change,
+    index_change, indexes_of, label_change, label_of_index,
 };
 use daybook_text::{is_temporary, sqlstate};
 
@@ -17,6 +18,30 @@ use crate::IndexKey;
 
 /// Each index is updated with every change of its view.
 const INDEXES_PER_VIEW_MAX: usize = 32;
+
+/// The change that sets an option of the stored rows of `table`. `None` removes it.
+pub fn table_option_change(
+    table: &TableDefinition,
+    option: &str,
+    value: Option<String>,
+) -> Result<DefinitionChange, SqlError> {
+    match option {
+        "retain" => crate::Retain::change_of_table(table, value),
+        MEMBERS_OPTION if is_temporary(&table.name) || !table.is_keyed() => {
+            let message = format!("table \"{}\" has no stored rows, so it cannot have the option members", table.name);
+            Err(SqlError::unsupported(message)
+                .with_hint("only a permanent table with a key has them; place the views that read this one"))
+        }
+        MEMBERS_OPTION => {
+            value.as_deref().map_or(Ok(()), check_label)?;
+            Ok(label_change(&table.name, None, value))
+        }
+        other => Err(SqlError::invalid_parameter(format!("tables have no option \"{other}\" that can be altered"))
+            .with_hint(
+                "they are retain, members and append_only; set the configs of a topic with `daybook topic alter`",
+            )),
+    }
+}
 
 impl Draft {
     /// `column` is a column definition of `CREATE TABLE`. Existing materialized views do not see it.
@@ -93,14 +118,10 @@ impl Draft {
     pub fn set_options(&mut self, name: &str, options: &BTreeMap<String, Option<String>>) -> Result<(), DraftError> {
         let found = self.get(name)?;
         if found.kind == DefinitionKind::Table {
-            if let Some(other) = options.keys().find(|option| *option != "retain") {
-                let error =
-                    SqlError::invalid_parameter(format!("tables have no option \"{other}\" that can be altered"));
-                let hint = "they are retain and append_only; set the configs of a topic with `daybook topic alter`";
-                return Err(error.with_hint(hint).into());
+            for (option, value) in options {
+                self.annotate(table_option_change(found.table()?, option, value.clone())?)?;
             }
-            let retain = options.get("retain").cloned().flatten();
-            return self.annotate(crate::Retain::change_of_table(found.table()?, retain)?);
+            return Ok(());
         }
 
         let old = self.prepare_kind(name, DefinitionKind::MaterializedView)?;
@@ -156,9 +177,15 @@ impl Draft {
     }
 
     fn set_index(&mut self, old: &CatalogItem, name: &str, index: Option<&IndexDefinition>) -> Result<(), DraftError> {
+        let label = index.and_then(|index| index.label.clone());
+        let short_name = self.definitions.split_name(name).1.to_owned();
+        if label.as_deref() != label_of_index(old, &short_name) {
+            self.annotate(label_change(&old.name, Some(&short_name), label))?;
+        }
+
         if old.is_stored_table() {
             let changes_unique = index.or(old.indexes().get(name)).is_some_and(IndexDefinition::is_unique);
-            self.annotate(index_change(&old.name, self.definitions.split_name(name).1, index))?;
+            self.annotate(index_change(&old.name, &short_name, index))?;
             return if changes_unique { self.note_unique_change(&old.name) } else { Ok(()) };
         }
 

@@ -1,6 +1,7 @@
 //! Builds new states beside the running ones.
 //!
-//! A replacement is a materialized view with a temporary name, so every member builds it. The entry that applies the
+//! A replacement is a materialized view with a temporary name, so every member that keeps the view builds it.
+//! The entry that applies the
 //! draft drops that name and gives its state to the view.
 
 use std::collections::BTreeMap;

@@ -8,7 +8,13 @@ const CREATED: Lsn = Lsn(7);
 
 fn stored(offset: i64) -> StoredOffsets {
     let topics = BTreeMap::from([(TopicId::default(), StoredTopic { since: CREATED, offsets: vec![Offset(offset)] })]);
-    StoredOffsets { definitions: CREATED, is_kept: true, of_tables: topics.clone(), of_all: topics }
+    StoredOffsets {
+        definitions: CREATED,
+        is_kept: true,
+        of_tables: topics.clone(),
+        of_all: topics,
+        of_absent: BTreeMap::new(),
+    }
 }
 
 fn member(own: StoredOffsets) -> RetentionHolds {
@@ -20,7 +26,7 @@ fn member(own: StoredOffsets) -> RetentionHolds {
 /// Node 1 decides, and node 2 leads.
 fn copies(voters: u32, learners: u32) -> Copies {
     let members = (1..=voters + learners).map(|node| (NodeId(node), node <= voters)).collect();
-    Copies { this_node: NodeId(1), members, has_bucket: false, leader: Some(NodeId(2)) }
+    Copies { this_node: NodeId(1), members, has_bucket: false, leader: Some(NodeId(2)), catalog: Arc::default() }
 }
 
 fn held(own: &RetentionHolds, others: &[&RetentionHolds], copies: &Copies) -> i64 {
@@ -74,4 +80,24 @@ fn the_last_restore_point_of_the_leader_must_have_a_record() {
     leader.set_own(stored(20));
     assert!(leader.is_ahead_of_bucket());
     assert_eq!(held(&own, &[&leader], &copies), 10);
+}
+
+#[test]
+fn a_new_retention_waits_until_the_voters_have_a_placed_relation() {
+    let with_retention = |ms: &str| {
+        let configs = BTreeMap::from([("retention.ms".to_owned(), ms.to_owned())]);
+        let mut catalog = Catalog::default();
+        catalog.restore(Topic::new(TopicId::default(), daybook_types::TopicName::new("orders").unwrap(), 1, configs));
+        Copies { catalog: Arc::new(catalog), ..copies(3, 1) }
+    };
+    let absent = member(StoredOffsets { of_absent: [(TopicId::default(), true)].into(), ..stored(NOT_HELD.0) });
+    let present = member(stored(30));
+    let held = |second: &RetentionHolds, copies: &Copies| {
+        absent.set_reports([(NodeId(2), second.report()), (NodeId(3), present.report())].into());
+        absent.held(copies, &Definitions::default()).unwrap().for_tables.into_values().next().unwrap()
+    };
+
+    assert_eq!(held(&absent, &with_retention("-1")), NOT_HELD);
+    assert_eq!(held(&absent, &with_retention("1000")), Offset(0));
+    assert_eq!(held(&present, &with_retention("1000")), Offset(30));
 }

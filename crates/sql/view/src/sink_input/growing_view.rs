@@ -1,12 +1,14 @@
 //! Reads the batches of a result that only grows from the outbox of the sink's own view (decision 205).
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::SqlError;
 use daybook_relation::Relation;
-use daybook_types::Lsn;
+use daybook_shards::ViewReport;
+use daybook_types::{Lsn, NodeId};
 
 use super::keys::RowKeys;
 use crate::compiled::Shape;
@@ -101,14 +103,26 @@ impl Shared {
     ///
     /// The sink announces a batch before it looks at the replacement, and this looks in the opposite order. So either the
     /// switch waits, or the sink withdraws its batch.
-    pub(crate) fn awaits_sink(&self) -> bool {
+    ///
+    /// If another member runs the sink, its replacement decides. `others` has the reports of those members.
+    pub(crate) fn awaits_sink(&self, others: &BTreeMap<NodeId, ViewReport>) -> bool {
         let definitions = self.definitions.current();
         let Some(sink) = super::sink_of_outbox(&self.name(), &definitions) else { return false };
 
-        let delivered = SinkMarks::read(sink, &self.shard).delivered;
-        let can_continue = self.with_outbox(delivered, |outbox| outbox.is_divided_at(delivered)).unwrap_or(false);
+        let holder = self.shard.leases().get(&sink.id).map(|lease| lease.holder);
+        let continues_at = match holder.and_then(|node| others.get(&node)) {
+            Some(holder) => holder.continues_at,
+            None => self.continues_at().or_else(|| others.values().filter_map(|copy| copy.continues_at).max()),
+        };
         let marks = SinkMarks::read(sink, &self.shard);
-        !can_continue || marks.is_sending || marks.delivered != delivered
+        marks.is_sending || continues_at != Some(marks.delivered)
+    }
+
+    /// For the view of a sink that appends, the delivered mark, if it knows which rows were added after it.
+    pub(crate) fn continues_at(&self) -> Option<Lsn> {
+        let definitions = self.definitions.current();
+        let delivered = SinkMarks::read(super::sink_of_outbox(&self.name(), &definitions)?, &self.shard).delivered;
+        self.with_outbox(delivered, |outbox| outbox.is_divided_at(delivered)).ok()?.then_some(delivered)
     }
 
     /// Calls `read` if the outbox has all rows up to `lsn`. A later step can be unfinished.

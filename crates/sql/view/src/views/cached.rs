@@ -1,5 +1,7 @@
 //! Tells the column cache which relations exist.
 
+use std::sync::Arc;
+
 use daybook_column_cache::{CachedRelation, ColumnCache, SetIdentity};
 
 use super::{Inner, Views};
@@ -23,10 +25,13 @@ impl Inner {
             return;
         }
 
+        let elsewhere = Arc::clone(&self.elsewhere);
         cache.keep_only(move |identity: &SetIdentity| {
             let catalog = shard.catalog();
             let exists = match &identity.relation {
-                CachedRelation::Definition(id) => definitions.current().by_id(*id).is_some(),
+                CachedRelation::Definition(id) => {
+                    definitions.current().by_id(*id).is_some() && !elsewhere.lock().contains(id)
+                }
                 CachedRelation::Topic(topic, _) => catalog.topic_by_id(*topic).is_some(),
             };
             exists && identity.topics.iter().all(|topic| catalog.topic_by_id(*topic).is_some())

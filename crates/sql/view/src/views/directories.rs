@@ -36,6 +36,12 @@ impl Inner {
     }
 }
 
+/// Renames the state first, so that a crash cannot leave a part of it under a name that is used again.
+pub(super) fn remove_state(dir: &Path) {
+    let removed = dir.with_extension("removed");
+    remove_dir(if std::fs::rename(dir, &removed).is_ok() { &removed } else { dir });
+}
+
 pub(super) fn remove_dir(dir: &Path) {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -195,7 +195,8 @@ impl Views {
 
     fn has_other_states(&self, survey: &Survey) -> bool {
         let Ok(entries) = std::fs::read_dir(&self.inner.dir) else { return true };
-        let states = survey.views.values().chain(survey.tables.values()).map(|view| view.state.clone());
+        let kept = survey.views.values().chain(survey.tables.values()).filter(|view| !view.shared.is_elsewhere());
+        let states = kept.map(|view| view.state.clone());
         let known = BTreeSet::from_iter(states.chain([TEMPORARY.to_owned()]));
         entries.flatten().any(|entry| entry.path().is_dir() && !known.contains(&*entry.file_name().to_string_lossy()))
     }
@@ -216,7 +217,7 @@ fn table_places(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<PlaceR
         };
         Some(place(name, table.topics.iter().copied().collect(), done, reason))
     };
-    survey.tables.values().filter_map(of_table).collect()
+    survey.tables.values().filter(|table| !table.shared.is_elsewhere()).filter_map(of_table).collect()
 }
 
 /// A place that waits for the erasures of `topics` after `done`.

@@ -1,6 +1,7 @@
 //! Makes the running views match the definitions.
 //!
-//! A running view is identified by its state, not by its name. Only state that no definition names is removed here.
+//! A running view is identified by its state, not by its name. State is removed here only if no definition names it, or if
+//! `moves.rs` has released it.
 //!
 //! Planning can take long, so the running views are not locked meanwhile. Only one thread follows the definitions at a time.
 
@@ -11,10 +12,10 @@ use std::time::{Duration, Instant};
 use daybook_account::{Account, Owner};
 use daybook_query::SqlError;
 use daybook_relation::{Relation, TableDefinition};
-use daybook_shards::{DefinitionKind, Definitions};
+use daybook_shards::{DefinitionId, DefinitionKind, Definitions, Presence};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, retain_of};
 use daybook_text::sqlstate;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, NodeId};
 
 use super::{Inner, Running, Set, StateStart};
 use crate::compiled::{Compiled, Shape};
@@ -23,10 +24,12 @@ use crate::dump::state_name;
 use crate::index::IndexKey;
 use crate::links::{Links, Role, UpstreamLink};
 use crate::names::DefinedNames;
+use crate::placement::Placement;
 use crate::planner::Planner;
 use crate::runner::catching_panics;
 use crate::shared::{Shared, Stop};
 use crate::sink_input::{indexes_for_sinks, sink_of_outbox, sinks_of};
+use crate::status::ViewState;
 
 /// How long a replaced view remains for transactions, subscriptions and dependents that have not reached the switch.
 pub(crate) const REPLACED_KEPT: Duration = Duration::from_secs(60);
@@ -52,6 +55,7 @@ struct Basis {
     text: String,
     /// The option of a table.
     retain: Option<String>,
+    is_elsewhere: bool,
     visible: Definitions,
     /// The shapes of the views that it reads, by the names of their states.
     shapes: BTreeMap<String, Arc<Shape>>,
@@ -70,23 +74,47 @@ impl Inner {
         drop(set);
 
         self.continue_unchanged();
+        let placement = Placement::of(&definitions, &self.shard);
+        self.follow(definitions, placement, &BTreeSet::new());
+    }
+
+    /// Follows a change of the members or the topics. Removes the `released` relations if the placement is still `known`.
+    pub(super) fn follow_moves(&self, known: &Placement, mut released: BTreeSet<DefinitionId>) {
+        let _following = self.following.lock();
+        let definitions = self.definitions.current();
+        let placement = Placement::of(&definitions, &self.shard);
+        if placement != *known {
+            released.clear();
+        }
+        self.follow(definitions, placement, &released);
+    }
+
+    /// The caller must hold the lock `following`.
+    fn follow(&self, definitions: Arc<SqlCatalog>, placement: Placement, released: &BTreeSet<DefinitionId>) {
+        let presences = self.presences(&definitions, &placement, released);
+        let elsewhere = presences.iter().filter(|(_, presence)| **presence == Presence::Elsewhere);
+        *self.elsewhere.lock() = elsewhere.map(|(id, _)| *id).collect();
+
         let mut plans = self.plan_changed(&definitions);
         let set = &mut *self.running.lock();
         if set.is_closed {
             return;
         }
 
+        set.placement = Arc::new(placement);
         let running = std::mem::take(&mut set.views).into_values();
         let mut by_state: BTreeMap<_, _> = running.map(|running| (state_name(&running.dir), running)).collect();
         let mut new_links = Vec::new();
         for (view, binding) in stored_relations(&definitions) {
             let view = &view;
             let known = binding.state().and_then(|state| by_state.remove(state));
+            let presence = presences[&view.id];
             let running = match plans.remove(&view.name) {
-                Some(plan) => self.update(set, known, plan, view, &binding, &definitions),
+                Some(plan) => self.update(set, known, plan, (view, &binding), presence, &definitions),
                 None => known.expect("only a running view is not planned"),
             };
 
+            *running.shared.presence.lock() = presence;
             if running.planned.is_some() {
                 *running.shared.name.lock() = binding.future_name.clone().unwrap_or_else(|| view.name.clone());
             }
@@ -98,7 +126,12 @@ impl Inner {
                 set.replaced.push((Instant::now(), old));
             }
 
-            let links = Links { id: Some(view.id), ..set.links_of(&running, &binding, &definitions) };
+            let links =
+                Links { id: Some(view.id), ..set.links_of(&running, (view, &binding), self.node, &definitions) };
+            assert!(
+                !running.is_run() || links.upstreams.iter().all(|link| !link.view.is_elsewhere()),
+                "a member that runs a view has its inputs"
+            );
             running.shared.hold_inputs(&links);
             new_links.push((Arc::clone(&running.shared), links));
             set.views.insert(view.name.clone(), running);
@@ -160,7 +193,9 @@ impl Inner {
             let state = binding.state().unwrap_or_default();
             let shapes = binding.results().filter_map(|name| by_name.get(name).cloned()).collect();
             let retain = retain_of(view).map(str::to_owned);
-            let basis = Basis { text: view.text.clone(), retain, visible: binding.visible(definitions), shapes };
+            let is_elsewhere = self.elsewhere.lock().contains(&view.id);
+            let basis =
+                Basis { text: view.text.clone(), retain, is_elsewhere, visible: binding.visible(definitions), shapes };
 
             let shape = match by_state.remove(state).filter(|(known, _)| *known == basis) {
                 Some((_, shape)) => Some(shape),
@@ -221,12 +256,13 @@ impl Inner {
         set: &mut Set,
         mut known: Option<Running>,
         plan: NewPlan,
-        definition: &CatalogItem,
-        binding: &Binding,
+        (definition, binding): (&CatalogItem, &Binding),
+        presence: Presence,
         definitions: &Arc<SqlCatalog>,
     ) -> Running {
         let dir = self.dir.join(binding.state().unwrap_or_default());
         let is_unchanged = |known: &mut Running| match (&known.planned, &plan) {
+            _ if known.shared.is_elsewhere() != (presence == Presence::Elsewhere) => false,
             (Some(old), Ok((new, _))) if old.view.is_table => {
                 (old.view.retain, old.view.keeps_every_lsn) == (new.view.retain, new.view.keeps_every_lsn)
                     && old.table().zip(new.table()).is_some_and(|(old, new)| old.decodes_like(new))
@@ -242,7 +278,19 @@ impl Inner {
             return Running { planned: plan.ok().map(|(planned, _)| planned), ..same };
         }
 
+        let is_new = known.is_none() && binding.origin_lsn() > self.started;
+        let without_state = known.take_if(|known| known.shared.is_elsewhere() || presence == Presence::Elsewhere);
+        let removal = without_state.and_then(|known| {
+            if known.shared.is_elsewhere() {
+                return known.job;
+            }
+            tracing::info!(relation = %definition.name, "removing the state of a relation that has moved to other members");
+            *known.shared.presence.lock() = Presence::Elsewhere;
+            Some(self.end(known))
+        });
+
         let start = StateStart {
+            removal,
             version: binding.version(definitions),
             created: binding.origin_lsn(),
             // A table follows the topic that has its name now.
@@ -250,7 +298,7 @@ impl Inner {
                 true => binding.topics.named.keys().cloned().collect(),
                 false => binding.moved_topics(definitions).into_values().collect(),
             },
-            is_new: known.is_none() && binding.origin_lsn() > self.started,
+            is_new,
             is_successor: binding.replaces.is_some(),
         };
 
@@ -267,10 +315,22 @@ impl Inner {
 
         let (planned, compiled, shared) = match plan {
             Ok(plan) => plan,
-            Err(reason) => return self.stalled(definition, dir, reason),
+            Err(reason) => return Running { job: start.removal, ..self.stalled(definition, dir, reason) },
         };
         shared.about.lock().report.fingerprint = planned.shape.fingerprint;
         *shared.earlier.lock() = earlier;
+        *shared.presence.lock() = presence;
+        if presence == Presence::Elsewhere {
+            shared.set_state(ViewState::Elsewhere);
+            shared.hold.release();
+            // A statement can copy the parked rows of its sink here, and must then record where they come from.
+            let catalog = self.shard.catalog();
+            let inputs = planned.inputs.iter().chain(&planned.stored_tables);
+            let topics = inputs.flat_map(|input| input.topics(&catalog).unwrap_or_default());
+            shared.about.lock().names =
+                topics.filter_map(|id| Some((id, catalog.topic_by_id(id)?.name.to_string()))).collect();
+            return Running { planned: Some(planned), shared, job: start.removal, account: None, dir };
+        }
 
         let owner = Owner::View { id: account_id(binding), name: definition.name.clone(), is_planning: false };
         let running = self.run(start, planned.view.clone(), compiled, shared, dir, owner);
@@ -316,12 +376,24 @@ impl Inner {
 }
 
 impl Set {
-    fn links_of(&self, running: &Running, binding: &Binding, definitions: &Arc<SqlCatalog>) -> Links {
+    fn links_of(
+        &self,
+        running: &Running,
+        (item, binding): (&CatalogItem, &Binding),
+        node: NodeId,
+        definitions: &Arc<SqlCatalog>,
+    ) -> Links {
         let shared = &running.shared;
         let results = running.planned.iter().flat_map(|planned| &planned.results);
         let upstreams = results.filter_map(|name| self.link(shared, &binding.inputs.get(name)?.name, definitions));
 
-        let declared = binding.indexes.values().filter_map(|parts| IndexKey::new(&shared.schema, parts).ok());
+        // A replacement does not have the labels of the indexes, because they are properties of its view.
+        let labeled = item.future_name().and_then(|name| definitions.get(name)).map_or(item, Arc::as_ref).indexes();
+        let declared = item
+            .indexes()
+            .into_iter()
+            .filter(|(name, _)| labeled.get(name).is_none_or(|index| self.placement.includes_index(index, node)));
+        let declared = declared.filter_map(|(_, index)| IndexKey::new(&shared.schema, &index.parts).ok());
         let of_sinks =
             running.planned.iter().flat_map(|planned| indexes_for_sinks(&shared.name(), &planned.shape, definitions));
         let of_sinks = of_sinks.filter_map(|columns| IndexKey::of_columns(&shared.schema, &columns));

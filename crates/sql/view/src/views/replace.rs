@@ -86,10 +86,36 @@ impl Views {
         })
     }
 
+    /// For a view that is elsewhere, why no other member can read it. `None` if one can, or is still building it.
+    pub fn failure_elsewhere(&self, name: &str) -> Option<String> {
+        let state = state_name(&self.inner.running.lock().views.get(name)?.dir);
+        let copies = self.other_copies(&state);
+        if copies.values().any(|copy| !copy.is_stalled) {
+            return None;
+        }
+        Some(match copies.keys().next() {
+            Some(node) => format!("it is stalled on node {node}, where daybook.views has the reason"),
+            None => "none of the members on which it is placed is running and in sync".to_owned(),
+        })
+    }
+
+    /// Whether another member has reported failing rows in the view.
+    pub fn has_failing_rows_elsewhere(&self, name: &str) -> bool {
+        let state = self.inner.running.lock().views.get(name).map(|running| state_name(&running.dir));
+        state.is_some_and(|state| self.other_copies(&state).values().any(|copy| copy.has_failing_rows))
+    }
+
     /// Whether the view with this state has stopped.
     pub(crate) fn needs_new_state(&self, state: &str) -> bool {
         let set = self.inner.running.lock();
-        set.views.values().any(|running| running.dir.ends_with(state) && running.shared.is_stopped())
+        let Some(running) = set.views.values().find(|running| running.dir.ends_with(state)) else { return false };
+        if !running.shared.is_elsewhere() {
+            return running.shared.is_stopped();
+        }
+        drop(set);
+
+        let copies = self.other_copies(state);
+        !copies.is_empty() && copies.values().all(|copy| copy.is_stalled)
     }
 
     pub(crate) fn planner(&self, definitions: Arc<SqlCatalog>) -> Planner {
@@ -127,7 +153,7 @@ impl Views {
     /// What the view has read. `None` if it is not run.
     fn input_of(&self, name: &str) -> Option<StoredInput> {
         let set = self.inner.running.lock();
-        let running = set.views.get(name).filter(|running| running.planned.is_some())?;
+        let running = set.views.get(name).filter(|running| running.is_run())?;
 
         let about = running.shared.about.lock();
         Some(StoredInput { topics: about.names.clone(), missed: about.report.missed })

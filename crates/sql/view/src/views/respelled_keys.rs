@@ -17,7 +17,7 @@ const CONFIG: &str = "delete.retention.ms";
 /// A tombstone stays for at least one more compaction, which is much longer.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until it is cancelled. Every member has the same tables, so only the leader proposes.
+/// Runs until it is cancelled. The leader need not keep a table, so every member that does proposes.
 pub(super) async fn keep_tombstones(views: Weak<Inner>) {
     let mut warned = BTreeSet::new();
     loop {
@@ -26,7 +26,7 @@ pub(super) async fn keep_tombstones(views: Weak<Inner>) {
             return;
         };
 
-        for (id, definition, table) in topics.into_iter().filter(|_| !shard.follows()) {
+        for (id, definition, table) in topics {
             let is_allowed = views.upgrade().and_then(|views| views.owner_check.may_configure_topic(definition));
             if is_allowed == Some(false) && warned.insert(definition) {
                 tracing::warn!(

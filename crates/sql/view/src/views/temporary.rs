@@ -50,7 +50,11 @@ impl Views {
         let mut set = self.inner.running.lock();
         let link =
             |name: &String| set.link(&shared, name, &definitions).ok_or_else(|| SqlError::unknown_relation(name));
-        let upstreams = compiled.views.iter().map(|input| link(&input.name)).collect::<Result<_, _>>()?;
+        let upstreams = compiled.views.iter().map(|input| link(&input.name)).collect::<Result<Vec<_>, _>>()?;
+        if let Some(absent) = upstreams.iter().find(|link| link.view.is_elsewhere()) {
+            let message = absent.view.refusal(started).to_string();
+            return Err(SqlError::new(daybook_text::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
         shared.set_links(Links { upstreams, ..Links::default() });
         set.link_temporary(&shared);
 
@@ -61,6 +65,7 @@ impl Views {
             is_new: true,
             moved_to: BTreeSet::new(),
             is_successor: false,
+            removal: None,
         };
         let running = self.inner.run(start, definition, compiled, Arc::clone(&shared), dir, owner);
         set.ending.retain(|job| !job.is_finished());

@@ -26,7 +26,11 @@ pub(crate) fn index_definition(relation: &RelationInfo, index: &IndexInfo, colum
 
     let [name, schema, relation] = [name, &relation.schema_name, &relation.name].map(|name| quoted(name));
     let unique = if definition.is_unique() { "UNIQUE " } else { "" };
-    format!("CREATE {unique}INDEX {name} ON {schema}.{relation} USING btree ({})", definition.list())
+    format!(
+        "CREATE {unique}INDEX {name} ON {schema}.{relation} USING btree ({}){}",
+        definition.list(),
+        definition.options_clause()
+    )
 }
 
 pub(super) fn pg_indexes(names: &SessionNames) -> SystemTable {

@@ -13,7 +13,7 @@ use super::Notices;
 use crate::Answer;
 use crate::define_error::refusal;
 use crate::execute::define::{joined, refuse_system_name};
-use crate::execute::pending::TEXT_BYTES_MAX;
+use crate::execute::pending::{Change, TEXT_BYTES_MAX};
 use crate::search_path::schema_exists;
 use crate::session::Session;
 use crate::statement::TableOfSource;
@@ -25,7 +25,7 @@ impl Session {
     /// Creates a table over the topic of an upstream table, with the upstream columns.
     pub(crate) async fn create_table_of_source(&mut self, table: &TableOfSource) -> Result<Answer, SqlError> {
         const TAG: &str = "CREATE TABLE";
-        let TableOfSource { name, if_not_exists, types, source, table, .. } = table;
+        let TableOfSource { name, if_not_exists, types, source, table, label, .. } = table;
         self.refuse_in_transaction(TAG)?;
 
         let source = DatabaseSource::of(&self.defined_source(source)?.0)?;
@@ -41,7 +41,15 @@ impl Session {
         let create = table_definition(&self.shared.shard, &source, &upstream, name, types)?;
         self.source_control()?.ensure_topics(&source, vec![(upstream.topic.clone(), upstream.has_key())]).await?;
         let missed_rows = self.notice_of_missed_copy(&source, &upstream, name);
-        self.create(create, *if_not_exists, TAG, joined([upstream.warning, missed_rows])).await
+        let notice = joined([upstream.warning, missed_rows]);
+        if label.is_none() || self.definitions().get(name).is_some() {
+            return self.create(create, *if_not_exists, TAG, notice).await;
+        }
+
+        let table = TableDefinition::parse(&create.text)?;
+        let placement = daybook_view::table_option_change(&table, daybook_sql_catalog::MEMBERS_OPTION, label.clone())?;
+        self.change_together(vec![Change::Create(create), Change::Annotate(vec![placement])]).await?;
+        Ok(Answer::Done { tag: TAG.to_owned(), notice })
     }
 
     /// The source does not copy the rows again for a new table, so the notice names the statement that does.

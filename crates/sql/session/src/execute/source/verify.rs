@@ -159,6 +159,7 @@ impl Session {
         repairs: bool,
         report: &mut TableReport,
     ) -> Result<(), SqlError> {
+        self.refuse_absent_table(item, "verify")?;
         let found = self.compare_rows(item).await?;
         let (count, stored) = (found.count(), self.shared.views.table(item));
         add(report, found, &format!(" in table \"{}\"", item.name));

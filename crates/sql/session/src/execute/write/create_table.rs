@@ -9,7 +9,6 @@ use daybook_relation::{CreateTable, OwnTopic, TableDefinition};
 use daybook_sql_catalog::stored_text;
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::{TopicId, TopicName};
-use daybook_view::Retain;
 use daybook_write::{ROW_BYTES_MAX, assign, type_name};
 
 use super::commit::{freed_topics, own_topic};
@@ -17,7 +16,7 @@ use super::plan::Query;
 use super::rows::Run;
 use super::unique_index::index_of_constraint;
 use crate::define_error::refusal;
-use crate::execute::define::{notice_of_kept_rows, refuse_relation_name, skipped};
+use crate::execute::define::{notice_of_kept_rows, refuse_relation_name, row_option_changes, skipped};
 use crate::execute::done;
 use crate::execute::pending::Change;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, OWN_TOPIC_KEY, Readable};
@@ -92,8 +91,8 @@ impl Session {
 
     /// Returns an insert into the new table.
     async fn define_with_topic(&mut self, statement: &CreateTable) -> Result<Run, SqlError> {
-        let (statement, retain) = statement.split_retain()?;
-        let retain = retain.map(|value| Retain::change_of_table(&statement.definition, Some(value))).transpose()?;
+        let (statement, row_options) = statement.split_row_options()?;
+        let row_options = row_option_changes(&statement.definition, row_options)?;
         let temporary =
             is_temporary(&statement.definition.name).then(|| temporary_topic(&statement.definition)).transpose()?;
         let statement = self.with_schemas(&statement)?;
@@ -116,7 +115,7 @@ impl Session {
                 let (name, key, value) = (table.name.clone(), OWN_TOPIC_KEY.to_owned(), Some(topic.id.0.to_string()));
                 self.extend_last_change(vec![DefinitionChange::SetProperty { name, key, value, must_exist: vec![] }])?;
             }
-            self.extend_last_change(Vec::from_iter(retain))?;
+            self.extend_last_change(row_options)?;
             if let Some(notice) = notice_of_kept_rows(&table, &topic) {
                 self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
             }
@@ -199,7 +198,7 @@ fn configs(table: &TableDefinition, options: &OwnTopic) -> Result<BTreeMap<Strin
     let checked = configs.iter().try_for_each(|(name, value)| topic_config::check(name, value));
     checked.and_then(|()| topic_config::check_together(&configs)).map_err(|error| {
         SqlError::invalid_parameter(error.to_string())
-            .with_hint("the options are retain, topic, partitions, and the configs of a topic")
+            .with_hint("the options are retain, members, topic, partitions, and the configs of a topic")
     })?;
     Ok(configs)
 }

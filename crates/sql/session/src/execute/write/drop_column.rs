@@ -177,7 +177,8 @@ impl Session {
     fn has_view_with_rejections(&self, table: &str) -> bool {
         let definitions = self.definitions();
         let mut views = definitions.users(table).filter_map(|user| self.shared.views.view(&user.name));
-        views.any(|view| view.rejected_summary().is_some())
+        // This member does not know what a view on other members has rejected.
+        views.any(|view| view.is_elsewhere() || view.rejected_summary().is_some())
     }
 
     async fn count_rows(&mut self, table: &TableDefinition) -> Result<usize, SqlError> {

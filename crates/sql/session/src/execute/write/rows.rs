@@ -117,6 +117,9 @@ impl Session {
                 self.require_on_table(privilege, &plan.table.definition.name)?;
             }
         }
+        if let Some(table) = self.definitions().get(&plan.table.definition.name) {
+            self.refuse_absent_table(table, "write to")?;
+        }
         self.note_written(&plan)?;
         let privileges = &self.privileges;
         let may_register = |subject: &str| privileges.authorize_subject(Operation::Write, subject);

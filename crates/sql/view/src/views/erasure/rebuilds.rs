@@ -110,12 +110,20 @@ impl Views {
         let status = ViewHandle { shared: Arc::clone(shared) }.status();
         match status.state {
             ViewState::Stalled { reason } => Some(format!("the new state of view \"{view}\" is stalled: {reason}")),
-            ViewState::Live if shared.awaits_sink() => {
+            ViewState::Live | ViewState::Elsewhere
+                if shared.awaits_sink(&self.other_copies(&survey.views[&create.name].state)) =>
+            {
                 Some(format!("the sink of view \"{view}\" must first deliver a batch; see daybook.sinks"))
             }
             ViewState::Live if status.lag_ms <= LAG_MS_MAX => {
                 self.building_member(&create.name).map(|node| format!("{BUILDING} on node {node}"))
             }
+            ViewState::Elsewhere => match self.building_member(&create.name) {
+                Some(node) => Some(format!("{BUILDING} on node {node}")),
+                None => self
+                    .failure_elsewhere(&create.name)
+                    .map(|cause| format!("view \"{view}\" is not built again, because {cause}")),
+            },
             _ => Some(BUILDING.to_owned()),
         }
     }

@@ -48,6 +48,13 @@ impl Survey {
             if starts.iter().all(|start| *start == Offset(0)) {
                 break;
             }
+            if table.is_elsewhere() && table.shard.topic_history(topic.id).trimmed > table.links().origin {
+                let message = format!(
+                    "this member does not keep the rows of table \"{}\"; send the erasure to a voter",
+                    table.name()
+                );
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            }
             let Some(stored) = records_of(table)? else { continue };
 
             let (mut keys, mut count) = (stored.lock().keys(), 0);

@@ -1,0 +1,48 @@
+//! The part of `GET /cluster` that lists the tables, views, indexes and sinks with the option `members`.
+
+use std::time::Duration;
+
+use daybook_auth::{Identity, Resource};
+use daybook_command::DefinitionKind;
+use daybook_view::PlacedCopy;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::cluster::Local;
+
+/// The status must not depend on the SQL process.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A table, a materialized view, an index or a sink on one member, as in `daybook.placements`.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+pub struct PlacementRow {
+    pub name: String,
+    pub kind: String,
+    /// The label in its option `members`.
+    pub members: Option<String>,
+    pub node: u32,
+    /// Why it is on this member.
+    pub reason: Option<String>,
+    pub state: String,
+    pub lag_seconds: Option<f64>,
+}
+
+impl Local {
+    /// The rows that `identity` may see. `None` if the SQL process does not answer.
+    pub(crate) async fn placement_rows(&self, identity: &Identity) -> Option<Vec<PlacementRow>> {
+        if !self.main.shard.is_replicated() || self.main.shard.definitions().all().next().is_none() {
+            return Some(Vec::new());
+        }
+        let copies = tokio::time::timeout(WAIT_MAX, self.views.get()?.labeled_copies()).await.ok()?.ok()?;
+
+        let is_visible = |copy: &PlacedCopy| match copy.kind == DefinitionKind::Sink.to_string() {
+            true => identity.describes(Resource::sink(&copy.definition)),
+            false => identity.describes(Resource::view(&copy.definition)),
+        };
+        let row = |PlacedCopy { name, kind, label, node, reason, state, lag_ms, .. }| {
+            let lag_seconds = lag_ms.map(|lag_ms| lag_ms as f64 / 1000.0);
+            PlacementRow { name, kind, members: label, node: node.0, reason, state, lag_seconds }
+        };
+        Some(copies.into_iter().filter(is_visible).map(row).collect())
+    }
+}

@@ -1,0 +1,157 @@
+//! Tells the other members what this one has, and tells statements and sinks which members have a relation now.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use daybook_shards::{DefinitionKind, MemberReport, Presence, ViewReport};
+use daybook_sql_catalog::CatalogItem;
+use daybook_types::NodeId;
+
+use super::{Running, Views};
+use crate::dump::state_name;
+use crate::handle::ViewHandle;
+use crate::links::Role;
+use crate::placement::{Placement, inputs_of, state_of};
+use crate::shared::Shared;
+use crate::status::ViewState;
+
+/// Where a relation is. For a sink, where it may run and where its stored inputs are.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Location {
+    /// The members on which it is placed, in ascending order.
+    pub wanted: Vec<NodeId>,
+    /// The members that are in sync and can read it now, possibly with this one. Those with the least lag come first.
+    pub readable: Vec<NodeId>,
+    /// Those of them that are as little behind as the first one, in whole seconds.
+    pub least_behind: Vec<NodeId>,
+}
+
+impl Views {
+    /// What the other members need to know about each view, by the name of its directory.
+    pub fn reports(&self) -> Vec<(String, ViewReport)> {
+        let named = |running: &Running| (state_name(&running.dir), Arc::clone(&running.shared));
+        let all = Vec::from_iter(self.inner.running.lock().views.values().map(named));
+        all.into_iter().map(|(state, shared)| (state, shared.report())).collect()
+    }
+
+    /// The placement of the current definitions. Waits until they are planned.
+    pub fn placement(&self) -> Arc<Placement> {
+        self.inner.follow_definitions();
+        Arc::clone(&self.inner.running.lock().placement)
+    }
+
+    /// Whether a new statement should read `item` on this member. True for everything that has no stored rows.
+    pub fn is_here(&self, item: &CatalogItem) -> bool {
+        match self.own_state(item).map(|shared| shared.presence()) {
+            None | Some(Presence::Kept) => true,
+            Some(Presence::HandedOver | Presence::Elsewhere) => false,
+            Some(Presence::Arriving | Presence::Leaving) => {
+                self.location(item).readable.first().is_none_or(|best| *best == self.inner.node)
+            }
+        }
+    }
+
+    /// Whether the relation has left this member, or has come to it, since `handle` was returned.
+    pub fn has_moved(&self, handle: &ViewHandle) -> bool {
+        handle.is_elsewhere() && self.running_state(&handle.name()).is_none_or(|now| !Arc::ptr_eq(&now, &handle.shared))
+    }
+
+    /// Which members should have `item`, and which have it now.
+    pub fn location(&self, item: &CatalogItem) -> Location {
+        let this_node = self.inner.node;
+        let mut wanted = Vec::from_iter(self.placement().members(item.id));
+        if wanted.is_empty() {
+            wanted.push(this_node);
+        }
+
+        let others = self.others_in_sync();
+        let inputs = if item.kind == DefinitionKind::Sink { inputs_of(item, &self.definitions()) } else { Vec::new() };
+        // For each candidate: whether a relation is still arriving there, and its largest lag in whole seconds.
+        let mut delays = BTreeMap::from_iter(others.keys().chain([&this_node]).map(|node| (*node, (false, 0))));
+        for relation in inputs.iter().map(Arc::as_ref).chain([item]) {
+            let Some(state) = state_of(relation) else { continue };
+            let own = self.own_state(relation).map(|shared| shared.report());
+            delays.retain(|node, delay| {
+                let report = others.get(node).map_or(own, |member| member.views.get(&state).copied());
+                let Some(report) = report else { return false };
+                *delay = (report.presence == Presence::Arriving, report.lag_ms / 1000).max(*delay);
+                report.is_live && report.presence != Presence::HandedOver
+            });
+        }
+
+        // A sink cannot continue from a state that is still arriving.
+        if item.kind == DefinitionKind::Sink && delays.values().any(|(is_arriving, _)| !is_arriving) {
+            delays.retain(|_, (is_arriving, _)| !*is_arriving);
+        }
+
+        let mut readable = Vec::from_iter(delays.keys().copied());
+        readable.sort_by_key(|node| (delays[node], *node != this_node));
+        let least_behind = readable.iter().copied().filter(|node| delays[node] == delays[&readable[0]]).collect();
+        Location { wanted, readable, least_behind }
+    }
+
+    /// Fails if this member lacks a relation that a restore could not build from the log.
+    pub(super) fn refuse_incomplete_dump(&self) -> Result<(), String> {
+        let definitions = self.definitions();
+        let placement = Placement::of(&definitions, self.shard());
+        let is_missing = |item: &&Arc<CatalogItem>| {
+            placement.assignment(item.id).is_some_and(|assignment| assignment.is_irreplaceable)
+                && self.running_state(&item.name).is_some_and(|shared| shared.is_elsewhere())
+        };
+        let Some(missing) = definitions.all().find(is_missing) else { return Ok(()) };
+        Err(format!(
+            "this member does not keep \"{}\", and the log does not keep all its input; use a voter or a standby",
+            missing.name
+        ))
+    }
+
+    /// The reports of the other members that are running and in sync.
+    pub(super) fn others_in_sync(&self) -> BTreeMap<NodeId, MemberReport> {
+        if !self.shard().is_replicated() {
+            return BTreeMap::new();
+        }
+
+        let leader = self.shard().leader().map(|leader| leader.node);
+        let mut reports = Arc::unwrap_or_clone(self.shard().member_reports());
+        reports.retain(|node, report| {
+            *node != self.inner.node && (report.in_sync && !report.is_disconnected || leader == Some(*node))
+        });
+        reports
+    }
+
+    /// The relation with the state `state` on those of them that keep it.
+    pub(super) fn other_copies(&self, state: &str) -> BTreeMap<NodeId, ViewReport> {
+        let copies =
+            self.others_in_sync().into_iter().filter_map(|(node, member)| Some((node, *member.views.get(state)?)));
+        copies.filter(|(_, copy)| copy.presence != Presence::Elsewhere).collect()
+    }
+
+    /// An open transaction can have given `item` another name.
+    fn own_state(&self, item: &CatalogItem) -> Option<Arc<Shared>> {
+        let definitions = self.definitions();
+        let name = &definitions.by_id(item.id).filter(|_| item.is_stored_relation())?.name;
+        if !self.inner.is_current(name) {
+            self.inner.follow_definitions();
+        }
+        self.running_state(name)
+    }
+}
+
+impl Shared {
+    pub(super) fn report(&self) -> ViewReport {
+        let known = self.about.lock().report;
+        let is_stalled = known.has_lost_input || self.is_stopped();
+        let is_live = !is_stalled && *self.state.lock() == ViewState::Live;
+        let is_replacement = matches!(self.links().role, Role::Unnamed);
+        let lsn = *self.lsn.borrow();
+
+        ViewReport {
+            is_live,
+            is_stalled,
+            has_failing_rows: is_live && self.failure_at(lsn).is_some(),
+            presence: self.presence(),
+            continues_at: if is_replacement { self.continues_at() } else { None },
+            ..known
+        }
+    }
+}
