@@ -18,6 +18,7 @@ const VIEWS: [string, string | RegExp, string?][] = [
   ["views", "orders_by_status"],
   ["views/revenue_by_product", /espresso|sencha|mug/],
   ["views/revenue_by_product?tab=definition", "GROUP BY product"],
+  ["views/revenue_by_product?tab=members", /Node 1\s*Voter.*Live/],
   ["views/revenue_by_product?tab=errors", "No invalid records"],
   ["schemas", "payments-value"],
   ["schemas/payments-value", /[1-9]\d* added/],

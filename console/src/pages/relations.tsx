@@ -19,7 +19,14 @@ type Reader = Definition & { status: string | null } & Record<
     "lag_records" | "lag_seconds" | "held_bytes" | "held_bytes_max",
     number | null
   >;
-type Index = { name: string; columns: string; ready: boolean; is_unique: boolean; bytes: number | null };
+type Index = {
+  name: string;
+  columns: string;
+  ready: boolean;
+  members: string | null;
+  is_unique: boolean;
+  bytes: number | null;
+};
 
 export function Links({ to }: { to: Definition[] }) {
   return (
@@ -79,8 +86,19 @@ export function ReadersOf({ name }: { name: string }) {
   );
 }
 
-export function Indexes({ name, primaryKey }: { name: string; primaryKey?: string | null }) {
-  const indexes = useRows<Index>(`SELECT * FROM daybook.indexes WHERE view = ${literal(name)} ORDER BY name`);
+/** `elsewhere` means that the member that serves the page does not keep the relation. */
+export function Indexes({
+  name,
+  elsewhere,
+  primaryKey,
+}: {
+  name: string;
+  elsewhere: boolean;
+  primaryKey?: string | null;
+}) {
+  const indexes = useRows<Index>(`SELECT i.*, p.members FROM daybook.indexes i
+    LEFT JOIN (SELECT DISTINCT name, members FROM daybook.placements WHERE kind = 'index') p ON p.name = i.name
+    WHERE i.view = ${literal(name)} ORDER BY i.name`);
 
   return (
     <Card>
@@ -95,7 +113,15 @@ export function Indexes({ name, primaryKey }: { name: string; primaryKey?: strin
               { title: "Name", cell: (index) => index.name },
               { title: "Columns and expressions", kind: "wrap", cell: (index) => index.columns },
               { title: "Unique", cell: (index) => (index.is_unique ? "Yes" : "No") },
-              { title: "State", cell: (index) => <Status word={index.ready ? "ready" : "building"} /> },
+              {
+                title: "State",
+                cell: (index) =>
+                  index.members && !index.ready ? (
+                    `On the members "${index.members}"`
+                  ) : (
+                    <Status word={index.ready ? "ready" : elsewhere ? "elsewhere" : "building"} />
+                  ),
+              },
               { title: "Estimated size", kind: "number", cell: (index) => bytes(index.bytes) },
             ]}
           />

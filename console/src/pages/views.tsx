@@ -14,6 +14,7 @@ import { Empty, Loaded, Notice } from "../ui/states";
 import { Status } from "../ui/status";
 import { PAGE_ROWS } from "../ui/table";
 import { Distance } from "./distances/distance";
+import { MembersOf, Placements, usePlacedViews } from "./members/placements";
 import { Indexes, Inputs, ReadersOf } from "./relations";
 import { QueryRows } from "./sql/result";
 
@@ -22,6 +23,7 @@ type Described = { state: string; reason: string | null; rows: number | null; de
 const EXAMPLE = "CREATE MATERIALIZED VIEW events_by_type AS\nSELECT type, count(*) FROM events() GROUP BY type";
 
 export function ViewsPage() {
+  const placed = usePlacedViews();
   return (
     <Page
       title="Views"
@@ -39,7 +41,11 @@ export function ViewsPage() {
         query={{ kind: "view" }}
         rowKey={(view) => view.name}
         empty={
-          <Empty icon={Eye} title="No materialized views" permittedOnly>
+          <Empty
+            icon={Eye}
+            title={placed?.length ? "No materialized views on this member" : "No materialized views"}
+            permittedOnly
+          >
             One statement creates a view:
             <Code label="Example" text={EXAMPLE} />
           </Empty>
@@ -52,6 +58,7 @@ export function ViewsPage() {
           { title: "Lag in time", kind: "number", cell: (view) => duration(view.lag_seconds) },
         ]}
       />
+      <Placements title="Placed by label" rows={placed} />
     </Page>
   );
 }
@@ -82,7 +89,7 @@ export function ViewPage({ name }: { name: string }) {
       }
     >
       <Loaded resource={resource}>
-        {({ reason, definition }) => (
+        {({ state, reason, definition }) => (
           <>
             {reason && <Notice tone="warning">{sentence(reason)}</Notice>}
             <Distance kind="view" name={name} />
@@ -97,14 +104,15 @@ export function ViewPage({ name }: { name: string }) {
                     />
                   </Card>
                 ),
-                Indexes: <Indexes name={name} />,
+                Indexes: <Indexes name={name} elsewhere={state === "elsewhere"} />,
                 Readers: <ReadersOf name={name} />,
+                Members: <MembersOf name={name} />,
                 Definition: (
                   <Card padded>
                     <Code label="Definition" text={definition} />
                   </Card>
                 ),
-                Errors: (
+                Errors: state !== "elsewhere" && (
                   <Card>
                     <QueryRows
                       label="Errors"

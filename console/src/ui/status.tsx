@@ -9,9 +9,9 @@ const WORDS: [Tone, string[]][] = [
     "info",
     ["Catching up", "Starting", "Loading", "Copying", "Moving", "Leaving", "Replaying", "Assigning", "Reconciling"],
   ],
-  ["info", ["Opening", "Backfilling", "Building"]],
+  ["info", ["Opening", "Backfilling", "Building", "Arriving"]],
   ["warning", ["Behind", "Degraded", "Stalled", "Retrying", "Missed", "Preparing rebalance", "Completing rebalance"]],
-  ["bad", ["At risk", "Lost", "Failed", "Failing", "Stopped", "Not ready", "Overdue"]],
+  ["bad", ["At risk", "Lost", "Failed", "Failing", "Stopped", "Not ready", "Overdue", "Unavailable"]],
 ];
 
 export function Status({ word }: { word: string }) {

@@ -63,6 +63,7 @@ export function linkTo(kind: string, name: string): string {
     case "subscription":
       return link(["subscriptions", ...name.split(/::(?!.*::)/)]);
     case "follower":
+    case "standby":
       return link(["members"]);
     default:
       return link([`${kind}s`, name]);

@@ -5,13 +5,14 @@ import { useGet } from "../../api/hooks";
 import { path, request } from "../../api/request";
 import { lacksAdministrator } from "../../api/rights";
 import type { Cluster, Member } from "../../api/types";
-import { bytes, count, sentence, words } from "../../format";
+import { bytes, count, duration, sentence, words } from "../../format";
 import { DialogButton, FormDialog } from "../../ui/dialog";
 import { Card, Figures, Page } from "../../ui/layout";
 import { Badge, Loaded, Notice } from "../../ui/states";
 import { Status } from "../../ui/status";
 import { Table } from "../../ui/table";
 import { Jobs } from "./jobs";
+import { Placements } from "./placements";
 import { Shards } from "./shards";
 
 export function MembersPage() {
@@ -28,7 +29,8 @@ function Members({ cluster }: { cluster: Cluster }) {
   const shards = cluster.shards.filter((shard) => !shard.abandoned);
   const hasShards = shards.length > 0;
 
-  const voters = members.filter((member) => member.role !== "learner");
+  const voters = members.filter((member) => member.role === "leader" || member.role === "follower");
+  const hasRegions = members.some((member) => member.region !== cluster.primary_region);
   const ready = voters.filter((member) => !member.problem).length;
   const aboveMajority = (working: number, all: number) => working - (Math.floor(all / 2) + 1);
   const spare = Math.min(
@@ -57,6 +59,7 @@ function Members({ cluster }: { cluster: Cluster }) {
           Leader: leader == null ? "None" : `Node ${leader}`,
           "Voters ready": `${ready} of ${voters.length}`,
           "Failures tolerated": Math.max(spare, 0),
+          "Primary region": hasRegions && cluster.primary_region,
           Term: count(term),
           "Rules version": rules,
         }}
@@ -69,6 +72,9 @@ function Members({ cluster }: { cluster: Cluster }) {
           The data is on one node. To replicate it, start two more with{" "}
           <code>daybook serve --join {members[0]!.cluster}</code>
         </Notice>
+      )}
+      {!!cluster.switching_shards?.length && (
+        <Notice tone="info">A switchover to the region {cluster.primary_region} is running.</Notice>
       )}
       {cluster.hints.map((hint) => (
         <Notice tone="info">{withCode(sentence(hint))}</Notice>
@@ -107,6 +113,21 @@ function Members({ cluster }: { cluster: Cluster }) {
           ]}
         />
       </Card>
+      {(hasRegions || members.some((member) => member.role === "serving" || member.labels?.length)) && (
+        <Card title="Regions and labels">
+          <Table
+            label="Regions and labels"
+            rows={members}
+            columns={[
+              name,
+              { title: "Region", cell: (member) => member.region },
+              { title: "Labels", kind: "wrap", cell: (member) => member.labels?.join(", ") || null },
+              { title: "Lag in time", kind: "number", cell: (member) => duration(member.lag_seconds) },
+            ]}
+          />
+        </Card>
+      )}
+      <Placements title="Placed by label" rows={cluster.placements} />
       {(hasShards || members.length > 1) && <Shards shards={shards} />}
       {cluster.jobs.length > 0 && <Jobs jobs={cluster.jobs} />}
       <Card title="Addresses">
@@ -174,9 +195,11 @@ function actions({ node, role }: Member, hasShards: boolean) {
         denied={lacksAdministrator()}
         opens={
           <FormDialog title={removeTitle} verb="Remove" confirm={`node ${node}`} action={remove}>
-            {hasShards
-              ? "Its replicas move to the other members first. Keep the node running until it exits."
-              : "The node no longer receives the log, and the cluster has one copy less."}
+            {role === "serving"
+              ? "The voters and standbys take over the tables, views and sinks whose label only this node has."
+              : hasShards && role !== "standby"
+                ? "Its replicas move to the other members first. Keep the node running until it exits."
+                : "The node no longer receives the log, and the cluster has one copy less."}
           </FormDialog>
         }
       />

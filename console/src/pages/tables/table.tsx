@@ -13,6 +13,7 @@ import { Badge, Empty, Loaded, Notice } from "../../ui/states";
 import { Status } from "../../ui/status";
 import { PAGE_ROWS, Table } from "../../ui/table";
 import { Distance, Explanation, useReader } from "../distances/distance";
+import { MembersOf } from "../members/placements";
 import { Indexes, ReadersOf } from "../relations";
 import { QueryRows } from "../sql/result";
 import { TopicOf } from "./list";
@@ -49,8 +50,11 @@ export function TablePage({ name }: { name: string }) {
               tabs={{
                 "First rows": <FirstRows table={table} query={query} />,
                 Columns: <Columns name={name} />,
-                Indexes: table.stored && <Indexes name={name} primaryKey={table.key} />,
+                Indexes: table.stored && (
+                  <Indexes name={name} elsewhere={table.state === "elsewhere"} primaryKey={table.key} />
+                ),
                 Readers: <ReadersOf name={name} />,
+                Members: table.stored && <MembersOf name={name} />,
                 Lag: reader !== undefined && <Distance kind="table" name={name} explained />,
                 Definition: (
                   <Card padded>
@@ -134,7 +138,7 @@ function Sizes({ table }: { table: TableStatus }) {
 function FirstRows({ table: { state, stored }, query }: { table: TableStatus; query: string }) {
   return (
     <Card>
-      {state === "live" || state === "not stored" ? (
+      {["live", "not stored", "elsewhere"].includes(state) ? (
         <QueryRows
           label="Rows"
           query={`${query} LIMIT ${PAGE_ROWS}`}
