@@ -8,6 +8,7 @@
 mod access;
 mod acl;
 mod append;
+mod apply_gate;
 mod batches;
 mod compaction;
 mod config;
@@ -22,6 +23,7 @@ mod erase;
 mod events;
 mod group_membership;
 mod jobs;
+mod lease;
 mod member_info;
 mod member_status;
 mod mirror;
@@ -51,6 +53,7 @@ pub use access::{
 };
 pub use acl::{Acl, AlterAcls, Operation, PatternType, Permission, ResourceType};
 pub use append::{AppendBatch, AppendRefusal, Appended};
+pub use apply_gate::ApplyGate;
 pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 pub use data_shards::{
@@ -58,6 +61,7 @@ pub use data_shards::{
     ShardRefusal,
 };
 pub use daybook_codec::DecodeError;
+pub use daybook_types::NodeRole;
 pub use decision::{Decision, Stamp};
 pub use declare::Proposable;
 pub use definition::{
@@ -74,7 +78,11 @@ pub use events::{
 };
 pub use group_membership::{DeleteGroupMembership, PutGroupMembership};
 pub use jobs::{ExtendJob, SetDownShards, StopJob};
-pub use member_info::{HostPort, Listeners, MemberInfo, MemberRefusal, PutMember, RemoveMember, RequestScavenge};
+pub use lease::{CheckLease, LeaseId, TakeLease};
+pub use member_info::{
+    DEFAULT_REGION, HostPort, Listeners, MemberInfo, MemberProfile, MemberRefusal, PutMember, RemoveMember,
+    RequestScavenge, SetPrimaryRegion,
+};
 pub use member_status::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};
 pub use mirror::{AdvanceMirror, MirrorAppend, MirrorRefusal, ReleaseTopics};
 pub use offsets::{
@@ -191,4 +199,9 @@ declare::commands! {
     151 "delete_role" DeleteRole -> Result<(), AccessRefusal>;
     152 "alter_members" AlterMembers -> Result<(), AccessRefusal>;
     153 "reserve_values" ReserveValues -> Result<ReservedValues, SequenceRefusal>;
+    160 "set_primary_region" SetPrimaryRegion -> Result<(), MemberRefusal>;
+    /// Whether the member has got the lease.
+    180 "take_lease" TakeLease -> bool;
+    /// Whether the lease is still held.
+    181 "check_lease" CheckLease -> bool;
 }

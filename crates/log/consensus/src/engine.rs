@@ -18,6 +18,7 @@ use crate::clock::ShardClock;
 use crate::config::{Answering, Commands, LogId, Types, lsn_of, term_of};
 use crate::fitness::Fitness;
 use crate::forward::{RecentOutcomes, SeenCalls};
+use crate::gate::Gate;
 use crate::log_store::LogStore;
 use crate::openraft_state_machine::{ApplyTarget, Machine};
 use crate::options::ClusterOptions;
@@ -34,6 +35,7 @@ pub struct Consensus<M: ApplyTarget> {
     pub(crate) peers: Arc<Peers>,
     pub(crate) clock: Arc<ShardClock>,
     pub(crate) fitness: Fitness,
+    pub(crate) gate: Gate,
     pub(crate) proposals: ProposalSender,
     pub(crate) recent: Arc<Mutex<RecentOutcomes>>,
     pub(crate) term_at_start: Term,
@@ -49,6 +51,8 @@ pub struct Consensus<M: ApplyTarget> {
 /// What this member knows in addition to openraft.
 #[derive(Default)]
 pub(crate) struct Local {
+    /// See [`Consensus::replays_to`].
+    pub replays_to: Lsn,
     /// The last term whose leadership it gave up. openraft follows once the disk allows it.
     pub resigned: Term,
     pub is_handing_over: bool,
@@ -239,6 +243,7 @@ impl<M: ApplyTarget> Consensus<M> {
     }
 
     pub async fn stop(&self) {
+        self.gate.stop();
         self.announce_resignation();
         // It only fails if the engine's task panicked, which has been logged then.
         let _ = self.raft.shutdown().await;

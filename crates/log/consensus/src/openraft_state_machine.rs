@@ -1,13 +1,15 @@
 //! openraft's state machine: passes each committed entry to the shard's `ApplyTarget`, once and in order.
 
+use std::collections::BTreeMap;
 use std::io::{self, Cursor};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_command::{Entry, MemberId, Outcome};
+use daybook_command::{Entry, Member, MemberId, Outcome};
 use daybook_state_machine::EntryId;
 use daybook_types::{Lsn, Term};
 use futures::{Stream, StreamExt};
+use openraft::impls::BasicNode;
 use openraft::storage::{EntryResponder, RaftStateMachine, SnapshotMeta};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
@@ -16,6 +18,7 @@ use tokio::task::JoinHandle;
 
 use crate::config::{LogId, Membership, Snapshot, SnapshotData, StoredMembership, Types, log_id, lsn_of, term_of};
 use crate::forward::RecentOutcomes;
+use crate::gate::Gate;
 use crate::log_store::LogStore;
 use crate::membership::{decode_meta, encode_meta};
 use crate::runtime;
@@ -64,10 +67,14 @@ impl RaftMeta {
         Ok(Self(encode_meta(Some(&last), &membership)))
     }
 
-    /// The same position, in a group that consists of `member` alone.
-    pub fn with_sole_voter(&self, member: MemberId) -> io::Result<Self> {
+    /// The same position, in a group of `members` in which only `voter` votes.
+    pub fn with_sole_voter(&self, voter: MemberId, members: &[Member]) -> io::Result<Self> {
         let (applied, old) = decode_meta(self.0.clone())?;
-        let membership = Membership::new_with_defaults(vec![[member.to_u64()].into()], []);
+        let mut nodes =
+            BTreeMap::from_iter(members.iter().map(|member| (member.id.to_u64(), BasicNode::new(&member.address))));
+        nodes.entry(voter.to_u64()).or_default();
+
+        let membership = Membership::new(vec![[voter.to_u64()].into()], nodes).map_err(io::Error::other)?;
         Ok(Self(encode_meta(applied.as_ref(), &StoredMembership::new(*old.log_id(), membership))))
     }
 }
@@ -87,6 +94,7 @@ pub(crate) struct Machine<M> {
     checkpoint: Option<(LogId, StoredMembership)>,
     flush: Option<JoinHandle<io::Result<()>>>,
     log: LogStore,
+    pub gate: Gate,
     pub recent: Arc<Mutex<RecentOutcomes>>,
 }
 
@@ -104,7 +112,8 @@ impl<M: ApplyTarget> Machine<M> {
         let checkpoint = applied.map(|applied| (applied, membership.clone()));
         let mut recent = RecentOutcomes::default();
         recent.note(applied.as_ref().map_or(Lsn(0), lsn_of), &[]);
-        Ok(Self { target, applied, membership, checkpoint, flush: None, log, recent: Arc::new(Mutex::new(recent)) })
+        let recent = Arc::new(Mutex::new(recent));
+        Ok(Self { target, applied, membership, checkpoint, flush: None, log, gate: Gate::default(), recent })
     }
 
     /// The last entry that the checkpoint holds.
@@ -115,6 +124,14 @@ impl<M: ApplyTarget> Machine<M> {
     /// Whether `member` is one of several voters, as of the last applied entry.
     pub fn votes_with_others(&self, member: MemberId) -> bool {
         self.membership.voter_ids().count() > 1 && self.membership.voter_ids().any(|voter| voter == member.to_u64())
+    }
+
+    /// On a learner, records that the entry is about to become visible. `learner_restart.rs` has the reason.
+    fn note_in_witness(&self, at: EntryId) -> io::Result<()> {
+        if self.membership.get_joint_config().iter().any(|voters| voters.contains(&self.log.member)) {
+            return Ok(());
+        }
+        self.log.witness.update(|known| known.applied = known.applied.max((at.term, at.lsn))).map_err(io::Error::other)
     }
 
     async fn flush_if_due(&mut self, at: Lsn) -> io::Result<()> {
@@ -160,7 +177,13 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
                 entry = stored.ok_or_else(|| io::Error::other(format!("entry {} is not in the log", lsn_of(&id))))?;
             }
 
+            // Before the witness, because a restart applies the entries that it names at once.
+            if let EntryPayload::Normal(commands) = &entry.payload {
+                self.gate.pass(&commands.entry).await?;
+            }
+
             let at = EntryId { term: term_of(&entry.log_id), lsn: lsn_of(&entry.log_id) };
+            self.note_in_witness(at)?;
             let outcomes = match entry.payload {
                 EntryPayload::Normal(commands) => self.target.apply(at, &commands.entry)?,
                 EntryPayload::Blank => {
@@ -174,6 +197,7 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
                 }
             };
             self.applied = Some(entry.log_id);
+            self.gate.note_applied(Some((at.term, at.lsn)));
             self.log.forget_applied(at.lsn);
             self.recent.lock().note(at.lsn, &outcomes);
             if let Some(responder) = responder {

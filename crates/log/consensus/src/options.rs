@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_command::Member;
+use daybook_command::{ApplyGate, Member};
 use daybook_types::{Lsn, Term};
 
 use crate::budget_share::BudgetShare;
@@ -32,6 +32,8 @@ pub struct ClusterOptions {
     pub may_have_lost_writes: bool,
     /// Set if another log refers to the entries of this one.
     pub floor: Option<ElectionFloor>,
+    /// Set if apply may have to wait for another shard.
+    pub gate: Option<Arc<dyn ApplyGate>>,
     /// Divides the kept log, the memory for entries and records, and the expected speed of links.
     pub share: BudgetShare,
     pub execution: Execution,
@@ -66,6 +68,8 @@ pub enum StartMode {
     Found,
     /// Waits until a leader adds it.
     Join,
+    /// Never leads, whatever its log contains. The caller brings entries that another group has committed.
+    Follow,
 }
 
 /// Where a shard runs.
@@ -115,6 +119,7 @@ impl Default for ClusterOptions {
             log_keep_bytes: 1 << 30,
             may_have_lost_writes: false,
             floor: None,
+            gate: None,
             share: BudgetShare::default(),
             execution: Execution::Thread,
         }

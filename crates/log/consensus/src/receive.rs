@@ -82,7 +82,7 @@ impl<M: ApplyTarget> Consensus<M> {
             while !self.has_room(&self.status().ok()?) {
                 tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
             }
-            if !self.wait_for_space(&request, deadline).await {
+            if self.is_full_behind_gate() || !self.wait_for_space(&request, deadline).await {
                 return None;
             }
         }
@@ -129,7 +129,7 @@ impl<M: ApplyTarget> Consensus<M> {
 
     /// Returns false if the disk has no space for the entries by `deadline`. The request is then dropped, as if the network
     /// had lost it, and the leader repeats it. Heartbeats and votes are still answered.
-    async fn wait_for_space(&self, request: &AppendEntriesRequest<Types>, deadline: Instant) -> bool {
+    pub(crate) async fn wait_for_space(&self, request: &AppendEntriesRequest<Types>, deadline: Instant) -> bool {
         let Some(first) = request.entries.first() else { return true };
         let mut commands: Vec<&Command> = Vec::new();
         for entry in &request.entries {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::clock::ShardClock;
 use crate::config::{log_id, lsn_of, term_of};
 use crate::engine::{Consensus, Local, Stopped};
+use crate::gate::{BLOCKED_ENTRIES_MAX, Gate};
 use crate::log_store::LogStore;
 use crate::message::{ADDRESS_BYTES_MAX, APPEND_ENTRIES_MAX};
 use crate::network::Network;
@@ -63,8 +64,12 @@ impl<M: ApplyTarget> Consensus<M> {
         let id = MemberId { node, incarnation: options.incarnation };
         let log = LogStore::open(Arc::clone(&wal), witness, id.to_u64()).map_err(StartError::Storage)?;
         log.set_share(options.share.clone());
-        let machine = Machine::new(target, meta, log.clone()).map_err(StartError::Storage)?;
+        let mut machine = Machine::new(target, meta, log.clone()).map_err(StartError::Storage)?;
         let checkpoint = machine.applied().map(|id| (term_of(&id), lsn_of(&id)));
+        let gate = Gate::new(options.gate.clone());
+        gate.note_applied(checkpoint);
+        machine.gate = gate.clone();
+
         let last = wal.last().max(checkpoint);
         if wal.hard_state().is_none() && log.witness.get().is_none() && machine.votes_with_others(id) {
             return Err(StartError::VoteLost);
@@ -82,6 +87,7 @@ impl<M: ApplyTarget> Consensus<M> {
         let local = Local {
             may_have_lost_writes: options.may_have_lost_writes,
             started_at: Some(Instant::now()),
+            abstains: options.mode == StartMode::Follow,
             ..Local::default()
         };
         let (peers, requests) = Peers::new(id, options);
@@ -97,6 +103,7 @@ impl<M: ApplyTarget> Consensus<M> {
             peers,
             clock,
             fitness: Default::default(),
+            gate,
             proposals,
             recent,
             term_at_start,
@@ -118,10 +125,16 @@ impl<M: ApplyTarget> Consensus<M> {
         runtime::spawn(Arc::clone(&this).watch_elections());
         runtime::spawn(Arc::clone(&this).watch_voters());
         runtime::spawn(Arc::clone(&this).watch_witness());
+        runtime::spawn(Arc::clone(&this).restore_commit());
         Ok(this)
     }
 
     async fn lead_if_only_voter(&self) -> Result<(), Stopped> {
+        if self.options().mode == StartMode::Follow {
+            self.clock.follow_system();
+            return self.append_committed(Vec::new()).await.map_err(|error| self.stopped(&error));
+        }
+
         let id = self.id().to_u64();
         let is_initialized = self.raft.is_initialized().await.map_err(|error| self.stopped(&error))?;
         if !is_initialized && !self.is_log_incomplete() && self.options().mode == StartMode::Found {
@@ -164,6 +177,7 @@ fn engine_config(options: &ClusterOptions) -> Result<Config, String> {
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(2 * lease_ms),
         max_payload_entries: APPEND_ENTRIES_MAX.into(),
+        state_machine_channel_size: Some(2 * BLOCKED_ENTRIES_MAX),
         // The shard triggers checkpoints and purges, based on WAL size.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

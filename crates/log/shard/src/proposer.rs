@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use daybook_command::{ClockAhead, Entry, Inbox, Proposal, ProposeError};
-use daybook_consensus::{ROOM_CHECK_INTERVAL, ShardClock, Status, Stopped};
+use daybook_consensus::{ROOM_CHECK_INTERVAL, ShardClock, StartMode, Status, Stopped};
 use daybook_types::{Term, TimestampMs};
 use daybook_world::Clock;
 use futures::future::{BoxFuture, OptionFuture};
@@ -148,31 +148,32 @@ impl Proposer {
             };
 
             tokio::select! {
-                biased;
-                () = self.stop.requested(), if is_open => self.close(),
-                Some((completion, result)) = operations.next() => {
-                    self.refresh()?;
-                    let _ = Completion::send(completion, result);
-                }
-                Some((operation, completion)) = self.requests.recv(), if operations.len() < OPERATIONS_MAX => {
-                    let (consensus, wal) = (Arc::clone(&consensus), Arc::clone(&self.checkpoints.wal));
-                    self.checkpoints.measure_space(consensus.status()?.checkpoint);
-                    let fits = self.checkpoints.space.fits_checkpoint();
-                    operations.push(async move { (completion, operation.run(&consensus, &wal, fits).await) }.boxed());
-                }
-                Some(result) = OptionFuture::from(forwarding.as_mut()) => self.forwarded(result)?,
-                Some(result) = OptionFuture::from(repair.as_mut()) => {
-                    repair = None;
-                    result?;
-                }
-                () = flight.entry_completed() => {}
-                Some(proposal) = self.inbox.proposals.recv(), if queue.has_room() => {
-                    self.refresh()?;
-                    self.admit(proposal, Instant::now());
-                }
-                changed = consensus.until(has_changed) => { changed?; }
-                () = &mut timer => {}
-            }
+                            biased;
+                            () = self.stop.requested(), if is_open => self.close(),
+                            Some((completion, result)) = operations.next() => {
+                                self.refresh()?;
+                                let _ = Completion::send(completion, result);
+                            }
+                            Some((operation, completion)) = self.requests.recv(), if operations.len() < OPERATIONS_MAX => {
+                                let (consensus, wal) = (Arc::clone(&consensus), Arc::clone(&self.checkpoints.wal));
+                                self.checkpoints.measure_space(consensus.status()?.checkpoint);
+                                let fits = self.checkpoints.space.fits_checkpoint();
+            let archived = self.checkpoints.archived.clone();
+                                operations.push(async move { (completion, operation.run(&consensus, &wal, &archived, fits).await) }.boxed());
+                            }
+                            Some(result) = OptionFuture::from(forwarding.as_mut()) => self.forwarded(result)?,
+                            Some(result) = OptionFuture::from(repair.as_mut()) => {
+                                repair = None;
+                                result?;
+                            }
+                            () = flight.entry_completed() => {}
+                            Some(proposal) = self.inbox.proposals.recv(), if queue.has_room() => {
+                                self.refresh()?;
+                                self.admit(proposal, Instant::now());
+                            }
+                            changed = consensus.until(has_changed) => { changed?; }
+                            () = &mut timer => {}
+                        }
         }
     }
 
@@ -210,8 +211,13 @@ impl Proposer {
     /// Queues a proposal, or answers it if that is possible at once.
     fn admit(&mut self, proposal: Proposal, now: Instant) {
         let is_fenced_out = proposal.term.is_some() && proposal.term != self.leading_term();
-        if proposal.is_barrier && self.status.is_alone && !self.status.is_changing_members {
+        let follows_bucket = self.consensus.options().mode == StartMode::Follow;
+        // Rewrites of files propose an empty entry to get a checkpoint, which a follower of a bucket writes without one.
+        let needs_no_entry = proposal.is_barrier || (follows_bucket && proposal.commands.is_empty());
+        if needs_no_entry && self.status.is_alone && !self.status.is_changing_members {
             proposal.split().1.applied(self.consensus.applied(), 0, Vec::new());
+        } else if follows_bucket {
+            proposal.refuse(ProposeError::ReadOnly);
         } else if is_fenced_out || (self.status.is_alone && !self.status.is_leader) {
             proposal.refuse(ProposeError::NotLeader);
         } else if self.checkpoints.space.refuses(&proposal.commands) {
@@ -342,7 +348,12 @@ impl Proposer {
             self.refresh()?;
         }
 
-        checkpoint_now(&self.consensus).await?;
+        tokio::select! {
+            biased;
+            written = checkpoint_now(&self.consensus) => written?,
+            // The other shard may have stopped already. The next start replays the log.
+            () = self.consensus.until_apply_is_blocked() => return Ok(()),
+        };
         self.refresh()?;
         self.checkpoints.purge(&self.consensus, &self.status).await?;
         self.consensus.settle().await

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_command::MemberId;
+use daybook_command::{Member, MemberId};
 use daybook_consensus::RaftMeta;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_segment::{FileEnds, PartitionStore, RestoreError};
@@ -203,8 +203,13 @@ impl Storage {
 
     /// Makes `member` the only member in the checkpoint of a stopped shard, so that a copy of it can start a new group.
     pub fn make_sole_voter(kv: &Store, member: MemberId) -> Result<(), KvError> {
+        Self::make_sole_voter_of(kv, member, &[])
+    }
+
+    /// Like [`Self::make_sole_voter`], but all other `members` are learners of the new group.
+    pub fn make_sole_voter_of(kv: &Store, member: MemberId, members: &[Member]) -> Result<(), KvError> {
         let Some(meta) = kv.get(Space::Meta, key::RAFT)? else { return Ok(()) };
-        let value = RaftMeta(meta).with_sole_voter(member).map_err(malformed_meta)?.0;
+        let value = RaftMeta(meta).with_sole_voter(member, members).map_err(malformed_meta)?.0;
         kv.commit(vec![Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value }])
     }
 

@@ -68,6 +68,14 @@ impl ShardState {
         Ok(mismatches)
     }
 
+    /// Gives the staged batches of `replica` their offsets, as far as this state has ordered them. Unlike
+    /// [`Self::align_replica`], it removes nothing. The result can be read, but it cannot continue the shard.
+    pub fn place_ordered(&self, shard: ShardId, replica: &mut Self, last_term: Term) {
+        if self.derived.queue(shard).is_some_and(|queue| queue.lock().term <= last_term) {
+            self.place_pending(shard, replica);
+        }
+    }
+
     /// Makes `node` the only replica of an aligned shard, whose log has reached `last`. Returns the new identity of the
     /// replica, and the entry at which it must be stored.
     pub fn adopt_data_shard(&mut self, shard: ShardId, node: NodeId, last: EntryId) -> (MemberId, EntryId) {
