@@ -89,6 +89,29 @@ groups:
           summary: "A voter is unreachable or does not keep up"
           description: "See `daybook cluster status`."
 
+      - alert: DaybookLostRevocations
+        expr: daybook_lost_revocations > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A promotion has restored rights that had been revoked"
+          description: "Run `daybook cluster lost-writes` on this member, repeat the revocations, and then use --delete."
+
+      - alert: DaybookStandbysBehind
+        expr: daybook_cluster_standbys_behind > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A standby is unreachable or does not keep up"
+          description: "See `daybook cluster status`."
+
+      - alert: DaybookStandbyLag
+        expr: daybook_cluster_standby_lag_seconds > 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No standby has the writes of the last {{ $value | humanizeDuration }}"
+          description: "They would be lost with the primary region. Check the link between the regions, and `daybook cluster status`."
+
       - alert: DaybookStatesDiffer
         expr: increase(daybook_cluster_states_different_total[1h]) > 0 or (daybook_cluster_states_different_total > 0 unless daybook_cluster_states_different_total offset 1h)
         labels: {severity: critical}

@@ -76,6 +76,11 @@ impl DataDir {
     /// Removes all files of a replica that is not open. If interrupted, it leaves the whole replica or an empty one.
     pub fn delete_replica(&self, shard: ShardId) -> io::Result<()> {
         assert_ne!(shard, SHARD, "only a data shard has replicas that can be deleted");
+        self.delete_shard(shard)
+    }
+
+    /// Like [`Self::delete_replica`], but also for shard 0, if the caller can restore it.
+    pub fn delete_shard(&self, shard: ShardId) -> io::Result<()> {
         let dir = self.path.join(Storage::shard_dir(shard));
         let deleted = dir.with_extension("deleted");
         let remove_deleted = || remove_logs(&deleted).and_then(|()| remove(&deleted));
@@ -92,6 +97,18 @@ impl DataDir {
         sync(&self.path)?;
 
         durable_copies(&self.replica_path(shard)).iter().try_for_each(|copy| remove_file(copy))?;
+        sync(&self.path)
+    }
+
+    /// Empties the log of a closed shard, and forgets its vote. That is safe only on the way to a later timeline, in
+    /// which this member has never voted.
+    pub fn discard_log(&self, shard: ShardId) -> io::Result<()> {
+        let dir = self.path.join(Storage::shard_dir(shard));
+        remove_logs(&dir)?;
+        fs::create_dir_all(Storage::wal_dir(&dir))?;
+        sync(&dir)?;
+
+        remove_file(&Storage::witness_path(&dir))?;
         sync(&self.path)
     }
 

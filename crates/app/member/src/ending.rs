@@ -15,6 +15,8 @@ pub enum Ending {
     DifferentState(Vec<String>),
     /// An entry of the log is damaged and not applied. The next start removes it, and the leader sends it again.
     DamagedLog,
+    /// This member or another one was promoted. The next start begins the new timeline, or follows it.
+    OtherTimeline,
     Removed,
     /// Another running process has the identity of this member.
     Duplicate,

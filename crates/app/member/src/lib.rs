@@ -6,23 +6,28 @@
 mod copied_directory;
 mod ending;
 mod local_member;
+mod own_info;
 mod ports;
 mod replace_state;
 mod replica;
 mod replicas;
 mod scrub;
+mod start_without_leader;
+mod stopped_member;
 mod tier;
 mod transports;
 
 pub use daybook::{NODE_FILE, SHARD};
 pub use daybook_cluster_api::{
-    CanStop, ClusterStatus, JobRow, JobRowState, LeaderSinks, LeaderSources, Local, MemberRole, MemberRow, ShardPin,
-    ShardRow, SinkVerifier, starting,
+    BucketFollower, CanStop, ClusterStatus, FollowStatus, JobRow, JobRowState, Later, LeaderSources, Local, LocalShard,
+    MemberRole, MemberRow, OtherQueryServers, PromoteRequest, PromotionReport, PromotionState, QueryServer,
+    RemoteSinks, ShardPin, ShardRow, SinkVerifier, StoredReplica, starting,
 };
 pub use daybook_membership::voters_of;
 pub use ending::Ending;
 pub use local_member::{LocalMember, join_token};
 pub use ports::{Port, member_host};
 pub use scrub::repeat_scrub;
+pub use stopped_member::StoppedMember;
 pub use tier::{tier_directory, tier_options};
 pub use transports::client_transport;

@@ -13,22 +13,22 @@ use anyhow::{Context, bail};
 use daybook::{DataDir, DataDirLock, Daybook, Identity, MEMBER_FILE, SHARD, ShardBudget};
 use daybook_auth::Access;
 use daybook_cluster_api::{
-    Cluster, FirstStart, Joined, LeaderSinks, LeaderSources, Local, LocalShard, MemberRole, RemoteReader, Repairs,
-    SendRate, SharedRoutes, SinkVerifier, ViewFetcher, bootstrap, join,
+    Cluster, FirstStart, Joined, LeaderSources, Local, LocalShard, OtherQueryServers, QueryServer, RemoteReader,
+    RemoteSinks, Repairs, SendRate, SharedRoutes, SinkVerifier, ViewFetcher, bootstrap, join,
 };
-use daybook_command::{HostPort, Listeners, Member, MemberId, MemberInfo};
+use daybook_command::{HostPort, Listeners, Member, MemberId};
 use daybook_listen::Transport;
 use daybook_membership::{
-    BalanceService, ChangeError, DigestService, MemberFile, MembershipService, Remembered, boot_id,
+    BalanceService, ChangeError, DigestService, MemberFile, MembershipService, Remembered, TimelineChange, boot_id,
 };
 use daybook_peer::{Credentials, Network, PeerPort, Secret};
 use daybook_route::Routes;
 use daybook_settings::{Settings, WalSync};
 use daybook_shard::{ClusterOptions, Storage};
-use daybook_shards::Services;
+use daybook_shards::{ConsistentPrefix, Services};
 use daybook_source::SourceControl;
 use daybook_tier::Tier;
-use daybook_types::{Lsn, NodeId, RulesVersion};
+use daybook_types::{Lsn, NodeId, NodeRole};
 use daybook_view::{OtherMembers, ViewStates};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -36,10 +36,13 @@ use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 
 use crate::copied_directory::{distrust_copy, remember_directory};
 use crate::ending::{Ending, hand_over, maintain_files, needs_log_repair};
+use crate::own_info::{check_may_found, check_profile, own_info};
 use crate::ports::Port;
 use crate::replace_state::StateReplacement;
 use crate::replicas::Replicas;
 use crate::scrub::{ShardFiles, repair_text_files};
+use crate::start_without_leader::until_readable;
+use crate::stopped_member::credentials_of;
 use crate::tier::{snapshot_target, tier_connection, tier_directory, tier_options};
 use crate::transports::Transports;
 
@@ -83,13 +86,7 @@ impl LocalMember {
         let (data, remembered) = (Arc::new(data), file.get());
         let id = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
         let member = Member { id, address: remembered.address.into() };
-        let credentials = Credentials {
-            member: Some(member.clone()),
-            cluster_id: data.cluster_id.clone(),
-            process: rand::random(),
-            secret: remembered.secret.map(Secret),
-            tls: members.tls,
-        };
+        let credentials = credentials_of(&data, &file.get(), &members);
 
         let tier = Tier::open(&tier_options(&settings.tier), &tier_directory(&data, SHARD))?;
         let snapshots = snapshot_target(&data, SHARD, tier.clone());
@@ -101,7 +98,10 @@ impl LocalMember {
 
         let network = Network::new(credentials, SHARD, Handle::current());
         let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);
+        let prefix = ConsistentPrefix::default();
+        stored.iter().for_each(|shard| prefix.set_stored(*shard, true));
         let cluster_options = ClusterOptions {
+            gate: Some(prefix.gate(SHARD)),
             address: Arc::clone(&member.address),
             transport: Arc::new(network.clone()),
             heartbeat_interval: election_timeout / HEARTBEATS_PER_ELECTION_TIMEOUT,
@@ -120,6 +120,7 @@ impl LocalMember {
             }
         };
         remember_directory(&data.path, &file)?;
+        prefix.follow(engine.store().shard());
         network.deliver_to(engine.log().inbound());
 
         let main = Arc::new(LocalShard {
@@ -145,6 +146,8 @@ impl LocalMember {
             views: Default::default(),
             sinks: Default::default(),
             sources: Default::default(),
+            queries: Default::default(),
+            follower: Default::default(),
             routes: Default::default(),
         });
         let (services, cluster) = start_services(settings, &local);
@@ -154,6 +157,7 @@ impl LocalMember {
             data: Arc::clone(&data),
             settings: settings.clone(),
             budget: ShardBudget::new(options),
+            prefix,
             cluster: ClusterOptions {
                 heartbeat_interval: cluster_options.heartbeat_interval * DATA_SHARD_TIMEOUT_FACTOR,
                 election_timeout: election_timeout * DATA_SHARD_TIMEOUT_FACTOR,
@@ -191,6 +195,11 @@ impl LocalMember {
         &self.engine
     }
 
+    /// The data directory. The reference is weak, so that the lock of the directory ends with the member.
+    pub fn directory(&self) -> std::sync::Weak<DataDir> {
+        Arc::downgrade(&self.data)
+    }
+
     /// This member's access to its shards and to the other members.
     pub fn local(&self) -> Arc<Local> {
         Arc::clone(&self.cluster.local)
@@ -209,8 +218,7 @@ impl LocalMember {
     /// Asks all members, and counts the voters that are ready. Returns 0 during a change of members.
     pub async fn working_voters(&self) -> usize {
         let status = self.cluster.local.cluster_status().await;
-        let working =
-            status.members.iter().filter(|member| member.role != MemberRole::Learner && member.problem.is_none());
+        let working = status.members.iter().filter(|member| member.role.votes() && member.problem.is_none());
         if status.changing { 0 } else { working.count() }
     }
 
@@ -232,16 +240,22 @@ impl LocalMember {
         SharedRoutes::new(&self.cluster.local, routes.into_router(), access)
     }
 
-    /// Makes the sinks of this member available to the others, and returns those of the leader.
-    pub fn share_sinks(&self, sinks: Arc<dyn SinkVerifier>) -> LeaderSinks {
+    /// Makes the sinks of this member available to the others, and returns theirs.
+    pub fn share_sinks(&self, sinks: Arc<dyn SinkVerifier>) -> RemoteSinks {
         let _ = self.cluster.local.sinks.set(sinks);
-        LeaderSinks(Arc::downgrade(&self.cluster.local))
+        RemoteSinks(Arc::downgrade(&self.cluster.local))
     }
 
     /// Like [`Self::share_sinks`]. The caller must keep `sources` alive.
     pub fn share_sources(&self, sources: &Arc<dyn SourceControl>) -> LeaderSources {
         let _ = self.cluster.local.sources.set(Arc::downgrade(sources));
         LeaderSources(Arc::downgrade(&self.cluster.local))
+    }
+
+    /// Lets the other members forward queries to this one, and returns the way to forward queries to them.
+    pub fn share_queries(&self, server: Arc<dyn QueryServer>) -> OtherQueryServers {
+        let _ = self.cluster.local.queries.set(server);
+        OtherQueryServers(Arc::downgrade(&self.cluster.local))
     }
 
     /// `None` before [`Self::share_views`].
@@ -264,7 +278,17 @@ impl LocalMember {
     }
 
     /// Waits until this member has applied all that a leader had committed. Fails if the shard fails before that.
+    /// If the primary region is down, a member of another region only returns to its state from before the restart.
     pub async fn catch_up(&self) -> anyhow::Result<()> {
+        let local = &self.cluster.local;
+        tokio::select! {
+            caught_up = self.catch_up_with_leader() => caught_up?,
+            () = until_readable(&local.main.shard) => {}
+        }
+        check_profile(&self.settings, &local.info(), &local.main.shard)
+    }
+
+    async fn catch_up_with_leader(&self) -> anyhow::Result<()> {
         let mut status = self.engine.status();
         let status =
             status.wait_for(|status| status.caught_up || (status.failure.is_some() && !needs_log_repair(status))).await;
@@ -311,6 +335,10 @@ impl LocalMember {
 
     /// Makes other voters the leaders of the shards that this member leads, where one is in sync.
     pub async fn hand_over(&self) {
+        // A member that is fenced must close its listeners at once.
+        if *self.ending.borrow() == Some(Ending::OtherTimeline) {
+            return;
+        }
         self.replicas.hand_over().await;
         hand_over(&self.cluster.local.main).await;
     }
@@ -328,6 +356,15 @@ impl LocalMember {
         local.file.update(|file| {
             file.unsynced_boot.take_if(|_| is_synced);
             file.removed |= ending == Some(Ending::Removed);
+            let last = local.main.shard.applied();
+            match &mut file.timeline_change {
+                // Until a member has caught up, its views can be ahead of its log.
+                Some(TimelineChange::Fenced { applied, .. }) => {
+                    *applied = local.main.shard.status().borrow().caught_up.then_some(last)
+                }
+                Some(TimelineChange::Promoting(plan)) => plan.lsn = plan.lsn.max(last),
+                _ => {}
+            }
             if let Some(Ending::DifferentState(majority)) = &ending {
                 (file.replace_state_from, file.replace_state_at) = (majority.clone(), local.main.shard.applied().0);
             }
@@ -335,6 +372,7 @@ impl LocalMember {
         // Another leader may have sent the log during the pull. Only a damaged state may go back, and the WAL must
         // still have the entries after the snapshot.
         if let Some(Ending::Snapshot(lsn)) = ending
+            && local.file.get().timeline_change.is_none()
             && (lsn > local.main.shard.applied()
                 || (local.main.has_pulled_for_repair() && lsn >= self.data.purged_lsn(SHARD)?))
         {
@@ -382,19 +420,24 @@ fn start_services(settings: &Settings, local: &Arc<Local>) -> (Services, Arc<Clu
 }
 
 fn require_fsync(settings: &Settings, has_data_shards: bool) -> anyhow::Result<()> {
-    if has_data_shards && settings.wal.sync != WalSync::Always {
+    if has_data_shards && settings.node.role != NodeRole::Serving && settings.wal.sync != WalSync::Always {
         bail!(r#"this cluster has data shards, whose logs refer to each other; set wal.sync = "always""#);
     }
     Ok(())
 }
 
 async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Ending>>) {
+    if cluster.local.main.shard.follows_bucket() {
+        return scavenge_when_requested(&cluster.local).await;
+    }
+
     ending.send_replace(tokio::select! {
         refusal = cluster.register_until_refused() => Some(match refusal {
             ChangeError::Duplicate => Ending::Duplicate,
             _ => Ending::Removed,
         }),
         ending = maintain_files(&cluster.local.main) => ending,
+        () = cluster.local.until_timeline_changes() => Some(Ending::OtherTimeline),
         () = cluster.local.remember_peers() => None,
         () = cluster.local.note_first_readiness() => None,
         () = cluster.local.report_metrics() => None,
@@ -455,6 +498,8 @@ async fn open_directory(
                 let Joined { node_id, incarnation, cluster_id } =
                     join(addresses, SHARD, &file, info, transport.tls.clone()).await?;
                 lock.initialize(&Identity { node_id, incarnation, cluster_id })?;
+            } else {
+                check_may_found(settings)?;
             }
             (lock.open(settings.node.id)?, port)
         }
@@ -468,6 +513,9 @@ async fn open_directory(
             )
         }
         _ => {
+            if lock.is_new() {
+                check_may_found(settings)?;
+            }
             let data = lock.open(settings.node.id)?;
             let of_token = token.and_then(|token| Some(token.secret.as_ref()?.0.clone()));
             let secret = secret.or(before.secret.clone()).or(of_token).or_else(|| Some(Secret::generate().0));
@@ -524,15 +572,4 @@ fn is_secured(Settings { security, tls, .. }: &Settings) -> bool {
         || security.admin_password.is_some()
         || security.admin_password_file.is_some()
         || tls.require_client_certificate
-}
-
-fn own_info(settings: &Settings, id: MemberId) -> MemberInfo {
-    MemberInfo {
-        node: id.node,
-        incarnation: id.incarnation,
-        listeners: None,
-        rack: settings.node.rack.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        rules_max: RulesVersion(settings.cluster.rules_max.unwrap_or(u32::MAX)).min(RulesVersion::LATEST),
-    }
 }

@@ -79,6 +79,7 @@ impl Replica<'_> {
         let ending = async {
             self.store(ReplicaFile { founds: false, ..self.file.clone() })?;
             all.refresh(&local);
+            all.prefix.follow(&local.shard);
             local.network.deliver_to(shard.inbound());
             anyhow::Ok(self.serve(&local, &stores).await)
         };
@@ -151,8 +152,13 @@ impl Replica<'_> {
         let shard = self.shard;
         let cluster = ClusterOptions {
             floor: Some(ElectionFloor(Arc::new(move || main.election_floor(shard)))),
+            gate: Some(self.all.prefix.gate(shard)),
             incarnation: self.id.incarnation,
-            mode: if self.file.founds { StartMode::Found } else { StartMode::Join },
+            mode: match self.file.founds {
+                _ if self.all.local.main.shard.follows_bucket() => StartMode::Follow,
+                true => StartMode::Found,
+                false => StartMode::Join,
+            },
             transport: Arc::new(network.clone()),
             ..self.all.cluster.clone()
         };
@@ -177,6 +183,7 @@ impl Replica<'_> {
     ) -> anyhow::Result<bool> {
         let (id, credentials) = (self.shard, self.all.local.main.network.credentials());
         self.all.publish(id, Some(StoredReplica::Closed("replacing its state".to_owned())));
+        self.all.prefix.set_stored(id, false);
 
         let sources = || [preferred.clone(), self.other_voters()].concat();
         let pull = async { while target.pull_from_any(&sources(), lsn_min, credentials).await.is_none() {} };

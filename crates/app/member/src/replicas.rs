@@ -2,7 +2,7 @@
 //!
 //! Each data shard has its own task, so a replica that cannot open delays no other. A stored replica opens without waiting
 //! for shard 0. One is created or deleted only after a read barrier, because an old plan could bring back an incarnation
-//! that has voted, or delete the only copy.
+//! that has voted, or delete the only copy. [`needs_current_plan`] has the exception.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,10 +12,10 @@ use std::time::Duration;
 use daybook::{DataDir, ReplicaFile, ShardBudget};
 use daybook_cluster_api::{Local, LocalShard, StoredReplica};
 use daybook_command::{MemberId, Role};
-use daybook_membership::{RETRY_PAUSE, ReplicaAction, ask_for_new_copy, replica_action};
+use daybook_membership::{RETRY_PAUSE, ReplicaAction, ask_for_new_copy, needs_current_plan, replica_action};
 use daybook_settings::Settings;
 use daybook_shard::ClusterOptions;
-use daybook_shards::StopSignal;
+use daybook_shards::{ConsistentPrefix, StopSignal};
 use daybook_types::ShardId;
 use futures::future::join_all;
 use tokio::sync::watch;
@@ -36,6 +36,7 @@ pub(crate) struct Replicas {
     pub data: Arc<DataDir>,
     pub settings: Settings,
     pub budget: ShardBudget,
+    pub prefix: ConsistentPrefix,
     /// Without the identity and the transport.
     pub cluster: ClusterOptions,
 }
@@ -86,6 +87,10 @@ impl Replicas {
 
     /// Shows the state of a replica to the other members; `None` after its deletion.
     pub fn publish(&self, id: ShardId, replica: Option<StoredReplica>) {
+        if replica.is_none() {
+            self.prefix.set_stored(id, false);
+        }
+
         let mut all = self.local.replicas.lock();
         match replica {
             Some(replica) => all.insert(id, replica),
@@ -145,6 +150,11 @@ impl Replicas {
     /// Returns false if the member stops first.
     async fn create_when_planned(&self, shard: ShardId, stop: &StopSignal) -> anyhow::Result<bool> {
         self.publish(shard, None);
+        if self.local.main.shard.follows_bucket() {
+            // The replica is restored from the bucket, so look for its files again soon.
+            return Ok(tokio::time::timeout(REFRESH_INTERVAL, stop.wait()).await.is_err());
+        }
+
         let Some(ReplicaAction::Start { id, founds }) = self.next_action(shard, None, stop).await else {
             return Ok(false);
         };
@@ -177,7 +187,7 @@ impl Replicas {
     }
 
     /// Waits until the leader of shard 0 says that the replica must be deleted. It does so for a member whose disk is
-    /// full, because that member may be unable to store the new plan.
+    /// full, and for a standby, because these may be unable to apply the new plan.
     async fn until_reported_obsolete(&self, shard: ShardId, id: MemberId) {
         let obsolete =
             || self.local.main.shard.member_reports().get(&id.node)?.obsolete_replicas.get(&shard.0).copied();
@@ -196,14 +206,26 @@ impl Replicas {
     ) -> Option<ReplicaAction> {
         let (main, node) = (&self.local.main.shard, self.local.main.member.id.node);
         let planned = || {
+            if main.follows_bucket() {
+                // The plan is that of the followed cluster. This server has all shards that are in use.
+                return main.shard_map().borrow().shards.get(&shard)?.is_abandoned.then_some(ReplicaAction::Delete);
+            }
             let action = replica_action(main.shard_map().borrow().shards.get(&shard)?, node, stored);
             (!matches!(action, ReplicaAction::Keep)).then_some(action)
+        };
+
+        let without_barrier = || {
+            let map = main.shard_map().borrow().clone();
+            let info = map.shards.get(&shard).filter(|info| !needs_current_plan(info, node, stored))?;
+            Some(replica_action(info, node, stored))
         };
 
         let confirmed = async {
             let mut map = main.shard_map();
             loop {
-                if planned().is_none() {
+                if let Some(action) = without_barrier().filter(|_| !main.follows_bucket()) {
+                    return Some(action);
+                } else if planned().is_none() {
                     map.changed().await.ok()?;
                 } else if main.read_barrier().await.is_err() {
                     sleep(RETRY_PAUSE).await;

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use anyhow::Context;
 use daybook::{DataDir, SHARD};
 use daybook_apply::{MEMBERS_KEY, Mismatch, NewTimeline, ShardState};
-use daybook_command::Entry;
+use daybook_command::{Entry, Member};
 use daybook_kv::{Op, Space};
+use daybook_membership::Prefix;
 use daybook_shard::{MemberId, Storage, record_kind};
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_tier::TierOptions;
@@ -31,13 +32,7 @@ pub(crate) type ReplicaSource<'a> = &'a mut dyn FnMut(ShardId, Lsn) -> anyhow::R
 
 /// Applies the logs in the directory to their checkpoints, and calls [`begin`].
 pub(crate) fn begin_after_logs(data: &DataDir, tier: &TierOptions) -> anyhow::Result<Vec<Mismatch>> {
-    let replay = |id, last| {
-        let mut shard = StoppedShard::open(data, tier, id)?;
-        let entries = shard.read_log(last)?;
-        shard.apply(ShardState::restore(&shard.kv)?, entries.into_iter().map(Ok))?;
-        anyhow::Ok(shard)
-    };
-
+    let replay = |id, last| StoppedShard::open(data, tier, id)?.replayed_to(last);
     begin(data, &data.cluster_id, &replay(SHARD, WHOLE_LOG)?, &mut |id, at| replay(id, at).map(Some))
 }
 
@@ -62,18 +57,14 @@ pub(crate) fn begin(
             let (member, entry) = state.adopt_data_shard(id, node, last_entry(&shard)?);
             store(&shard, replica, entry)?;
             data.set_incarnation(id, member.incarnation)?;
-            continue_alone(data, &shard, member)
+            make_sole_voter(data, &shard, member, &[])
         };
         adopt().with_context(|| format!("can't prepare data shard {id}"))?;
     }
 
     // Last, so that a repetition still has the decisions for the replicas.
-    state.begin_timeline(NewTimeline {
-        first: TimelineId::first_of(origin),
-        random: rand::random(),
-        now: TimestampMs(RealClock.now_ms()),
-        skipped_producer_ids: rand::random_range(SKIPPED_PRODUCER_IDS),
-    });
+    Prefix::of_checkpoint(node, &main.kv)?.store(&main.kv)?;
+    state.begin_timeline(new_timeline(origin, TimestampMs(RealClock.now_ms())));
     // Without a checkpoint, new members would replay the log and miss the timeline.
     if positions.is_empty() && Storage::checkpoint_id(&main.kv)?.is_some() {
         main.kv.commit(state.take_checkpoint().ops)?;
@@ -83,27 +74,46 @@ pub(crate) fn begin(
     }
 
     main.kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?;
-    continue_alone(data, main, MemberId { node, incarnation: data.incarnation })?;
+    make_sole_voter(data, main, MemberId { node, incarnation: data.incarnation }, &[])?;
     Ok(mismatches)
 }
 
+/// A timeline with a random id, for a state that the cluster `origin` has written.
+pub(crate) fn new_timeline(origin: &str, now: TimestampMs) -> NewTimeline {
+    NewTimeline {
+        first: TimelineId::first_of(origin),
+        random: rand::random(),
+        now,
+        skipped_producer_ids: rand::random_range(SKIPPED_PRODUCER_IDS),
+    }
+}
+
 /// The LSN of the checkpoint, and the highest term. Entries that remain in the WAL cannot continue a later term.
-fn last_entry(shard: &StoppedShard) -> anyhow::Result<EntryId> {
+pub(crate) fn last_entry(shard: &StoppedShard) -> anyhow::Result<EntryId> {
     let (term, lsn) = Storage::checkpoint_id(&shard.kv)?.unwrap_or_default();
     Ok(EntryId { term: term.max(shard.uncommitted_term.unwrap_or_default()), lsn })
 }
 
 /// Stores a changed state as the result of a new, empty entry.
-fn store(shard: &StoppedShard, state: ShardState, EntryId { term, lsn }: EntryId) -> anyhow::Result<()> {
+pub(crate) fn store(shard: &StoppedShard, state: ShardState, EntryId { term, lsn }: EntryId) -> anyhow::Result<()> {
     let entry = Entry { time: Storage::checkpoint_time(&shard.kv)?, commands: Vec::new() };
     shard.apply(state, [Ok(Record { term, lsn, kind: record_kind::COMMANDS, payload: entry.encode().concat().into() })])
 }
 
-fn continue_alone(data: &DataDir, shard: &StoppedShard, member: MemberId) -> anyhow::Result<()> {
-    Storage::make_sole_voter(&shard.kv, member)?;
+/// Makes `member` the only voter of a shard, in a much later term. All other `members` become learners.
+pub(crate) fn make_sole_voter(
+    data: &DataDir,
+    shard: &StoppedShard,
+    member: MemberId,
+    members: &[Member],
+) -> anyhow::Result<()> {
+    Storage::make_sole_voter_of(&shard.kv, member, members)?;
     Storage::skip_terms(&shard.kv, SKIPPED_TERMS)?;
+    empty_log(data, shard)
+}
 
-    // The log begins after the checkpoint, so that a start notices if the index store loses it.
+/// Leaves a log without entries. It begins after the checkpoint, so that a start notices if the index store loses that.
+pub(crate) fn empty_log(data: &DataDir, shard: &StoppedShard) -> anyhow::Result<()> {
     let (disk, wal) = (RealDisk::open(&data.path)?, Storage::wal_dir(&Storage::shard_dir(shard.id)));
     disk.create_dir_all(&wal)?;
     Ok(Salvage::plan(&disk, &wal, Storage::checkpoint_id(&shard.kv)?)?.without_entries().rewrite(&disk)?)

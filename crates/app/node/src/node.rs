@@ -30,6 +30,7 @@ use crate::declare_connectors::{declare_sinks, declare_sources};
 use crate::distances::{Figures, sampler_options};
 use crate::erasure_routes::ErasureApi;
 use crate::event_routes;
+use crate::follow::Follower;
 use crate::kafka_listeners;
 use crate::node_metrics::NodeMetrics;
 use crate::restored_erasures::{apply_pending, pending_path};
@@ -49,6 +50,7 @@ pub struct Node {
     services: Services,
     sql_process: SqlProcess,
     pub(crate) member: LocalMember,
+    pub(crate) follower: Option<Arc<Follower>>,
     listener_tasks: Vec<JoinHandle<()>>,
     stop: watch::Sender<bool>,
 }
@@ -58,7 +60,7 @@ impl Node {
     /// `program` is the `daybook` program of the same build, which runs SQL.
     pub async fn start(program: &Path, settings: &Settings) -> anyhow::Result<Self> {
         let metrics = install_metrics()?;
-        let member = LocalMember::open(settings, engine_options(settings), false).await?;
+        let member = open_member(settings, false).await?;
         tokio::select! {
             caught_up = catch_up(settings, &member, &metrics) => caught_up?,
             () = member.must_stop() => anyhow::bail!("this member needs a restart, or was removed; run it with `daybook serve`"),
@@ -127,6 +129,7 @@ impl Node {
             declare_sinks(&mut services, &sql_process, sinks);
         }
 
+        let follower = Follower::start(settings, &member, &sql_process, &mut services).await?;
         let holds = ClusterHolds {
             shard: shards.of_metadata().clone(),
             known: Arc::clone(&sql_process.holds),
@@ -183,6 +186,7 @@ impl Node {
         let routes = daybook_admin_api::with_mcp(routes, mcp_options(settings)).with_openapi();
         let http = http.forwarding_to(member.share_routes(routes.clone(), access.clone()));
 
+        services.add_local(|shard, stop| stop.cancel(crate::lost_writes::maintain(settings.data.clone(), shard)));
         services.add_local(|_, stop| sources.serve(stop));
         let clock = member.engine().log().clock();
         let cleaner = Cleaner { clock: Arc::clone(&clock), options: cleaning };
@@ -208,6 +212,7 @@ impl Node {
             services,
             sql_process,
             member,
+            follower,
             listener_tasks,
             stop,
         })
@@ -229,6 +234,12 @@ impl Node {
         self.services.stop().await;
         self.member.close().await
     }
+}
+
+/// Brings the data directory to the timeline of the latest promotion, and calls [`LocalMember::open`].
+pub(crate) async fn open_member(settings: &Settings, expects_members: bool) -> anyhow::Result<LocalMember> {
+    crate::promotion::reach_latest_timeline(settings).await?;
+    LocalMember::open(settings, engine_options(settings), expects_members).await
 }
 
 /// Waits until the member has caught up, and has applied the erasures of a restore. Meanwhile, the HTTP port serves only
@@ -292,7 +303,9 @@ fn operator_routes(
     metrics: impl Fn() -> String + Send + Sync + 'static,
 ) -> daybook_route::Routes {
     let local = member.local();
+    let main = local.main.shard.clone();
     let shard_view = ShardView {
+        needs_no_leader: Arc::new(move || main.serves_stale_reads()),
         status: member.engine().status(),
         wal_sync: wal_sync_name(settings.wal.sync),
         waiting_for: Arc::new(move || local.awaited()),

@@ -53,6 +53,7 @@ pub fn recover(
     accept_loss: bool,
     progress: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Recovery> {
+    crate::follow::refuse_follower(path)?;
     let mut data = DataDir::open_existing(path)?;
     let file = MemberFile::read(path, MEMBER_FILE)?;
     let mut remembered = file.get();
@@ -152,7 +153,8 @@ fn state_after(kv: &Arc<Store>, entries: Vec<Record>) -> anyhow::Result<ShardSta
     Ok(state)
 }
 
-fn remove_replication_files(path: &Path, shard: ShardId) -> std::io::Result<()> {
+/// Removes the incoming snapshot and the witness of a shard, which belong to the history that ends.
+pub(crate) fn remove_replication_files(path: &Path, shard: ShardId) -> std::io::Result<()> {
     let (incoming, witness) =
         (incoming_snapshot_dir(path, shard), path.join(Storage::witness_path(&Storage::shard_dir(shard))));
     if incoming.try_exists()? {

@@ -52,6 +52,13 @@ impl StoppedShard {
         Ok(entries)
     }
 
+    /// Applies the log up to `last` to the checkpoint.
+    pub fn replayed_to(mut self, last: Lsn) -> anyhow::Result<Self> {
+        let entries = self.read_log(last)?;
+        self.apply(ShardState::restore(&self.kv)?, entries.into_iter().map(Ok))?;
+        Ok(self)
+    }
+
     /// Applies `entries` to `state`, and makes the result the checkpoint.
     pub fn apply(
         &self,

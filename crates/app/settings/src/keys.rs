@@ -8,9 +8,12 @@
 
 use std::path::PathBuf;
 
+use daybook_types::NodeRole;
+
 use crate::bucket::{BucketUrl, Encryption, Endpoint, SigningText};
 use crate::extra_listeners::ExtraListener;
 use crate::key::{Entry, KeyInfo, Source};
+use crate::member::{Labels, RegionName};
 use crate::secret::{ClusterSecret, JoinToken, Password};
 use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};
 
@@ -111,6 +114,14 @@ settings! {
 
     /// This node.
     node: NodeSettings {
+        /// Role with which this node joins a cluster. A serving member only answers clients and computes views. A standby
+        /// keeps a copy of all data in another region. Keep the value after a switchover or a promotion.
+        role: NodeRole = "voter";
+        /// Region of this node, which cannot change after it has joined. Only members of the primary region vote. If
+        /// empty, it is "second" for a standby and "first" for other roles.
+        region: Option<RegionName> = "";
+        /// Labels by which the option `members` places tables, views, indexes and sinks on this node.
+        labels: Labels = "";
         /// Rack or availability zone of this node; Kafka's broker.rack.
         rack: Option<String> = "";
         /// Number of this node; Kafka's broker id. Written into the data directory at the first start. A node that
@@ -138,8 +149,12 @@ settings! {
         join: Option<JoinToken> = "";
         /// Whether the nodes in cluster.join form a new cluster if all of them are running and empty. Needs a secret.
         bootstrap: bool = "false";
+        /// Whether a voter starts although no standby and no running voter answers. Set it only if no standby was promoted.
+        start_without_standbys: bool = "false";
         /// Secret that all members share. If empty, the first member generates one; see `daybook cluster token`.
         secret: Option<ClusterSecret> = "";
+        /// Rack whose voters lead all shards while they are in sync; see node.rack. If empty, any voter can lead.
+        leader_rack: Option<String> = "";
         /// A leader that is silent for two to three times this many milliseconds is replaced.
         election_timeout_ms: u64 = "1000" in 100 ..= 60000;
         /// Milliseconds between two comparisons of the members' states.

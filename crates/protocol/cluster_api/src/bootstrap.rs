@@ -75,7 +75,8 @@ fn decide(process: u64, addresses: &[String], answers: &[Result<Identity, PeerEr
     }
 }
 
-struct EmptyNode(Vec<String>);
+/// A node without a running shard. It has the addresses of the nodes with which it would form a cluster.
+pub(crate) struct EmptyNode(pub Vec<String>);
 
 impl Host for EmptyNode {
     fn has_users(&self) -> bool {

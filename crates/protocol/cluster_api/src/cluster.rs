@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use daybook_command::{MemberId, MemberInfo};
 use daybook_event_store::EventStore;
 use daybook_listen::Task;
-use daybook_membership::{ChangeError, Leader, MemberFile, RETRY_PAUSE, Readiness, Refusal};
+use daybook_membership::{Change, ChangeError, Leader, MemberFile, RETRY_PAUSE, Readiness, Refusal};
 use daybook_peer::wire::{ChangeAnswer, Changed, Retry, change, change_answer};
 use daybook_peer::{Host, Incoming};
 use daybook_shards::ServiceHandle;
-use daybook_types::{NodeId, ShardId};
+use daybook_types::{NodeId, NodeRole, ShardId};
 use daybook_view::ViewStates;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -40,6 +40,9 @@ pub struct Local {
     pub views: OnceLock<Arc<dyn ViewStates>>,
     pub sinks: OnceLock<Arc<dyn crate::SinkVerifier>>,
     pub sources: OnceLock<Weak<dyn daybook_source::SourceControl>>,
+    pub queries: OnceLock<Arc<dyn crate::QueryServer>>,
+    /// Set only on a server that follows a bucket.
+    pub follower: OnceLock<Arc<dyn crate::BucketFollower>>,
     pub routes: OnceLock<Weak<crate::SharedRoutes>>,
 }
 
@@ -66,7 +69,10 @@ impl Local {
             let has_caught_up = self.main.shard.status().borrow().caught_up;
             if has_caught_up
                 && let peers = self.main.peer_addresses()
-                && let Err(error) = self.file.update(|file| file.peers = peers)
+                && let Err(error) = self.file.update(|file| {
+                    file.peers = peers;
+                    self.note_standbys(file);
+                })
                 && daybook_shards::is_new_error(&error)
             {
                 tracing::warn!(%error, "cannot store the addresses of the other members");
@@ -115,13 +121,17 @@ impl Cluster {
 
     async fn change_as_leader(&self, leader: &Leader, change: change::Kind) -> Result<Changed, ChangeError> {
         self.require_fsync(&change).await?;
-        if let change::Kind::Remove(node) = change {
-            self.local.require_safe_removal(NodeId(node)).await?;
+        let change = decode(change)?;
+        match &change {
+            Change::Remove(node) => self.local.require_safe_removal(*node).await?,
+            Change::Switchover(switchover) => self.local.require_ready_standbys(switchover).await?,
+            _ => {}
         }
 
-        let node = leader.change(decode(change)?).await?;
+        let node = leader.change(change).await?;
         let cluster_id = self.local.main.network.credentials().cluster_id.clone();
-        Ok(Changed { node: node.0, rules: self.local.main.shard.rules().0, cluster_id, secret: None })
+        let promotions = self.local.main.network.credentials().promotions.clone();
+        Ok(Changed { node: node.0, promotions, rules: self.local.main.shard.rules().0, cluster_id, secret: None })
     }
 
     /// With data shards, one log refers to entries of another, so no member may lose writes that it has acknowledged.
@@ -132,13 +142,19 @@ impl Cluster {
             Err(ChangeError::Refused(Refusal::Reported(cause)))
         };
 
+        let is_serving = || matches!(decode(change.clone()), Ok(Change::Join { info, .. }) if info.profile.is_serving);
         match (change, self.local.main.shard.has_data_shards()) {
-            (change::Kind::Join(joining), true) if joining.is_unsynced => return refuse("the new node"),
+            (change::Kind::Join(joining), true) if joining.is_unsynced && !is_serving() => {
+                return refuse("the new node");
+            }
             (change::Kind::Shards(_), false) => {}
             _ => return Ok(()),
         }
 
-        for member in self.local.main.shard.members() {
+        let roles = self.local.main.shard.member_roles();
+        let mut members = self.local.main.shard.members();
+        members.retain(|member| roles.role(member.id.node) != NodeRole::Serving);
+        for member in members {
             let who = format!("node {}", member.id.node);
             let unknown = |cause| ChangeError::Retry(format!("{who}: {cause}; start or remove it first"));
             if self.local.description_of(&member).await.map_err(unknown)?.is_unsynced {

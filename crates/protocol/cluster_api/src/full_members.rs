@@ -6,15 +6,17 @@
 use daybook_command::{MemberId, MemberStatus, Role};
 use daybook_membership::{ReplicaAction, replica_action};
 use daybook_peer::wire::Report;
-use daybook_types::{NodeId, ShardId};
+use daybook_types::{NodeId, NodeRole, ShardId};
 
 use crate::cluster::Local;
 use crate::local_shard::LocalShard;
 
 impl Local {
-    /// The shard and the incarnation of each open replica. Empty unless the disk is full.
-    pub(crate) fn replicas_if_full(&self) -> Vec<(u32, u32)> {
-        if !self.main.shard.status().borrow().is_disk_full {
+    /// The shard and the incarnation of each open replica. Empty unless this member may be unable to apply a new plan:
+    /// its disk is full, or it is a standby, which could wait for the batches of a lost data shard.
+    pub(crate) fn replicas_to_judge(&self) -> Vec<(u32, u32)> {
+        let is_standby = self.main.shard.own_role() == NodeRole::Standby;
+        if !is_standby && !self.main.shard.status().borrow().is_disk_full {
             return Vec::new();
         }
 
@@ -24,10 +26,12 @@ impl Local {
 }
 
 impl LocalShard {
-    /// Whether this member is full while all others work. A larger state would then only use up its margin.
+    /// Whether this member is full while all that can vote work. A larger state would then only use up its margin.
     pub(crate) fn is_only_full_member(&self) -> bool {
         let reports = self.shard.member_reports();
-        let mut others = reports.iter().filter(|(node, _)| **node != self.member.id.node);
+        let roles = self.shard.member_roles();
+        let mut others =
+            reports.iter().filter(|(node, _)| **node != self.member.id.node && roles.role(**node) == NodeRole::Voter);
         self.shard.status().borrow().is_disk_full && others.all(|(_, other)| other.in_sync && !other.is_disk_full)
     }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use daybook_command::MemberInfo;
 use daybook_listen::ServerTls;
-use daybook_membership::{ChangeError, MemberFile, MemberFileError, RETRY_PAUSE};
+use daybook_membership::{ChangeError, MemberFile, MemberFileError, PromotionId, RETRY_PAUSE};
 use daybook_peer::wire::{Registration, change};
 use daybook_peer::{Credentials, Secret};
 use daybook_types::ShardId;
@@ -62,6 +62,7 @@ pub async fn join(
                 file.update(|file| {
                     file.secret = file.secret.take().or(joined.secret);
                     file.awaits_copies = true;
+                    file.promotions = joined.promotions.iter().copied().map(PromotionId).collect();
                 })?;
                 tracing::info!(node = joined.node, cluster_id = joined.cluster_id, "joined the cluster");
                 return Ok(Joined { node_id: joined.node, incarnation, cluster_id: joined.cluster_id });

@@ -18,6 +18,10 @@ pub enum PeerError {
     Removed,
     #[error("another running process has the identity of the calling node; one data directory is a copy of the other")]
     Duplicate,
+    #[error("a standby was promoted, and the calling member is not on the new timeline yet")]
+    Fenced,
+    #[error("it is not on the timeline of the last promotion yet")]
+    EarlierTimeline,
     #[error("the other member does not know this request; upgrade it to the release of this member")]
     UnknownRequest,
 }
@@ -25,7 +29,7 @@ pub enum PeerError {
 impl PeerError {
     /// Whether a later attempt can succeed without a change by the operator.
     pub fn is_retriable(&self) -> bool {
-        matches!(self, Self::Connection { .. } | Self::TimedOut)
+        matches!(self, Self::Connection { .. } | Self::TimedOut | Self::Fenced | Self::EarlierTimeline)
     }
 
     pub fn closed() -> Self {

@@ -14,6 +14,7 @@ use daybook_types::ShardId;
 use hmac::{Hmac, KeyInit, Mac};
 use prost::Message;
 use sha2::Sha256;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::error::PeerError;
@@ -35,6 +36,8 @@ pub struct Secret(pub String);
 pub struct Credentials {
     /// `None` for a node that wants to join.
     pub member: Option<Member>,
+    /// The member port of a member that calls without `member`. It only shows the origin of a connection.
+    pub origin: String,
     /// Ignored without `member`.
     pub cluster_id: String,
     /// Differs between any two starts of a node.
@@ -43,6 +46,11 @@ pub struct Credentials {
     pub secret: Option<Secret>,
     /// The TLS of this node's member port, whose certificate it also presents as a caller.
     pub tls: Option<ServerTls>,
+    /// The ids of the latest promotions in this member's history, oldest first. Two members communicate only if the last
+    /// one is the same (decision 214).
+    pub promotions: Vec<u64>,
+    /// Receives the address of a member with a later promotion, whichever side has called.
+    pub fenced_by: watch::Sender<Option<String>>,
 }
 
 impl Secret {
@@ -93,7 +101,11 @@ impl Credentials {
     pub(crate) async fn connect(&self, address: &str, request: &Request) -> Result<PeerStream, PeerError> {
         let open = async {
             let mut stream = PeerStream::connect(address, self.tls.as_ref()).await?;
-            self.greet(&mut stream).await?;
+            let greeted = self.greet(&mut stream).await;
+            if greeted == Err(PeerError::Fenced) {
+                self.fenced_by.send_replace(Some(address.to_owned()));
+            }
+            greeted?;
             stream.message_bytes_max = MESSAGE_BYTES_MAX;
             stream.send(request).await?;
             Ok(stream)
@@ -105,9 +117,10 @@ impl Credentials {
         let hello = Hello {
             nonce: nonce(),
             process: self.process,
+            promotion: self.promotions.last().copied(),
             member: self.member.as_ref().map(|member| member.id.to_u64()),
             cluster_id: self.cluster_id.clone(),
-            address: self.member.as_ref().map(|member| member.address.to_string()).unwrap_or_default(),
+            address: self.own_address(),
         };
         let hello = Bytes::from(hello.encode_to_vec());
         stream.send_parts(vec![hello.clone()]).await?;
@@ -116,7 +129,9 @@ impl Credentials {
         let welcome: Welcome = stream.receive().await?;
         let is_genuine = self.secret.is_none() || self.verify(welcome.admission, &hello, &challenge, &welcome.mac);
         match welcome.admission() {
-            Admission::Accepted | Admission::Removed | Admission::Duplicate if !is_genuine => {
+            Admission::Accepted | Admission::Removed | Admission::Duplicate | Admission::CallerFenced
+                if !is_genuine =>
+            {
                 Err(PeerError::WrongSecret)
             }
             admission => outcome(admission),
@@ -142,16 +157,25 @@ impl Credentials {
             Some(_) if hello.cluster_id != self.cluster_id => Admission::OtherCluster,
             None if allows_open_join && proof.mac.is_empty() => Admission::Accepted,
             _ if !has_secret => Admission::WrongSecret,
+            Some(_) if hello.promotion < self.promotions.last().copied() => Admission::CallerFenced,
+            Some(member) if hello.promotion > self.promotions.last().copied() => {
+                self.fenced_by.send_replace(Some(member.address.to_string()));
+                Admission::ListenerFenced
+            }
             Some(member) => judge(member.clone(), hello.process).await,
             None => Admission::Accepted,
         };
         let mac = if has_secret { self.sign(admission.into(), &signed, &challenge) } else { Bytes::new() };
         stream.send(&Welcome { admission: admission.into(), mac }).await?;
         outcome(admission)?;
-        if member.is_some() {
+        if has_secret {
             stream.message_bytes_max = MESSAGE_BYTES_MAX;
         }
         Ok((member, has_secret))
+    }
+
+    pub(crate) fn own_address(&self) -> String {
+        self.member.as_ref().map_or_else(|| self.origin.clone(), |member| member.address.to_string())
     }
 
     fn sign(&self, role: i32, hello: &[u8], challenge: &Challenge) -> Bytes {
@@ -172,6 +196,8 @@ fn outcome(admission: Admission) -> Result<(), PeerError> {
         Admission::OtherCluster => Err(PeerError::OtherCluster),
         Admission::Removed => Err(PeerError::Removed),
         Admission::Duplicate => Err(PeerError::Duplicate),
+        Admission::CallerFenced => Err(PeerError::Fenced),
+        Admission::ListenerFenced => Err(PeerError::EarlierTimeline),
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use daybook_ipc::Call;
 use daybook_shard::{Member, MemberId};
+use daybook_types::ShardId;
 use parking_lot::Mutex;
 
 use crate::error::PeerError;
@@ -27,6 +28,19 @@ impl Network {
     }
 }
 
+impl Credentials {
+    /// The same secret without the identity of a member. Such a caller is admitted on any timeline.
+    pub fn without_member(&self) -> Self {
+        Self { member: None, origin: self.own_address(), ..self.clone() }
+    }
+
+    /// Asks the node at `address` who it is, on any timeline. `None` unless a node of this cluster answers in time.
+    pub async fn probe(&self, address: &str, wait_max: Duration) -> Option<Identity> {
+        let found = self.without_member().ask(address, ShardId(0), identify(), wait_max).await.ok()?;
+        (found.cluster_id == self.cluster_id).then_some(found)
+    }
+}
+
 /// The handshake needs this request, and an empty node answers it. So it is not in the table of a member's requests.
 fn identify() -> Call<request::Kind, Identity> {
     Call::new(request::Kind::Identify(Empty {}))
@@ -34,9 +48,9 @@ fn identify() -> Call<request::Kind, Identity> {
 
 impl Acceptor {
     pub(crate) fn identity(&self) -> Identity {
-        let Credentials { member, cluster_id, process, .. } = self.network.credentials().clone();
+        let Credentials { member, cluster_id, process, promotions, .. } = self.network.credentials().clone();
         let member = member.map(|member| member.id.to_u64());
-        Identity { member, cluster_id, process, initial_members: self.host.initial_members() }
+        Identity { member, cluster_id, process, promotions, initial_members: self.host.initial_members() }
     }
 
     /// A new process of a member is refused while another one answers at the member's previous address.
@@ -65,8 +79,7 @@ impl Acceptor {
 
     async fn process_at(&self, address: &str, member: MemberId) -> Option<u64> {
         // Not as a member, because the other side would then ask the same question in return.
-        let caller = Credentials { member: None, ..self.network.credentials().clone() };
-        let found = caller.ask(address, self.network.shard(), identify(), PREVIOUS_PROCESS_TIMEOUT).await.ok()?;
-        (found.member == Some(member.to_u64()) && found.cluster_id == caller.cluster_id).then_some(found.process)
+        let found = self.network.credentials().probe(address, PREVIOUS_PROCESS_TIMEOUT).await?;
+        (found.member == Some(member.to_u64())).then_some(found.process)
     }
 }

@@ -58,7 +58,7 @@ pub trait Host: Send + Sync + 'static {
     fn serve(self: Arc<Self>, incoming: Incoming) -> Task;
 }
 
-/// A request that has passed the handshake. The caller is a member, unless it asks to join.
+/// A request that has passed the handshake. The caller is a member, unless it asks to join or about a promotion.
 pub struct Incoming {
     pub shard: ShardId,
     pub request: request::Kind,
@@ -178,6 +178,7 @@ impl Acceptor {
             (request::Kind::Messages(_), Some(_)) => return self.network.receive_all(shard, stream).await,
             (request::Kind::Identify(_), _) if has_secret => return stream.send(&self.identity()).await,
             (request::Kind::Change(Change { kind: Some(change::Kind::Join(_)) }), _) | (_, Some(_)) => {}
+            (request::Kind::Promotion(_), None) if has_secret => {}
             (_, None) => return Err(PeerError::Protocol),
         }
         Arc::clone(&self.host).serve(Incoming { shard, request, stream, has_secret }).await;

@@ -39,8 +39,8 @@ fn credentials(node: Option<u32>, cluster_id: &str, secret: Option<&str>) -> Cre
         member,
         cluster_id: cluster_id.to_owned(),
         secret: secret.map(|text| Secret(text.to_owned())),
-        tls: None,
         process: 1,
+        ..Credentials::default()
     }
 }
 

@@ -9,23 +9,31 @@ mod change;
 mod compare_states;
 mod health;
 mod jobs;
+mod lag;
 mod leader;
 mod member_file;
 mod placement;
 mod plan;
+mod preferred_leader;
+mod promotion;
 mod readiness;
 mod replicas;
 mod safety;
+mod switchover;
 
 pub use balance::{BalanceService, abandon_shard, placement_problems};
 pub use change::{Change, ChangeError, RETRY_PAUSE, Refusal};
 pub use compare_states::{DigestService, OtherDigest, differing_majority};
 pub use jobs::{Progress, job_progress};
+pub use lag::LagHistory;
 pub use leader::{Leader, MembershipService};
 pub use member_file::{MemberFile, MemberFileError, Remembered, boot_id};
 pub use plan::voters_of;
+pub use promotion::{PROMOTIONS_MAX, Prefix, PromotionId, PromotionPlan, ReplicaEnd, TimelineChange};
 pub use readiness::Readiness;
 pub use replicas::{
-    ReplicaAction, ReplicaService, ask_for_new_copy, avoid_leading_without_main, is_moving, replica_action,
+    ReplicaAction, ReplicaService, ask_for_new_copy, avoid_leading_without_main, is_moving, needs_current_plan,
+    replica_action,
 };
 pub use safety::{ReplicaAnswer, Risk, Safety};
+pub use switchover::{Switchover, SwitchoverCheck, switching_shards};

@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::{PromotionId, TimelineChange};
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Remembered {
@@ -39,6 +41,13 @@ pub struct Remembered {
     pub directory: Option<String>,
     /// The LSN of the last request for a scavenge that this member has completed.
     pub scavenged: u64,
+    /// The latest promotions in the history of this directory, oldest first.
+    pub promotions: Vec<PromotionId>,
+    /// On a member that may vote: the member ports of those that could be promoted without it, and of the other voters.
+    pub standbys: Vec<String>,
+    pub voters: Vec<String>,
+    /// The member must complete this before it starts.
+    pub timeline_change: Option<TimelineChange>,
     /// The ports of the last run, by the name of the listener.
     pub ports: BTreeMap<String, u16>,
 }

@@ -2,13 +2,14 @@
 //!
 //! The rules are outside the restore points and never expire, because a restore of an earlier state needs them.
 //! A mark states a fact that stays true, so a late write by a deposed leader is harmless.
+//! A new timeline uses the lost LSNs again, so a mark also names the timeline of its erasure.
 
 use std::sync::atomic::Ordering;
 
 use daybook_bucket::{Bucket, BucketError};
 use daybook_shards::{Erasure, ShardHandle};
 use daybook_snapshot::seal;
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, TimelineLsn, Timelines, TimestampMs};
 
 use crate::chunk::numbers;
 use crate::history::entry_id;
@@ -68,8 +69,9 @@ pub(crate) fn read_rules(main: &Bucket) -> Result<Vec<Erasure>, BucketError> {
 }
 
 impl Marks {
-    pub fn read(bucket: &Bucket) -> Result<Self, BucketError> {
-        Ok(Self(bucket.list(MARKS_DIR)?.iter().filter_map(|name| Mark::parse(name)).collect()))
+    /// Omits the marks of erasures that are not in the history `timelines`.
+    pub fn read(bucket: &Bucket, timelines: &Timelines) -> Result<Self, BucketError> {
+        Ok(Self(bucket.list(MARKS_DIR)?.iter().filter_map(|name| Mark::parse(name, timelines)).collect()))
     }
 
     /// The last erasure for which `fact` holds, or 0. [`Fact::Done`] implies all others.
@@ -89,26 +91,31 @@ impl Marks {
         self.clean_points().rfind(|(_, point)| accepts(point)).map_or(Lsn(0), |(erasure, _)| erasure)
     }
 
-    pub fn delete_before(&self, bucket: &Bucket, erasure: Lsn) -> Result<(), BucketError> {
-        bucket.delete(self.0.iter().filter(|mark| mark.erasure < erasure).map(Mark::name))
+    pub fn delete_before(&self, bucket: &Bucket, timelines: &Timelines, erasure: Lsn) -> Result<(), BucketError> {
+        bucket.delete(self.0.iter().filter(|mark| mark.erasure < erasure).map(|mark| mark.name(timelines)))
     }
 }
 
 impl Mark {
-    pub fn write(&self, bucket: &Bucket) -> Result<(), BucketError> {
-        bucket.put(&self.name(), seal(|_| {}))
+    pub fn write(&self, bucket: &Bucket, timelines: &Timelines) -> Result<(), BucketError> {
+        bucket.put(&self.name(timelines), seal(|_| {}))
     }
 
-    fn name(&self) -> String {
+    fn name(&self, timelines: &Timelines) -> String {
         let fact = match self.fact {
             Fact::CleanFrom(PointId { entry: (term, lsn), time }) => format!("point-{}-{}-{}", term.0, lsn.0, time.0),
             Fact::Released(owner) => format!("member-{owner}"),
             Fact::Done => "done".to_owned(),
         };
-        format!("{MARKS_DIR}/{:020}-{fact}", self.erasure.0)
+        let branch = timelines.locate(self.erasure).branch.map(|id| format!(".{id}")).unwrap_or_default();
+        format!("{MARKS_DIR}/{:020}-{fact}{branch}", self.erasure.0)
     }
 
-    fn parse(name: &str) -> Option<Self> {
+    fn parse(name: &str, timelines: &Timelines) -> Option<Self> {
+        let (name, branch) = match name.split_once('.') {
+            Some((name, id)) => (name, Some(id.parse().ok()?)),
+            None => (name, None),
+        };
         let (erasure, fact) = name.split_once('-')?;
         let fact = match fact.split_once('-') {
             Some(("point", point)) => {
@@ -118,6 +125,7 @@ impl Mark {
             Some(("member", owner)) => Fact::Released(owner.parse().ok()?),
             _ => (fact == "done").then_some(Fact::Done)?,
         };
-        Some(Self { erasure: Lsn(erasure.parse().ok()?), fact })
+        let erasure = timelines.check(TimelineLsn { lsn: Lsn(erasure.parse().ok()?), branch }).ok()?;
+        Some(Self { erasure, fact })
     }
 }

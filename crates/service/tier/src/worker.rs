@@ -94,6 +94,13 @@ impl Worker {
         if let Some(used) = self.tier.claim_term(leadership.term)? {
             return self.skip_terms(leadership.term, &used).and(evicted);
         }
+        // A region that is cut off can keep its leader after a promotion. That leader must not delete anything.
+        if let Some(later) = last_point.filter(|point| point.entry.0 > leadership.term && self.shard.is_replicated()) {
+            return Err(TierError::TermInUse {
+                url: self.tier.bucket.below(&later.name()).url(),
+                term: leadership.term,
+            });
+        }
         let uploaded = self.upload(files.iter().filter(|file| !file.is_uploaded).collect());
         self.report_progress(status.checkpoint)?;
         let taken =
@@ -228,7 +235,7 @@ impl Worker {
         // Incarnations only grow, so a higher one belongs to a plan that this member has not applied yet.
         let map = self.main.shard_map().borrow().clone();
         map.shards.get(&self.tier.shard).is_some_and(|info| {
-            let known = || info.wanted.iter().chain(&info.leaving).map(|member| member.incarnation);
+            let known = || info.all_replicas().map(|member| member.incarnation);
             known().all(|known| known != owner) && known().any(|known| known > owner)
         })
     }

@@ -2,7 +2,7 @@
 
 mod encode;
 pub(crate) mod lines;
-mod writer;
+pub(crate) mod writer;
 
 use std::path::PathBuf;
 use std::time::Instant;

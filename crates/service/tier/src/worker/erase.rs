@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use daybook_shards::{Erasures, PlaceReport, PlaceState, ShardHandle};
-use daybook_types::Lsn;
+use daybook_types::{Lsn, ShardId};
 
 use super::Worker;
 use crate::collect::expire_first;
@@ -40,7 +40,7 @@ impl Worker {
             return Ok(());
         }
 
-        let marks = Marks::read(&self.tier.bucket)?;
+        let marks = self.marks_of(self.tier.shard)?;
         self.erased.done = self.erased.done.max(marks.last(Fact::Done));
         let cleaned = self.cleaned_by_members(&erasures, &marks);
         self.report_erasures(&self.waiting_for(&erasures, &marks, cleaned));
@@ -64,6 +64,10 @@ impl Worker {
             let report = PlaceReport { place, done: self.erased.done, reason, ..PlaceReport::default() };
             self.main.report_places(PLACE.to_owned(), vec![report]);
         }
+    }
+
+    fn marks_of(&self, shard: ShardId) -> Result<Marks, TierError> {
+        Ok(Marks::read(&self.tier.bucket_of(shard), &self.main.timelines())?)
     }
 
     fn waiting_for(&self, erasures: &Erasures, marks: &Marks, cleaned: Lsn) -> String {
@@ -111,12 +115,13 @@ impl Worker {
         }
 
         for (shard, at) in positions_of(&self.shard) {
-            cleaned = cleaned.min(Marks::read(&self.tier.bucket_of(shard))?.last_clean(|point| point.entry.1 <= at));
+            cleaned = cleaned.min(self.marks_of(shard)?.last_clean(|point| point.entry.1 <= at));
         }
         if cleaned > known {
             let point = self.take_point()?;
             if cleaned > marked {
-                Mark { erasure: cleaned, fact: Fact::CleanFrom(point) }.write(&self.tier.bucket)?;
+                Mark { erasure: cleaned, fact: Fact::CleanFrom(point) }
+                    .write(&self.tier.bucket, &self.main.timelines())?;
             }
             self.erased.own_point = cleaned;
         }
@@ -134,7 +139,7 @@ impl Worker {
         let mut uploader = self.tier.uploader.lock();
         uploader.publish(BTreeSet::new())?;
         self.tier.disk.cache.retain(|chunk| uploader.held().binary_search(chunk).is_ok());
-        Ok(Mark { erasure, fact }.write(&self.tier.bucket)?)
+        Ok(Mark { erasure, fact }.write(&self.tier.bucket, &self.main.timelines())?)
     }
 
     /// Otherwise they end with the restore window.
@@ -165,11 +170,11 @@ impl Worker {
         }
 
         for shard in positions_of(&self.shard).into_keys() {
-            erasure = erasure.min(Marks::read(&self.tier.bucket_of(shard))?.last(Fact::Done));
+            erasure = erasure.min(self.marks_of(shard)?.last(Fact::Done));
         }
         if erasure > self.erased.done && self.collect()? {
-            Mark { erasure, fact: Fact::Done }.write(&self.tier.bucket)?;
-            marks.delete_before(&self.tier.bucket, erasure)?;
+            Mark { erasure, fact: Fact::Done }.write(&self.tier.bucket, &self.main.timelines())?;
+            marks.delete_before(&self.tier.bucket, &self.main.timelines(), erasure)?;
             tracing::info!(shard = self.tier.shard.0, erasure = erasure.0, "removed erased data from the bucket");
         }
         Ok(())

@@ -5,7 +5,7 @@ use daybook_client::output::counted;
 use daybook_kafka_client::{
     Acks, ClientError, Cluster, KafkaCode, ProducerIdentity, TopicView, WireError, partition_of_key,
 };
-use daybook_record::{BatchBuilder, Compression, RecordHeader, sequence_plus};
+use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, sequence_plus};
 use daybook_types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
 
@@ -91,6 +91,25 @@ impl<'a> RecordWriter<'a> {
             (None, Some(key)) => usize::try_from(partition_of_key(key, count).0)?,
             (None, None) => self.current,
         };
+        self.push(at, now(), key, value, None).await
+    }
+
+    /// Writes `record` to `partition` with its own timestamp and headers.
+    pub async fn copy(&mut self, partition: PartitionIndex, record: &Record) -> anyhow::Result<()> {
+        let at = self.lanes.iter().position(|lane| lane.partition == partition);
+        let at =
+            at.with_context(|| format!("topic {} has no partition {partition}; add partitions first", self.topic))?;
+        self.push(at, record.timestamp, record.key.as_deref(), record.value.as_deref(), Some(&record.headers)).await
+    }
+
+    async fn push(
+        &mut self,
+        at: usize,
+        timestamp: TimestampMs,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: Option<&[RecordHeader]>,
+    ) -> anyhow::Result<()> {
         let bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
         let is_full =
             |batch: &BatchBuilder| batch.bytes() + bytes > self.options.batch_bytes || batch.len() >= BATCH_RECORDS_MAX;
@@ -106,7 +125,7 @@ impl<'a> RecordWriter<'a> {
                 None => builder,
             }
         });
-        batch.push(now(), key, value, &self.options.headers);
+        batch.push(timestamp, key, value, headers.unwrap_or(&self.options.headers));
         self.lines += 1;
         lane.first_open_line.get_or_insert(self.lines);
         Ok(())

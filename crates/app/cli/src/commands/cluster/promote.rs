@@ -1,0 +1,86 @@
+//! `daybook cluster promote`.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use clap::Args;
+use daybook_client::http::Client;
+use daybook_client::output::{print_json, print_line, time_text};
+use daybook_client::session::Session;
+use daybook_member::{PromoteRequest, PromotionReport, PromotionState};
+
+const ROUTE: &str = "/cluster/promote";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Args)]
+pub struct PromoteArguments {
+    /// Confirm that the primary region is stopped. Without this flag, the command only reports what would be kept.
+    #[arg(long)]
+    primary_is_stopped: bool,
+    /// Confirm that these standbys are stopped too.
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    without: Vec<u32>,
+    /// Continue even if no standby has all data shards at one LSN. Transactions can then be incomplete.
+    #[arg(long)]
+    accept_gaps: bool,
+}
+
+pub fn run(session: &Session, arguments: PromoteArguments) -> anyhow::Result<()> {
+    let PromoteArguments { primary_is_stopped, without, accept_gaps } = arguments;
+    let request = PromoteRequest { primary_is_stopped, without, accept_gaps };
+    let mut report: PromotionReport =
+        Client::new(session)?.post_without_timeout(ROUTE, &serde_json::to_string(&request)?)?;
+    if report.state == PromotionState::Started {
+        report = wait_until_done(session, request, report.node)?;
+    }
+
+    if session.is_json {
+        print_json(&report)?;
+    } else {
+        print_report(&report)?;
+    }
+    ensure!(
+        report.state == PromotionState::Done,
+        "nothing was changed; make sure that the primary region is stopped, then repeat with --primary-is-stopped"
+    );
+    Ok(())
+}
+
+/// All members restart meanwhile, so errors are expected.
+fn wait_until_done(session: &Session, request: PromoteRequest, node: u32) -> anyhow::Result<PromotionReport> {
+    let body = serde_json::to_string(&PromoteRequest { primary_is_stopped: false, ..request })?;
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        std::thread::sleep(POLL_INTERVAL);
+        let answer = Client::new(session).and_then(|client| Ok(client.post::<PromotionReport>(ROUTE, &body)?));
+        let cause = match answer {
+            Ok(report) if report.state == PromotionState::Done => return Ok(report),
+            Ok(_) => "not all members of the region have their votes".to_owned(),
+            Err(error) => error.to_string(),
+        };
+
+        if Instant::now() >= deadline {
+            bail!(
+                "the promotion of node {node} has begun, but is not complete: {cause}; it continues without this command, \
+                 so see the log of that node and `daybook cluster status`"
+            );
+        }
+    }
+}
+
+fn print_report(report: &PromotionReport) -> anyhow::Result<()> {
+    let position = format!("LSN {}, written at {}", report.lsn, time_text(report.time_ms));
+    print_line(&match &report.timeline {
+        Some(timeline) => format!("node {} continues from {position}, on timeline {timeline}", report.node),
+        None => format!("node {} would continue from {position}", report.node),
+    })?;
+
+    for shard in &report.gaps {
+        print_line(&format!("data shard {shard} does not end at that LSN, so its transactions can be incomplete"))?;
+    }
+    if report.state == PromotionState::Done {
+        print_line("sources and sinks are paused until you run `daybook cluster resume`")?;
+    }
+    Ok(())
+}

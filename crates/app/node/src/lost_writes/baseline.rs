@@ -1,0 +1,78 @@
+//! What the cluster had at the end of the kept history. It is in the index store of shard 0, so snapshots copy it.
+
+use std::collections::BTreeMap;
+
+use daybook_apply::{DerivedState, Mismatch, MismatchKind};
+use daybook_codec::Codec;
+use daybook_kv::{KvError, Op, Space, Store};
+use daybook_membership::{PROMOTIONS_MAX, Prefix, PromotionId};
+use daybook_record::BatchHeader;
+use daybook_types::{Offset, PartitionId, ProducerId};
+
+use super::facts::{Fingerprints, fingerprints};
+
+const FORMAT_VERSION: u8 = 1;
+
+#[derive(Debug, Codec)]
+#[codec(version = FORMAT_VERSION)]
+pub(crate) struct Baseline {
+    pub kept: Prefix,
+    partitions: BTreeMap<PartitionId, KeptRecords>,
+    pub(super) facts: Fingerprints,
+}
+
+/// The records of one partition that are in both timelines.
+#[derive(Clone, Debug, Default, Codec)]
+pub(super) struct KeptRecords {
+    pub end: Offset,
+    /// The first offset of each open transaction. The new timeline aborts them, but the lost one may have committed them.
+    open: BTreeMap<ProducerId, Offset>,
+}
+
+impl Baseline {
+    /// `state` is at the end of `kept`, and its data shards had `mismatches`.
+    pub fn new(kept: Prefix, state: &DerivedState, mismatches: &[Mismatch]) -> Self {
+        let mut partitions = BTreeMap::new();
+        for topic in state.catalog().topics() {
+            for log in topic.partition_ids().filter_map(|id| state.log(id)) {
+                let is_gap = |one: &&Mismatch| {
+                    one.kind == MismatchKind::Lost && one.topic == topic.name && one.partition == log.id.index
+                };
+                let end = mismatches.iter().find(is_gap).map_or(log.look(|tail| tail.end), |gap| gap.offsets.start);
+                let open = log.producers().into_iter().filter_map(|(id, window)| Some((id, window.open_from()?)));
+                partitions.insert(log.id, KeptRecords { end, open: open.collect() });
+            }
+        }
+        Self { kept, partitions, facts: fingerprints(state) }
+    }
+
+    /// Also removes the oldest baselines.
+    pub fn store(&self, kv: &Store, id: PromotionId) -> Result<(), KvError> {
+        let stored = kv.scan(Space::Meta, PromotionId::KEY_PREFIX.as_bytes());
+        let mut old = stored.map(|entry| entry.map(|(key, _)| key)).collect::<Result<Vec<_>, _>>()?;
+        old.retain(|key| *key != id.key());
+        old.truncate((old.len() + 1).saturating_sub(PROMOTIONS_MAX));
+
+        let removals = old.into_iter().map(|key| Op::Remove { space: Space::Meta, key });
+        kv.commit(
+            removals.chain([Op::Put { space: Space::Meta, key: id.key().into(), value: self.encode() }]).collect(),
+        )
+    }
+
+    /// Nothing was kept of a partition that did not exist yet.
+    pub(super) fn records_of(&self, id: PartitionId) -> KeptRecords {
+        self.partitions.get(&id).cloned().unwrap_or_default()
+    }
+}
+
+impl KeptRecords {
+    /// No record below this offset was lost.
+    pub fn first_lost(&self) -> Offset {
+        self.open.values().copied().fold(self.end, Offset::min)
+    }
+
+    pub fn lacks(&self, batch: &BatchHeader) -> bool {
+        let was_open = self.open.get(&batch.producer_id).is_some_and(|first| batch.base_offset >= *first);
+        was_open || batch.base_offset >= self.end
+    }
+}

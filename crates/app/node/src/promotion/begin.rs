@@ -1,0 +1,95 @@
+//! Makes the stopped standby the only voter of all shards, on a new timeline.
+//!
+//! Unlike a recovery, this keeps the cluster id and all members, so clients and the bucket need no change.
+
+use anyhow::Context;
+use daybook::SHARD;
+use daybook_apply::{Mismatch, ShardState};
+use daybook_command::{Member, MemberId};
+use daybook_member::StoppedMember;
+use daybook_membership::{Prefix, PromotionPlan};
+use daybook_state_machine::EntryId;
+use daybook_types::{Lsn, NodeId, ShardId};
+
+use super::{complete, open_shard, usable_replica};
+use crate::lost_writes::Baseline;
+use crate::new_history::{last_entry, make_sole_voter, new_timeline, store};
+use crate::recover::remove_replication_files;
+use crate::stopped_shard::StoppedShard;
+
+pub(super) fn begin_timeline(member: &StoppedMember, plan: &PromotionPlan) -> anyhow::Result<()> {
+    let data = &member.data;
+    let mut main = open_shard(member, SHARD)?;
+    let timelines = ShardState::restore(&main.kv)?.derived().timelines().unwrap_or_default();
+    if timelines.current_branch().is_none_or(|branch| branch.began != plan.id.time()) {
+        main = main.replayed_to(plan.lsn)?;
+        change_states(member, &main, plan)?;
+    }
+
+    let infos = ShardState::restore(&main.kv)?.derived().members();
+    let to_member = |(node, address): &(NodeId, String)| {
+        let id = MemberId { node: *node, incarnation: infos.get(*node)?.incarnation };
+        Some(Member { id, address: address.as_str().into() })
+    };
+    let members: Vec<_> = plan.addresses.iter().filter_map(to_member).collect();
+    remove_replication_files(&data.path, SHARD)?;
+    make_sole_voter(data, &main, MemberId { node: NodeId(data.node_id), incarnation: data.incarnation }, &members)?;
+
+    complete(member, [member.file.get().promotions, vec![plan.id]].concat())
+}
+
+/// Shard 0 is stored last, so that a repetition still has the decisions for the replicas.
+fn change_states(member: &StoppedMember, main: &StoppedShard, plan: &PromotionPlan) -> anyhow::Result<()> {
+    let node = NodeId(member.data.node_id);
+    let mut kept = Prefix { gaps: plan.gaps.clone(), ..Prefix::of_checkpoint(node, &main.kv)? };
+    let mut state = ShardState::restore(&main.kv)?;
+
+    let mut mismatches = Vec::new();
+    for (id, at) in state.data_shard_positions() {
+        let found = promote_replica(member, &mut state, id, at, plan);
+        let found = found.with_context(|| format!("can't prepare data shard {id}"))?;
+        if !found.is_empty() && !kept.gaps.contains(&id) {
+            kept.gaps.push(id);
+        }
+        mismatches.extend(found);
+    }
+    for mismatch in &mismatches {
+        tracing::warn!(%mismatch, "a data shard did not end at the LSN of the promotion");
+    }
+
+    kept.store(&main.kv)?;
+    tracing::warn!(lsn = kept.lsn.0, time_ms = kept.time.0, "promoted this standby; sources and sinks are paused");
+    Baseline::new(kept, &state.derived(), &mismatches).store(&main.kv, plan.id)?;
+
+    state.promote_member(node)?;
+    state.begin_timeline(new_timeline(&member.data.cluster_id, plan.id.time()));
+    state.pause_connectors();
+    let last = last_entry(main)?;
+    store(main, state, EntryId { lsn: last.lsn.next(), ..last })
+}
+
+fn promote_replica(
+    member: &StoppedMember,
+    main: &mut ShardState,
+    id: ShardId,
+    at: Lsn,
+    plan: &PromotionPlan,
+) -> anyhow::Result<Vec<Mismatch>> {
+    let data = &member.data;
+    let node = NodeId(data.node_id);
+    let planned = main.derived().shard_map().borrow().find(id)?.replica_on(node);
+    if planned.is_none_or(|planned| Some(planned.incarnation) != usable_replica(data, id)) {
+        data.delete_replica(id)?;
+    }
+
+    let shard = open_shard(member, id)?.replayed_to(at)?;
+    let mut replica = ShardState::restore(&shard.kv)?;
+    let mismatches = main.align_replica(id, &mut replica, shard.uncommitted_term)?;
+    let (identity, entry) = main.promote_data_shard(id, node, &plan.peers, last_entry(&shard)?);
+
+    store(&shard, replica, entry)?;
+    data.set_incarnation(id, identity.incarnation)?;
+    remove_replication_files(&data.path, id)?;
+    make_sole_voter(data, &shard, identity, &[])?;
+    Ok(mismatches)
+}

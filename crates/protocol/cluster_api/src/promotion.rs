@@ -1,0 +1,190 @@
+//! `daybook cluster promote` on a running standby: the checks, and the choice of the member that continues (decision 214).
+//!
+//! Nothing changes until the chosen member has written its plan to its member file. It then restarts to carry it out.
+
+mod fence;
+mod questions;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use daybook_command::Role;
+use daybook_membership::ChangeError::{self, Refused, Retry};
+use daybook_membership::{Prefix, Refusal, is_moving, voters_of};
+use daybook_types::{NodeId, NodeRole};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+pub use self::fence::{Later, find_later_timeline};
+use self::questions::Question;
+use crate::cluster::Local;
+
+/// A member that does not answer within this time counts as stopped.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What the operator confirms.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct PromoteRequest {
+    /// The primary region is stopped. Without this, nothing is changed.
+    pub primary_is_stopped: bool,
+    /// The standbys of this region that are stopped too.
+    pub without: Vec<u32>,
+    /// Continue even if no standby has all data shards at one LSN.
+    pub accept_gaps: bool,
+}
+
+/// From where the cluster continues.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+pub struct PromotionReport {
+    pub state: PromotionState,
+    pub node: u32,
+    /// The last entry that is kept.
+    pub lsn: u64,
+    /// The time of that entry, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// Set once the new timeline has begun.
+    pub timeline: Option<String>,
+    /// The data shards that do not end at that entry.
+    pub gaps: Vec<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum PromotionState {
+    /// Nothing was changed.
+    Planned,
+    /// Ask again without the confirmation to follow the progress.
+    Started,
+    /// The members of the region have their votes in all shards.
+    Done,
+}
+
+impl PromotionReport {
+    fn new(state: PromotionState, Prefix { node, lsn, time, gaps, .. }: &Prefix) -> Self {
+        let gaps = gaps.iter().map(|shard| shard.0).collect();
+        Self { state, node: node.0, lsn: lsn.0, time_ms: time.0, timeline: None, gaps }
+    }
+}
+
+impl Local {
+    /// Makes the region of this member the primary one. If it already is, reports the promotion that has made it so.
+    pub(crate) async fn promote(&self, request: &PromoteRequest) -> Result<PromotionReport, ChangeError> {
+        // The checkpoint alone can have older users and roles than this member has known.
+        let replays_to = self.main.shard.status().borrow().replays_to;
+        if self.main.shard.applied() < replays_to && self.info().listeners.is_none() {
+            return Err(Retry("this member is still applying its log; try again when it is ready".to_owned()));
+        }
+
+        if let Some(follower) = self.follower.get() {
+            return follower.promote(request.clone()).await.map_err(refused);
+        }
+
+        let roles = self.main.shard.member_roles();
+        let own = self.main.member.id.node;
+        if roles.role(own) == NodeRole::Serving {
+            return Err(refused(format!("node {own} is a serving member; send the command to a standby")));
+        }
+
+        let region = roles.region(own);
+        let nodes: Vec<_> = roles.full_members_of(region).filter(|node| !request.without.contains(&node.0)).collect();
+
+        // In the middle of a switchover, the votes are not in the primary region yet.
+        let mut primary = self.all_voters();
+        primary.extend(roles.nodes_with(NodeRole::Voter));
+        primary.retain(|node| roles.region(*node) != region);
+        if primary.is_empty() {
+            return self.last_promotion(nodes.len());
+        }
+
+        self.require_only_region(&primary, &nodes).await?;
+        let candidates = join_all(nodes.iter().map(|node| self.ask_standby(*node, Question::Prefix))).await;
+        let best = Prefix::best(candidates.into_iter().collect::<Result<_, _>>()?);
+        let best = best.ok_or_else(|| refused("--without names all standbys of this region".to_owned()))?;
+        if !request.primary_is_stopped {
+            return Ok(PromotionReport::new(PromotionState::Planned, &best));
+        }
+
+        let peers = nodes.into_iter().filter(|node| *node != best.node).collect();
+        let kept = self.ask_standby(best.node, Question::Promote { peers, accept_gaps: request.accept_gaps }).await?;
+        Ok(PromotionReport::new(PromotionState::Started, &kept))
+    }
+
+    /// On a standby, says why its shards are not at one consistent prefix now. It can serve reads nevertheless.
+    pub(crate) fn awaited_for_promotion(&self) -> Option<String> {
+        let main = &self.main.shard;
+        let map = main.shard_map().borrow().clone();
+        let fits = |shard| {
+            let replica = main.replica(shard)?.handle;
+            let order = main.order_progress(shard)?;
+
+            // Both shards continue, so the smaller side of each comparison is read first.
+            let placed = replica.stage_progress().borrow().placed;
+            let needed = *order.borrow();
+            Some(placed <= needed.decided && needed.at <= replica.applied())
+        };
+
+        let mut held = map.active().filter(|(_, info)| info.standbys.iter().any(|one| one.node == main.node()));
+        let (shard, _) = held.find(|(shard, _)| fits(*shard) != Some(true))?;
+        Some(format!("cannot be promoted until data shard {shard} and shard 0 have caught up"))
+    }
+
+    /// The members that vote in some shard.
+    fn all_voters(&self) -> BTreeSet<NodeId> {
+        let map = self.main.shard.shard_map().borrow().clone();
+        let of_data_shards = map.active().flat_map(|(_, info)| &info.report).flat_map(|report| &report.voters);
+        let of_main = self.main.shard.members().into_iter().filter(|member| member.role == Role::Voter);
+        of_main.map(|member| member.id.node).chain(of_data_shards.copied()).collect()
+    }
+
+    /// Fails unless none of `primary` answers, and all of `standbys` do. A silent standby may be promoting itself.
+    async fn require_only_region(&self, primary: &BTreeSet<NodeId>, standbys: &[NodeId]) -> Result<(), ChangeError> {
+        let credentials = self.main.network.credentials();
+        let probe = |node: NodeId| async move {
+            let address = self.address_of_node(node)?;
+            credentials.probe(&address, PROBE_TIMEOUT).await.map(|_| node)
+        };
+        let nodes: Vec<NodeId> = primary.iter().chain(standbys).copied().collect();
+        let running: Vec<_> = join_all(nodes.into_iter().map(probe)).await.into_iter().flatten().collect();
+
+        if let Some(node) = primary.iter().find(|node| running.contains(node)) {
+            return Err(refused(format!(
+                "node {node} of the primary region is running; stop all its members first, or use `daybook cluster \
+                 switchover`, which loses nothing"
+            )));
+        }
+        match standbys.iter().find(|node| !running.contains(node) && **node != self.main.member.id.node) {
+            Some(node) => Err(refused(format!(
+                "standby {node} does not answer, and it may have later writes or an unfinished promotion; start it, or \
+                 confirm that it is stopped with --without {node}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// `members` is the number of running members in this region.
+    fn last_promotion(&self, members: usize) -> Result<PromotionReport, ChangeError> {
+        let shard = &self.main.shard;
+        let roles = shard.member_roles();
+        let own = self.main.member.id.node;
+        let kept = Prefix::stored(&*self.main_index()?).map_err(|error| Retry(error.to_string()))?;
+        let Some(kept) = kept.filter(|kept| roles.region(kept.node) == roles.region(own)) else {
+            return Err(refused(format!("node {own} is in the primary region; send the command to a standby")));
+        };
+
+        let status = shard.status().borrow().clone();
+        let voters = status.members.iter().filter(|member| member.role == Role::Voter).count();
+        let has_voters = status.leader.is_some() && !status.changing_members && voters >= voters_of(members);
+        let has_moves = shard.shard_map().borrow().shards.values().any(is_moving);
+        let is_done = has_voters && !has_moves && self.info().listeners.is_some();
+
+        let state = if is_done { PromotionState::Done } else { PromotionState::Started };
+        let timeline = Some(shard.timelines().current().to_string());
+        Ok(PromotionReport { timeline, ..PromotionReport::new(state, &kept) })
+    }
+}
+
+fn refused(cause: String) -> ChangeError {
+    Refused(Refusal::Reported(cause))
+}

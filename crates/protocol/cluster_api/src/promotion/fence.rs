@@ -1,0 +1,164 @@
+//! How a member learns that a standby was promoted without it (decision 214).
+//!
+//! A running member learns it in its first handshake with the new timeline. That is too late for a region that starts
+//! again as a whole, because it could elect a leader first. A voter therefore asks before it opens its log.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use daybook_membership::{ChangeError, PromotionId, Remembered, TimelineChange};
+use daybook_peer::wire::Identity;
+use daybook_peer::{Credentials, Network, PeerPort};
+use daybook_shards::Erasure;
+use daybook_types::{NodeId, NodeRole, ShardId};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::PROBE_TIMEOUT;
+use super::questions::Question;
+use crate::bootstrap::EmptyNode;
+use crate::cluster::Local;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A running member with a later promotion than this one.
+pub struct Later {
+    pub address: String,
+    /// Those of this member on the later timeline.
+    pub credentials: Credentials,
+}
+
+/// Asks the other members until this one may start, or has found the member that it must follow. There is no time limit.
+///
+/// Meanwhile it answers on `port`, because after an interrupted switchover both regions can wait for each other.
+pub async fn find_later_timeline(port: PeerPort, credentials: &Credentials, remembered: &Remembered) -> Option<Later> {
+    let network = Network::new(credentials.without_member(), ShardId(0), Handle::current());
+    let (deciding, decided) = oneshot::channel::<()>();
+    let answer = port.run(network, Arc::new(EmptyNode(Vec::new())), true, async { decided.await.unwrap_or(()) });
+
+    let ask = async {
+        let _deciding = deciding;
+        let mut reported: Option<Instant> = None;
+        loop {
+            let reason = match ask_all(credentials, remembered).await {
+                Ok(found) => return found,
+                Err(reason) => reason,
+            };
+            if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+                tracing::warn!(reason, "this member waits before it starts");
+                reported = Some(Instant::now());
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    };
+    tokio::join!(ask, answer).0
+}
+
+/// The error is the reason to wait.
+async fn ask_all(credentials: &Credentials, remembered: &Remembered) -> Result<Option<Later>, &'static str> {
+    let fenced_by = match &remembered.timeline_change {
+        Some(TimelineChange::Fenced { address, .. } | TimelineChange::Replacing { address, .. }) => {
+            Some(address.clone())
+        }
+        _ => credentials.fenced_by.borrow().clone(),
+    };
+    let mut is_fenced = fenced_by.is_some();
+    let mut is_confirmed = remembered.standbys.is_empty();
+
+    let known = [&remembered.peers[..], &remembered.standbys[..], &remembered.joined_at[..]].concat();
+    let addresses: BTreeSet<String> = known.into_iter().chain(fenced_by).collect();
+    let probe = |address: String| async move { (credentials.probe(&address, PROBE_TIMEOUT).await, address) };
+    let mut answers: FuturesUnordered<_> = addresses.into_iter().map(probe).collect();
+
+    while let Some((answer, address)) = answers.next().await {
+        let Some(Identity { member, promotions, .. }) = answer else { continue };
+        let is_running = member.is_some();
+        let is_later = promotions.last() > credentials.promotions.last();
+        if is_later && is_running {
+            return Ok(Some(Later { address, credentials: Credentials { promotions, ..credentials.clone() } }));
+        }
+
+        // A running voter has passed this check itself.
+        is_fenced |= is_later;
+        is_confirmed |= remembered.standbys.contains(&address) || (is_running && remembered.voters.contains(&address));
+    }
+
+    if is_fenced {
+        Err("a standby was promoted, and no member of the new timeline answers; if they have moved, set cluster.join")
+    } else if is_confirmed {
+        Ok(None)
+    } else {
+        Err(
+            "no standby answers, and one may have been promoted; if none was, set cluster.start_without_standbys = true",
+        )
+    }
+}
+
+impl Later {
+    /// What the cluster had when it was promoted. `None` if that is no longer stored.
+    pub async fn baseline(&self, id: PromotionId) -> Result<Option<Bytes>, ChangeError> {
+        Ok(Some(self.ask(Question::Baseline(id)).await?).filter(|baseline| !baseline.is_empty()))
+    }
+
+    /// Has the later timeline apply an erasure, unless it has it.
+    pub async fn erase(&self, erasure: &Erasure) -> Result<(), ChangeError> {
+        self.ask(Question::Erase(erasure.encode())).await.map(drop)
+    }
+
+    /// Whether the operator has removed this member since the promotion.
+    pub async fn has_removed_caller(&self) -> bool {
+        let network = Network::new(self.credentials.clone(), ShardId(0), Handle::current());
+        matches!(network.identify(&self.address).await, Err(daybook_peer::PeerError::Removed))
+    }
+
+    /// A member that was removed must still be able to deliver its erasures.
+    async fn ask(&self, question: Question) -> Result<Bytes, ChangeError> {
+        question.ask(&self.credentials.without_member(), &self.address).await
+    }
+}
+
+impl Local {
+    /// Resolves when this member must restart, to begin a timeline or to follow one.
+    pub async fn until_timeline_changes(&self) {
+        let mut fenced_by = self.main.network.credentials().fenced_by.subscribe();
+        while self.file.get().timeline_change.is_none() {
+            let address = fenced_by.borrow_and_update().clone();
+            if let Some(address) = address {
+                tracing::warn!(address, "this member is fenced, because a standby was promoted");
+                let fenced = TimelineChange::Fenced { address, applied: None };
+                if let Err(error) = self.file.update(|file| _ = file.timeline_change.get_or_insert(fenced)) {
+                    tracing::error!(%error, "cannot record that this member is fenced");
+                }
+                return;
+            }
+            let _ = timeout(CHECK_INTERVAL, fenced_by.changed()).await;
+        }
+
+        // The answer to the operator is still being sent.
+        sleep(CHECK_INTERVAL).await;
+    }
+
+    /// Sets the members that [`find_later_timeline`] waits for at the next start.
+    pub(crate) fn note_standbys(&self, file: &mut Remembered) {
+        let infos = self.main.shard.member_infos();
+        let roles = infos.roles();
+        let own = self.main.member.id.node;
+        let may_vote = roles.role(own) == NodeRole::Voter || self.all_voters().contains(&own);
+
+        // A member of a lost region has no listeners until it has returned.
+        let has_served = |node: &NodeId| infos.get(*node).is_some_and(|info| info.listeners.is_some());
+        let others = roles.nodes().filter(|node| may_vote && *node != own && roles.role(*node) != NodeRole::Serving);
+        let (near, far): (Vec<_>, _) =
+            others.filter(has_served).partition(|node| roles.region(*node) == roles.region(own));
+
+        let addresses = |nodes: Vec<NodeId>| nodes.into_iter().filter_map(|node| self.address_of_node(node)).collect();
+        file.voters = if far.is_empty() { Vec::new() } else { addresses(near) };
+        file.standbys = addresses(far);
+    }
+}

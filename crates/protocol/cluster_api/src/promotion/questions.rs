@@ -1,0 +1,176 @@
+//! What members ask each other about a promotion, and the answers. The tags are part of the protocol between members.
+
+use std::collections::BTreeMap;
+use std::io::{self, Error};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_apply::ShardState;
+use daybook_codec::{Codec, Reader, Writer};
+use daybook_kv::{Space, Store};
+use daybook_membership::ChangeError::{self, Retry};
+use daybook_membership::{Prefix, PromotionId, PromotionPlan, ReplicaEnd, TimelineChange};
+use daybook_peer::wire::SnapshotPart;
+use daybook_peer::wire::snapshot_part::Kind;
+use daybook_peer::{Credentials, PeerError};
+use daybook_shard::{Replay, Storage};
+use daybook_shards::Erasure;
+use daybook_types::{NodeId, ShardId, TimestampMs};
+use daybook_world::{Clock, RealClock};
+use tokio::task::spawn_blocking;
+
+use super::refused;
+use crate::cluster::Local;
+use crate::local_shard::{LocalShard, StoredReplica};
+use crate::requests::ToMember;
+
+/// An erasure can have to read a whole topic. A lost connection is noticed much earlier.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3600);
+
+#[derive(Clone, Debug, Codec)]
+pub(super) enum Question {
+    /// Answered with the [`Prefix`] of the member.
+    #[codec(tag = 0)]
+    Prefix,
+    /// Makes the member begin a timeline. Answered likewise.
+    #[codec(tag = 1)]
+    Promote { peers: Vec<NodeId>, accept_gaps: bool },
+    /// Answered with the baseline of a promotion, or with no bytes if that is no longer stored.
+    #[codec(tag = 2)]
+    Baseline(PromotionId),
+    /// Applies an encoded erasure of a lost timeline, unless that was done before.
+    #[codec(tag = 3)]
+    Erase(Bytes),
+}
+
+impl Question {
+    /// Asks the member at `address`.
+    pub async fn ask(&self, credentials: &Credentials, address: &str) -> Result<Bytes, ChangeError> {
+        let answer = credentials.ask(address, ShardId(0), ToMember::promotion(encode(self)), ANSWER_TIMEOUT).await;
+        match answer.map_err(|error| Retry(format!("{address}: {error}")))?.kind {
+            Some(Kind::Data(data)) => Ok(data),
+            Some(Kind::Error(cause)) => Err(refused(cause)),
+            _ => Err(retry(PeerError::Protocol)),
+        }
+    }
+}
+
+impl Local {
+    pub(crate) async fn answer_promotion(&self, question: Bytes) -> SnapshotPart {
+        let answer = async { self.answer_question(Reader::new(question).get().map_err(retry)?).await };
+        SnapshotPart { kind: Some(answer.await.map_or_else(|error| Kind::Error(error.to_string()), Kind::Data)) }
+    }
+
+    /// Asks a question that is answered with a prefix. `node` can be this member.
+    pub(super) async fn ask_standby(&self, node: NodeId, question: Question) -> Result<Prefix, ChangeError> {
+        let answer = match self.address_of_node(node) {
+            _ if node == self.main.member.id.node => self.answer_question(question).await?,
+            Some(address) => question.ask(self.main.network.credentials(), &address).await?,
+            None => return Err(Retry(format!("node {node} is not a member"))),
+        };
+        Reader::new(answer).get().map_err(retry)
+    }
+
+    pub(super) fn main_index(&self) -> Result<Arc<Store>, ChangeError> {
+        self.main.repairs.index.upgrade().ok_or_else(|| retry("the member is stopping"))
+    }
+
+    async fn answer_question(&self, question: Question) -> Result<Bytes, ChangeError> {
+        match question {
+            Question::Prefix => Ok(encode(&self.own_prefix().await?)),
+            Question::Promote { peers, accept_gaps } => Ok(encode(&self.plan_promotion(peers, accept_gaps).await?)),
+            Question::Baseline(id) => {
+                Ok(self.main_index()?.get(Space::Meta, id.key().as_bytes()).map_err(retry)?.unwrap_or_default())
+            }
+            Question::Erase(erasure) => {
+                let erasure = Erasure::decode(erasure).map_err(retry)?;
+                let id = erasure.id;
+                if daybook_erasure::reapply(&self.main.shard, vec![erasure]).await.map_err(retry)? > 0 {
+                    tracing::info!(%id, "applied an erasure again that was lost in a promotion");
+                }
+                Ok(Bytes::new())
+            }
+        }
+    }
+
+    async fn plan_promotion(&self, peers: Vec<NodeId>, accept_gaps: bool) -> Result<Prefix, ChangeError> {
+        let prefix = self.own_prefix().await?;
+        if let Some(shard) = prefix.gaps.first().filter(|_| !accept_gaps) {
+            return Err(refused(format!(
+                "no standby has all shards at one LSN: on node {}, data shard {shard} is not open or was still catching \
+                 up; restore from the bucket, or continue with --accept-gaps, which can leave transactions incomplete",
+                prefix.node
+            )));
+        }
+
+        let earliest = self.main.shard.timelines().current_branch().map_or(0, |branch| branch.began.0) + 1;
+        let id = PromotionId::new(TimestampMs(RealClock.now_ms().max(earliest)), prefix.node);
+        let members = self.main.shard.members();
+        let addresses = members.iter().map(|member| (member.id.node, self.main.address_of(member))).collect();
+        let plan = TimelineChange::Promoting(PromotionPlan {
+            id,
+            lsn: prefix.lsn,
+            gaps: prefix.gaps.clone(),
+            peers,
+            addresses,
+        });
+
+        // A second command changes nothing, and neither does one that arrives after this member was fenced.
+        self.file.update(|file| _ = file.timeline_change.get_or_insert(plan)).map_err(retry)?;
+        Ok(prefix)
+    }
+
+    async fn own_prefix(&self) -> Result<Prefix, ChangeError> {
+        let replicas: Vec<_> = self.replicas.lock().values().filter_map(StoredReplica::open).cloned().collect();
+        let main = Arc::clone(&self.main);
+        let node = main.member.id.node;
+        let found = spawn_blocking(move || main.find_prefix(&replicas)).await.map_err(retry)?;
+        found.map_err(|error| {
+            Retry(format!("cannot read the log of node {node}: {error}; try again, or use --without {node}"))
+        })
+    }
+}
+
+impl LocalShard {
+    /// Replays the log of shard 0 on a copy of its state. Its last entries are not known to be committed.
+    fn find_prefix(&self, replicas: &[Arc<Self>]) -> io::Result<Prefix> {
+        let changed = || Error::other("it has changed meanwhile");
+        let kv = self.repairs.index.upgrade().ok_or_else(changed)?;
+        let wal = self.wal.upgrade().ok_or_else(changed)?;
+
+        let applied = self.shard.applied();
+        let ends: BTreeMap<_, _> = replicas.iter().filter_map(|one| Some((one.shard.id(), one.end()?))).collect();
+        let checkpoint = Storage::checkpoint_id(&kv).map_err(Error::other)?;
+        let mut prefix = Prefix::of_checkpoint(self.member.id.node, &kv).map_err(Error::other)?;
+        let mut state = ShardState::restore(&kv).map_err(Error::other)?;
+        prefix.extend(&mut state, &Replay::entries_after(&wal, checkpoint)?, applied, &ends)?;
+
+        if Storage::checkpoint_id(&kv).map_err(Error::other)? != checkpoint {
+            return Err(changed());
+        }
+
+        // A standby that has not received the map yet must not count as one without gaps.
+        if state.derived().members().get(prefix.node).is_none() {
+            return Err(Error::other("it has not received the state of the cluster"));
+        }
+        Ok(prefix)
+    }
+
+    /// `None` if this replica is empty.
+    fn end(&self) -> Option<ReplicaEnd> {
+        let wal = self.wal.upgrade()?;
+        let placed = self.shard.stage_progress().borrow().placed;
+        Some(ReplicaEnd { incarnation: self.member.id.incarnation, last: wal.last().max(wal.purged())?, placed })
+    }
+}
+
+fn encode(value: &impl Codec) -> Bytes {
+    let mut out = Writer::default();
+    out.put(value);
+    out.into_bytes()
+}
+
+fn retry(error: impl std::fmt::Display) -> ChangeError {
+    Retry(error.to_string())
+}
