@@ -15,6 +15,7 @@ mod key;
 mod keys;
 mod kubernetes;
 mod layers;
+mod member;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -29,5 +30,6 @@ pub use keys::{
     NodeSettings, ScrubSettings, Settings, ShardSettings, SqlSettings, TierSettings, WalSettings,
 };
 pub use layers::Layers;
+pub use member::{Labels, RegionName};
 pub use secret::{ClusterSecret, JoinToken, Password};
 pub use value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};

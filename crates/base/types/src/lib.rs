@@ -7,6 +7,7 @@ pub mod calendar;
 mod constant_text;
 mod fault;
 mod ident;
+mod node_role;
 mod position;
 mod rules_version;
 mod schema;
@@ -21,6 +22,7 @@ pub use ident::{
     GroupId, IllegalName, NodeId, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ShardId, TopicId, TopicName,
     TransactionalId,
 };
+pub use node_role::NodeRole;
 pub use position::{BatchNumber, DecisionNumber, LeaderEpoch, Lsn, Offset, Position, StreamVersion, Term};
 pub use rules_version::{RulesVersion, UnsupportedRules};
 pub use schema::{

@@ -1,6 +1,6 @@
 //! The commands that maintain the list of cluster members. Which members vote is stored by consensus, not here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{NodeId, RulesVersion};
@@ -9,20 +9,35 @@ use thiserror::Error;
 
 use crate::declare::EstimatedSize;
 
+/// The region of a member that names none, unless it joins as a standby.
+pub const DEFAULT_REGION: &str = "first";
+
 /// What a member reports about itself.
-#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
     pub node: NodeId,
     /// Identifies the member's data directory.
     pub incarnation: u32,
     /// `None` from the admission of the member until it first serves clients.
-    #[codec(with = TaggedListeners)]
     pub listeners: Option<Listeners>,
     pub rack: Option<String>,
     /// The version of the program, such as `0.1.0`.
     pub version: String,
     /// The newest apply rules that the program implements.
     pub rules_max: RulesVersion,
+    /// The default before `RulesVersion::CLUSTER_OPERATIONS`.
+    pub profile: MemberProfile,
+}
+
+/// The settings of a member that decide which work it gets. Its role also depends on the primary region.
+#[derive(Clone, Debug, PartialEq, Eq, Codec, Serialize, Deserialize)]
+pub struct MemberProfile {
+    /// This and `region` do not change after the member has joined.
+    pub is_serving: bool,
+    pub region: String,
+    pub labels: BTreeSet<String>,
+    /// It is in the rack that is preferred for leaders.
+    pub prefers_to_lead: bool,
 }
 
 /// The addresses at which clients reach a member.
@@ -56,17 +71,72 @@ pub struct RemoveMember {
     pub node: NodeId,
 }
 
+/// Gives the members of `region` the role of voters, and makes those of other regions standbys. Moves no vote by itself.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct SetPrimaryRegion {
+    pub region: String,
+}
+
 /// Makes every member run a scavenge, also one that is down now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct RequestScavenge;
 
-/// Why a member was not stored.
+/// Why a command about the members had no effect.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberRefusal {
     #[error("node {node} was removed from the cluster; to add the machine again, join with an empty data directory")]
     Removed { node: NodeId },
     #[error("node id {node} belongs to another data directory")]
     OtherIncarnation { node: NodeId },
+    #[error(
+        "node {node} has joined with another node.role or node.region; restore these settings, or remove the member and \
+         join with an empty data directory"
+    )]
+    OtherRole { node: NodeId },
+    #[error("the region has no member that could vote; `daybook cluster status` lists the regions")]
+    EmptyRegion,
+}
+
+impl Default for MemberProfile {
+    fn default() -> Self {
+        Self { is_serving: false, region: DEFAULT_REGION.to_owned(), labels: BTreeSet::new(), prefers_to_lead: false }
+    }
+}
+
+/// One byte has a bit for the rack and a bit for the profile. The default profile is omitted, as in release 0.1.
+impl Codec for MemberInfo {
+    fn write(&self, out: &mut Writer) {
+        out.put(&self.node);
+        out.put(&self.incarnation);
+        TaggedListeners::write(&self.listeners, out);
+
+        let has_profile = self.profile != MemberProfile::default();
+        out.u8(u8::from(self.rack.is_some()) | (u8::from(has_profile) << 1));
+        if let Some(rack) = &self.rack {
+            out.put(rack);
+        }
+        if has_profile {
+            out.put(&self.profile);
+        }
+
+        out.put(&self.version);
+        out.put(&self.rules_max);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        let node = from.get()?;
+        let incarnation = from.get()?;
+        let listeners = TaggedListeners::read(from)?;
+
+        let tag = from.u8()?;
+        if tag > 0b11 {
+            return Err(DecodeError::UnknownTag { tag });
+        }
+        let rack = if tag & 0b01 == 0 { None } else { Some(from.get()?) };
+        let profile = if tag & 0b10 == 0 { MemberProfile::default() } else { from.get()? };
+
+        Ok(Self { node, incarnation, listeners, rack, version: from.get()?, rules_max: from.get()?, profile })
+    }
 }
 
 impl std::fmt::Display for HostPort {
@@ -107,5 +177,7 @@ impl Layout<Option<Listeners>> for TaggedListeners {
 impl EstimatedSize for PutMember {}
 
 impl EstimatedSize for RemoveMember {}
+
+impl EstimatedSize for SetPrimaryRegion {}
 
 impl EstimatedSize for RequestScavenge {}

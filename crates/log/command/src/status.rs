@@ -36,12 +36,16 @@ pub struct ShardStatus {
     pub changing_members: bool,
     /// This member has applied everything that was committed when it started.
     pub caught_up: bool,
+    /// The last entry that this learner had applied before its start, or 0. It gets there again without a leader.
+    pub replays_to: Lsn,
     /// This member's disk has no room for records.
     pub is_disk_full: bool,
     /// The disk is full, and this member is behind because it has refused entries.
     pub is_waiting_for_space: bool,
     /// This member no longer has the first entry, so it can add a member only by a snapshot.
     pub is_log_purged: bool,
+    /// The entries come from the bucket of another cluster. This member then names itself as `leader`, but never leads.
+    pub follows_bucket: bool,
     pub snapshot_needed: Option<SnapshotNeeded>,
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct LogStore {
     wal: Arc<Wal>,
     pub witness: Arc<Witness>,
     /// The id of this member.
-    member: u64,
+    pub member: u64,
     state: Arc<Mutex<State>>,
     unsynced: Arc<Unsynced>,
 }

@@ -78,7 +78,8 @@ impl<M: ApplyTarget> Consensus<M> {
         // A snapshot can make a new member a voter before it has appended anything.
         let is_joining = self.options().mode == StartMode::Join && self.voters().is_empty();
         let stored = if has_other_voter || is_joining || is_log_incomplete {
-            witness.set(Witnessed { is_log_incomplete, ..describe(&self.wal) })
+            let applied = witness.get().unwrap_or_default().applied;
+            witness.set(Witnessed { is_log_incomplete, applied, ..describe(&self.wal) })
         } else {
             witness.remove()
         };
@@ -139,5 +140,5 @@ impl<M: ApplyTarget> Consensus<M> {
 /// The witness of a log that is synced.
 pub(crate) fn describe(wal: &Wal) -> Witnessed {
     let (hard_state, last) = (wal.hard_state().unwrap_or_default(), wal.last());
-    Witnessed { hard_state, acknowledged: last, synced: last, is_log_incomplete: false }
+    Witnessed { hard_state, acknowledged: last, synced: last, ..Witnessed::default() }
 }

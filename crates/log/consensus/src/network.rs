@@ -27,7 +27,7 @@ use crate::peers::{CALL_REQUESTS_MAX, Call, Peers};
 
 /// Unacknowledged bytes per follower.
 const WINDOW_BYTES_MAX: usize = 8 << 20;
-/// The slowest link for which timeouts allow. An append that times out is sent again, which makes a busy link busier.
+/// On a slower link, appends become overdue, and the leader checks whether they were lost.
 const BYTES_PER_MS_MIN: usize = 1024;
 /// How long an append that only reports a commit waits for one with entries to replace it. Under load, this halves the
 /// number of messages.
@@ -57,8 +57,18 @@ struct Pipeline<'a, S> {
     window: VecDeque<Sent>,
     progress_at: Instant,
     answer_timeout: Duration,
+    overdue: Option<Overdue>,
     /// An append without entries, and when it is due.
     commit_notice: Option<(Instant, AppendEntriesRequest<Types>)>,
+}
+
+/// What the leader knows about appends that are overdue.
+#[derive(Clone, Copy)]
+enum Overdue {
+    /// At this time a probe was queued behind them.
+    Probing(Instant),
+    /// The probe has arrived, so the appends are no longer in transit. They count as lost at this time.
+    LostAt(Instant),
 }
 
 struct Sent {
@@ -121,6 +131,7 @@ impl NetStreamAppend<Types> for Link {
                 window,
                 progress_at,
                 answer_timeout,
+                overdue: None,
                 commit_notice: None,
             };
 
@@ -145,6 +156,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
             let may_send = !self.input.is_done() && has_room;
             let transfer_ms = self.window.front().map_or(0, |sent| sent.bytes / BYTES_PER_MS_MIN * share.shards());
             let limit = self.answer_timeout + Duration::from_millis(transfer_ms as u64);
+            let deadline = match self.overdue {
+                Some(Overdue::LostAt(at)) => at,
+                _ => self.progress_at + limit,
+            };
             let notice_at = self.commit_notice.as_ref().map(|(at, _)| *at);
 
             tokio::select! {
@@ -175,10 +190,31 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
                     }
                 }
                 () = sleep_until(notice_at.unwrap_or(self.progress_at)), if notice_at.is_some() => self.send_commit_notice(),
-                () = sleep_until(self.progress_at + limit), if !self.window.is_empty() => return Some(Err(no_answer())),
+                () = sleep_until(deadline), if !self.window.is_empty() => {
+                    if !self.may_be_in_transit() {
+                        return Some(Err(no_answer()));
+                    }
+                    self.probe_behind_appends();
+                }
             }
         }
         None
+    }
+
+    /// Whether to keep waiting for overdue appends. If they were sent again over a slow link, the copies would queue behind
+    /// the originals, and the member would never make progress.
+    fn may_be_in_transit(&self) -> bool {
+        let Link { peers, to, log, purpose, .. } = &*self.link;
+        let answers = peers.contact(to.id.to_u64()).heard_at.is_some_and(|at| at.elapsed() < self.answer_timeout);
+        let delays_purge = self.window.front().is_some_and(|sent| sent.prev < log.purge_point());
+        let is_lost = matches!(self.overdue, Some(Overdue::LostAt(_)));
+        *purpose == Purpose::Replicate && answers && !delays_purge && !is_lost
+    }
+
+    fn probe_behind_appends(&mut self) {
+        self.call.send(Lane::Log, Body::Probe);
+        self.progress_at = Instant::now();
+        self.overdue.get_or_insert(Overdue::Probing(self.progress_at));
     }
 
     /// The first append of a call is a probe or a heartbeat. A member that forwards has clients that wait for commits.
@@ -214,7 +250,15 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
                 let last = find(number)?.last;
                 self.window.retain(|sent| sent.number > number);
                 self.progress_at = Instant::now();
+                self.overdue = None;
                 Some(Ok(last))
+            }
+            Answer::Probed(_) => {
+                // If the probe was slow, the last append may have arrived just before it, and still needs its fsync.
+                if let Some(Overdue::Probing(since)) = self.overdue {
+                    self.overdue = Some(Overdue::LostAt(Instant::now() + since.elapsed().min(self.answer_timeout)));
+                }
+                None
             }
             Answer::Conflict { number } => Some(Err(AppendError::Conflict { log_id: find(number)?.prev?, hint: None })),
             Answer::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),

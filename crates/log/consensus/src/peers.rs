@@ -57,6 +57,8 @@ struct State {
 pub(crate) struct Contact {
     /// From the peer's last message, which is more recent than the membership.
     address: Option<Arc<str>>,
+    /// When the last message of the peer arrived.
+    pub heard_at: Option<Instant>,
     /// When the peer last acted as a leader.
     pub led_at: Option<Instant>,
     led_term: u64,
@@ -151,6 +153,7 @@ impl Peers {
         let mut state = self.state.lock();
         let contact = state.contact(message.from.id);
         contact.address = Some(Arc::clone(&message.from.address));
+        contact.heard_at = Some(Instant::now());
         let room = match message.body {
             Body::Answer(answer) => {
                 if let Some(call) = state.calls.get(&(message.from.id.to_u64(), message.call)) {

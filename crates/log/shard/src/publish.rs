@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_command::{Leadership, MemberId, MemberStatus, ShardStatus};
-use daybook_consensus::{Status, Stopped};
+use daybook_consensus::{StartMode, Status, Stopped};
 use daybook_types::{Lsn, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -39,7 +39,8 @@ impl Publisher {
     }
 
     pub fn publish(&mut self, consensus: &Engine, status: &Status) {
-        self.caught_up |= status.is_leader;
+        let follows_bucket = consensus.options().mode == StartMode::Follow;
+        self.caught_up |= status.is_leader || follows_bucket;
         if self.caught_up {
             consensus.note_caught_up();
         }
@@ -53,11 +54,13 @@ impl Publisher {
             shown.leadership = status.is_leader.then_some(leadership);
             shown.checkpoint = status.checkpoint;
             shown.member = consensus.id();
-            shown.leader = status.leader;
+            shown.follows_bucket = follows_bucket;
+            shown.leader = if follows_bucket { Some(shown.member) } else { status.leader };
             shown.members = members;
             shown.changing_members = status.is_changing_members;
             shown.applied = status.applied;
             shown.caught_up = self.caught_up;
+            shown.replays_to = consensus.replays_to();
             shown.is_waiting_for_space = shown.is_disk_full && consensus.lacks_refused_entry();
             shown.snapshot_needed = consensus.snapshot_needed();
             if let Some(leader) = shown.leader.filter(|_| !status.is_alone && shown.leader != before.leader) {

@@ -17,13 +17,14 @@ use crate::format::{FORMAT_VERSION, decode_log_id, encode_log_id, u32_at, u64_at
 
 const MAGIC: [u8; 8] = *b"daybkWIT";
 const HARD_STATE_AT: usize = 46;
+const APPLIED_AT: usize = 76;
 const CRC_AT: usize = 92;
 const FILE_BYTES: usize = 96;
 
 /// The content of a witness.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Witnessed {
-    /// A second copy, of at most 46 bytes. Empty if there is none.
+    /// A second copy, of at most 30 bytes. Empty if there is none.
     pub hard_state: Bytes,
     /// The log must reach this entry, unless it is not synced and power failed.
     pub acknowledged: Option<(Term, Lsn)>,
@@ -31,6 +32,8 @@ pub struct Witnessed {
     pub synced: Option<(Term, Lsn)>,
     /// Damage may have removed entries, and they have not been received again.
     pub is_log_incomplete: bool,
+    /// The last entry that the member has applied as a learner, or zeros. After a power failure, the log can lack it.
+    pub applied: (Term, Lsn),
 }
 
 /// The witness of one log. While it has no content, it has no file, and changes have no effect.
@@ -122,7 +125,11 @@ impl Witness {
 }
 
 fn write(file: &dyn DiskFile, content: &Witnessed) -> Result<(), DiskError> {
-    assert!(content.hard_state.len() <= CRC_AT - HARD_STATE_AT, "a hard state of {} bytes", content.hard_state.len());
+    assert!(
+        content.hard_state.len() <= APPLIED_AT - HARD_STATE_AT,
+        "a hard state of {} bytes",
+        content.hard_state.len()
+    );
 
     let mut bytes = Vec::with_capacity(FILE_BYTES);
     bytes.extend(MAGIC);
@@ -133,7 +140,9 @@ fn write(file: &dyn DiskFile, content: &Witnessed) -> Result<(), DiskError> {
     }
     bytes.extend([u8::from(content.is_log_incomplete), content.hard_state.len() as u8]);
     bytes.extend_from_slice(&content.hard_state);
-    bytes.resize(CRC_AT, 0);
+    bytes.resize(APPLIED_AT, 0);
+    bytes.extend(content.applied.0.0.to_le_bytes());
+    bytes.extend(content.applied.1.0.to_le_bytes());
     bytes.extend(crc_fast::crc32_iscsi(&bytes).to_le_bytes());
 
     file.write_all_at(&[IoSlice::new(&bytes)], 0)
@@ -147,6 +156,7 @@ fn read(file: &dyn DiskFile) -> Option<Witnessed> {
         && u32_at(&bytes, CRC_AT) == crc_fast::crc32_iscsi(&bytes[..CRC_AT]);
 
     let [acknowledged, synced] = [12, 28].map(|at| decode_log_id(u64_at(&bytes, at), u64_at(&bytes, at + 8)));
-    let hard_state = Bytes::copy_from_slice(bytes[HARD_STATE_AT..CRC_AT].get(..usize::from(bytes[45]))?);
-    is_intact.then_some(Witnessed { hard_state, acknowledged, synced, is_log_incomplete: bytes[44] != 0 })
+    let hard_state = Bytes::copy_from_slice(bytes[HARD_STATE_AT..APPLIED_AT].get(..usize::from(bytes[45]))?);
+    let applied = (Term(u64_at(&bytes, APPLIED_AT)), Lsn(u64_at(&bytes, APPLIED_AT + 8)));
+    is_intact.then_some(Witnessed { applied, hard_state, acknowledged, synced, is_log_incomplete: bytes[44] != 0 })
 }

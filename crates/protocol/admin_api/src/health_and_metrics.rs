@@ -26,6 +26,8 @@ pub struct OperatorOptions {
 /// A shard and its durability setting.
 #[derive(Clone)]
 pub struct ShardView {
+    /// Whether the node is ready without a leader, as a standby is.
+    pub needs_no_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     pub status: StatusWatch,
     /// The value of `wal.sync`, which defines what an acknowledgement means.
     pub wal_sync: &'static str,
@@ -70,6 +72,7 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
     for (number, shard) in options.shards.iter().enumerate() {
         let status = shard.status.borrow().clone();
         let starting = options.addresses.is_none().then_some("starting");
+        let of_log = status.waiting_for().filter(|_| status.leader.is_some() || !(shard.needs_no_leader)());
         if status.has_crashed {
             // The route is public, and the message of a panic can contain data.
             is_ready = false;
@@ -82,7 +85,7 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
         } else if !status.serving {
             is_ready = false;
             reasons += &format!("shard {number} is replaying its log\n");
-        } else if let Some(reason) = status.waiting_for().or(starting).map(str::to_owned).or_else(&*shard.waiting_for) {
+        } else if let Some(reason) = of_log.or(starting).map(str::to_owned).or_else(&*shard.waiting_for) {
             is_ready = false;
             reasons += &format!("this node is {reason}\n");
         }

@@ -28,8 +28,12 @@ fn status(serving: bool, failure: Option<&str>) -> StatusWatch {
 }
 
 fn router(shards: &[StatusWatch]) -> Router {
-    let view =
-        |status: &StatusWatch| ShardView { status: status.clone(), wal_sync: "always", waiting_for: Arc::new(|| None) };
+    let view = |status: &StatusWatch| ShardView {
+        needs_no_leader: Arc::new(|| false),
+        status: status.clone(),
+        wal_sync: "always",
+        waiting_for: Arc::new(|| None),
+    };
     let metrics = Arc::new(String::new);
     let [kafka, http, sql] = [9092, 2113, 5433].map(|port| SocketAddr::from(([0, 0, 0, 0], port)));
     routes(OperatorOptions {

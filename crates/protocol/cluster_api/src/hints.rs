@@ -3,6 +3,7 @@
 use daybook_command::REPLICAS;
 use daybook_membership::placement_problems;
 use daybook_shards::ShardHandle;
+use daybook_types::NodeRole;
 
 /// With more than one shard for each member, a new member can take over a part of the load.
 const SHARDS_PER_MEMBER: usize = 2;
@@ -14,7 +15,7 @@ pub(crate) fn hints(main: &ShardHandle) -> Vec<String> {
         return Vec::new();
     }
 
-    let members = main.members().len();
+    let members = main.member_roles().nodes_with(NodeRole::Voter).count();
     if !main.has_data_shards() {
         let hint = format!(
             "one member leads all partitions, and every member stores all of them; to divide new topics among the \

@@ -107,9 +107,12 @@ impl Local {
     /// `Safety::running_majority` cannot decide that, because it does not know the logs. A majority that runs still
     /// elects no leader if its logs are incomplete, or if they all end before the floor of elections.
     async fn best_replica(&self, shard: ShardId, info: &ShardInfo) -> Result<RemainingReplica, ChangeError> {
-        let planned = info.wanted.iter().chain(&info.leaving);
-        let answers = join_all(planned.map(|id| self.ask_remaining(shard, *id))).await;
-        let answers: Vec<_> = answers.into_iter().flatten().collect();
+        let answers = join_all(info.all_replicas().map(|id| self.ask_remaining(shard, id))).await;
+        let mut answers: Vec<_> = answers.into_iter().flatten().collect();
+
+        // A standby that lacks records cannot catch up with shard 0, and then has no answer. That must not stop a recovery.
+        let is_standby = |node: &NodeId| info.standbys.iter().any(|replica| replica.node == *node);
+        answers.retain(|(node, answer)| !is_standby(node) || answer.error.is_none());
         if let Some((node, error)) = answers.iter().find_map(|(node, answer)| Some((node, answer.error.as_ref()?))) {
             return Err(Retry(format!(
                 "cannot read the replica on node {node}: {error}; try again, or stop that node"
@@ -127,8 +130,8 @@ impl Local {
             )));
         }
 
-        let best = answers.into_iter().map(|(_, answer)| answer).max_by_key(|answer| (answer.term, answer.lsn));
-        best.ok_or_else(|| {
+        let best = answers.into_iter().max_by_key(|(node, answer)| (answer.term, answer.lsn, !is_standby(node)));
+        best.map(|(_, answer)| answer).ok_or_else(|| {
             refused(format!(
                 "no replica of data shard {shard} answers with data; start a member that has one, or see `daybook cluster abandon`"
             ))

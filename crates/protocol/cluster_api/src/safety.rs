@@ -5,7 +5,7 @@ use std::time::Duration;
 use daybook_command::{MemberStatus, REPLICAS};
 use daybook_membership::{ChangeError, Refusal, ReplicaAnswer, Risk, Safety};
 use daybook_peer::wire::{Description, ReplicaDescription};
-use daybook_types::{Lsn, NodeId, PartitionId, ShardId};
+use daybook_types::{Lsn, NodeId, NodeRole, PartitionId, ShardId};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -80,8 +80,12 @@ impl Local {
         }
     }
 
-    /// Fails only if `node` is not a member. Without a leader, the answer is no.
+    /// Fails only if `node` is not a member. Without a leader, the answer is no, except for a serving member.
     pub(crate) async fn can_stop(&self, node: NodeId) -> Result<CanStop, ChangeError> {
+        if self.main.shard.member_roles().role(node) == NodeRole::Serving {
+            return Ok(CanStop { can_stop: true, risks: Vec::new(), blocked_topics: 0 });
+        }
+
         let mut blocked_topics = 0;
         let risks = match self.current_survey().await {
             Ok((_, descriptions)) if !descriptions.contains_key(&node) => {
@@ -147,7 +151,7 @@ pub(crate) fn stop_risks(safety: &Safety, node: NodeId) -> Vec<StopRisk> {
     safety.stop_risks(node).into_iter().map(|Risk { shard, reason }| StopRisk { shard: shard.0, reason }).collect()
 }
 
-fn answer_of(described: &Result<Description, String>, shard: ShardId) -> ReplicaAnswer {
+pub(crate) fn answer_of(described: &Result<Description, String>, shard: ShardId) -> ReplicaAnswer {
     match described {
         Err(cause) => ReplicaAnswer::Absent(cause.clone()),
         Ok(member) if shard == ShardId(0) => {

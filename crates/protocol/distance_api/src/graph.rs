@@ -70,7 +70,9 @@ pub(crate) async fn show(
 }
 
 fn graph(sample: &Sample, user: &Identity, limit: usize) -> FlowGraph {
-    let visible = Vec::from_iter(sample.readers_for(user).filter(|reader| reader.kind != ReaderKind::Follower));
+    let visible = Vec::from_iter(
+        sample.readers_for(user).filter(|reader| !matches!(reader.kind, ReaderKind::Follower | ReaderKind::Standby)),
+    );
     let readers: HashMap<Key<'_>, &Reader> = visible.iter().map(|reader| (key_of(reader), &**reader)).collect();
     let mut topics = sample.busiest_topics();
     topics.retain(|topic| topic.allows(user, Operation::Describe));

@@ -79,7 +79,11 @@ impl Service {
 
     /// Makes the following read see all acknowledged appends.
     async fn catch_up(&self) -> Result<(), Status> {
-        self.store.shard().catch_up().await.map_err(|_| error_code::of_append(ProposeError::NotLeader.into()))
+        self.store
+            .shard()
+            .catch_up_unless_cut_off()
+            .await
+            .map_err(|_| error_code::of_append(ProposeError::NotLeader.into()))
     }
 
     /// The number of events per message, given the number that the client requested.

@@ -3,13 +3,17 @@
 //! Every member is a broker. The leader of the main shard is the controller and the coordinator of all groups and
 //! transactions. A partition has the leader and the voters of its data shard if it is spread, and otherwise those of the
 //! main shard.
+//!
+//! Other members do not list a serving member or a standby, because a producer asks any listed broker for its id and for
+//! metadata, and would wait for a slow one (decision 212). A standby that has lost the primary region
+//! describes a cluster of one broker, which leads all partitions and serves only reads.
 
 use std::borrow::Cow;
 use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role};
-use daybook_shards::ShardHandle;
-use daybook_types::{LeaderEpoch, NodeId, PartitionId};
+use daybook_shards::{Members, ShardHandle};
+use daybook_types::{LeaderEpoch, NodeId, NodeRole, PartitionId};
 
 use crate::arrival::Arrival;
 use crate::broker::{Broker, Caller, Endpoint};
@@ -20,6 +24,8 @@ use crate::wire::{Writer, text};
 
 /// A member remains a broker until it has been silent for this long, which covers an election and a restart.
 const BROKER_SILENCE_MAX: Duration = Duration::from_secs(30);
+/// A standby with this label is listed as a broker and as a replica, so that consumers in its rack can fetch from it.
+const FETCH_LABEL: &str = "kafka-fetch";
 
 /// The brokers, and the leader and replicas of the main shard, at one moment.
 pub(crate) struct Cluster {
@@ -32,6 +38,10 @@ pub(crate) struct Cluster {
     /// The leader first, so that tools regard it as the preferred one.
     pub replicas: Vec<BrokerId>,
     pub in_sync: Vec<BrokerId>,
+    /// The standbys that consumers can choose with `client.rack`.
+    standbys: Vec<BrokerId>,
+    /// This broker, if it serves reads without a leader.
+    alone: Option<BrokerId>,
 }
 
 /// The brokers that store one partition.
@@ -69,8 +79,13 @@ impl Cluster {
             leader_epoch: shard.leader_epoch().0,
             replicas: vec![this.node],
             in_sync: vec![this.node],
+            standbys: Vec::new(),
+            alone: None,
         };
-        if shard.is_replicated() {
+        if shard.serves_without_leader() {
+            cluster.alone = Some(this.node);
+            cluster.leader = Endpoint::none();
+        } else if shard.is_replicated() {
             cluster.add_members(shard, this.node, arrival);
         }
         cluster
@@ -79,7 +94,12 @@ impl Cluster {
     fn add_members(&mut self, shard: &ShardHandle, this: BrokerId, arrival: &Arrival) {
         let (members, infos) = (shard.members_with_health(), shard.member_infos());
         let is_in_sync = |member: &&MemberStatus| member.in_sync;
-        let is_broker = |member: &&MemberStatus| member.silent_for.is_none_or(|silence| silence < BROKER_SILENCE_MAX);
+        self.standbys = fetchable_standbys(&members, &infos);
+        let is_broker = |member: &&MemberStatus| {
+            let node = broker_id(member.id.node);
+            let is_needed = node == this || can_lead(shard, member) || self.standbys.contains(&node);
+            is_needed && member.silent_for.is_none_or(|silence| silence < BROKER_SILENCE_MAX)
+        };
         for info in members.iter().filter(is_broker).filter_map(|member| infos.get(member.id.node)) {
             let (node, rack) = (broker_id(info.node), info.rack.clone().map(text));
             if node == this {
@@ -145,6 +165,11 @@ impl Cluster {
     }
 
     pub fn partition(&self, id: PartitionId) -> PartitionBrokers {
+        if let Some(leader) = self.alone {
+            let leader_epoch = leader_epoch(&self.main, id).0;
+            return PartitionBrokers { leader, leader_epoch, replicas: vec![leader], in_sync: vec![leader] };
+        }
+
         let Some(spread) = self.main.spread_leader(id) else {
             let (replicas, in_sync) = (self.replicas.clone(), self.in_sync.clone());
             return PartitionBrokers { leader: self.leader.node, leader_epoch: self.leader_epoch, replicas, in_sync };
@@ -163,10 +188,22 @@ impl Cluster {
         PartitionBrokers { leader, leader_epoch: spread.epoch.0, replicas, in_sync }
     }
 
+    /// Like [`Self::partition`], with [`Self::standbys`]. The Java client fetches only from brokers that are listed as replicas.
+    pub fn partition_with_standbys(&self, id: PartitionId) -> PartitionBrokers {
+        let mut brokers = self.partition(id);
+        for standby in &self.standbys {
+            if !brokers.in_sync.is_empty() && !brokers.replicas.contains(standby) {
+                brokers.replicas.push(*standby);
+                brokers.in_sync.push(*standby);
+            }
+        }
+        brokers
+    }
+
     /// The follower from which a client in `rack` should fetch (KIP-392), unless the leader is in that rack too.
     pub fn replica_in(&self, id: PartitionId, rack: &str) -> Option<BrokerId> {
         let is_near = |node: &BrokerId| self.endpoint(*node).is_some_and(|broker| broker.rack.as_deref() == Some(rack));
-        let PartitionBrokers { leader, in_sync, .. } = self.partition(id);
+        let PartitionBrokers { leader, in_sync, .. } = self.partition_with_standbys(id);
         in_sync.into_iter().find(is_near).filter(|_| !is_near(&leader))
     }
 
@@ -232,6 +269,26 @@ impl<'a> LeaderHints<'a> {
     }
 }
 
+/// During a switchover, members of both regions can lead.
+fn can_lead(main: &ShardHandle, member: &MemberStatus) -> bool {
+    let node = member.id.node;
+    if member.role == Role::Voter || main.member_roles().role(node) == NodeRole::Voter {
+        return true;
+    }
+
+    let map = main.shard_map().borrow().clone();
+    map.active().filter_map(|(_, info)| info.report.as_ref()).any(|report| report.voters.contains(&node))
+}
+
+/// The standbys that have [`FETCH_LABEL`] and are in sync.
+fn fetchable_standbys(members: &[MemberStatus], infos: &Members) -> Vec<BrokerId> {
+    let roles = infos.roles();
+    let is_offered = |node: &NodeId| roles.role(*node) == NodeRole::Standby && roles.has_label(*node, FETCH_LABEL);
+    let has_listeners = |node: &NodeId| infos.get(*node).is_some_and(|info| info.listeners.is_some());
+    let in_sync = members.iter().filter(|member| member.in_sync).map(|member| member.id.node);
+    in_sync.filter(is_offered).filter(has_listeners).map(broker_id).collect()
+}
+
 /// For messages: `broker 1` or `brokers 1, 2, 3`.
 pub(crate) fn brokers_text(nodes: &[BrokerId]) -> String {
     let ids: Vec<_> = nodes.iter().map(|node| node.0.to_string()).collect();
@@ -250,12 +307,13 @@ pub(crate) fn check_leads(shard: &ShardHandle) -> Result<(), ErrorCode> {
 /// Whether this member can lead partitions although its state of the main shard is behind. It must then catch up before it
 /// refuses a request: the client can know of a newer topic, leader, schema or access rule.
 pub(crate) fn can_lead_behind(main: &ShardHandle) -> bool {
-    main.has_data_shards() && main.follows()
+    main.has_data_shards() && main.follows() && !main.serves_without_leader()
 }
 
 /// Ensures that the main shard shows the current offsets of all partitions. With data shards, every member can do so.
 pub(crate) async fn confirm_offsets(main: &ShardHandle) -> Result<(), ErrorCode> {
     match main.has_data_shards() {
+        _ if main.serves_without_leader() => Ok(()),
         true => main.catch_up().await.map_err(|_| ErrorCode::NotLeaderOrFollower),
         false => check_leads(main),
     }

@@ -27,7 +27,7 @@ impl Publication {
     pub async fn open(store: EventStore, category: &str) -> Result<Self, Problem> {
         store.authorize(Operation::Read, EventScope::Category(category))?;
         // Another member may have linked to this page from a complete one, which the client does not read again.
-        store.shard().catch_up().await?;
+        store.shard().catch_up_unless_cut_off().await?;
 
         let is_published = |topic: &Arc<Topic>| {
             let is_category = topic.settings.streams && !category.starts_with('_') && !category.contains('-');

@@ -140,7 +140,7 @@ impl Call {
 
     /// The subjects that the client may read, and that match `subjectPrefix`.
     pub async fn readable_subjects(&self) -> Result<Vec<Arc<str>>, ApiError> {
-        self.shard.catch_up().await?;
+        self.shard.catch_up_unless_cut_off().await?;
         let mut names: Vec<_> = self.shard.inspect_schemas(|all| all.all().map(|(name, _)| Arc::clone(name)).collect());
 
         // `:*:` means all contexts, and `:.:` the default one.

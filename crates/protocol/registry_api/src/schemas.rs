@@ -54,7 +54,7 @@ pub async fn list(call: Call) -> Reply<Vec<SchemaDocument>> {
 }
 
 async fn uses(call: &Call) -> Result<Vec<(Arc<str>, SchemaVersion)>, ApiError> {
-    call.shard.catch_up().await?;
+    call.shard.catch_up_unless_cut_off().await?;
     let (id, subjects) = find(call).await?;
 
     let mut uses = Vec::new();
@@ -83,7 +83,7 @@ async fn find(call: &Call) -> Result<(SchemaId, Vec<Arc<str>>), ApiError> {
         return Ok(found);
     }
 
-    call.shard.catch_up().await?;
+    call.shard.catch_up_unless_cut_off().await?;
     let (id, subjects) = find_here().ok_or(RegistryError::UnknownSchema)?;
     if subjects.is_empty() {
         return Err(call

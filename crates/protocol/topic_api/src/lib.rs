@@ -44,7 +44,7 @@ impl TopicApi {
 
     /// Lets a client see its own changes on every member.
     async fn catch_up(&self) {
-        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.shards.of_metadata().catch_up()).await;
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.shards.of_metadata().catch_up_unless_cut_off()).await;
     }
 
     /// A denial does not show whether the topic exists.

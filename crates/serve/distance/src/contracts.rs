@@ -2,6 +2,7 @@
 //!
 //! Every result assumes that the rates of the sample continue. What has not been measured is `unknown`, never `met`.
 
+mod standby;
 mod window;
 
 use std::borrow::Cow;
@@ -43,6 +44,8 @@ pub enum Clause {
     Outage,
     /// The disk has room for the longer of the other two times.
     Disk,
+    /// A standby has all writes except the most recent ones.
+    Standby,
 }
 
 /// From worst to best.
@@ -73,15 +76,17 @@ impl Sample {
             topic.settings.contract != Contract::default()
                 && user.is_none_or(|user| rights.iter().all(|right| topic.load.allows(user, *right)))
         };
-        let sees_disk = user.is_none_or(|user| user.allows(Operation::Describe, Resource::CLUSTER));
-        let free_bytes = self.node.disk_available_bytes.filter(|_| sees_disk);
+        let sees_cluster = user.is_none_or(|user| user.allows(Operation::Describe, Resource::CLUSTER));
+        let free_bytes = self.node.disk_available_bytes.filter(|_| sees_cluster);
 
         let (mut checks, mut outages, mut growths) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         for topic in topics.iter().filter(is_checked) {
-            let Contract { acknowledge, replay_ms, outage_ms, .. } = topic.settings.contract;
+            let Contract { acknowledge, replay_ms, outage_ms, standby_lag_ms, .. } = topic.settings.contract;
             let enforced = acknowledge.map(|stage| format!("no write is acknowledged before it is {}", stage.name()));
             checks.extend(enforced.map(|detail| topic.met(Clause::Acknowledge, detail)));
             checks.extend(replay_ms.map(|ms| Window::of(*topic, Clause::Replay).check(seconds(ms), 1.0)));
+            let members = sees_cluster.then_some(&self.readers[..]);
+            checks.extend(standby_lag_ms.map(|ms| topic.check_standby(seconds(ms), members)));
 
             if let Some(outage) = outage_ms.map(seconds) {
                 let window = Window::of(*topic, Clause::Outage);
@@ -242,6 +247,7 @@ impl Clause {
             Self::Replay => "replay",
             Self::Outage => "outage",
             Self::Disk => "disk",
+            Self::Standby => "standby",
         }
     }
 }

@@ -49,6 +49,7 @@ pub enum ReaderKind {
     Source,
     Sink,
     Follower,
+    Standby,
 }
 
 /// From best to worst. `stalled`, `at_risk` and `lost` need attention.
@@ -179,6 +180,7 @@ impl ReaderKind {
             Self::Source => "source",
             Self::Sink => "sink",
             Self::Follower => "follower",
+            Self::Standby => "standby",
         }
     }
 }

@@ -55,14 +55,14 @@ impl Registry {
         Self { shard }
     }
 
-    /// Sees every change that any member has confirmed.
+    /// Sees every change that any member has confirmed, except on a standby that has lost the primary region.
     pub async fn subject(&self, name: &str) -> Result<SubjectReader, RegistryError> {
-        self.shard.catch_up().await?;
-        Ok(SubjectReader {
-            shard: self.shard.clone(),
-            name: name.to_owned(),
-            state: self.shard.subject(name.to_owned()),
-        })
+        self.shard.catch_up_unless_cut_off().await?;
+        Ok(self.local_subject(name))
+    }
+
+    fn local_subject(&self, name: &str) -> SubjectReader {
+        SubjectReader { shard: self.shard.clone(), name: name.to_owned(), state: self.shard.subject(name.to_owned()) }
     }
 
     /// Replaces the subject's own settings. Returns its state before that.
@@ -84,7 +84,9 @@ impl Registry {
     ) -> Result<(T, Option<VersionAdded>), RegistryError> {
         let decide = Arc::new(decide);
         for _ in 0..ATTEMPTS_MAX {
-            let (subject, decide) = (self.subject(name).await?, Arc::clone(&decide));
+            self.shard.catch_up().await?;
+            let subject = self.local_subject(name);
+            let decide = Arc::clone(&decide);
             let read_at = subject.state.read_at;
             let (result, change) = on_schema_thread(move || decide(&subject)).await?;
             let Some(change) = change else { return Ok((result, None)) };

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use daybook_access::AccessState;
 use daybook_apply::{ChangeCounters, Metadata};
-use daybook_catalog::{Catalog, Topic};
+use daybook_catalog::{Catalog, MemberRoles, Topic};
 use daybook_command::{Acknowledged, Command, Entry, Outcome, ProposeError};
 use daybook_ipc::{Call, Link, SharedCounters};
 use daybook_shards::{
     Answer, Definitions, Erasure, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection,
 };
-use daybook_types::{Lsn, NodeId, ShardId, TimestampMs, TopicId};
+use daybook_types::{Lsn, ShardId, TimestampMs, TopicId};
 use daybook_world::spawn_detached;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -35,7 +35,7 @@ struct Connection {
     access: Copied<AccessState>,
     definitions: Copied<Definitions>,
     erasures: Copied<Erasures>,
-    members: Copied<Vec<NodeId>>,
+    members: Copied<MemberRoles>,
     applied: watch::Sender<Lsn>,
     /// The applied LSN after the last change of a watched topic.
     topics: watch::Sender<Lsn>,
@@ -198,7 +198,7 @@ impl ShardConnection for Connection {
         self.erasures.value.subscribe()
     }
 
-    fn member_nodes(&self) -> Arc<Vec<NodeId>> {
+    fn member_roles(&self) -> Arc<MemberRoles> {
         self.current(Metadata::Members, &self.members, || self.call(ToShard::members()))
     }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_apply::ChangeCounters;
-use daybook_catalog::DynamicConfigs;
+use daybook_catalog::{DynamicConfigs, MemberRoles};
 use daybook_command::{Acknowledged, Entry, Outcome, ProposeError};
 use daybook_ipc::{Link, SharedCounters, Stream};
 use daybook_shards::{Answer, Definitions, ProposalTerms, Query, ShardConnection, ShardHandle};
-use daybook_types::{Lsn, NodeId, ShardId, TopicId};
+use daybook_types::{Lsn, ShardId, TopicId};
 use futures::future::{Either, select};
 use tokio::sync::watch;
 
@@ -28,7 +28,7 @@ daybook_ipc::requests! {
     /// The encoded erasures after the first `known` ones.
     Erasures fn erasures(known: usize) -> Vec<Bytes> =
         session.shard.erasures().iter().skip(known).map(|erasure| erasure.encode()).collect();
-    Members fn members() -> Arc<Vec<NodeId>> = session.shard.member_nodes();
+    Members fn members() -> Arc<MemberRoles> = session.shard.member_roles();
 
     /// Answers now, and after each change of the definitions, the erasures, or the users and rules.
     WatchMetadata fn watch_metadata() -> () as stream receiving () = session.watch_metadata(stream);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_access::AccessState;
-use daybook_catalog::{Catalog, Members};
+use daybook_catalog::{Catalog, MemberRoles, Members};
 use daybook_command::SharePartitionState;
 use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Memberships, SharePartitions};
 use daybook_definition::{Definitions, Progress};
@@ -15,7 +15,8 @@ use daybook_segment::PartitionStore;
 use daybook_subject::Subjects;
 use daybook_transaction::Transactions;
 use daybook_types::{
-    GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, RegisteredSchema, RulesVersion, SchemaKey, TopicId,
+    GroupId, LeaderEpoch, Lsn, NodeRole, Offset, PartitionId, ProducerId, RegisteredSchema, RulesVersion, SchemaKey,
+    TopicId,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -72,7 +73,23 @@ impl ShardHandle {
 
     /// The addresses and versions of the cluster members. Empty on a node that no other node has ever joined.
     pub fn member_infos(&self) -> Arc<Members> {
-        self.derived.members()
+        // The stored members belong to the followed cluster, and must not be contacted or shown to clients.
+        if self.follows_bucket() { Arc::default() } else { self.derived.members() }
+    }
+
+    /// The LSN of the last request for a scavenge, or 0.
+    pub fn scavenge_requested(&self) -> Lsn {
+        self.derived.members().scavenge_requested
+    }
+
+    /// The roles, regions and labels of the members. Only the main shard has them.
+    pub fn member_roles(&self) -> Arc<MemberRoles> {
+        Arc::clone(self.member_infos().roles())
+    }
+
+    /// The role that this member has now.
+    pub fn own_role(&self) -> NodeRole {
+        self.member_roles().role(self.node())
     }
 
     pub fn leader_epoch(&self) -> LeaderEpoch {

@@ -11,15 +11,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use daybook_access::AccessState;
-use daybook_catalog::Catalog;
-use daybook_command::{Acknowledged, Applied, Command, Outcome, Proposable, ProposeError, Stage};
+use daybook_catalog::{Catalog, MemberRoles};
+use daybook_command::{Acknowledged, Applied, Command, LeaseId, Outcome, Proposable, ProposeError, Stage};
 use daybook_definition::Definitions;
 use daybook_types::{Lsn, NodeId, ShardId, Term, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::query::{Answer, BatchRange, Query, QueryError};
-use crate::{Cut, Erasures, ShardHandle};
+use crate::{Cut, Erasures, HeldLease, ShardHandle};
 
 /// The outcome of a proposal or of a read barrier.
 pub type Proposed<T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Send>>;
@@ -34,8 +34,7 @@ pub trait ShardConnection: Debug + Send + Sync {
     fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>>;
     fn erasures(&self) -> Arc<Erasures>;
     fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>>;
-    /// Empty on a node that no other node has ever joined.
-    fn member_nodes(&self) -> Arc<Vec<NodeId>>;
+    fn member_roles(&self) -> Arc<MemberRoles>;
     fn applied(&self) -> Lsn;
     fn watch_applied(&self) -> watch::Receiver<Lsn>;
     /// Like `watch_applied`, but may omit an entry that changes neither `topics`, nor metadata, nor the start of a
@@ -59,6 +58,7 @@ pub trait ShardConnection: Debug + Send + Sync {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ProposalTerms {
     term: Option<Term>,
+    lease: Option<LeaseId>,
     stage: Stage,
     /// Whether to answer at `stage` if that is before apply.
     answers_early: bool,
@@ -69,6 +69,7 @@ pub struct ProposalTerms {
 pub struct ShardClient {
     connection: Arc<dyn ShardConnection>,
     terms: ProposalTerms,
+    lease: Option<HeldLease>,
 }
 
 impl From<ShardHandle> for ShardClient {
@@ -87,7 +88,8 @@ impl std::ops::Deref for ShardClient {
 
 impl ShardClient {
     pub fn new(connection: Arc<dyn ShardConnection>) -> Self {
-        Self { connection, terms: ProposalTerms { term: None, stage: Stage::Applied, answers_early: false } }
+        let terms = ProposalTerms { term: None, lease: None, stage: Stage::Applied, answers_early: false };
+        Self { connection, terms, lease: None }
     }
 
     /// See [`ShardHandle::wait_applied`].
@@ -102,8 +104,13 @@ impl ShardClient {
         self.cut_of_topics(topics.to_vec())
     }
 
+    /// All members. Empty on a node that no other node has ever joined.
+    pub fn member_nodes(&self) -> Vec<NodeId> {
+        self.member_roles().nodes().collect()
+    }
+
     pub fn is_replicated(&self) -> bool {
-        !self.member_nodes().is_empty()
+        self.member_roles().nodes().next().is_some()
     }
 
     /// Whether the shard is replicated and this node does not lead it.
@@ -119,9 +126,34 @@ impl ShardClient {
         Ok(())
     }
 
+    /// See [`ShardHandle::catch_up_for_read`].
+    pub async fn catch_up_for_read(&self) -> Result<(), ProposeError> {
+        // The roles are cached, so a cluster in one region needs no query.
+        let roles = self.member_roles();
+        let has_regions = roles.nodes().any(|node| roles.region(node) != roles.primary_region());
+        if has_regions && self.serves_stale_reads() { Ok(()) } else { self.catch_up().await }
+    }
+
+    /// See [`ShardHandle::catch_up_unless_cut_off`].
+    pub async fn catch_up_unless_cut_off(&self) -> Result<(), ProposeError> {
+        if self.serves_without_leader() { Ok(()) } else { self.catch_up().await }
+    }
+
     /// See [`ShardHandle::fenced`].
     pub fn fenced(&self, term: Term) -> Self {
         Self { terms: ProposalTerms { term: Some(term), ..self.terms }, ..self.clone() }
+    }
+
+    /// A client whose proposals fail with `NotLeader` after `lease` has ended.
+    pub fn under(&self, lease: &HeldLease) -> Self {
+        let terms = ProposalTerms { term: lease.term, lease: Some(lease.id), ..self.terms };
+        Self { terms, lease: Some(lease.clone()), ..self.clone() }
+    }
+
+    /// Whether the lease of [`Self::under`] is known to have ended.
+    pub fn has_lost_lease(&self) -> bool {
+        let has_ended = |term| self.leads().is_none_or(|leadership| leadership.term != term);
+        self.lease.as_ref().is_some_and(|lease| lease.is_lost() || lease.term.is_some_and(has_ended))
     }
 
     /// A client whose proposals also reach `stage` before they are answered.
@@ -159,14 +191,26 @@ impl ShardClient {
         stage: Stage,
     ) -> Result<Option<Applied<C::Answer>>, ProposeError> {
         let terms = ProposalTerms { stage, answers_early: true, ..self.terms };
-        match self.send_proposal(vec![command.into()], terms).await? {
+        match self.send(vec![command.into()], terms).await? {
             Acknowledged::Early(_) => Ok(None),
             Acknowledged::Applied(applied) => only_answer::<C>(applied).map(Some),
         }
     }
 
+    async fn send(
+        &self,
+        commands: Vec<Command>,
+        terms: ProposalTerms,
+    ) -> Result<Acknowledged<Vec<Outcome>>, ProposeError> {
+        let propose = || self.send_proposal(commands, terms);
+        match &self.lease {
+            Some(lease) => lease.propose_in_order(propose).await,
+            None => propose().await,
+        }
+    }
+
     async fn apply(&self, commands: Vec<Command>) -> Result<Applied, ProposeError> {
-        match self.send_proposal(commands, self.terms).await? {
+        match self.send(commands, self.terms).await? {
             Acknowledged::Applied(applied) => Ok(applied),
             Acknowledged::Early(_) => Err(ProposeError::Unknown),
         }

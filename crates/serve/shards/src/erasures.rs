@@ -251,7 +251,7 @@ impl ShardHandle {
 
     fn required_places(&self, node: NodeId) -> Vec<PlaceReport> {
         let (map, definitions) = (Arc::clone(&self.shard_map().borrow()), self.definitions());
-        let held = map.active().filter(|(_, info)| info.wanted.iter().chain(&info.leaving).any(|id| id.node == node));
+        let held = map.active().filter(|(_, info)| info.replica_on(node).is_some());
         let shards = [self.id()].into_iter().chain(held.map(|(id, _)| id)).map(PlaceReport::of_shard);
 
         // The SQL process names the rows of each table when it first reports this place.

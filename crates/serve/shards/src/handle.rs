@@ -10,7 +10,7 @@ use daybook_command::{
     ShardStatus, Stage, StatusWatch, Terms,
 };
 use daybook_segment::PartitionStore;
-use daybook_types::{Lsn, NodeId, PartitionId, ShardId, Term, TimestampMs, TopicId, TopicName};
+use daybook_types::{Lsn, NodeId, NodeRole, PartitionId, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_world::{Clock, RealClock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -38,6 +38,7 @@ pub(crate) struct LogChannels {
     sender: ProposalSender,
     status: StatusWatch,
     runtime: OnceLock<Handle>,
+    follows_bucket: bool,
     pub reports: watch::Sender<Arc<BTreeMap<NodeId, MemberReport>>>,
     pub own_sources: watch::Sender<BTreeMap<String, String>>,
     pub is_isolated: watch::Sender<bool>,
@@ -53,6 +54,7 @@ impl ShardHandle {
             sender: ProposalSender::new(0).0,
             status: watch::channel(ShardStatus::default()).1,
             runtime: OnceLock::new(),
+            follows_bucket: false,
             reports: watch::Sender::default(),
             own_sources: watch::Sender::default(),
             is_isolated: watch::Sender::default(),
@@ -74,8 +76,10 @@ impl ShardHandle {
     /// Connects the handle to the running log that applies to its state.
     pub fn connected(self, sender: ProposalSender, status: StatusWatch) -> Self {
         let (runtime, reports, own_sources, is_isolated, node_description, data_shards, erasures) = Default::default();
+        let follows_bucket = status.borrow().follows_bucket;
         let log = LogChannels {
             sender,
+            follows_bucket,
             status,
             runtime,
             reports,
@@ -126,6 +130,11 @@ impl ShardHandle {
         self.log.status.borrow().leadership
     }
 
+    /// Whether this is the read-only server of `daybook restore --follow`. It acts as a single node that never leads.
+    pub fn follows_bucket(&self) -> bool {
+        self.log.follows_bucket
+    }
+
     /// The member that leads the shard, if this one is in contact with it.
     pub fn leader(&self) -> Option<MemberId> {
         self.log.status.borrow().leader
@@ -168,7 +177,10 @@ impl ShardHandle {
     }
 
     fn expects_refusal(&self) -> bool {
-        let is_other_disk_full = self.member_reports().values().any(|report| report.is_disk_full);
+        let is_other_disk_full = self
+            .member_reports()
+            .iter()
+            .any(|(node, report)| report.is_disk_full && self.member_roles().role(*node) == NodeRole::Voter);
         let status = self.status();
         let status = status.borrow();
         is_other_disk_full || status.is_disk_full || !status.takes_writes() || status.waiting_for().is_some()
@@ -211,6 +223,11 @@ impl ShardHandle {
     /// Adds what the written topics require: the stage of their contracts, and their `min.insync.replicas`. The writes of
     /// all protocols pass through here.
     fn terms_of(&self, commands: &[Command]) -> Result<Terms, ProposeError> {
+        // Here too, because some callers do not wait for the answer of the log.
+        if self.follows_bucket() && !commands.is_empty() {
+            return Err(ProposeError::ReadOnly);
+        }
+
         let mut catalog = None;
         let mut lowest = Stage::Accepted;
         let mut configured = Vec::new();

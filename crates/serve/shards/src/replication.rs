@@ -49,9 +49,11 @@ impl ShardHandle {
 
     /// Waits up to one second for the end of an election. If this returns false, the member must not answer requests for
     /// discovery: the others may have a leader, but clients keep asking the same member for as long as it answers.
+    /// A member that [`Self::serves_without_leader`] answers nevertheless.
     pub async fn finds_leader(&self) -> bool {
         const WAIT_MAX: Duration = Duration::from_secs(1);
         !self.follows()
+            || self.serves_without_leader()
             || tokio::time::timeout(WAIT_MAX, self.status().wait_for(|status| status.leader.is_some())).await.is_ok()
     }
 
@@ -65,6 +67,29 @@ impl ShardHandle {
     pub async fn isolated(&self) {
         // This cannot fail, because the handle has the sender.
         let _ = self.log.is_isolated.subscribe().wait_for(|is_isolated| *is_isolated).await;
+    }
+
+    /// Whether this member is outside the primary region and has no vote. It then answers reads without asking the leader.
+    pub fn serves_stale_reads(&self) -> bool {
+        let roles = self.member_roles();
+        let node = self.node();
+        let votes = || self.members().iter().any(|member| member.id.node == node && member.role == Role::Voter);
+        roles.region(node) != roles.primary_region() && !votes()
+    }
+
+    /// Whether this member serves reads although it has lost the primary region.
+    pub fn serves_without_leader(&self) -> bool {
+        self.is_isolated() && self.serves_stale_reads()
+    }
+
+    /// Like [`Self::catch_up`], before the read of a client. Returns at once if [`Self::serves_stale_reads`].
+    pub async fn catch_up_for_read(&self) -> Result<(), ProposeError> {
+        if self.serves_stale_reads() { Ok(()) } else { self.catch_up().await }
+    }
+
+    /// Like [`Self::catch_up_for_read`], for protocols without tokens. They get stale reads only if there is no other way.
+    pub async fn catch_up_unless_cut_off(&self) -> Result<(), ProposeError> {
+        if self.serves_without_leader() { Ok(()) } else { self.catch_up().await }
     }
 
     pub fn set_isolated(&self, is_isolated: bool) {

@@ -147,7 +147,7 @@ impl ShardHandle {
         Err(ReadError::Unavailable { shard })
     }
 
-    /// This member, the leader, and then the other members of the shard.
+    /// This member, the leader, and then the other members of the shard. Those in this member's region are first.
     fn nodes_to_ask(&self, shard: ShardId, read: &ReplicaRead) -> Vec<NodeId> {
         let (own, map) = (self.node(), Arc::clone(&self.shard_map().borrow()));
         let Some(info) = map.shards.get(&shard) else { return Vec::new() };
@@ -155,7 +155,7 @@ impl ShardHandle {
         let is_in_sync = |node| info.report.as_ref().is_some_and(|report| report.in_sync.contains(&node));
 
         let local = self.replica_handle(shard);
-        let members = info.wanted.iter().chain(&info.leaving).map(|member| member.node);
+        let members = info.all_replicas().map(|member| member.node);
         let mut nodes: Vec<_> = members.filter(|node| *node != own).chain(local.as_ref().map(|_| own)).collect();
         let ready = local.filter(|replica| replica.can_answer(read)).map(|_| own);
 
@@ -163,8 +163,11 @@ impl ShardHandle {
         failures.retain(|_, at| at.elapsed() < AVOID_FOR);
         let has_failed = |node| Some(node) != ready && failures.contains_key(&(shard, node));
         nodes.retain(|node| !(read.kind.is_statistic() && has_failed(*node)));
+
+        let roles = self.member_roles();
         nodes.sort_by_key(|&node| {
-            (Some(node) != ready, has_failed(node), !is_in_sync(node), node != own, Some(node) != leader)
+            let is_far = roles.region(node) != roles.region(own);
+            (Some(node) != ready, has_failed(node), is_far, !is_in_sync(node), node != own, Some(node) != leader)
         });
         nodes
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use daybook_catalog::DATA_SHARDS_MAX;
 use daybook_command::{AbandonShard, LostOffsets, MemberStatus, PlanShard, Role, ShardRefusal};
 use daybook_shards::{MemberReport, Service, ShardHandle, ShardInfo, StopSignal};
-use daybook_types::{NodeId, RulesVersion, ShardId, TimestampMs};
+use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId, TimestampMs};
 use tokio::time::{Instant, sleep};
 
 use crate::change::ChangeError::{self, Refused, Retry};
@@ -15,7 +15,7 @@ use crate::change::Refusal;
 use crate::health::record_health;
 use crate::jobs::supervise;
 use crate::placement::{Host, Layout, Phase, PlacedShard};
-use crate::replicas::is_moving;
+use crate::replicas::{is_moving, replicas};
 
 const PLAN_INTERVAL: Duration = Duration::from_millis(250);
 /// A shard that has not formed in this time is founded again.
@@ -109,7 +109,7 @@ async fn balance(main: ShardHandle, replace_after: Duration, job_timeout: Durati
 
         let mut layout = observe(&main, replace_after);
         troubles = mark_overdue(&mut layout, &troubles, replace_after);
-        let plans = layout.next_plans();
+        let plans = layout.switchover_plans(&main.member_roles()).unwrap_or_else(|| layout.next_plans());
         // A removal whose move was just stopped is not overdue if another move can start.
         let result = match plans.is_empty() {
             true => supervise(&main, job_timeout, leads_since.elapsed()).await,
@@ -129,6 +129,12 @@ fn observe(main: &ShardHandle, replace_after: Duration) -> Layout {
 
     let host = |member: &MemberStatus| {
         let (node, info) = (member.id.node, infos.get(member.id.node));
+        // A standby is in a plan only after a switchover or a recovery, and must then leave it.
+        let may_vote = infos.roles().role(node) == NodeRole::Voter;
+        if !may_vote && !map.shards.values().flat_map(replicas).any(|replica| replica.node == node) {
+            return None;
+        }
+
         let report = reports.get(&node);
         let replicas = report.iter().flat_map(|report| &report.replicas);
         let host = Host {
@@ -136,7 +142,8 @@ fn observe(main: &ShardHandle, replace_after: Duration) -> Layout {
             is_voter: member.role == Role::Voter,
             works: member.in_sync && info.is_none_or(|info| info.listeners.is_some()),
             is_lost: !member.in_sync && member.silent_for >= Some(replace_after),
-            is_draining: map.draining.contains(&node),
+            is_draining: map.draining.contains(&node) || !may_vote,
+            prefers_to_lead: infos.roles().prefers_to_lead(node),
             is_disk_full: report.is_some_and(|report| report.is_disk_full),
             free_bytes: report.and_then(|report| report.disk_free_bytes).or((!awaits_sizes).then_some(u64::MAX)),
             stored_bytes: replicas.map(|(id, replica)| (*id, replica.disk_bytes)).collect(),

@@ -7,6 +7,8 @@ use daybook_shard::ControlError;
 use daybook_types::{NodeId, RulesVersion, ShardId};
 use thiserror::Error;
 
+use crate::switchover::Switchover;
+
 /// The pause before a change is repeated.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -31,6 +33,8 @@ pub enum Change {
     Shards(u32),
     /// Stops the move or removal with this id.
     Cancel(u64),
+    /// Succeeds when the primary region has changed. The votes move afterwards.
+    Switchover(Switchover),
 }
 
 #[derive(Debug, Error)]
@@ -66,7 +70,7 @@ pub enum Refusal {
     Full { members: usize },
     #[error("the next node id, {node}, is too large for a Kafka broker id")]
     NodeIdTooLarge { node: NodeId },
-    #[error("node {node} is the only member")]
+    #[error("node {node} is the only member that can vote")]
     OnlyMember { node: NodeId },
     #[error("node {node} is a learner; only a voter can lead")]
     Learner { node: NodeId },
@@ -96,6 +100,27 @@ pub enum Refusal {
     NotRunning { job: u64 },
     #[error("moves and removals are not recorded as jobs yet; run `daybook cluster upgrade` first")]
     NoJobs,
+    #[error("region {region} has no standbys; `daybook cluster status` lists the members with their regions")]
+    NoStandbys { region: String },
+    #[error(
+        "region {region} has {standbys} of the 3 standbys that it needs to survive a failure; add standbys, or repeat \
+         with --accept-one-voter"
+    )]
+    FewStandbys { region: String, standbys: usize },
+    #[error(
+        "nothing was changed, because standbys are not ready ({reasons}); start or remove them, or repeat when they \
+         have caught up"
+    )]
+    StandbysNotReady { reasons: String },
+    #[error("shards are being created or moved; repeat when `daybook cluster status` shows that this has ended")]
+    Moving,
+    #[error(
+        "node.role, node.region, node.labels and cluster.leader_rack need newer apply rules; start without them, and \
+         run `daybook cluster upgrade` first"
+    )]
+    NoRoles,
+    #[error("node {node} would hand over again, because it is not in cluster.leader_rack; choose a voter in that rack")]
+    OtherRack { node: NodeId },
     #[error("the registration of the member is malformed")]
     Malformed,
     #[error("the leader does not support this operation; upgrade it")]

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::{
-    DrainMember, Member, MemberId, MemberInfo, MemberStatus, PutMember, RemoveMember, Role, UpgradeRules,
+    DrainMember, Member, MemberId, MemberInfo, MemberProfile, MemberStatus, PutMember, RemoveMember, Role, UpgradeRules,
 };
 use daybook_shard::ShardControl;
 use daybook_shards::{Service, ShardHandle, StopSignal};
-use daybook_types::{NodeId, RulesVersion};
+use daybook_types::{NodeId, NodeRole, RulesVersion};
 use tokio::sync::{Mutex, watch};
 
 use crate::balance::{check_room, create_shards};
@@ -21,7 +21,9 @@ use crate::change::{Change, RETRY_PAUSE, Refusal};
 use crate::jobs::cancel;
 use crate::member_file::MemberFile;
 use crate::plan::{self, Plan};
+use crate::preferred_leader::{PreferredLeader, preferred_successor};
 use crate::replicas::replicas;
+use crate::switchover::{move_votes, switching_shards};
 
 /// Voters and learners together. The leader sends the whole log to each.
 const MEMBERS_MAX: usize = 16;
@@ -67,13 +69,20 @@ impl Leader {
             Change::Lead(node) => self.transfer(node).await.map(|()| node),
             Change::Upgrade => self.upgrade().await.map(|()| self.local.member.id.node),
             Change::Shards(count) => create_shards(&self.shard, count).await.map(|()| self.local.member.id.node),
+            Change::Switchover(switchover) => switchover.begin(&self.shard).await.map(|()| self.local.member.id.node),
             Change::Cancel(job) => cancel(&self.shard, job).await.map(|()| self.local.member.id.node),
         }
     }
 
     async fn maintain(self: Arc<Self>, replace_after: Duration) {
         let mut status = self.shard.status();
+        let mut preferred = PreferredLeader::default();
         loop {
+            if let Some(successor) = preferred.due(&self.shard)
+                && let Err(error) = self.change(Change::Lead(successor)).await
+            {
+                tracing::info!(%error, "cannot hand over to the rack that is preferred for leaders");
+            }
             if let Err(error) = self.maintain_once(replace_after).await {
                 tracing::warn!(%error, "cannot change the members yet");
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -92,6 +101,19 @@ impl Leader {
         }
         if let Some(removed) = status.members.iter().find(|member| infos.is_removed(member.id.node)) {
             return Ok(self.local.control.remove(removed.id).await?);
+        }
+        if switching_shards(&self.shard).contains(&self.shard.id()) {
+            return move_votes(&self.shard, &self.local.control, self.local.member.id).await;
+        }
+
+        let mut never_voting = status
+            .members
+            .iter()
+            .filter(|member| member.role == Role::Learner && infos.roles().role(member.id.node) != NodeRole::Voter);
+        if let Some(old) =
+            never_voting.find(|old| plan::is_superseded(&status.members, old) && !self.holds_replicas(old.id.node))
+        {
+            return self.remove(old.id.node).await;
         }
 
         // A member that has never served clients may still fail to start, for example on a port that is taken.
@@ -118,10 +140,10 @@ impl Leader {
         self.shard.shard_map().borrow().shards.values().flat_map(replicas).any(|replica| replica.node == node)
     }
 
-    /// Omits the learners that are draining, which must not get a vote.
+    /// Omits the learners that must not get a vote: serving members, standbys, and those that are draining.
     fn staying_members(&self) -> Vec<MemberStatus> {
         let (mut members, map) = (self.shard.members(), self.shard.shard_map().borrow().clone());
-        members.retain(|member| member.role == Role::Voter || !map.draining.contains(&member.id.node));
+        plan::retain_eligible(&mut members, &self.shard.member_roles(), &map);
         members
     }
 
@@ -201,6 +223,11 @@ impl Leader {
     async fn put(&self, mut info: MemberInfo) -> Result<(), ChangeError> {
         let infos = self.shard.member_infos();
         let known = infos.get(info.node);
+        if info.profile != MemberProfile::default() && self.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+            return Err(Refused(Refusal::NoRoles));
+        }
+        infos.check(&info).map_err(|refusal| Refused(Refusal::Reported(refusal.to_string())))?;
+
         // A member that is starting has not opened its listeners yet.
         info.listeners = info.listeners.or_else(|| known?.listeners.clone());
         if known != Some(&info) {
@@ -249,9 +276,16 @@ impl Leader {
             .into_iter()
             .find(|member| member.id.node == node)
             .ok_or(Refused(Refusal::NotMember { node }))?;
+        let roles = self.shard.member_roles();
         match member.role {
             _ if member.id == self.local.member.id => Ok(()),
             Role::Learner => Err(Refused(Refusal::Learner { node })),
+            Role::Voter
+                if !roles.prefers_to_lead(node)
+                    && (roles.prefers_to_lead(self.shard.node()) || preferred_successor(&self.shard).is_some()) =>
+            {
+                Err(Refused(Refusal::OtherRack { node }))
+            }
             Role::Voter if !member.in_sync => Err(Retry(format!("node {node} is unreachable or has not caught up"))),
             Role::Voter => Ok(self.local.control.transfer_leadership(Some(member.id)).await?),
         }

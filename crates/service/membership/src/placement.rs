@@ -4,6 +4,7 @@
 //! Invariants: a replica is planned only where it fits (`room`), and a shard without a working majority is left as it
 //! is. A member receives one replica at a time, except for small ones that shards lack.
 
+mod region;
 mod room;
 
 use std::cmp::Reverse;
@@ -25,6 +26,8 @@ pub(crate) struct Layout {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Host {
     pub rack: Option<String>,
+    /// Its rack is preferred for leaders.
+    pub prefers_to_lead: bool,
     /// In shard 0.
     pub is_voter: bool,
     /// It is in sync with shard 0, and has served clients.
@@ -95,7 +98,7 @@ impl Layout {
                 rule(self, shard).filter(|nodes| self.can_start(shard, nodes)).map(|nodes| shard.plan(nodes))
             })
         };
-        let by_urgency = [Self::drop_failed, Self::drain, Self::spread_over_racks];
+        let by_urgency = [Self::drop_failed, Self::drain, Self::spread_over_racks, Self::lead_in_preferred_rack];
 
         match self.found_again().or_else(|| by_urgency.into_iter().find_map(first)).or_else(|| self.even_replicas()) {
             Some(plan) => vec![plan],
@@ -140,7 +143,7 @@ impl Layout {
             _ => staying().filter(|(_, host)| host.is_voter).map(|(node, _)| *node).collect(),
         };
 
-        nodes.sort_by_key(|node| self.leaders_on(*node));
+        nodes.sort_by_key(|node| (!self.prefers_to_lead(*node), self.leaders_on(*node)));
         (!nodes.is_empty()).then_some(nodes)
     }
 
@@ -184,7 +187,13 @@ impl Layout {
         sources.sort_by_key(|node| Reverse(self.replicas_on(*node)));
 
         let mut choices = sources.into_iter().filter_map(|source| self.replaced(shard, source, Purpose::Balance));
-        choices.find(|nodes| self.racks_of(nodes) > self.racks_of(&shard.wanted))
+        choices.find(|nodes| self.rank_racks(nodes) > self.rank_racks(&shard.wanted))
+    }
+
+    fn lead_in_preferred_rack(&self, shard: &PlacedShard) -> Option<Vec<NodeId>> {
+        let preferred = shard.wanted.iter().copied().find(|node| self.prefers_to_lead(*node))?;
+        (self.is_healthy(shard) && !shard.prefers(preferred))
+            .then(|| [vec![preferred], shard.without(preferred)].concat())
     }
 
     /// Moves a replica between the members whose counts differ most, if they differ by two or more.
@@ -197,7 +206,7 @@ impl Layout {
             for source in &shard.wanted {
                 for target in targets.iter().copied().filter(|target| counts[target] + 1 < counts[source]) {
                     let nodes = shard.swapped(*source, target);
-                    if self.racks_of(&nodes) >= self.racks_of(&shard.wanted) {
+                    if self.rank_racks(&nodes) >= self.rank_racks(&shard.wanted) {
                         moves.push((
                             counts[source] - counts[&target],
                             self.can_start(shard, &nodes),
@@ -222,7 +231,8 @@ impl Layout {
                 return Some(chain);
             }
             for shard in self.shards.iter().filter(|shard| shard.prefers(node) && self.is_healthy(shard)) {
-                for next in shard.wanted.iter().copied().filter(|next| reached.insert(*next)) {
+                let may_lead = |next: &NodeId| self.prefers_to_lead(*next) || !self.prefers_to_lead(node);
+                for next in shard.wanted.iter().copied().filter(may_lead).filter(|next| reached.insert(*next)) {
                     let plan = shard.plan([vec![next], shard.without(next)].concat());
                     chains.push_back((next, chain.iter().cloned().chain([plan]).collect()));
                 }
@@ -257,9 +267,10 @@ impl Layout {
         staying.filter(move |node| !shard.wanted.contains(node))
     }
 
-    fn cost(&self, others: &[NodeId], target: NodeId) -> (bool, bool, usize) {
+    fn cost(&self, others: &[NodeId], target: NodeId) -> (bool, bool, bool, usize) {
         let shares_rack = others.iter().any(|other| self.rack(*other) == self.rack(target));
-        (self.is_nearly_full(target), shares_rack, self.replicas_on(target))
+        let lacks_leader = !others.iter().chain([&target]).any(|node| self.prefers_to_lead(*node));
+        (self.is_nearly_full(target), lacks_leader, shares_rack, self.replicas_on(target))
     }
 
     fn can_start(&self, shard: &PlacedShard, nodes: &[NodeId]) -> bool {
@@ -303,6 +314,15 @@ impl Layout {
 
     fn racks_of(&self, nodes: &[NodeId]) -> usize {
         nodes.iter().map(|node| self.rack(*node)).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Ranks the racks of `nodes`. More racks are better, and so is one that is preferred for leaders.
+    fn rank_racks(&self, nodes: &[NodeId]) -> (usize, bool) {
+        (self.racks_of(nodes), nodes.iter().any(|node| self.prefers_to_lead(*node)))
+    }
+
+    fn prefers_to_lead(&self, node: NodeId) -> bool {
+        self.hosts.get(&node).is_some_and(|host| host.prefers_to_lead)
     }
 
     fn replicas_on(&self, node: NodeId) -> usize {

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use daybook_command::{MemberId, MemberStatus, Role};
+use daybook_shards::{MemberRoles, ShardMap};
+use daybook_types::NodeRole;
 
 /// Further members remain learners. More voters would slow down every write.
 const VOTERS_MAX: usize = 5;
@@ -29,12 +31,8 @@ pub fn voters_of(members: usize) -> usize {
 /// The change that the leader makes by itself, if any.
 pub(crate) fn automatic(members: &[MemberStatus], racks: &Racks, replace_after: Duration) -> Option<Plan> {
     let is_lost = |member: &&MemberStatus| {
-        // A newer member that answers at the same address shows that the old directory is gone.
-        let is_superseded = members
-            .iter()
-            .any(|other| other.in_sync && other.address == member.address && other.id.node > member.id.node);
         let is_silent = member.role == Role::Voter && member.silent_for.is_some_and(|time| time >= replace_after);
-        !member.in_sync && (is_superseded || is_silent)
+        is_superseded(members, member) || (!member.in_sync && is_silent)
     };
     let mut voters = voters(members);
     let mut removals = members.iter().filter(is_lost).filter_map(|lost| removal(members, racks, lost.id));
@@ -46,6 +44,18 @@ pub(crate) fn automatic(members: &[MemberStatus], racks: &Racks, replace_after: 
         voters.extend(best_candidate(members, racks, &voters));
     }
     (added > 0).then_some(Plan { voters, remove: None })
+}
+
+/// Whether a newer member answers at the address of `member`, which shows that its directory is gone.
+pub(crate) fn is_superseded(members: &[MemberStatus], member: &MemberStatus) -> bool {
+    let is_newer = |other: &MemberStatus| other.address == member.address && other.id.node > member.id.node;
+    !member.in_sync && members.iter().any(|other| other.in_sync && is_newer(other))
+}
+
+/// Keeps the voters, and the learners that may get a vote. The plans of this module expect no other members.
+pub(crate) fn retain_eligible(members: &mut Vec<MemberStatus>, roles: &MemberRoles, map: &ShardMap) {
+    let may_vote = |node| roles.role(node) == NodeRole::Voter && !map.draining.contains(&node);
+    members.retain(|member| member.role == Role::Voter || may_vote(member.id.node));
 }
 
 /// Moves the vote of a follower to a learner, if that spreads the voters more evenly over the racks.

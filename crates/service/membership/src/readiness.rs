@@ -3,9 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use daybook_command::Role;
 use daybook_shards::ShardHandle;
-use daybook_types::ShardId;
+use daybook_types::{NodeRole, ShardId};
 
 use crate::member_file::MemberFile;
 use crate::plan;
@@ -28,6 +27,10 @@ impl Readiness {
         file: &MemberFile,
         own_replica: impl Fn(ShardId) -> ReplicaAnswer,
     ) -> Option<String> {
+        if main.serves_without_leader() {
+            return None;
+        }
+
         // The vote is checked first, because shard 0 is current only once this member has caught up.
         let was_ready = self.was_ready.load(Ordering::Relaxed);
         if !was_ready && let Some(awaited) = awaited_vote(main) {
@@ -36,7 +39,7 @@ impl Readiness {
 
         let node = main.node();
         let mut safety = Safety::recorded(main);
-        safety.hear(node, own_replica);
+        safety.hear(node, &own_replica);
         let of_replica = |shard| {
             let problem = safety.problem(shard, node).unwrap_or("not in sync yet");
             format!("waiting for its replica of data shard {shard}: {problem}")
@@ -46,7 +49,8 @@ impl Readiness {
             return safety.failed_replica(node).map(of_replica);
         }
 
-        let mut awaited = safety.awaited_replica(node).map(of_replica);
+        let mut awaited =
+            safety.awaited_replica(node).map(of_replica).or_else(|| awaited_as_standby(main, own_replica));
         if awaited.is_none() && file.get().awaits_copies {
             awaited = awaited_as_new_member(main, &safety);
         }
@@ -64,7 +68,7 @@ fn awaited_vote(main: &ShardHandle) -> Option<&'static str> {
 
     let reports = main.member_reports();
     let map = main.shard_map().borrow().clone();
-    status.members.retain(|member| member.role == Role::Voter || !map.draining.contains(&member.id.node));
+    plan::retain_eligible(&mut status.members, &main.member_roles(), &map);
     for member in &mut status.members {
         member.in_sync = reports.get(&member.id.node).is_some_and(|report| report.in_sync);
     }
@@ -73,6 +77,19 @@ fn awaited_vote(main: &ShardHandle) -> Option<&'static str> {
         .waiting_for()
         .or(status.changing_members.then_some("waiting for a change of members"))
         .or(plan::awaited_vote(&status.members, status.member))
+}
+
+/// A standby waits until each of its replicas has caught up.
+fn awaited_as_standby(main: &ShardHandle, own_replica: impl Fn(ShardId) -> ReplicaAnswer) -> Option<String> {
+    let map = main.shard_map().borrow().clone();
+    let mut held = map.active().filter(|(_, info)| info.standbys.iter().any(|replica| replica.node == main.node()));
+    held.find_map(|(shard, _)| {
+        let problem = match own_replica(shard) {
+            ReplicaAnswer::Absent(cause) => cause,
+            ReplicaAnswer::Running { problem, .. } => problem?,
+        };
+        Some(format!("waiting for its replica of data shard {shard}: {problem}"))
+    })
 }
 
 /// A new member may be the replacement of a lost one. The planner adds a missing replica to it only while less than
@@ -85,7 +102,7 @@ fn awaited_as_new_member(main: &ShardHandle, safety: &Safety) -> Option<String> 
         return Some("waiting for the leader to confirm that it is in sync".to_owned());
     };
 
-    if let Some(shard) = safety.incomplete_shard() {
+    if let Some(shard) = safety.incomplete_shard().filter(|_| main.own_role() == NodeRole::Voter) {
         return Some(format!("waiting until data shard {shard} has all its replicas"));
     }
 

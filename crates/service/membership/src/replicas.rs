@@ -12,7 +12,7 @@ use std::time::Duration;
 use daybook_command::{Member, MemberId, MemberStatus, PlanShard, ReportShard, Role, ShardStatus};
 use daybook_shard::ShardControl;
 use daybook_shards::{Service, ShardHandle, ShardInfo, StopSignal};
-use daybook_types::{NodeId, RulesVersion, ShardId};
+use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::change::{ChangeError, Refusal};
@@ -60,20 +60,34 @@ struct DataLeader {
     hand_over_at: Instant,
 }
 
-/// Compares the `stored` replica of `node` with the plan. Act on the result only if `info` was read after a read barrier.
+/// Compares the `stored` replica of `node` with the plan. Act on the result only if `info` was read after a read barrier,
+/// or if [`needs_current_plan`] is false.
 pub fn replica_action(info: &ShardInfo, node: NodeId, stored: Option<MemberId>) -> ReplicaAction {
     let wanted = info.wanted.iter().position(|id| id.node == node);
     // A voter without files has lost its vote, and must wait for a new incarnation.
     let is_voter = info.report.as_ref().is_some_and(|report| report.voters.contains(&node));
 
     match (stored, wanted) {
-        (Some(stored), _) if !replicas(info).any(|id| id == stored) => ReplicaAction::Delete,
+        (Some(stored), _) if info.replica_on(node) != Some(stored) => ReplicaAction::Delete,
+        (None, None) => {
+            standby_on(info, node).map_or(ReplicaAction::Keep, |id| ReplicaAction::Start { id, founds: false })
+        }
         (None, Some(at)) if !is_voter => {
             ReplicaAction::Start { id: info.wanted[at], founds: at == 0 && !info.is_formed && info.report.is_none() }
         }
         (None, Some(_)) if works_without(info, node) => ReplicaAction::AskForCopy,
         _ => ReplicaAction::Keep,
     }
+}
+
+/// Whether [`replica_action`] needs a read barrier. A standby cannot wait for one, because it applies shard 0 only as far
+/// as its replicas have the records. It need not wait: its new replica has no vote, and replaces only an older incarnation.
+pub fn needs_current_plan(info: &ShardInfo, node: NodeId, stored: Option<MemberId>) -> bool {
+    standby_on(info, node) <= stored
+}
+
+fn standby_on(info: &ShardInfo, node: NodeId) -> Option<MemberId> {
+    info.standbys.iter().copied().find(|id| id.node == node)
 }
 
 /// Takes the replica of `node`, which has no files, out of the plan. The shard then grows again, with a new incarnation.
@@ -136,7 +150,7 @@ pub(crate) fn require_earlier_records_stay(main: &ShardHandle, shard: ShardId) -
     }
 }
 
-/// The replicas that the shard may still need.
+/// The replicas that the shard may still need as voters.
 pub(crate) fn replicas(info: &ShardInfo) -> impl Iterator<Item = MemberId> {
     info.wanted.iter().chain(&info.leaving).copied()
 }
@@ -186,7 +200,13 @@ impl DataLeader {
         if voters(&status.members) != wanted {
             return Ok(self.control.set_voters(wanted).await?);
         }
-        if let Some(former) = status.members.iter().find(|member| !wanted.contains(&member.id)) {
+
+        let roles = self.main.member_roles();
+        let stays = |id: &MemberId| {
+            let becomes_standby = info.leaving.contains(id) && roles.role(id.node) == NodeRole::Standby;
+            wanted.contains(id) || info.standbys.contains(id) || becomes_standby
+        };
+        if let Some(former) = status.members.iter().find(|member| !stays(&member.id)) {
             return Ok(self.control.remove(former.id).await?);
         }
 
@@ -228,14 +248,17 @@ impl DataLeader {
     async fn add_learners(&self, status: &ShardStatus, info: &ShardInfo) -> Result<(), ChangeError> {
         let mut must_purge = info.is_formed;
         for host in self.main.members() {
-            let Some(id) = info.wanted.iter().copied().find(|id| id.node == host.id.node) else { continue };
+            let mut planned = info.wanted.iter().chain(&info.standbys).copied();
+            let Some(id) = planned.find(|id| id.node == host.id.node) else { continue };
             let known = status.members.iter().find(|member| member.id == id);
             if known.is_some_and(|known| known.address == host.address || status.members.len() == 1) {
                 continue;
             }
 
             // Without the log, the new replica pulls a snapshot, and only snapshots are sent at a limited rate.
+            // A standby gets the log if it is complete, because a purge would also affect the other standbys.
             if known.is_none()
+                && info.wanted.contains(&id)
                 && std::mem::take(&mut must_purge)
                 && let Err(error) = self.control.purge_log().await
             {

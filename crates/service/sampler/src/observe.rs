@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use daybook_distance::{Flow, ReaderKind, Subject};
 use daybook_shards::ShardHandle;
-use daybook_types::{Offset, PartitionId, TimestampMs};
+use daybook_types::{NodeRole, Offset, PartitionId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::groups::{Subscribed, groups, share_groups};
@@ -118,24 +118,36 @@ impl Place {
     }
 }
 
-/// Their records are log entries. Only the leader knows their positions.
+/// Their records are log entries. Only the leader knows what a follower has stored. A standby is measured by what it has
+/// applied, because that includes the data shards.
 pub(crate) fn followers(shard: &ShardHandle) -> Vec<Observation> {
     let Some(leader) = shard.leader() else { return Vec::new() };
     let applied = shard.status().borrow().applied.0;
+    let roles = shard.member_roles();
+    let reports = shard.member_reports();
 
     let followers = shard.members_with_health().into_iter().filter(|member| member.id != leader).map(|member| {
-        let matched = member.matched.map(|lsn| lsn.0).filter(|_| shard.leads().is_some());
+        let report = reports.get(&member.id.node);
+        let (kind, position, lag_ms) = match roles.role(member.id.node) {
+            NodeRole::Standby => {
+                (ReaderKind::Standby, report.and_then(|report| report.applied), report.and_then(|report| report.lag_ms))
+            }
+            _ => (ReaderKind::Follower, member.matched.filter(|_| shard.leads().is_some()), None),
+        };
+
+        let matched = position.map(|lsn| lsn.0);
         let counted = Counted {
             position: matched.unwrap_or(0),
             end: matched.map(|_| applied),
             total: matched,
             lag_records: matched.map(|matched| applied.saturating_sub(matched)),
+            lag_ms,
             ..Counted::default()
         };
         let answers = member.in_sync || member.silent_for.is_some_and(|time| time < SILENCE_MAX);
         let activity = if answers { Activity::Running } else { Activity::Retrying };
         let name = member.id.node.to_string();
-        Observation::new(ReaderKind::Follower, name, Subject::Cluster, activity, Progress::Counted(counted))
+        Observation::new(kind, name, Subject::Cluster, activity, Progress::Counted(counted))
     });
     followers.collect()
 }

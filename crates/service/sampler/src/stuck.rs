@@ -111,7 +111,7 @@ fn failed(reader: &Observation) -> Stuck {
     };
 
     let (problem, command) = match (reader.kind, reader.activity) {
-        (ReaderKind::Follower, _) => (
+        (ReaderKind::Follower | ReaderKind::Standby, _) => (
             "the member does not follow the log; start it, or remove it if it is permanently lost",
             command("cluster remove", &[name]),
         ),

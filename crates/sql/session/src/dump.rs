@@ -49,7 +49,7 @@ impl Session {
     /// Returns the statements and comments in order. Changes of an open transaction are not included.
     pub(crate) async fn dump(&mut self, with_secrets: bool) -> Result<Vec<String>, SqlError> {
         self.privileges.identity.authorize_administrator("a dump").map_err(|denied| permission_denied(&denied))?;
-        self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+        self.shared.shard.catch_up_for_read().await.map_err(|error| propose(&error))?;
         let action = if with_secrets { "dump_with_secrets" } else { "dump" };
         self.privileges.identity.audit_change(action, Resource::CLUSTER, None);
 

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use crate::engine::Shared;
 use crate::session::Session;
 use crate::settings::ROLE;
-use crate::statement::{Kind, SettingStatement};
+use crate::statement::{Kind, SettingStatement, Statement};
 
 const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -47,11 +47,12 @@ impl Shared {
 impl Session {
     /// Waits until this member has the definitions and rows that any member has acknowledged. Does not wait if the
     /// statement reads nothing, or if the session has chosen a position itself.
-    pub(crate) async fn catch_up(&mut self, kind: &Kind) -> Result<(), SqlError> {
+    pub(crate) async fn catch_up(&mut self, statement: &Statement) -> Result<(), SqlError> {
         if !self.shared.shard.is_replicated() {
             return Ok(());
         }
         self.note_role();
+        let kind = &*statement.kind;
         let sets_role =
             matches!(kind, Kind::Setting(SettingStatement::Set { name, value: Some(_), .. }) if name == ROLE);
         let reads =
@@ -60,7 +61,13 @@ impl Session {
         if !reads || continues_writing || self.settings.stale_reads() || self.transaction.snapshot.is_some() {
             return Ok(());
         }
-        self.shared.shard.catch_up().await.map_err(|error| {
+
+        // On a standby too, a change must be based on the state of the leader.
+        let confirmed = match statement.effect(&self.prepared).writes() {
+            true => self.shared.shard.catch_up().await,
+            false => self.shared.shard.catch_up_for_read().await,
+        };
+        confirmed.map_err(|error| {
             SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "this member cannot confirm that it is up to date")
                 .with_detail(error.to_string())
                 .with_hint("try another member, or SET daybook.stale_reads = on to read what this member has")
@@ -69,7 +76,7 @@ impl Session {
 
     /// Updates the settings by which `target_session_attrs` and JDBC's `targetServerType` find the leader.
     pub(crate) fn note_role(&mut self) {
-        let follows = self.shared.shard.follows();
+        let follows = self.shared.follows_bucket || self.shared.shard.follows();
         if follows != self.settings.is_standby() {
             self.settings.set_standby(follows);
             self.settings_changed();

@@ -12,7 +12,7 @@ mod spread;
 
 use std::sync::Arc;
 
-use daybook_catalog::ShardMap;
+use daybook_catalog::{Members, ShardMap};
 use daybook_command::{
     AbandonShard, Decision, LostOffsets, PlaceDecisions, PlanShard, PutSpreadShare, ReportShard, ShardRefusal,
     ShareRefusal,
@@ -72,6 +72,22 @@ impl DerivedState {
 }
 
 impl ShardState {
+    /// Changes the members, and gives or takes the replicas that their new roles require.
+    pub(crate) fn change_members<T>(&mut self, change: impl FnOnce(&mut Members) -> T) -> T {
+        let answer = change(Arc::make_mut(&mut self.derived.members_mut()));
+        self.publish_shard_map(self.derived.copy_shard_map());
+        answer
+    }
+
+    /// Adds the replicas of the standbys to `map`, and makes it the current map.
+    pub(crate) fn publish_shard_map(&mut self, mut map: ShardMap) {
+        if self.rules() >= RulesVersion::CLUSTER_OPERATIONS {
+            let before = Arc::clone(&self.derived.shard_map.borrow());
+            map.assign_standbys(&before, self.derived.members().roles(), &mut self.counters.last_incarnation);
+        }
+        self.derived.set_shard_map(map);
+    }
+
     pub(crate) fn plan_shard(&mut self, time: TimestampMs, plan: &PlanShard) -> Result<(), ShardRefusal> {
         let mut map = self.derived.copy_shard_map();
         map.plan(plan, &mut self.counters.last_incarnation)?;
@@ -84,7 +100,7 @@ impl ShardState {
             self.derived.queues.write().insert(plan.shard, Arc::default());
             self.queue(plan.shard).push(Decision::Defaults(self.derived.catalog().topic_defaults()));
         }
-        self.derived.set_shard_map(map);
+        self.publish_shard_map(map);
         Ok(())
     }
 
@@ -94,7 +110,7 @@ impl ShardState {
         map.end_jobs(time);
 
         self.queue(report.shard).lock().term = map.find(report.shard)?.term();
-        self.derived.set_shard_map(map);
+        self.publish_shard_map(map);
         Ok(())
     }
 
@@ -110,7 +126,7 @@ impl ShardState {
             map.start_removal(node, time);
             map.end_jobs(time);
         }
-        self.derived.set_shard_map(map);
+        self.publish_shard_map(map);
     }
 
     pub(crate) fn abandon_shard(

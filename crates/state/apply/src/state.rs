@@ -100,9 +100,7 @@ impl StateMachine for ShardState {
     fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         self.derived.set_term(at.term);
         self.note_clock_jump(entry);
-        let outcomes: Result<_, _> =
-            entry.commands.iter().map(|command| self.apply_command(at, entry.time, command)).collect();
-        let outcomes = outcomes?;
+        let outcomes = self.apply_commands(at, entry)?;
         self.publish_offsets(at, entry.time, None);
         self.forget_watermarks(&entry.commands);
         self.publish_erasures();
@@ -171,7 +169,12 @@ impl ShardState {
         Ok(())
     }
 
-    fn apply_command(&mut self, at: EntryId, time: TimestampMs, command: &Command) -> Result<Outcome, ApplyError> {
+    pub(crate) fn apply_command(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        command: &Command,
+    ) -> Result<Outcome, ApplyError> {
         Ok(match command {
             Command::AppendBatch(append) => Outcome::AppendBatch(match self.check_writer([append.partition], None) {
                 Ok(()) => self.append(at, time, append)?,
@@ -228,11 +231,14 @@ impl ShardState {
                 Outcome::SetDecoyKey(())
             }
             Command::AppendAudit(append) => Outcome::AppendAudit(self.append_audit(at, time, append)),
-            Command::PutMember(put) => Outcome::PutMember(Arc::make_mut(&mut self.derived.members_mut()).put(&put.0)),
+            Command::PutMember(put) => Outcome::PutMember(self.change_members(|members| members.put(&put.0))),
             Command::RemoveMember(remove) => {
-                Arc::make_mut(&mut self.derived.members_mut()).remove(remove.node);
+                self.change_members(|members| members.remove(remove.node));
                 self.set_draining(time, remove.node, false);
                 Outcome::RemoveMember(())
+            }
+            Command::SetPrimaryRegion(set) => {
+                Outcome::SetPrimaryRegion(self.change_members(|members| members.set_primary_region(&set.region)))
             }
             Command::RequestScavenge(_) => {
                 Arc::make_mut(&mut self.derived.members_mut()).scavenge_requested = at.lsn;
@@ -316,6 +322,8 @@ impl ShardState {
             Command::CommitWrites(commit) => Outcome::CommitWrites(self.commit_writes(at, time, commit)),
             Command::ChangeSubject(change) => Outcome::ChangeSubject(self.change_subject(at.lsn, time, change)),
             Command::UpdateSink(update) => Outcome::UpdateSink(self.update_sink(at, time, update)?),
+            Command::TakeLease(take) => Outcome::TakeLease(self.take_lease(time, take)),
+            Command::CheckLease(check) => Outcome::CheckLease(self.renew_lease(time, check.lease)),
             Command::UpgradeRules(upgrade) => Outcome::UpgradeRules(self.upgrade_rules(*upgrade)?),
             Command::StageBatch(stage) => Outcome::StageBatch(self.stage_batch(stage)),
             Command::PlaceDecisions(place) => Outcome::PlaceDecisions(self.place_decisions(at.lsn, place)?),

@@ -1,15 +1,15 @@
 //! The data shards: which members should hold each one, and what its leader has reported (decision 118).
 //!
-//! Invariants: a shard is never removed. A node has at most one identity in a shard, and an identity that is neither
-//! wanted nor leaving never returns, so its replica can be deleted.
+//! Invariants: a shard is never removed. A node has at most one identity in a shard, and an identity that is no longer
+//! listed never returns, so its replica can be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_codec::Codec;
 use daybook_command::{AbandonShard, MemberId, PlanShard, ReportShard, ShardRefusal};
-use daybook_types::{NodeId, ShardId, Term};
+use daybook_types::{NodeId, NodeRole, ShardId, Term};
 
-use crate::Jobs;
+use crate::{Jobs, MemberRoles};
 
 /// Data shards have the ids from 1 to this.
 pub const DATA_SHARDS_MAX: u32 = 64;
@@ -36,6 +36,9 @@ pub struct ShardInfo {
     pub wanted: Vec<MemberId>,
     /// Replicas of earlier plans. They can be voters until the current plan is completed.
     pub leaving: Vec<MemberId>,
+    /// The replicas of standbys, which have no vote. See [`ShardMap::assign_standbys`].
+    #[codec(skip)]
+    pub standbys: Vec<MemberId>,
     pub report: Option<ReportShard>,
     /// Whether a plan was ever completed. Until then the shard holds no data, and a new plan founds it again.
     pub is_formed: bool,
@@ -79,12 +82,34 @@ impl ShardMap {
         info.leaving.append(&mut info.wanted);
         for &node in &plan.nodes {
             let kept = info.leaving.extract_if(.., |replica| replica.node == node).next();
-            info.wanted.push(kept.unwrap_or_else(|| {
-                *last_incarnation = last_incarnation.wrapping_add(1);
-                MemberId { node, incarnation: *last_incarnation }
-            }));
+            let kept = kept.or_else(|| info.standbys.extract_if(.., |replica| replica.node == node).next());
+            info.wanted.push(kept.unwrap_or_else(|| new_replica(node, last_incarnation)));
         }
         Ok(())
+    }
+
+    /// Gives every standby a replica of every shard that has formed. Call it after each change of the members or of the
+    /// map, with the map from `before` that change.
+    ///
+    /// When the primary region changes, no replica is copied again. The former standbys keep theirs until the shard has
+    /// moved, and the former voters keep theirs as standbys.
+    pub fn assign_standbys(&mut self, before: &Self, roles: &MemberRoles, last_incarnation: &mut u32) {
+        let is_standby = |replica: &MemberId| roles.role(replica.node) == NodeRole::Standby;
+
+        for (id, info) in self.shards.iter_mut().filter(|(_, info)| info.is_formed) {
+            let changes_region = info.wanted.iter().chain(&info.leaving).any(is_standby);
+            info.standbys
+                .retain(|replica| is_standby(replica) || (changes_region && roles.profile(replica.node).is_some()));
+
+            // A recovery raises the generation. The logs of the replicas that it drops may differ from the new one.
+            let earlier = before.shards.get(id).filter(|earlier| earlier.generation == info.generation);
+            for node in roles.nodes_with(NodeRole::Standby) {
+                if info.replica_on(node).is_none() {
+                    let kept = earlier.and_then(|earlier| earlier.replica_on(node));
+                    info.standbys.push(kept.unwrap_or_else(|| new_replica(node, last_incarnation)));
+                }
+            }
+        }
     }
 
     /// Applies `ReportShard`.
@@ -147,8 +172,23 @@ impl ShardMap {
 }
 
 impl ShardInfo {
+    /// The replicas that must not be deleted, including those of standbys.
+    pub fn all_replicas(&self) -> impl Iterator<Item = MemberId> {
+        self.wanted.iter().chain(&self.leaving).chain(&self.standbys).copied()
+    }
+
+    /// The identity that `node` has in this shard, if any.
+    pub fn replica_on(&self, node: NodeId) -> Option<MemberId> {
+        self.all_replicas().find(|replica| replica.node == node)
+    }
+
     /// The term for leader epochs. It is 0 until the shard is formed, so that it never decreases.
     pub fn term(&self) -> Term {
         self.report.as_ref().filter(|_| self.is_formed).map_or(Term(0), |report| report.term)
     }
+}
+
+fn new_replica(node: NodeId, last_incarnation: &mut u32) -> MemberId {
+    *last_incarnation = last_incarnation.wrapping_add(1);
+    MemberId { node, incarnation: *last_incarnation }
 }

@@ -77,7 +77,8 @@ impl ShardMap {
         let Some(earlier) = before.shards.get(&shard).filter(|info| info.is_formed) else { return };
         let info = &self.shards[&shard];
         let is_voter = |node: &NodeId| info.report.as_ref().is_some_and(|report| report.voters.contains(node));
-        let targets: Vec<_> = info.wanted.iter().map(|replica| replica.node).filter(|node| !is_voter(node)).collect();
+        let lacking = info.wanted.iter().filter(|replica| !earlier.standbys.contains(replica));
+        let targets: Vec<_> = lacking.map(|replica| replica.node).filter(|node| !is_voter(node)).collect();
         if targets.is_empty() {
             return;
         }

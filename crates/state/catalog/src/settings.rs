@@ -66,6 +66,8 @@ pub struct Contract {
     pub outage_ms: Option<u64>,
     /// The records per second of a reader whose capacity has not been measured.
     pub reader_rate: Option<u64>,
+    /// How far the most advanced standby may be behind.
+    pub standby_lag_ms: Option<u64>,
 }
 
 impl Contract {
@@ -76,6 +78,7 @@ impl Contract {
             replay_ms: number("daybook.contract.replay.ms"),
             outage_ms: number("daybook.contract.outage.ms"),
             reader_rate: number("daybook.contract.reader.rate"),
+            standby_lag_ms: number("daybook.contract.standby.lag.ms"),
         }
     }
 }

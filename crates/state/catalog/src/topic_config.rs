@@ -176,6 +176,8 @@ definitions! {
         "Records per second that a reader is assumed to process until its capacity is measured; -1 for unknown.";
     "daybook.contract.replay.ms" = "-1", Long, Accepts::WholeOrNone(1, i64::MAX), "daybook.contract.replay.ms", true,
         "How long every record must remain readable; -1 for no requirement. See daybook check.";
+    "daybook.contract.standby.lag.ms" = "-1", Long, Accepts::WholeOrNone(1, i64::MAX), "daybook.contract.standby.lag.ms", true,
+        "The longest time of writes that the loss of the primary region may cost; -1 for no limit. See daybook check.";
     "daybook.key.schema.subject" = "", String, Accepts::AnyText, "daybook.key.schema.subject", true,
         "The subject with the schemas of keys, instead of TOPIC-key. A * at its end stands for any text.";
     "daybook.key.schema.validation" = "false", Boolean, Accepts::Boolean, "daybook.key.schema.validation", true,

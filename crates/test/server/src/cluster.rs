@@ -100,7 +100,9 @@ impl Cluster {
             let is_listed = |node: &u32, is_learner| {
                 members.iter().any(|member| {
                     let is_ready = member["problem"].is_null() || !self.running.contains_key(node);
-                    member["node"] == *node && (member["role"] == "learner") == is_learner && is_ready
+                    member["node"] == *node
+                        && (member["role"] != "leader" && member["role"] != "follower") == is_learner
+                        && is_ready
                 })
             };
             let is_expected = members.len() == voters.len() + learners.len()

@@ -295,6 +295,7 @@ fn describe(command: &Command) -> String {
             format!("{name} {} {}", producer(&end.producer), if end.commits { "commit" } else { "abort" })
         }
         Command::CreateDefinition(create) => format!("{name} {} {}", create.kind, create.name),
+        Command::SetPrimaryRegion(set) => format!("{name} {}", set.region),
         Command::PutMember(put) => format!("{name} node {}, version {}", put.0.node, put.0.version),
         Command::RemoveMember(remove) => format!("{name} node {}", remove.node),
         Command::ChangeSubject(change) => format!("{name} {:?}", change.subject),
@@ -351,6 +352,8 @@ fn describe(command: &Command) -> String {
         Command::NoteDerivation(note) => format!("{name} topic {}", note.topic),
         Command::DrainMember(drain) => format!("{name} node {}", drain.node),
         Command::ExtendJob(extend) => format!("{name} job {}", extend.job),
+        Command::TakeLease(take) => format!("{name} definition {} node {}", take.replaces.definition, take.holder),
+        Command::CheckLease(check) => format!("{name} definition {}", check.lease.definition),
         Command::StopJob(stop) => format!("{name} job {}", stop.job),
         Command::SetDownShards(down) => format!("{name} {:?}", Vec::from_iter(down.shards.iter().map(|shard| shard.0))),
         Command::AbandonShard(abandon) => format!("{name} shard {} successor {}", abandon.shard, abandon.successor),

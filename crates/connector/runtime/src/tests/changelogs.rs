@@ -312,7 +312,15 @@ async fn a_view_that_copies_a_more_complete_state_corrects_its_topic() {
     let shard = node.log.handle();
     for node in [shard.node(), OTHER] {
         let (version, rules_max) = (String::new(), RulesVersion::LATEST);
-        let member = MemberInfo { node, incarnation: 0, listeners: None, rack: None, version, rules_max };
+        let member = MemberInfo {
+            node,
+            incarnation: 0,
+            listeners: None,
+            profile: Default::default(),
+            rack: None,
+            version,
+            rules_max,
+        };
         shard.submit_all(vec![PutMember(member)]).await.unwrap().await.unwrap();
     }
     node.sql("INSERT INTO e VALUES (1, ''), (2, ''), (3, '')").await;

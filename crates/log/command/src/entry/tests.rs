@@ -374,8 +374,15 @@ fn mirror_commands_have_the_documented_encoding() {
 #[test]
 fn member_commands_have_the_documented_encoding() {
     let (node, version) = (daybook_types::NodeId(3), "v".to_owned());
-    let member =
-        crate::MemberInfo { node, incarnation: 9, listeners: None, rack: None, version, rules_max: RulesVersion(2) };
+    let member = crate::MemberInfo {
+        node,
+        incarnation: 9,
+        listeners: None,
+        profile: Default::default(),
+        rack: None,
+        version,
+        rules_max: RulesVersion(2),
+    };
     let commands = vec![crate::PutMember(member).into(), crate::RemoveMember { node }.into()];
     let bytes = written(commands.clone());
     assert!(bytes.ends_with(&[b'v', 0, 0, 0, 2, 46, 0, 0, 0, 4, 0, 0, 0, 3]));

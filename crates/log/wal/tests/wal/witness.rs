@@ -16,6 +16,7 @@ fn open(disk: &FaultDisk) -> Witness {
 
 fn content(lsn: u64) -> Witnessed {
     Witnessed {
+        applied: (Term(1), Lsn(lsn / 2)),
         hard_state: "vote".into(),
         acknowledged: Some((Term(2), Lsn(lsn))),
         synced: None,

@@ -36,7 +36,7 @@ pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Re
         Some(text) => text,
         None => match request::text(headers, HEADER)? {
             Some(text) => text,
-            None => return api.store.shard().catch_up().await.map_err(unconfirmed),
+            None => return api.store.shard().catch_up_for_read().await.map_err(unconfirmed),
         },
     };
     let token: Token =

@@ -59,6 +59,11 @@ impl Gossip for Service {
         let mut members = vec![member(instance, state(status.member, !self.shard.follows()), true, endpoint)];
         for other in self.shard.members_with_health().iter().filter(|other| other.id != status.member) {
             let Some(listeners) = infos.get(other.id.node).and_then(|info| info.listeners.as_ref()) else { continue };
+            let is_far = infos.roles().region(other.id.node) != infos.roles().region(status.member.node);
+            if (is_far && other.role == Role::Learner) || self.shard.serves_without_leader() {
+                continue;
+            }
+
             let endpoint = Endpoint { host: listeners.http.host.clone(), port: listeners.http.port };
             let instance = Uuid::from_u64_pair(0, other.id.to_u64());
             members.push(member(instance, state(other.id, status.leader == Some(other.id)), other.in_sync, endpoint));

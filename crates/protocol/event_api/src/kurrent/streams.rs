@@ -31,7 +31,10 @@ impl Streams for Service {
 
     async fn read(&self, request: Request<ReadReq>) -> Result<Response<Self::ReadStream>, Status> {
         // A client that prefers a follower accepts that it lags.
-        let accepts_lag = request.metadata().get("requires-leader").is_some_and(|value| value == "false");
+        let accepts_lag = match request.metadata().get("requires-leader") {
+            Some(value) => value == "false",
+            None => self.store.shard().serves_without_leader(),
+        };
         if !(accepts_lag && self.store.shard().follows()) {
             self.store.shard().catch_up().await.map_err(error_code::unconfirmed)?;
         }

@@ -82,6 +82,7 @@ const FIXED: &[&str] = &[
     "daybook.contract.outage.ms",
     "daybook.contract.reader.rate",
     "daybook.contract.replay.ms",
+    "daybook.contract.standby.lag.ms",
     "daybook.key.schema.subject",
     "daybook.key.schema.validation",
     "daybook.ldes",

@@ -136,7 +136,7 @@ fn unknown(error: ErrorCode, name: Option<TopicName>) -> MetadataResponseTopic {
 fn describe(broker: &Broker, caller: &Caller, topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
     let cluster = Cluster::of(broker);
     let partition = |id: PartitionId| {
-        let brokers = cluster.partition(id);
+        let brokers = cluster.partition_with_standbys(id);
         MetadataResponsePartition::default()
             .with_partition_index(id.index.0)
             .with_error_code(error_code::code(brokers.error()))

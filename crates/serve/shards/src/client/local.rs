@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use daybook_access::AccessState;
-use daybook_catalog::Catalog;
-use daybook_command::{Acknowledged, Command, Outcome, Stage};
+use daybook_catalog::{Catalog, MemberRoles};
+use daybook_command::{Acknowledged, CheckLease, Command, LeaseId, Outcome, ProposeError, Stage};
 use daybook_definition::Definitions;
-use daybook_types::{Lsn, NodeId, ShardId};
+use daybook_types::{Lsn, RulesVersion, ShardId};
 use tokio::sync::watch;
 
 use super::{Answer, ProposalTerms, Proposed, Query, ShardConnection};
@@ -53,8 +53,8 @@ impl ShardConnection for ShardHandle {
         self.watch_applied()
     }
 
-    fn member_nodes(&self) -> Arc<Vec<NodeId>> {
-        Arc::new(self.member_infos().iter().map(|info| info.node).collect())
+    fn member_roles(&self) -> Arc<MemberRoles> {
+        self.member_roles()
     }
 
     fn trim_count(&self) -> u64 {
@@ -67,6 +67,13 @@ impl ShardConnection for ShardHandle {
 
     fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>> {
         let shard = terms.term.map_or_else(|| self.clone(), |term| self.fenced(term)).acknowledging(terms.stage);
+        // Without other members, and in release 0.1, only leaders hold leases. The term is then enough.
+        if let Some(lease) = terms.lease
+            && (terms.term.is_none() || (self.is_replicated() && self.rules() >= RulesVersion::CLUSTER_OPERATIONS))
+        {
+            return Box::pin(propose_under(shard, lease, commands));
+        }
+
         let answer_at = if terms.answers_early { terms.stage } else { Stage::Applied };
         Box::pin(async move { shard.submit_all(commands).await?.reached(answer_at).await })
     }
@@ -74,5 +81,20 @@ impl ShardConnection for ShardHandle {
     fn read_barrier(&self) -> Proposed<Lsn> {
         let shard = self.clone();
         Box::pin(async move { shard.read_barrier().await })
+    }
+}
+
+async fn propose_under(
+    shard: ShardHandle,
+    lease: LeaseId,
+    mut commands: Vec<Command>,
+) -> Result<Acknowledged<Vec<Outcome>>, ProposeError> {
+    let check = CheckLease { lease, commands: commands.len() as u32 };
+    commands.insert(0, check.into());
+
+    let mut applied = shard.submit_all(commands).await?.await?;
+    match applied.answer.remove(0) {
+        Outcome::CheckLease(true) => Ok(Acknowledged::Applied(applied)),
+        _ => Err(ProposeError::NotLeader),
     }
 }

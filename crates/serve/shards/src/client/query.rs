@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use daybook_codec::{Codec, Rest};
 use daybook_command::{CompactionBounds, DefinitionId, Leadership, MemberId, SubjectRefusal, WatermarkId};
-use daybook_definition::{SequencesOfDefinition, StoredParkedRow, StoredSink};
+use daybook_definition::{SequencesOfDefinition, StoredLease, StoredParkedRow, StoredSink};
 use daybook_record::EXPANDED_BYTES_MAX;
 use daybook_subject::SubjectState;
 use daybook_types::{
@@ -116,6 +116,9 @@ daybook_ipc::requests! {
 
     GroupsOfTopic pub fn groups_of_topic(topic: TopicId) -> Vec<String> = shard.groups_of_topic(topic);
 
+    /// The last lease that was taken for each definition. The leader runs those that have none.
+    Leases pub fn leases() -> BTreeMap<DefinitionId, StoredLease> = shard.derived.leases();
+    ReportSinkLags pub fn report_sink_lags(lags: Vec<(DefinitionId, u64)>) -> () = shard.report_sink_lags(lags);
     Sink pub fn sink(name: String) -> StoredSink = shard.sink(&name);
     /// The parked rows of a sink, by id.
     ParkedRows pub fn parked_rows(name: String) -> BTreeMap<u64, StoredParkedRow> =
@@ -135,6 +138,9 @@ daybook_ipc::requests! {
 
     Node pub fn node() -> NodeId = shard.node();
     NodeDescription pub fn node_description() -> Option<String> = shard.node_description();
+    FollowsBucket pub fn follows_bucket() -> bool = shard.follows_bucket();
+    ServesStaleReads pub fn serves_stale_reads() -> bool = shard.serves_stale_reads();
+    ServesWithoutLeader pub fn serves_without_leader() -> bool = shard.serves_without_leader();
     IsIsolated pub fn is_isolated() -> bool = shard.is_isolated();
     Leads pub fn leads() -> Option<Leadership> = shard.leads();
     Leader pub fn leader() -> Option<MemberId> = shard.leader();

@@ -8,6 +8,7 @@ fn member(node: u32, rules: u32) -> MemberInfo {
         node: NodeId(node),
         incarnation: 0,
         listeners: None,
+        profile: Default::default(),
         rack: None,
         version,
         rules_max: RulesVersion(rules),

@@ -262,3 +262,17 @@ fn a_new_shard_avoids_a_member_that_is_nearly_full() {
     let mut layout = with_new_member(0);
     assert!(!layout.create(ShardId(7)).unwrap().nodes.contains(&NodeId(4)));
 }
+
+#[test]
+fn the_preferred_rack_leads_all_shards_also_if_it_had_no_replica_of_some() {
+    for racks in ["abc", "abcabc", "abcde", "abcdabcd"] {
+        let mut layout = cluster(racks, 12);
+        layout.hosts.values_mut().for_each(|host| host.prefers_to_lead = host.rack.as_deref() == Some("b"));
+        balance(&mut layout);
+
+        let share = 12 / racks.matches('b').count();
+        let expected = racks.chars().map(|rack| if rack == 'b' { share } else { 0 });
+        assert_eq!(leaders(&layout), Vec::from_iter(expected), "{racks}");
+        assert!(layout.shards.iter().all(|shard| layout.racks_of(&shard.wanted) == REPLICAS), "{racks}");
+    }
+}

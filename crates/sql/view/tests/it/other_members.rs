@@ -40,8 +40,16 @@ async fn the_view_is_corrected_and_its_subscriptions_end() {
     for member in [node.shard.node(), OTHER] {
         let (version, rules_max) = (String::new(), RulesVersion::LATEST);
         node.propose(
-            PutMember(MemberInfo { node: member, incarnation: 0, listeners: None, rack: None, version, rules_max })
-                .into(),
+            PutMember(MemberInfo {
+                node: member,
+                incarnation: 0,
+                listeners: None,
+                profile: Default::default(),
+                rack: None,
+                version,
+                rules_max,
+            })
+            .into(),
         )
         .await;
     }

@@ -106,7 +106,7 @@ impl ShardState {
             return Err(ShardRefusal::Invalid);
         }
 
-        let is_planned = info.wanted.contains(&replica) || info.leaving.contains(&replica);
+        let is_planned = info.replica_on(replica.node) == Some(replica);
         let queue = self.queue(shard);
         let ordered = queue.lock().ordered;
         if !is_planned || ordered != recover.ordered || self.derived.pending_recovery(shard).is_some() {
@@ -127,7 +127,7 @@ impl ShardState {
 
         map.keep_only(shard, replica, term);
         map.end_jobs(time);
-        self.derived.set_shard_map(map);
+        self.publish_shard_map(map);
         Ok(())
     }
 }

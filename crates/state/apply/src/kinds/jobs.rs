@@ -1,5 +1,5 @@
-//! In the main shard: the data shards that are down, and the jobs. Members of release 0.1 do not know this value, so it
-//! is stored only under newer rules.
+//! In the main shard: the data shards that are down, the jobs, and the replicas of standbys. Members of release 0.1 do
+//! not know this value, so it is stored only under newer rules.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -44,6 +44,7 @@ fn encode(state: &ShardState) -> Bytes {
     daybook_codec::encode(FORMAT_VERSION, |out| {
         out.put(&map.down);
         out.put(&map.jobs);
+        map.shards.values().for_each(|info| out.put(&info.standbys));
     })
 }
 
@@ -51,6 +52,9 @@ fn read(state: &ShardState, from: &mut Reader) -> Result<(), DecodeError> {
     let mut map = state.derived.copy_shard_map();
     map.down = from.get()?;
     map.jobs = from.get()?;
+    for info in map.shards.values_mut() {
+        info.standbys = from.get()?;
+    }
 
     if map.jobs.running_moves().any(|(_, running)| !map.shards.contains_key(&running.shard)) {
         return Err(DecodeError::Malformed);

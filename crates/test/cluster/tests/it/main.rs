@@ -19,6 +19,7 @@ mod recovery;
 mod removal;
 mod replicas;
 mod restoring_shards;
+mod roles;
 mod safety;
 mod snapshots;
 mod tables;

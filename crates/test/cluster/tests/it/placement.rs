@@ -9,7 +9,7 @@ use crate::client::{WAIT_MAX, daybook, launch, operate, produce, run_at};
 use crate::replicas::start_with_tmpfs;
 
 /// In `text`, one space separates the columns.
-fn wait_for(member: &Server, command: &str, text: &str) {
+pub fn wait_for(member: &Server, command: &str, text: &str) {
     eventually(text, WAIT_MAX, || {
         let output = operate(member, command)?;
         if Vec::from_iter(output.split_whitespace()).join(" ").contains(text) { Ok(()) } else { Err(output) }

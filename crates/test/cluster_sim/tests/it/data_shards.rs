@@ -1,24 +1,28 @@
 //! A cluster with data shards, as its operator sees it. The real services relay, balance, move and remove.
 //!
 //! Each shard is a [`Cluster`] with its own network, disks and journal, so a fault can affect one shard or all of them.
-//! `node` connects the shards of one member, and `one_log` is the final check. The other modules are tests.
+//! `node` connects the shards of one member, `promotion` begins a timeline, and `one_log` is the final check.
+//! The other modules are tests.
 
 mod moves;
 mod node;
 mod one_log;
 mod operator;
+mod promotion;
 mod random;
+mod regions;
 mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_command::{HostPort, Listeners, MemberId, MemberInfo};
+use daybook_apply::ShardState;
+use daybook_command::{HostPort, Listeners, MemberId, MemberInfo, Role};
 use daybook_membership::{Change, ChangeError, Leader, is_moving};
 use daybook_shard::StartMode;
 use daybook_shards::{ServiceHandle, ShardHandle, ShardInfo, ShardMap};
-use daybook_types::{NodeId, RulesVersion, ShardId};
+use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId};
 use parking_lot::Mutex;
 
 pub use self::random::random_run;
@@ -39,13 +43,21 @@ struct Sharded {
     groups: Mutex<BTreeMap<(ShardId, u64), Arc<Cluster>>>,
     /// Every node that was ever added, with its latest membership service.
     nodes: Mutex<BTreeMap<NodeId, Option<ServiceHandle<Arc<Leader>>>>>,
+    /// After a promotion, the state of a single shard that has applied what was kept.
+    kept_prefix: Mutex<Option<ShardState>>,
 }
 
 impl Sharded {
     /// Starts `settings.voters` members with `shards` data shards.
     async fn start(settings: Settings, shards: u32, replace_after: Duration) -> Arc<Self> {
         let main = Cluster::start(Settings { voters: 1, ..settings }).await;
-        let this = Arc::new(Self { main, replace_after, groups: Mutex::default(), nodes: Mutex::default() });
+        let this = Arc::new(Self {
+            main,
+            replace_after,
+            groups: Mutex::default(),
+            nodes: Mutex::default(),
+            kept_prefix: Mutex::default(),
+        });
 
         this.register(this.main.machines().remove(0)).await;
         for _ in 1..settings.voters {
@@ -101,7 +113,10 @@ impl Sharded {
         self.nodes.lock().insert(machine.id.node, None);
         tokio::spawn(node::run(self.clone(), machine.clone()));
 
-        let update = || Change::Update { info: member_info(machine.id), address: machine.member().address.to_string() };
+        let update = || Change::Update {
+            info: member_info(&self.main.settings, machine.id),
+            address: machine.member().address.to_string(),
+        };
         self.change(update).await.unwrap();
     }
 
@@ -156,12 +171,17 @@ impl Sharded {
 
     fn is_settled(&self, map: &ShardMap) -> bool {
         let members = self.handle().members();
+        let roles = self.handle().member_roles();
+        let hosts = members.iter().filter(|member| roles.role(member.id.node) == NodeRole::Voter).count();
         let is_settled = |(shard, info): (ShardId, &ShardInfo)| {
             let Some(report) = info.report.as_ref().filter(|_| !is_moving(info)) else { return false };
             let (group, count) = (self.group(shard), info.wanted.len());
             let is_led = report.leader == info.wanted[0] && group.leader().is_some_and(|one| one.id == report.leader);
-            let is_complete = count == 3 || members.len() < 3;
-            is_led && is_complete && report.in_sync.len() == count && group.machines().len() == count
+            let is_complete = count == 3 || hosts < 3;
+            is_led
+                && is_complete
+                && report.in_sync.len() == count
+                && group.machines().len() == count + info.standbys.len()
         };
         map.draining.is_empty() && members.iter().all(|member| member.in_sync) && map.active().all(is_settled)
     }
@@ -183,7 +203,9 @@ impl Sharded {
         if let Some((report, leader)) = info.and_then(|info| info.report).zip(group.leader()) {
             let status = leader.up().shard.status().borrow().clone();
             let is_current = (status.member, status.term) == (report.leader, report.term);
-            let is_member = status.members.iter().any(|member| member.id == machine.id);
+            // The replica of a former standby has no vote, so it leaves the map before its leader removes it.
+            let is_used = |role| role == Role::Voter || group.settings.far_nodes.is_empty();
+            let is_member = status.members.iter().any(|member| member.id == machine.id && is_used(member.role));
             assert!(!(is_current && is_member), "replica {} is deleted while its shard uses it", machine.id);
         }
 
@@ -216,10 +238,19 @@ impl Sharded {
 fn destroy(group: &Cluster, machine: &Machine) {
     machine.process().inspect(|process| process.crash(Crash::Kill));
     group.forget(machine);
+    machine.prefix().set_stored(group.settings.shard, false);
 }
 
-fn member_info(MemberId { node, incarnation }: MemberId) -> MemberInfo {
+fn member_info(settings: &Settings, MemberId { node, incarnation }: MemberId) -> MemberInfo {
     let [kafka, http, sql] = [1, 2, 3].map(|port| HostPort { host: node.to_string(), port });
     let listeners = Some(Listeners { kafka, http, sql, extra_kafka: Default::default() });
-    MemberInfo { node, incarnation, listeners, rack: None, version: "0".to_owned(), rules_max: RulesVersion::LATEST }
+    MemberInfo {
+        node,
+        incarnation,
+        listeners,
+        profile: regions::profile(settings, node),
+        rack: None,
+        version: "0".to_owned(),
+        rules_max: RulesVersion::LATEST,
+    }
 }

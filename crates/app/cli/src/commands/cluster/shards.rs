@@ -206,7 +206,7 @@ pub(super) fn down_text(status: &ClusterStatus) -> String {
 
 /// Polls until `remaining` returns `None`. The member that the user has named may be the one that leaves, so the others in `known`
 /// are asked if it does not answer.
-fn wait(
+pub(super) fn wait(
     session: &Session,
     known: &ClusterStatus,
     remaining: impl Fn(&ClusterStatus) -> anyhow::Result<Option<String>>,
@@ -277,7 +277,9 @@ fn state_text(status: &ClusterStatus, shard: &ShardRow) -> String {
     match (shard.problem.clone(), moving) {
         _ if shard.abandoned => "abandoned".to_owned(),
         (Some(problem), Some(moving)) => format!("{problem}; {moving}"),
-        (None, None) if shard.voters.len() < REPLICAS && status.members.len() >= REPLICAS + status.draining.len() => {
+        (None, None)
+            if shard.voters.len() < REPLICAS && possible_voters(status) >= REPLICAS + status.draining.len() =>
+        {
             format!("{} of {REPLICAS} replicas; waiting for more", shard.voters.len())
         }
         (None, None) if shard.leader.is_none() => "changing its leader".to_owned(),
@@ -289,6 +291,10 @@ fn used(status: &ClusterStatus) -> impl Iterator<Item = &ShardRow> {
     status.shards.iter().filter(|shard| !shard.abandoned)
 }
 
-fn nodes(nodes: &[u32]) -> String {
+pub(super) fn nodes(nodes: &[u32]) -> String {
     cell(nodes.iter().map(u32::to_string).reduce(|list, node| format!("{list},{node}")))
+}
+
+fn possible_voters(status: &ClusterStatus) -> usize {
+    status.members.iter().filter(|member| member.role.votes() || member.role == super::MemberRole::Learner).count()
 }

@@ -2,7 +2,7 @@
 
 use daybook_auth::Operation;
 use daybook_shards::ShardHandle;
-use daybook_types::{Offset, PartitionId};
+use daybook_types::{NodeRole, Offset, PartitionId};
 
 use crate::broker::{Broker, Caller};
 use crate::cluster::{Cluster, can_lead_behind};
@@ -60,7 +60,8 @@ pub(super) async fn targets(
 
 fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(PartitionRef, PartitionFetch)]) -> Vec<Target> {
     let (catalog, main_epoch, has_data_shards) = (main.catalog(), main.leader_epoch(), main.has_data_shards());
-    let serves_main = !main.follows() || (!rack.is_empty() && main.established_leader().is_some());
+    let serves_main =
+        !main.follows() || main.serves_without_leader() || (!rack.is_empty() && main.established_leader().is_some());
 
     let mut targets = Vec::with_capacity(partitions.len());
     for of_topic in partitions.chunk_by(|(one, _), (next, _)| one.topic == next.topic) {
@@ -88,8 +89,10 @@ fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(Partitio
     targets
 }
 
-/// A follower serves only clients that name a rack, and only while it is in sync.
+/// A follower serves only clients that name a rack, and only while it is in sync. A standby can be behind.
 fn serves_spread(main: &ShardHandle, id: PartitionId, rack: &str) -> bool {
     main.leads_partition(id).is_ok()
+        || (main.own_role() == NodeRole::Standby && (!rack.is_empty() || main.serves_without_leader()))
+        || main.follows_bucket()
         || (!rack.is_empty() && main.spread_leader(id).is_some_and(|leader| leader.in_sync.contains(&main.node())))
 }

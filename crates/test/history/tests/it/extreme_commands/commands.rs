@@ -125,6 +125,7 @@ impl Generator {
                 change: self.subject_change(),
             }
             .into(),
+            "set_primary_region" => daybook_command::SetPrimaryRegion { region: self.text() }.into(),
             "put_member" => PutMember(self.member()).into(),
             "remove_member" => RemoveMember { node: self.member().node }.into(),
             "put_user" => PutUser {
@@ -192,6 +193,10 @@ impl Generator {
             .into(),
             "drain_member" => DrainMember { node: self.node() }.into(),
             "extend_job" => ExtendJob { job: self.u64(1), copied_bytes: self.u64(9), timeout_ms: self.u64(9) }.into(),
+            "take_lease" => {
+                TakeLease { replaces: self.lease(), holder: self.node(), unused_ms: self.i32(0) as u32 }.into()
+            }
+            "check_lease" => CheckLease { lease: self.lease(), commands: self.i32(0) as u32 }.into(),
             "stop_job" => StopJob { job: self.u64(1), is_overdue: self.flag() }.into(),
             "set_down_shards" => SetDownShards { shards: self.list(Self::shard) }.into(),
             "abandon_shard" => AbandonShard { shard: self.shard(), successor: self.shard() }.into(),
@@ -451,6 +456,7 @@ impl Generator {
                 sql: this.address(),
                 extra_kafka: Default::default(),
             }),
+            profile: Default::default(),
             rack: self.option(Self::text),
             version: self.text(),
             rules_max: RulesVersion(self.i32(4) as u32),
