@@ -59,13 +59,12 @@ class LargeBatches:
             wait_until(f"the secret to leave {member}", lambda: not files_with(member, SECRET.encode()))
 
     def erase_beside_another_topic(self):
-        """One of three members is down, and then reuses its segments for a snapshot."""
+        """One of three members first falls behind, so that it reuses its segments for a snapshot."""
         for member in self.cluster.members[2:]:
             member.stop()
         self.write(ROUNDS)
-        self.member.run("erase", "--topic=people", "--key=ada")
         self.cluster.settle()
-        self.member.run("erase", "--topic=people", "--key=grace", "--wait")
+        self.member.run("erase", "--topic=people", "--key=ada", "--wait")
 
         for member in self.cluster.members:
             assert kept_files(member), f"{member} no longer has the kept files of the other topic"
