@@ -6,12 +6,12 @@ use std::time::Duration;
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange, DefinitionId, ReleaseTopics};
 use daybook_event_store::EventStore;
 use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
-use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle, connection_name};
+use daybook_shards::{Definition, DefinitionKind, Definitions, HeldLease, ShardHandle, connection_name};
 use daybook_source::{
     Alteration, ConnectionDefinition, ConnectorPolicy, Promotion, SourceDefinition, SourceKind, SourceState,
     SourceStatus,
 };
-use daybook_types::{Lsn, Term};
+use daybook_types::Lsn;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
@@ -82,7 +82,9 @@ impl Environment {
 
         // A source depends only on its connection, which can have been renamed.
         let current = stored.uses.first().and_then(|used| used.strip_suffix(connection_name("").as_str()));
-        Some(current.map(|current| source.using(current)).unwrap_or(source))
+        let mut source = current.map(|current| source.using(current)).unwrap_or(source);
+        source.paused |= stored.is_paused_by_promotion() && source.promotion != Promotion::Done;
+        Some(source)
     }
 }
 
@@ -97,10 +99,10 @@ impl Connectors for Environment {
     fn prepare(
         self: &Arc<Self>,
         stored: &Definition,
-        term: Term,
+        lease: &HeldLease,
         _: &DefinitionVersions,
     ) -> Option<(Self::Api, Runner)> {
-        let context = self.context(&self.parse(stored)?, self.store.shard().fenced(term));
+        let context = self.context(&self.parse(stored)?, self.store.shard().fenced(lease.term?));
         let runner = Runner { environment: Arc::clone(self), context, altered: stored.altered, definition: stored.id };
         if runner.context.source.paused {
             runner.enter(SourceState::Paused);

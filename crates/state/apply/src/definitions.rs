@@ -24,6 +24,18 @@ pub(crate) struct DefinitionsAfter {
 }
 
 impl ShardState {
+    /// Pauses all sources and sinks until a statement resumes them. A promotion calls this when it begins its timeline.
+    pub fn pause_connectors(&mut self) {
+        let before = self.definitions();
+        let mut after = Definitions::clone(&before);
+        for connector in before.all().filter(|definition| is_connector(definition)) {
+            let mut paused = Definition::clone(connector);
+            paused.pause_for_promotion();
+            after.restore(paused);
+        }
+        self.publish_definitions(after);
+    }
+
     /// Returns the names that the change has freed.
     pub(crate) fn change_definition(
         &mut self,

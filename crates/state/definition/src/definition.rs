@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use daybook_codec::{Codec, DecodeError};
-use daybook_command::{DefinitionId, DefinitionKind, Grantee, Privilege};
+use daybook_command::{DefinitionChange, DefinitionId, DefinitionKind, Grantee, Privilege};
 use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,6 +18,8 @@ const VERSION_WITH_ID: u8 = 2;
 pub const PUBLIC_SCHEMA: &str = "public.";
 /// The only property that apply interprets. Its value is the name of a topic to which only SQL may write (decision 181).
 pub const SQL_ONLY_TOPIC_KEY: &str = "sql_only_topic";
+/// The property of a source or a sink that has not been resumed since a promotion. Its value is empty.
+const PAUSED_BY_PROMOTION_KEY: &str = "paused_by_promotion";
 const CONNECTION_SUFFIX: &str = " (connection)";
 /// The name of a user or a role has no control characters.
 const KEY_SEPARATOR: &str = "\u{1f}";
@@ -107,6 +109,25 @@ impl Definition {
     /// For a connection, the name that users know.
     pub fn as_connection(&self) -> Option<&str> {
         self.name.strip_suffix(CONNECTION_SUFFIX).filter(|_| self.kind == DefinitionKind::Connection)
+    }
+
+    /// Pauses a source or a sink, whatever its text says.
+    pub fn pause_for_promotion(&mut self) {
+        self.properties.insert(PAUSED_BY_PROMOTION_KEY.to_owned(), String::new());
+    }
+
+    pub fn is_paused_by_promotion(&self) -> bool {
+        self.properties.contains_key(PAUSED_BY_PROMOTION_KEY)
+    }
+
+    /// The change that undoes [`Self::pause_for_promotion`], if one is needed.
+    pub fn end_of_promotion_pause(&self) -> Option<DefinitionChange> {
+        self.is_paused_by_promotion().then(|| DefinitionChange::SetProperty {
+            name: self.name.clone(),
+            key: PAUSED_BY_PROMOTION_KEY.to_owned(),
+            value: None,
+            must_exist: Vec::new(),
+        })
     }
 
     /// The name for messages, without the suffix of a schema or a connection.

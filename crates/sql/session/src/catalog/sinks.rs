@@ -22,6 +22,7 @@ pub(super) fn sinks(names: &SessionNames) -> SystemTable {
     let mut fields = Vec::from(["name", "input", "target", "state"].map(text));
     fields.extend(["lsn", "lag_ms", "rows_written", "parked_rows"].map(bigint));
     fields.extend(["last_error", "owner"].map(text));
+    fields.extend([bigint("member"), text("paused_by")]);
 
     let names = names.unchecked();
     SystemTable::new(fields, move || {
@@ -33,10 +34,19 @@ pub(super) fn sinks(names: &SessionNames) -> SystemTable {
             let stop_reason = names.privileges.stop_reason(stored, &definitions);
             let mut row = row_of(&names, stored.sink()?, statuses.as_deref(), stop_reason);
             row.push(ScalarValue::Utf8(stored.owner.clone()));
+            let status = statuses.iter().flatten().find(|status| status.name == stored.name);
+            row.push(ScalarValue::Int64(status.and_then(|status| status.member).map(|node| node.0.into())));
+            row.push(paused_by(stored, stored.sink()?.paused));
             Ok(row)
         };
         visible.map(with_owner).collect()
     })
+}
+
+/// Why a source or a sink is paused. `daybook cluster resume` resumes those for which this is `promotion`.
+pub(super) fn paused_by(stored: &CatalogItem, is_paused_by_user: bool) -> ScalarValue {
+    let cause = if is_paused_by_user { Some("user") } else { stored.is_paused_by_promotion().then_some("promotion") };
+    ScalarValue::Utf8(cause.map(str::to_owned))
 }
 
 pub(super) fn parked_rows(names: &SessionNames) -> SystemTable {

@@ -147,7 +147,11 @@ impl Session {
         notices.extend(has_secret.then(|| STORED_SECRET.to_owned()));
 
         let alter = AlterDefinition { kind: DefinitionKind::Source, name: name.to_owned(), text: source.text(), uses };
-        self.change_source(vec![(name.to_owned(), altered)], vec![DefinitionChange::Alter(alter)]).await?;
+        let mut changes = vec![DefinitionChange::Alter(alter)];
+        if matches!(alteration, Alteration::Resume | Alteration::Promote { .. }) {
+            changes.extend(self.definitions().get(name).and_then(|stored| stored.end_of_promotion_pause()));
+        }
+        self.change_source(vec![(name.to_owned(), altered)], changes).await?;
 
         if matches!(alteration, Alteration::Promote { .. }) {
             self.wait_for_promotion(name).await?;
