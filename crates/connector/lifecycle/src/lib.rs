@@ -6,4 +6,4 @@ mod supervisor;
 
 pub use attempts::Attempts;
 pub use blocking::block_on;
-pub use supervisor::{Connectors, DefinitionVersions, Supervisor};
+pub use supervisor::{Connectors, DefinitionVersions, Leases, Supervisor};

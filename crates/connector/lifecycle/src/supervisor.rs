@@ -1,22 +1,25 @@
-//! Runs each source or sink while this node leads. It starts again in each term and when it or one of its inputs is
-//! changed, and only after its previous run has ended.
+//! Runs each source or sink while this node holds its lease. It starts again under each new lease and when it or one of
+//! its inputs is changed, and only after its previous run has ended.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_shards::{Definition, DefinitionId, Definitions, ShardClient};
-use daybook_types::{Lsn, Term};
+use daybook_shards::{Definition, DefinitionId, Definitions, HeldLease, LeaseKeeper, ShardClient};
+use daybook_types::Lsn;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
-/// How often leadership is checked while any connector is defined.
-const LEADERSHIP_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the leases are checked while any connector is defined.
+const LEASE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The last changes of a definition and of its inputs, by name.
 pub type DefinitionVersions = BTreeMap<String, Lsn>;
+
+/// The leases that this node holds.
+pub type Leases = BTreeMap<DefinitionId, HeldLease>;
 
 /// The sources, or the sinks.
 pub trait Connectors: Send + Sync + 'static {
@@ -26,6 +29,11 @@ pub trait Connectors: Send + Sync + 'static {
 
     /// Whether the definition is one of these connectors.
     fn runs(&self, stored: &Definition) -> bool;
+
+    /// The leases that this node holds among `connectors`. By default, only the leader holds any. It may block.
+    fn leases(&self, keeper: &mut LeaseKeeper, connectors: &[&Definition]) -> Leases {
+        keeper.poll(connectors, |_, _| true)
+    }
 
     /// What it writes, if the log does not fence it there. A run starts only after all earlier ones with this target.
     fn unfenced_target(&self, _stored: &Definition) -> Option<String> {
@@ -53,11 +61,11 @@ pub trait Connectors: Send + Sync + 'static {
         versions
     }
 
-    /// `None` if there is nothing to run. The runner must propose only in `term`.
+    /// `None` if there is nothing to run. The runner must propose only under `lease`.
     fn prepare(
         self: &Arc<Self>,
         stored: &Definition,
-        term: Term,
+        lease: &HeldLease,
         versions: &DefinitionVersions,
     ) -> Option<(Self::Api, Self::Runner)>;
 
@@ -79,15 +87,16 @@ pub struct Supervisor<C: Connectors> {
 struct Runs<Api> {
     by_name: BTreeMap<String, Run<Api>>,
     /// What `by_name` reflects.
-    followed: Option<(Arc<Definitions>, Option<Term>)>,
-    /// Whether those definitions have any connector.
-    has_any: bool,
+    followed: Option<(Arc<Definitions>, Leases)>,
+    /// The connectors among those definitions.
+    connectors: Vec<Arc<Definition>>,
+    keeper: LeaseKeeper,
     is_closed: bool,
 }
 
 struct Run<Api> {
     id: DefinitionId,
-    term: Term,
+    lease: HeldLease,
     versions: DefinitionVersions,
     target: Option<String>,
     api: Api,
@@ -100,15 +109,23 @@ struct Run<Api> {
 impl<C: Connectors> Supervisor<C> {
     pub fn start(shard: ShardClient, environment: C, runtime: Handle) -> Arc<Self> {
         let mut definitions = shard.watch_definitions();
-        let runs = Mutex::new(Runs { by_name: BTreeMap::new(), followed: None, has_any: false, is_closed: false });
+        let keeper = LeaseKeeper::new(shard.clone(), runtime.clone());
+        let runs = Mutex::new(Runs {
+            by_name: BTreeMap::new(),
+            followed: None,
+            connectors: Vec::new(),
+            keeper,
+            is_closed: false,
+        });
         let supervisor = Arc::new(Self { environment: Arc::new(environment), shard, runtime, runs });
 
         let weak = Arc::downgrade(&supervisor);
         supervisor.runtime.spawn(async move {
-            while let Some(has_any) = weak.upgrade().map(|supervisor| supervisor.follow()) {
+            while let Some(supervisor) = weak.upgrade() {
+                let has_any = tokio::task::spawn_blocking(move || supervisor.follow()).await.unwrap_or(true);
                 tokio::select! {
                     changed = definitions.changed() => if changed.is_err() { return },
-                    () = tokio::time::sleep(LEADERSHIP_INTERVAL), if has_any => {}
+                    () = tokio::time::sleep(LEASE_INTERVAL), if has_any => {}
                 }
             }
         });
@@ -130,38 +147,47 @@ impl<C: Connectors> Supervisor<C> {
 
     /// Ends all runs, and starts no others.
     pub async fn close(&self) {
-        let closed = Runs { by_name: BTreeMap::new(), followed: None, has_any: false, is_closed: true };
-        let runs = std::mem::replace(&mut *self.runs.lock(), closed);
-        let ends = Vec::from_iter(runs.by_name.into_values().map(|run| run.ended));
+        let ends = {
+            let mut runs = self.runs.lock();
+            runs.is_closed = true;
+            Vec::from_iter(std::mem::take(&mut runs.by_name).into_values().map(|run| run.ended))
+        };
         all_ended(ends).await;
     }
 
     /// Returns whether any connector is defined.
     fn follow(&self) -> bool {
-        let mut runs = self.runs.lock();
+        let runs = &mut *self.runs.lock();
+        if runs.is_closed {
+            return false;
+        }
+
         let definitions = self.shard.definitions();
         if runs.followed.as_ref().is_none_or(|(known, _)| !Arc::ptr_eq(known, &definitions)) {
-            runs.has_any = !runs.is_closed && definitions.all().any(|stored| self.environment.runs(stored));
+            runs.connectors = definitions.all().filter(|stored| self.environment.runs(stored)).cloned().collect();
         }
-        let has_any = runs.has_any;
-        let term = has_any.then(|| self.shard.leads()).flatten().map(|leadership| leadership.term);
+        let has_any = !runs.connectors.is_empty();
+        let leases =
+            self.environment.leases(&mut runs.keeper, &Vec::from_iter(runs.connectors.iter().map(Arc::as_ref)));
 
-        let before = runs.followed.replace((Arc::clone(&definitions), term));
-        if before.is_some_and(|before| Arc::ptr_eq(&before.0, &definitions) && before.1 == term) {
+        let before = runs.followed.replace((Arc::clone(&definitions), leases.clone()));
+        if before.is_some_and(|before| Arc::ptr_eq(&before.0, &definitions) && before.1 == leases) {
             return has_any;
         }
 
         runs.by_name.retain(|name, run| {
             let is_same = definitions.get(name).is_some_and(|found| found.id == run.id);
             run.stop.take_if(|_| {
-                !is_same || Some(run.term) != term || run.versions != self.environment.versions_of(name, &definitions)
+                !is_same
+                    || leases.get(&run.id) != Some(&run.lease)
+                    || run.versions != self.environment.versions_of(name, &definitions)
             });
             run.stop.is_some() || run.ended.has_changed().is_ok()
         });
         self.environment.clean_up(&definitions);
 
-        let Some(term) = term else { return has_any };
-        for stored in definitions.all().filter(|stored| self.environment.runs(stored)) {
+        for stored in &runs.connectors {
+            let Some(lease) = leases.get(&stored.id) else { continue };
             if runs.by_name.get(&stored.name).is_some_and(|run| run.stop.is_some()) {
                 continue;
             }
@@ -174,7 +200,7 @@ impl<C: Connectors> Supervisor<C> {
                 .iter()
                 .filter(|(name, run)| **name == stored.name || run.id == stored.id || has_target(run));
             let previous = previous.map(|(_, run)| run.ended.clone()).collect();
-            if let Some(run) = self.spawn(stored, term, &definitions, previous) {
+            if let Some(run) = self.spawn(stored, lease, &definitions, previous) {
                 runs.by_name.insert(stored.name.clone(), Run { target, ..run });
             }
         }
@@ -184,12 +210,12 @@ impl<C: Connectors> Supervisor<C> {
     fn spawn(
         &self,
         stored: &Definition,
-        term: Term,
+        lease: &HeldLease,
         definitions: &Definitions,
         previous: Vec<watch::Receiver<()>>,
     ) -> Option<Run<C::Api>> {
         let versions = self.environment.versions_of(&stored.name, definitions);
-        let (api, runner) = self.environment.prepare(stored, term, &versions)?;
+        let (api, runner) = self.environment.prepare(stored, lease, &versions)?;
         let ((stop, stopped), (running, ended)) = (oneshot::channel(), watch::channel(()));
 
         self.runtime.spawn_blocking(move || {
@@ -203,7 +229,7 @@ impl<C: Connectors> Supervisor<C> {
             });
             drop(running);
         });
-        Some(Run { id: stored.id, term, versions, target: None, api, stop: Some(stop), ended })
+        Some(Run { id: stored.id, lease: lease.clone(), versions, target: None, api, stop: Some(stop), ended })
     }
 }
 

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_command::SinkChange;
 use daybook_lifecycle::Supervisor;
-use daybook_shards::{DefinitionKind, ShardClient, StoredSink};
+use daybook_shards::{DefinitionId, DefinitionKind, ShardClient, StoredSink};
 use daybook_sink::{
     ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkOptions, SinkState, SinkStatus, Verification,
 };
 use daybook_sink_target::{SinkMode, TargetError, TargetGroup, TargetKind};
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, NodeId, TimestampMs};
 use daybook_view::{SinkFeed, Views};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -35,14 +35,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The least time between two looks at the position.
 const WAIT_INTERVAL: Duration = Duration::from_millis(2);
+const LAG_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const NO_HOLDER: &str = "no member runs it; start one that has its label and its input, or change its option members";
 
 /// The sinks of a shard. Clones are cheap.
 #[derive(Clone)]
 pub struct Sinks(Arc<Supervisor<Environment>>);
 
 impl Sinks {
-    /// Runs the defined sinks and the changelogs of views whenever this node leads. Each has its own directory in
-    /// `scratch`. Without `kinds`, only the changelogs run.
+    /// Runs the defined sinks and the changelogs of views whose leases this node gets. Each has its own directory
+    /// in `scratch`. Without `kinds`, only the changelogs run.
     pub fn start(
         shard: ShardClient,
         views: Views,
@@ -50,7 +52,10 @@ impl Sinks {
         scratch: PathBuf,
         kinds: Option<&'static [TargetKind]>,
     ) -> Self {
-        Self(Supervisor::start(shard.clone(), Environment { shard, views, policy, scratch, kinds }, Handle::current()))
+        let environment = Environment { shard: shard.clone(), views, policy, scratch, kinds };
+        let supervisor = Supervisor::start(shard, environment, Handle::current());
+        tokio::spawn(report_lags(Arc::downgrade(&supervisor)));
+        Self(supervisor)
     }
 
     /// Stops all sinks. What they have not committed is sent again at the next start.
@@ -82,24 +87,80 @@ impl Sinks {
         let (sink, stored) = (definition.sink()?, self.shard().sink(definition.name.clone()));
         let (progress, report): (Progress, Report) = (from_json(&stored.progress)?, from_json(&stored.report)?);
 
+        let holder = self.shard().lease_holder(definition.id);
+        let is_placed = self.is_placed(definition);
+        // Without a stored lease, the leader runs only a sink that is placed on it, or that has begun there.
+        let may_run = |node: &NodeId| {
+            !is_placed
+                || !stored.report.is_empty()
+                || self.0.environment.views.placement().includes(definition.id, *node)
+        };
+        let member = holder.filter(may_run);
+
+        let reported = || {
+            self.shard()
+                .member_reports()
+                .values()
+                .filter(|of| of.in_sync)
+                .filter_map(|of| of.sink_lag_ms(definition.id))
+                .min()
+        };
+        let reported = if self.has_input(sink) { None } else { reported() };
+        let lag_ms = reported.unwrap_or_else(|| self.lag_ms(definition, sink, &stored, &progress, &report));
+
+        let (state, last_error) = match member {
+            _ if sink.paused || definition.is_paused_by_promotion() => (SinkState::Paused, report.error),
+            None if is_placed => (SinkState::Retrying, Some(NO_HOLDER.to_owned())),
+            _ => (report.state, report.error),
+        };
+        Ok(SinkStatus {
+            name: sink.name.clone(),
+            state,
+            lsn: progress.committed.map(|committed| committed.lsn),
+            lag_ms: Some(lag_ms),
+            rows_written: progress.rows_written,
+            parked_rows: stored.parked_count,
+            last_error,
+            member,
+        })
+    }
+
+    fn is_placed(&self, definition: &CatalogItem) -> bool {
+        let views = &self.0.environment.views;
+        views.definitions().all().any(|item| item.label().is_some())
+            && views.placement().assignment(definition.id).is_some()
+    }
+
+    fn has_input(&self, sink: &SinkDefinition) -> bool {
+        self.0.environment.views.views_of_sink(sink).iter().all(|view| !view.is_elsewhere())
+    }
+
+    /// The lags of the placed sinks whose input this member has.
+    fn lags_to_report(&self) -> Vec<(DefinitionId, u64)> {
+        let definitions = self.0.environment.views.definitions();
+        let placed = definitions.of_kind(DefinitionKind::Sink).filter(|item| self.is_placed(item));
+        let known = placed.filter(|item| item.sink().is_ok_and(|sink| self.has_input(sink)));
+        known.filter_map(|item| Some((item.id, self.status(item).ok()?.lag_ms?))).collect()
+    }
+
+    /// The age of the oldest change that the target lacks. Without the input, this is only an upper bound.
+    fn lag_ms(
+        &self,
+        definition: &CatalogItem,
+        sink: &SinkDefinition,
+        stored: &StoredSink,
+        progress: &Progress,
+        report: &Report,
+    ) -> u64 {
         // If the first missing change is unknown, it is not older than the last commit.
-        let since = self.first_missing_change(sink, &stored, &progress).unwrap_or(Some(TimestampMs::NONE));
+        let since = self.first_missing_change(sink, stored, progress).unwrap_or(Some(TimestampMs::NONE));
         let since = since.map(|time| if time.0 > 0 { time } else { progress.committed_at.max(definition.created_at) });
         // After a failure, the target can also lack rows that were committed.
         let since = since.into_iter().chain(report.failed_at).min();
         let own_lag_ms = since.map_or(0, |time| u64::try_from(self.shard().now().0 - time.0).unwrap_or(0));
-        let views = self.0.environment.views.views_of_sink(sink);
-        let view_lag_ms = views.iter().map(|view| view.status().lag_ms).max().unwrap_or(0);
 
-        Ok(SinkStatus {
-            name: sink.name.clone(),
-            state: if sink.paused { SinkState::Paused } else { report.state },
-            lsn: progress.committed.map(|committed| committed.lsn),
-            lag_ms: Some(own_lag_ms.max(view_lag_ms)),
-            rows_written: progress.rows_written,
-            parked_rows: stored.parked_count,
-            last_error: report.error,
-        })
+        let views = self.0.environment.views.views_of_sink(sink);
+        views.iter().map(|view| view.status().lag_ms).fold(own_lag_ms, u64::max)
     }
 
     /// Its time, or `Some(None)` if the target lacks nothing. `None` if that is unknown.
@@ -255,6 +316,17 @@ impl SinkControl for Sinks {
             }
             sleep((started.elapsed() / 16).clamp(WAIT_INTERVAL, FLUSH_DELAY)).await;
             let _ = timeout(FLUSH_DELAY, self.shard().wait_applied(applied.next())).await;
+        }
+    }
+}
+
+/// Reports the lag of each placed sink to the members that lack its input, until the sinks are dropped.
+async fn report_lags(supervisor: Weak<Supervisor<Environment>>) {
+    loop {
+        sleep(LAG_REPORT_INTERVAL).await;
+        let Some(sinks) = supervisor.upgrade().map(Sinks) else { return };
+        if sinks.shard().is_replicated() {
+            let _ = tokio::task::spawn_blocking(move || sinks.shard().report_sink_lags(sinks.lags_to_report())).await;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Runs sinks on the leader: feeds, positions, retries, parking, verification and status (decisions 93 to 95, and 198).
+//! Runs sinks under leases: feeds, positions, retries, parking, verification and status (decisions 93 to 95, and 198).
 //!
 //! The supervisor starts a `runner` for each sink, which connects again after every fault. During one connection, `upserts`,
 //! `appends` or `batches` reads the input, and `writer` keeps the target and the log in step. The changelog of a view is such a

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_command::{DefinitionId, NeededRecords, SinkChange, Stage};
-use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
-use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
+use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions, Leases};
+use daybook_shards::{Definition, DefinitionKind, Definitions, HeldLease, LeaseKeeper, ShardClient};
 use daybook_sink::{ConnectorPolicy, SinkDefinition, SinkOptions, SinkState};
 use daybook_sink_target::{Epoch, SeparateTargets, SinkPosition, TargetError, TargetGroup, TargetKind};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::Term;
 use daybook_view::{DraftError, SinkFeed, SinkPlan, Views, changelog_of};
 use tokio::sync::mpsc;
 
@@ -57,7 +56,7 @@ pub(crate) struct Runner {
     pub sink: SinkDefinition,
     pub definition: DefinitionId,
     pub versions: DefinitionVersions,
-    /// Fenced to one term.
+    /// Fenced to one lease.
     pub log: SinkLog,
     pub requests: mpsc::Receiver<VerifyRequest>,
 }
@@ -68,6 +67,10 @@ impl Connectors for Environment {
 
     fn runs(&self, stored: &Definition) -> bool {
         self.sink_of(stored).is_some()
+    }
+
+    fn leases(&self, keeper: &mut LeaseKeeper, connectors: &[&Definition]) -> Leases {
+        self.views.poll_leases(keeper, connectors)
     }
 
     fn unfenced_target(&self, stored: &Definition) -> Option<String> {
@@ -82,10 +85,13 @@ impl Connectors for Environment {
     fn prepare(
         self: &Arc<Self>,
         stored: &Definition,
-        term: Term,
+        lease: &HeldLease,
         versions: &DefinitionVersions,
     ) -> Option<(Self::Api, Runner)> {
-        let (sink, shard) = (self.sink_of(stored)?, self.shard.fenced(term));
+        let mut sink = self.sink_of(stored)?;
+        sink.paused |= stored.is_paused_by_promotion();
+
+        let shard = self.shard.under(lease);
         // The log cannot lose the input of a view's changelog without losing its later records too.
         let shard = if stored.kind == DefinitionKind::Sink { shard.acknowledging(Stage::Durable) } else { shard };
         let log = SinkLog::new(shard, stored);
@@ -136,7 +142,7 @@ impl Runner {
             let (started, epoch, mut options) = (Instant::now(), self.log.stored().epoch, None);
             let attempt = Box::pin(self.connect_and_write(fenced_by, &mut options));
             let Err(fault) = attempts.run(attempt, |cause| TargetError::invalid(cause).into()).await;
-            if matches!(fault, Fault::Incomplete) || self.waits_for_own_view() {
+            if matches!(fault, Fault::Incomplete) || self.log.shard.has_lost_lease() || self.waits_for_own_view() {
                 attempts.pause(Duration::ZERO).await;
                 continue;
             }
@@ -169,9 +175,9 @@ impl Runner {
 
     /// Whether the sink is the changelog of a view that cannot feed it. The view reports the reason.
     fn waits_for_own_view(&self) -> bool {
-        let Environment { shard, views, .. } = &*self.environment;
+        let views = &self.environment.views;
         let can_feed = || views.view(&self.sink.name).is_some_and(|view| !view.is_stopped() && !view.lacks_rights());
-        self.log.of_view.is_some() && !(shard.leads().is_some() && can_feed())
+        self.log.of_view.is_some() && !can_feed()
     }
 
     async fn report(&mut self, state: SinkState, error: String, can_quote_rows: bool) {
@@ -360,7 +366,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Only a node that still leads can outbid the epoch that it has seen in the target.
+    /// Only a node that still holds the lease can outbid the epoch that it has seen in the target.
     async fn next_epoch(&self, fenced_by: Epoch) -> Result<Epoch, Fault> {
         if fenced_by.0 >= EPOCH_MAX / 4 * 3 {
             return Err(

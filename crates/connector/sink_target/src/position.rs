@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{Origin, TargetError};
 
-/// The fencing token of one connection, below 2³¹. Only a leader can obtain one, and it is higher than all earlier ones,
+/// The fencing token of one connection, below 2³¹. Only a lease holder can obtain one, and it is higher than all earlier ones,
 /// also after a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Epoch(pub u32);

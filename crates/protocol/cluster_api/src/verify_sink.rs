@@ -1,4 +1,4 @@
-//! Carries `VERIFY SINK` from a follower to the leader, which is the only member that is connected to the target.
+//! Carries `VERIFY SINK` to the holder of the lease, which is the only member that is connected to the target.
 
 use std::sync::Weak;
 
@@ -7,6 +7,7 @@ use daybook_peer::PeerError;
 use daybook_peer::wire::{SinkVerified, VerifySink};
 use daybook_sink::Verification;
 use daybook_text::{SqlError, sqlstate};
+use daybook_types::NodeId;
 
 use crate::cluster::Local;
 use crate::requests::ToMember;
@@ -17,14 +18,14 @@ pub trait SinkVerifier: Send + Sync {
     async fn verify(&self, name: String, repair: bool) -> Result<Verification, SqlError>;
 }
 
-/// The sinks that run on the leader. Weak, because the member holds its own sinks.
+/// The sinks that run on other members. Weak, because the member holds its own sinks.
 #[derive(Debug)]
-pub struct LeaderSinks(pub Weak<Local>);
+pub struct RemoteSinks(pub Weak<Local>);
 
-impl LeaderSinks {
-    pub async fn verify(&self, name: String, repair: bool) -> Result<Verification, SqlError> {
+impl RemoteSinks {
+    pub async fn verify(&self, holder: NodeId, name: String, repair: bool) -> Result<Verification, SqlError> {
         let local = self.0.upgrade().ok_or_else(|| unavailable("this member is stopping"))?;
-        let address = local.main.leader_address().ok_or_else(|| unavailable("the cluster has no leader"))?;
+        let address = local.address_of_node(holder).ok_or_else(|| unavailable("its member was removed"))?;
         let call = ToMember::verify_sink(VerifySink { name, repair });
 
         let opened = local.main.network.credentials().open(&address, local.main.shard.id(), call).await;
@@ -40,7 +41,7 @@ impl Local {
     pub(crate) async fn verify_sink(&self, request: VerifySink) -> Result<SinkVerified, PeerError> {
         let result = match self.sinks.get() {
             Some(sinks) => sinks.verify(request.name, request.repair).await,
-            None => Err(unavailable("the leader is starting")),
+            None => Err(unavailable("its member is starting")),
         };
         Ok(SinkVerified { json: serde_json::to_string(&result).map_err(|_| PeerError::Protocol)? })
     }

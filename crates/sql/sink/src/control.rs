@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use daybook_text::SqlError;
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::SinkDefinition;
@@ -49,6 +49,8 @@ pub struct SinkStatus {
     pub rows_written: u64,
     pub parked_rows: u64,
     pub last_error: Option<String>,
+    /// The member that runs it.
+    pub member: Option<NodeId>,
 }
 
 /// What a sink is doing.

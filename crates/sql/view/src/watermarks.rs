@@ -1,6 +1,7 @@
-//! The leader reads the event times of each table that has a watermark, and proposes to advance it (decision 80).
+//! Reads the event times of each table whose lease this member holds, and proposes to advance its watermark
+//! (decisions 80 and 216).
 //!
-//! Nothing here is stored. A new leader begins with the last records, and can only delay a watermark by that.
+//! Nothing here is stored. A new holder begins with the last records, and can only delay a watermark by that.
 
 #[cfg(test)]
 mod tests;
@@ -13,12 +14,16 @@ use datafusion::arrow::array::AsArray;
 use datafusion::arrow::datatypes::TimestampMicrosecondType;
 use daybook_command::AdvanceWatermark;
 use daybook_relation::{Decoder, RelationError, TableDefinition, Watermark};
-use daybook_shards::{PartitionCut, ShardClient, WatermarkId, is_new_error};
-use daybook_sql_catalog::{CatalogReader, SqlCatalog};
+use daybook_shards::{
+    Definition, DefinitionKind, HeldLease, LeaseKeeper, PartitionCut, ShardClient, WatermarkId, is_new_error,
+};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::{Lsn, Offset, PartitionId};
 use daybook_value::calendar::{DAY_MICROS, MINUTE_MICROS};
+use futures::future::join_all;
+use tokio::runtime::Handle;
 
-use crate::ViewOptions;
+use crate::{ViewOptions, Views};
 
 /// For a table that does not declare `idle`.
 const IDLE_DEFAULT_US: i64 = MINUTE_MICROS;
@@ -30,26 +35,32 @@ const AHEAD_MAX_US: i64 = MINUTE_MICROS;
 const UNREAD_OFFSETS_MAX: i64 = 200_000;
 const TAIL_OFFSETS: i64 = 10_000;
 
-/// Runs until it is cancelled.
-pub(crate) async fn advance_while_leading(shard: ShardClient, definitions: CatalogReader, options: ViewOptions) {
+/// Runs until it is cancelled, or until `views` returns `None`.
+pub(crate) async fn advance_under_leases(views: impl Fn() -> Option<Views>, options: ViewOptions) {
     let mut tables = WatchedTables::default();
     loop {
         tokio::time::sleep(options.watermark_interval).await;
-        if !options.runs_views || tables.is_known_empty(&definitions) {
+        let Some(views) = views() else { return };
+        if !options.runs_views || tables.is_known_empty(&views.definitions()) {
             continue;
         }
 
-        let (reader, definitions) = (shard.clone(), definitions.clone());
-        let round = tokio::task::spawn_blocking(move || {
-            (tables.read(&reader, definitions.current(), reader.now().0.saturating_mul(1000)), tables)
-        });
+        // A holder that is behind the log would take its partitions for idle, and make their records late.
+        let shard = views.shard().clone();
+        if !tables.readers.is_empty() && shard.follows() && shard.catch_up().await.is_err() {
+            tables.readers.clear();
+        }
+
+        let round = tokio::task::spawn_blocking(move || (tables.read(&views), tables));
         let advances;
         (advances, tables) = round.await.unwrap_or_default();
 
-        if !advances.is_empty()
-            && let Err(error) = shard.propose_all(advances).await
-        {
-            tracing::debug!(%error, "watermarks are not advanced in this round");
+        let proposals = advances.into_iter().map(|(lease, advance)| {
+            let shard = shard.under(&lease);
+            async move { shard.propose(advance).await }
+        });
+        if let Some(error) = join_all(proposals).await.into_iter().find_map(Result::err) {
+            tracing::debug!(%error, "a watermark is not advanced in this round");
         }
     }
 }
@@ -57,9 +68,10 @@ pub(crate) async fn advance_while_leading(shard: ShardClient, definitions: Catal
 #[derive(Default)]
 struct WatchedTables {
     definitions: Arc<SqlCatalog>,
-    /// Those that have a watermark, with their names.
-    tables: Vec<(String, TableDefinition)>,
+    /// Those that have a watermark.
+    tables: Vec<Arc<CatalogItem>>,
     readers: BTreeMap<WatermarkId, TableReader>,
+    keeper: Option<LeaseKeeper>,
 }
 
 struct TableReader {
@@ -80,28 +92,34 @@ struct PartitionTimes {
 }
 
 impl WatchedTables {
-    fn is_known_empty(&self, definitions: &CatalogReader) -> bool {
-        self.tables.is_empty() && Arc::ptr_eq(&self.definitions, &definitions.current())
+    fn is_known_empty(&self, definitions: &Arc<SqlCatalog>) -> bool {
+        self.tables.is_empty() && Arc::ptr_eq(&self.definitions, definitions)
     }
 
     /// Reads the new records, and returns the watermarks that can advance.
-    fn read(&mut self, shard: &ShardClient, definitions: Arc<SqlCatalog>, now_us: i64) -> Vec<AdvanceWatermark> {
-        let catalog = shard.catalog();
+    fn read(&mut self, views: &Views) -> Vec<(HeldLease, AdvanceWatermark)> {
+        let definitions = views.definitions();
         if !Arc::ptr_eq(&definitions, &self.definitions) {
-            let tables = definitions.tables().filter(|table| table.watermark.is_some());
-            self.tables = tables.map(|table| (table.name.clone(), table.clone())).collect();
+            let has_watermark = |item: &&Arc<CatalogItem>| item.table().is_ok_and(|table| table.watermark.is_some());
+            self.tables = definitions.of_kind(DefinitionKind::Table).filter(has_watermark).cloned().collect();
             self.definitions = definitions;
         }
 
-        let mut previous = std::mem::take(&mut self.readers);
-        if shard.follows() {
-            return Vec::new();
-        }
+        let shard = views.shard();
+        let keeper = self.keeper.get_or_insert_with(|| LeaseKeeper::new(shard.clone(), Handle::current()));
+        let wanted = Vec::from_iter(self.tables.iter().map(|item| -> &Definition { item.stored() }));
+        let mut leases = views.poll_leases(keeper, &wanted);
 
-        let advances = self.tables.iter().filter_map(|(name, table)| {
+        let catalog = shard.catalog();
+        let now_us = shard.now().0.saturating_mul(1000);
+        let mut previous = std::mem::take(&mut self.readers);
+        let advances = self.tables.iter().filter_map(|item| {
+            let lease = leases.remove(&item.id)?;
+            let table = item.table().ok()?;
             let id = table.watermark_id(catalog.topic(&table.topic)?.id).filter(|id| !self.readers.contains_key(id))?;
             let reader = previous.remove(&id).or_else(|| TableReader::new(table, shard))?;
-            self.readers.entry(id).or_insert(reader).advance(name, id, table.watermark?, shard, now_us)
+            let reader = self.readers.entry(id).or_insert(reader);
+            Some((lease, reader.advance(&table.name, id, table.watermark?, shard, now_us)?))
         });
         advances.collect()
     }

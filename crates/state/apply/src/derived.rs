@@ -17,7 +17,9 @@ use daybook_event_stream::StreamIndex;
 use daybook_partition::{DecisionQueue, PartitionLog};
 use daybook_subject::Subjects;
 use daybook_transaction::Transactions;
-use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, ShardId, Term, Timelines, TopicId};
+use daybook_types::{
+    BatchNumber, GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, ShardId, Term, Timelines, TopicId,
+};
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
@@ -27,6 +29,7 @@ use crate::data_shards::{StageProgress, Staged};
 use crate::digest::Digest;
 use crate::history::{History, Removal, Removals};
 use crate::kinds::clock_jumps::ClockJumps;
+use crate::kinds::leases::Leases;
 use crate::kinds::schema_marks::SchemaMarks;
 use crate::steps::Steps;
 use crate::watermarks::Watermarks;
@@ -51,6 +54,7 @@ pub struct DerivedState {
     pub(crate) transactions: RwLock<Transactions>,
     pub(crate) definitions: watch::Sender<Arc<Definitions>>,
     pub(crate) sequences: RwLock<Sequences>,
+    pub(crate) leases: RwLock<Leases>,
     pub(crate) erasures: watch::Sender<Arc<Erasures>>,
     pub(crate) schemas: RwLock<Subjects>,
     pub(crate) schema_marks: RwLock<SchemaMarks>,
@@ -93,6 +97,7 @@ impl DerivedState {
             transactions: RwLock::default(),
             definitions: watch::Sender::default(),
             sequences: RwLock::default(),
+            leases: RwLock::default(),
             erasures: watch::Sender::default(),
             schemas: RwLock::default(),
             schema_marks: RwLock::default(),
@@ -208,6 +213,11 @@ impl DerivedState {
     /// Watches the SQL definitions.
     pub fn definitions(&self) -> watch::Receiver<Arc<Definitions>> {
         self.definitions.subscribe()
+    }
+
+    /// On a replica, the oldest batch that no decision has placed or discarded.
+    pub fn first_unplaced_batch(&self) -> BatchNumber {
+        BatchNumber(self.staged.lock().batches.numbers().start)
     }
 
     /// Apply waits while `look` runs.

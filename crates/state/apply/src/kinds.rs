@@ -12,6 +12,7 @@ mod erasures;
 mod group_configs;
 mod history;
 mod jobs;
+pub(crate) mod leases;
 pub(crate) mod members;
 mod memberships;
 pub(crate) mod partitions;
@@ -80,6 +81,7 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &recent_keys::RecentKeysKind,
     &erasures::ErasuresKind,
     &sequences::SequencesKind,
+    &leases::LeasesKind,
 ];
 
 /// A part of the state that checkpoints store. Most kinds implement [`MapKind`] instead.

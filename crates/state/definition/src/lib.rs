@@ -9,6 +9,7 @@ mod complete_topics;
 mod definition;
 mod definitions;
 mod former_names;
+mod lease;
 mod sequences;
 mod sink_progress;
 mod source_progress;
@@ -20,6 +21,7 @@ pub use definition::{
 };
 pub use definitions::{DEFINITIONS_MAX, Definitions};
 pub use former_names::FormerNames;
+pub use lease::StoredLease;
 pub use sequences::{Sequences, SequencesOfDefinition};
 pub use sink_progress::{SinkProgress, StoredParkedRow, StoredSink};
 pub use source_progress::{Progress, SourceProgress};

@@ -1,4 +1,4 @@
-//! The sinks in the SQL process: requests that only the leader can answer, and the sinks of the configuration file.
+//! The sinks in the SQL process: requests that only a lease holder can answer, and the sinks of the configuration file.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use daybook_types::Lsn;
 
 use super::node_services::{NodeClient, ToNode};
 
-/// Has the leader verify a sink, because only it is connected to the target. Every member can answer the other requests.
+/// Has the holder of its lease verify a sink, because only that member is connected to the target. Every member can answer
+/// the other requests.
 pub(super) struct MemberSinks {
     pub local: Sinks,
     pub shard: ShardClient,
@@ -45,8 +46,9 @@ impl SinkControl for MemberSinks {
     }
 
     async fn verify(&self, name: &str, repair: bool) -> Result<Verification, SqlError> {
-        if self.shard.follows() {
-            return self.node.call(ToNode::verify_sink_on_leader(name.to_owned(), repair)).await;
+        let holder = self.shard.definitions().get(name).and_then(|sink| self.shard.lease_holder(sink.id));
+        if let Some(holder) = holder.filter(|holder| *holder != self.shard.node()) {
+            return self.node.call(ToNode::verify_sink_on(holder, name.to_owned(), repair)).await;
         }
         self.local.verify(name, repair).await
     }

@@ -74,6 +74,10 @@ fn plans_reports_and_share_groups() {
     check(AbandonShard { shard, successor: ShardId(1) }, 126, "4:3 4:1");
     check(crate::ExtendJob { job: 2, copied_bytes: 7, timeout_ms: 9 }, 136, "8:2 8:7 8:9");
     check(crate::StopJob { job: 2, is_overdue: true }, 137, "8:2 1:1");
+    let definition = crate::DefinitionId { created: daybook_types::Lsn(1), number: 2 };
+    let lease = crate::LeaseId { definition, altered: daybook_types::Lsn(3), number: 4 };
+    check(crate::TakeLease { replaces: lease, holder: node, unused_ms: 6 }, 180, "8:1 8:2 8:3 8:4 4:5 4:6");
+    check(crate::CheckLease { lease, commands: 5 }, 181, "8:1 8:2 8:3 8:4 4:5");
     check(crate::SetDownShards { shards: vec![shard] }, 138, "4:1 4:3");
 
     let leader = MemberId { node, incarnation: 6 };

@@ -19,6 +19,11 @@ impl Generator {
         }
     }
 
+    pub fn lease(&mut self) -> LeaseId {
+        let definition = self.sink_id();
+        LeaseId { definition, altered: definition.created, number: self.u64(0) }
+    }
+
     pub fn reserve_values(&mut self) -> ReserveValues {
         ReserveValues {
             definition: self.sink_id(),

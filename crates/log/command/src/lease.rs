@@ -1,0 +1,38 @@
+//! The leases under which a member runs a sink, a changelog or a watermark (decision 216).
+
+use daybook_codec::Codec;
+use daybook_types::{Lsn, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::DefinitionId;
+use crate::declare::EstimatedSize;
+
+/// Names one lease. It ends when the next one is taken, and when the definition is altered or dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
+pub struct LeaseId {
+    pub definition: DefinitionId,
+    /// The entry that last changed the text of the definition.
+    pub altered: Lsn,
+    /// Counts the leases of the definition. Each leader holds number 0 during its term, without taking it.
+    pub number: u64,
+}
+
+/// Ends the lease `replaces`, and gives the next one to `holder`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
+pub struct TakeLease {
+    pub replaces: LeaseId,
+    pub holder: NodeId,
+    /// The command is refused if `replaces` was renewed less than this long before the entry.
+    pub unused_ms: u32,
+}
+
+/// Renews a lease. If it has ended, the next `commands` commands of the entry are skipped, and get this command's outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
+pub struct CheckLease {
+    pub lease: LeaseId,
+    pub commands: u32,
+}
+
+impl EstimatedSize for TakeLease {}
+
+impl EstimatedSize for CheckLease {}

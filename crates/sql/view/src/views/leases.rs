@@ -1,0 +1,64 @@
+//! Chooses the members that may take the lease of a sink, a changelog or a watermark (decision 216).
+
+use std::collections::BTreeMap;
+
+use daybook_shards::{Definition, DefinitionId, HeldLease, LeaseKeeper};
+use daybook_sql_catalog::CatalogItem;
+use daybook_types::{NodeId, NodeRole};
+
+use super::{Location, Views};
+
+impl Views {
+    /// Returns the leases that this member holds among `wanted`, as [`LeaseKeeper::poll`] does. It can wait for planning.
+    pub fn poll_leases(&self, keeper: &mut LeaseKeeper, wanted: &[&Definition]) -> BTreeMap<DefinitionId, HeldLease> {
+        let shard = self.shard();
+        if wanted.is_empty() || !shard.is_replicated() {
+            return keeper.poll(wanted, |_, _| true);
+        }
+
+        let definitions = self.definitions();
+        let placement = definitions.all().any(|item| item.label().is_some()).then(|| self.placement());
+        let leader = shard.leader().map(|leader| leader.node);
+        let leases = shard.leases();
+
+        let candidates_of = |stored: &&Definition| {
+            let holder = leases.get(&stored.id).map(|lease| lease.holder);
+            let is_placed = placement.as_ref().is_some_and(|placement| placement.assignment(stored.id).is_some());
+            if !is_placed && (holder.is_none() || holder == leader) {
+                return (stored.id, Vec::from_iter(leader));
+            }
+
+            // The leader has run it without taking a lease, unless it was placed from the beginning.
+            let holder = holder.or(leader.filter(|_| stored.altered > stored.created));
+            (stored.id, self.candidates(&definitions.item_of(stored), holder, leader))
+        };
+        let candidates = BTreeMap::from_iter(wanted.iter().map(candidates_of));
+        keeper.poll(wanted, |stored, node| candidates[&stored.id].contains(&node))
+    }
+
+    fn candidates(&self, item: &CatalogItem, holder: Option<NodeId>, leader: Option<NodeId>) -> Vec<NodeId> {
+        let Location { mut wanted, readable, .. } = self.location(item);
+        let roles = self.shard().member_roles();
+        wanted.retain(|node| roles.role(*node) != NodeRole::Standby);
+        if wanted.is_empty() {
+            // A switchover can leave only standbys with the label.
+            return readable;
+        }
+
+        let mut ready = Vec::from_iter(wanted.iter().copied().filter(|node| readable.contains(node)));
+        if ready.is_empty() {
+            // During a move, the holder continues until a new member has the input.
+            ready.extend(holder.filter(|holder| readable.contains(holder)));
+        }
+        if ready.is_empty() {
+            // One of them must report why the input cannot be read.
+            return wanted;
+        }
+
+        // The report of another holder can be old, so it keeps its lease for as long as it renews it.
+        ready.extend(
+            holder.filter(|holder| *holder != self.inner.node && Some(*holder) != leader && wanted.contains(holder)),
+        );
+        ready
+    }
+}
