@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use daybook_consensus::{BudgetShare, Status, Stopped};
+use daybook_consensus::{BudgetShare, StartMode, Status, Stopped};
 use daybook_types::Lsn;
 use daybook_wal::{SyncPolicy, Wal};
 use tokio::time::Instant;
@@ -36,6 +36,10 @@ const THRESHOLD_DIVISOR_MAX: u64 = 4;
 pub struct ArchivedLog(Arc<AtomicU64>);
 
 impl ArchivedLog {
+    pub(crate) fn get(&self) -> Lsn {
+        Lsn(self.0.load(Ordering::Acquire))
+    }
+
     pub fn set(&self, lsn: Lsn) {
         self.0.store(lsn.0, Ordering::Release);
     }
@@ -106,6 +110,16 @@ impl CheckpointTrigger {
             (self.last, self.is_requested) = ((status.checkpoint, now), false);
             self.purge(consensus, status).await?;
         }
+        if consensus.options().mode == StartMode::Follow
+            && now >= self.last.1 + REWRITTEN_INTERVAL
+            && (self.is_requested || self.flusher.files.has_rewritten())
+            && self.space.fits_checkpoint()
+        {
+            // No further entry may come, so rewritten files need a second checkpoint at the same LSN. A request during
+            // that checkpoint is ignored, and is repeated here.
+            self.last.1 = now;
+            return consensus.request_checkpoint().await;
+        }
         if self.is_requested || status.applied <= status.checkpoint || !self.space.fits_checkpoint() {
             return Ok(());
         }
@@ -129,7 +143,7 @@ impl CheckpointTrigger {
             let answering = consensus.members(Lsn(0)).into_iter().filter(|member| member.in_sync);
             answering.map(|member| member.matched).fold(self.last_followed_by(keep_bytes), Option::min)
         };
-        let wanted = wanted.min(Some(Lsn(self.archived.0.load(Ordering::Acquire))));
+        let wanted = wanted.min(Some(self.archived.get()));
         match wanted.max(self.last_followed_by(keep_bytes.saturating_mul(LOG_KEEP_FACTOR_MAX))) {
             Some(lsn) => consensus.request_purge(lsn).await,
             None => Ok(()),
@@ -158,7 +172,10 @@ pub(crate) async fn checkpoint_now(consensus: &Engine) -> Result<Lsn, Stopped> {
     while checkpoint < applied {
         // A request is ignored while a checkpoint is being written, so wait for that one and request again.
         consensus.request_checkpoint().await?;
-        checkpoint = consensus.until(|now| now.checkpoint > checkpoint).await?.checkpoint;
+        // On a follower of a bucket, that one need not raise the LSN.
+        let retry_at = (consensus.options().mode == StartMode::Follow).then(|| Instant::now() + REWRITTEN_INTERVAL);
+        let is_due = || retry_at.is_some_and(|at| Instant::now() >= at);
+        checkpoint = consensus.until(|now| now.checkpoint > checkpoint || is_due()).await?.checkpoint;
     }
     Ok(checkpoint)
 }

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use daybook_command::{Member, MemberId};
 use daybook_consensus::{ControlError, Fitness, MemberChange};
 use daybook_types::Lsn;
-use daybook_wal::Wal;
+use daybook_wal::{Record, Wal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::apply::Engine;
-use crate::checkpoint_trigger::checkpoint_now;
+use crate::checkpoint_trigger::{ArchivedLog, checkpoint_now};
 use crate::disk_space::Admission;
 
 /// Operations that run at the same time. As many again may be queued.
@@ -40,6 +40,7 @@ pub(crate) enum Operation {
     Campaign,
     Checkpoint,
     Purge,
+    AppendCommitted(Vec<Record>),
 }
 
 /// Receives the LSN of the last checkpoint, once the status shows the effect of the operation.
@@ -83,6 +84,11 @@ impl ShardControl {
         self.request(Operation::Purge).await
     }
 
+    /// For a shard that follows a bucket: stores the next entries, and waits until they are applied.
+    pub async fn append_committed(&self, records: Vec<Record>) -> Result<(), ControlError> {
+        self.request(Operation::AppendCommitted(records)).await.map(drop)
+    }
+
     /// While set, records are refused as if this member's own disk were full. Returns the previous value.
     pub fn set_other_disk_full(&self, is_full: bool) -> bool {
         self.admission.is_other_full.swap(is_full, Ordering::Relaxed)
@@ -120,10 +126,17 @@ impl Drop for LogHold {
 }
 
 impl Operation {
-    pub async fn run(self, consensus: &Engine, wal: &Wal, fits_checkpoint: bool) -> Result<Lsn, ControlError> {
+    pub async fn run(
+        self,
+        consensus: &Engine,
+        wal: &Wal,
+        archived: &ArchivedLog,
+        fits_checkpoint: bool,
+    ) -> Result<Lsn, ControlError> {
         match self {
             Self::Change(change) => consensus.change_members(change).await?,
             Self::Transfer(to) => consensus.transfer_leadership(to).await?,
+            Self::AppendCommitted(records) => consensus.append_committed(records).await?,
             Self::StepDown => consensus.step_down().await?,
             Self::Campaign => consensus.campaign().await?,
             Self::Checkpoint | Self::Purge if !fits_checkpoint => {
@@ -131,17 +144,19 @@ impl Operation {
                 return Err(ControlError::Refused { cause });
             }
             Self::Checkpoint => return Ok(checkpoint_now(consensus).await?),
-            Self::Purge => return purge(consensus, wal).await,
+            Self::Purge => return purge(consensus, wal, archived).await,
         }
         Ok(consensus.status()?.checkpoint)
     }
 }
 
-pub(crate) async fn purge(consensus: &Engine, wal: &Wal) -> Result<Lsn, ControlError> {
+pub(crate) async fn purge(consensus: &Engine, wal: &Wal, archived: &ArchivedLog) -> Result<Lsn, ControlError> {
     let lsn = checkpoint_now(consensus).await?;
     // A member that is only a moment behind should not need a snapshot.
     let all_have_it = || consensus.members(Lsn(0)).iter().all(|member| !member.in_sync || member.matched >= Some(lsn));
     let _ = timeout(consensus.options().election_timeout, consensus.until(|_| all_have_it())).await;
+    // The log in the bucket should get no gap, because a server that follows it would have to restore everything again.
+    let _ = timeout(consensus.options().leader_wait, consensus.until(|_| archived.get() >= lsn)).await;
     consensus.request_purge(lsn).await?;
     let purged = consensus.until(|_| wal.purged().map_or(Lsn(0), |(_, purged)| purged) >= lsn);
     timeout(consensus.options().leader_wait, purged).await.map_err(|_| ControlError::TimedOut)??;

@@ -10,6 +10,7 @@ use daybook_wal::{OpenError, Salvage, Wal, Witness};
 use daybook_world::Disk;
 
 use crate::apply::Engine;
+use crate::checkpoint_trigger::ArchivedLog;
 use crate::control::purge;
 use crate::storage::{OpenStorageError, Storage};
 
@@ -56,7 +57,7 @@ impl Storage {
 /// One attempt to remove the file with the damaged entry `lsn`. That succeeds once all entries of the file are applied.
 pub(crate) async fn purge_damage(consensus: Arc<Engine>, wal: Arc<Wal>, lsn: Lsn) -> Result<(), Stopped> {
     consensus.leave_damaged_file(lsn).await?;
-    if purge(&consensus, &wal).await.is_err() || wal.damaged().is_some() {
+    if purge(&consensus, &wal, &ArchivedLog::default()).await.is_err() || wal.damaged().is_some() {
         tokio::time::sleep(consensus.options().election_timeout).await;
     }
 
