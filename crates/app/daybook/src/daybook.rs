@@ -19,6 +19,7 @@ use tokio::runtime::Handle;
 
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
+use crate::follow_file::FollowFile;
 use crate::local_storage::EngineStorage;
 use crate::open_shard::{OpenShard, ShardBudget};
 use crate::options::{Options, TierConnection};
@@ -117,7 +118,12 @@ impl Daybook {
         cluster: ClusterOptions,
         tier: Option<TierConnection>,
     ) -> Result<Self, OpenError> {
-        let mode = if data.incarnation == 0 { StartMode::Found } else { StartMode::Join };
+        let followed = FollowFile::active(&data.path)?;
+        let mode = match followed {
+            Some(_) => StartMode::Follow,
+            None if data.incarnation == 0 => StartMode::Found,
+            None => StartMode::Join,
+        };
         let cluster = ClusterOptions { incarnation: data.incarnation, mode, ..cluster };
 
         let budget = ShardBudget::new(options.clone());
@@ -125,7 +131,7 @@ impl Daybook {
             OpenShard::open(&data, SHARD, &budget, cluster, tier.as_ref()).await?;
         let (wal, index) = (stores.wal(), stores.index());
         drop(stores);
-        handle.set_cluster_id(&data.cluster_id);
+        handle.set_cluster_id(followed.as_ref().map_or(&data.cluster_id, |file| &file.cluster_id));
 
         // In a cluster the operator decides, after all members have been upgraded.
         if is_alone(&handle)

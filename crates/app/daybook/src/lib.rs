@@ -38,6 +38,7 @@ mod cache_budget;
 mod data_dir;
 mod daybook;
 mod error;
+mod follow_file;
 mod free_kept_wal;
 mod install_snapshot;
 mod local_storage;
@@ -65,6 +66,7 @@ pub use crate::data_dir::{
 };
 pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;
+pub use crate::follow_file::FollowFile;
 pub use crate::install_snapshot::{COLUMN_CACHE_DIR, incoming_snapshot_dir};
 pub use crate::local_storage::{DAMAGED_PREFIX, EngineStorage};
 pub use crate::open_shard::{OpenShard, ShardBudget, ShardStores};

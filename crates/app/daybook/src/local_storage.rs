@@ -61,6 +61,10 @@ impl LocalStorage for EngineStorage {
         // Once an entry in the new file is applied, a checkpoint covers all earlier files.
         runtime.block_on(self.shard.propose_all::<Command>(Vec::new())).map_err(text)?;
         runtime.block_on(self.control.purge_log()).map_err(text)?;
+        if self.shard.follows_bucket() {
+            // No entry was written, so the log may have been purged to its end before.
+            wal()?.repeat_purge().map_err(text)?;
+        }
         match wal()?.finish_erasure().map_err(text)? {
             true => Ok(()),
             false => Err("old files of the write-ahead log were not removed; see the server's log".to_owned()),

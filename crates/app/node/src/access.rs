@@ -21,6 +21,7 @@ pub async fn put_user_offline(settings: &Settings, put: PutUser) -> anyhow::Resu
     let in_cluster = || {
         anyhow!("{} is for a member of a cluster; omit --data to send the change to a running member", data.display())
     };
+    crate::follow::refuse_follower(data)?;
     ensure!(settings.cluster.join.is_none(), in_cluster());
     ensure!(put.must_exist != Some(true) || data.exists(), "{} does not exist; check --data", data.display());
     let engine = match Daybook::open_with(data, crate::node::engine_options(settings)).await {

@@ -123,6 +123,7 @@ pub fn repair(
     accept_loss: bool,
     mut progress: impl FnMut(u64),
 ) -> anyhow::Result<Report> {
+    crate::follow::refuse_follower(path)?;
     let data = DataDir::open_existing(path)?;
     let (tier, mut report) = (tier_options(tier), Report::default());
     let plans = examine_all(&data, &tier, &mut report, &mut progress)?;

@@ -117,6 +117,12 @@ impl Bucket {
         self.request("list", directory, |client, path| async move { client.list(&path, None).await })
     }
 
+    /// Like [`Self::list`], for the names that sort after `after`.
+    pub fn list_after(&self, directory: &str, after: &str) -> Result<Vec<String>, BucketError> {
+        let after = self.path(&format!("{directory}/{after}"));
+        self.request("list", directory, |client, path| async move { client.list(&path, Some(&after)).await })
+    }
+
     pub fn directories(&self) -> Result<Vec<String>, BucketError> {
         self.request("list", "", |client, path| async move { client.directories(&path).await })
     }

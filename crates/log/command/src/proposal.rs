@@ -114,6 +114,11 @@ pub enum ProposeError {
          status, then try again"
     )]
     TooFewReplicas { wanted: usize, in_sync: usize },
+    #[error(
+        "this server follows a bucket and is read-only; write to the cluster that it follows, or promote it with \
+         `daybook cluster promote`"
+    )]
+    ReadOnly,
 }
 
 impl ProposeError {
@@ -126,6 +131,7 @@ impl ProposeError {
             | Self::Backlog { .. }
             | Self::TooFewReplicas { .. } => FaultKind::RetryLater,
             Self::NotLeader => FaultKind::Redirect,
+            Self::ReadOnly => FaultKind::Reject,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use daybook_command::{Command, CompactedTo, Decision, Entry};
 use daybook_consensus::{ApplyTarget, BudgetShare, RaftMeta, record_kind};
 use daybook_kv::{Space, Store};
+use daybook_segment::PartitionStore;
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, Term, TimestampMs};
 use daybook_wal::{Record, SyncPolicy, Wal};
@@ -89,7 +90,10 @@ impl Replay {
                 if entry.time > until {
                     return Ok(false);
                 }
-                entry.commands.iter_mut().for_each(|command| self.limit_to_own_files(command));
+                entry
+                    .commands
+                    .iter_mut()
+                    .for_each(|command| Self::limit_to_files(command, &self.applier.flusher.files));
                 self.applier.apply(at, &entry)?;
             }
             record_kind::BLANK | record_kind::MEMBERSHIP => self.applier.apply_empty(at),
@@ -111,11 +115,13 @@ impl Replay {
         self.applier.begin_checkpoint()(meta).map_err(io::Error::other)
     }
 
+    /// Lowers the progress of compaction that `command` reports to that of `files`.
+    ///
     /// Apply forgets the aborted transactions whose records the original has compacted away. The restored files are older
     /// and still have those records, which would then be read as committed.
-    fn limit_to_own_files(&self, command: &mut Command) {
+    pub fn limit_to_files(command: &mut Command, files: &PartitionStore) {
         let limit = |compacted: &mut CompactedTo| {
-            let own = self.applier.flusher.files.get(compacted.partition).map(|files| files.compacted_to());
+            let own = files.get(compacted.partition).map(|files| files.compacted_to());
             compacted.done_to = compacted.done_to.min(own.unwrap_or_default());
         };
 

@@ -210,6 +210,16 @@ impl Access {
             events.insert((event, 0), (self.now(), dropped));
         }
         let node = self.0.shard.node().0;
+        if self.0.shard.follows_bucket() {
+            // The audit topic is read-only here. A statement can quote values, which the server's log must not contain.
+            for ((event, _), (_, count)) in events {
+                let event = &AuditEvent { statement: None, ..event };
+                let record = serde_json::to_string(&AuditRecord { event, count, node }).expect("all keys are text");
+                tracing::info!(%record, "audit");
+            }
+            return;
+        }
+
         let mut events = events.into_iter();
         while events.len() > 0 {
             let mut batch = BatchBuilder::new(Compression::None);

@@ -11,7 +11,9 @@ use daybook_apply::{OrderProgress, RecoveryPlan, StageProgress};
 use daybook_catalog::ShardMap;
 use daybook_command::{Command, MemberId, ProposeError};
 use daybook_partition::Placement;
-use daybook_types::{DecisionNumber, LeaderEpoch, Lsn, NodeId, Offset, PartitionId, ShardId, Term, TimestampMs};
+use daybook_types::{
+    BatchNumber, DecisionNumber, LeaderEpoch, Lsn, NodeId, Offset, PartitionId, ShardId, Term, TimestampMs,
+};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -104,6 +106,11 @@ impl ShardHandle {
         self.derived.stage_progress()
     }
 
+    /// On a replica, the oldest batch that no decision has placed or discarded.
+    pub fn first_unplaced_batch(&self) -> BatchNumber {
+        self.derived.first_unplaced_batch()
+    }
+
     /// Registers or removes a replica for all clones of this handle.
     pub fn set_replica(&self, shard: ShardId, replica: Option<Replica>) {
         let local = &self.log.data_shards.local;
@@ -140,6 +147,12 @@ impl ShardHandle {
             return Some(PartitionLeader { node: None, epoch, replicas: wanted, in_sync: Vec::new() });
         };
 
+        if self.follows_bucket() {
+            let node = self.node();
+            let epoch = placement.epoch(report.term);
+            return Some(PartitionLeader { node: Some(node), epoch, replicas: vec![node], in_sync: vec![node] });
+        }
+
         let mut replicas = report.voters.clone();
         replicas.sort_by_key(|node| wanted.first() != Some(node));
         let in_sync = replicas.iter().copied().filter(|node| report.in_sync.contains(node)).collect();
@@ -151,6 +164,10 @@ impl ShardHandle {
     /// # Errors
     /// `NotLeader` unless the shard is formed, and this member leads it in the term that the main shard has recorded.
     pub fn stager(&self, shard: ShardId) -> Result<Stager, ProposeError> {
+        if self.follows_bucket() {
+            return Err(ProposeError::ReadOnly);
+        }
+
         let stager = self.log.data_shards.local.read().get(&shard).ok_or(ProposeError::NotLeader)?.relay.get()?;
 
         let map = Arc::clone(&self.shard_map().borrow());

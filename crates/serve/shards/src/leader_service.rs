@@ -113,7 +113,12 @@ impl<Api: Clone> ServiceHandle<Api> {
     ///
     /// # Errors
     /// `NotLeader` if this node does not lead, or if the service is not running in the current term.
+    /// `ReadOnly` on a server that follows a bucket, which has no leader to which a client could turn.
     pub fn get(&self) -> Result<Api, ProposeError> {
+        if self.status.borrow().follows_bucket {
+            return Err(ProposeError::ReadOnly);
+        }
+
         let leading = leading_term(&self.status.borrow());
         match &*self.current.borrow() {
             Some((term, api)) if Some(*term) == leading => Ok(api.clone()),

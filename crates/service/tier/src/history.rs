@@ -36,12 +36,21 @@ pub struct Restorable {
 impl LogPart {
     /// In ascending order of the last entry.
     pub fn list(bucket: &Bucket) -> Result<Vec<Self>, BucketError> {
+        Ok(Self::from_names(&bucket.list(LOG_DIR)?))
+    }
+
+    /// Like [`Self::list`], for the parts that end after `entry`.
+    pub fn list_after(bucket: &Bucket, (term, lsn): (Term, Lsn)) -> Result<Vec<Self>, BucketError> {
+        Ok(Self::from_names(&bucket.list_after(LOG_DIR, &format!("{:020}-{:020}", term.0, lsn.next().0))?))
+    }
+
+    fn from_names(names: &[String]) -> Vec<Self> {
         let part = |name: &String| {
             let [term, lsn, after_term, after_lsn] = numbers(name)?;
             let part = Self { after: entry_id(after_term, after_lsn)?, last: entry_id(term, lsn)? };
             (part.name() == format!("{LOG_DIR}/{name}")).then_some(part)
         };
-        Ok(bucket.list(LOG_DIR)?.iter().filter_map(part).collect())
+        names.iter().filter_map(part).collect()
     }
 
     pub fn name(&self) -> String {

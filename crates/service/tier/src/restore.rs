@@ -75,6 +75,17 @@ impl BucketRestore {
         Ok(found)
     }
 
+    /// One of the clusters below `url`. It need not have a restore point.
+    pub fn open(url: &BucketUrl, options: &TierOptions, cluster_id: &str) -> Result<Self, RestoreError> {
+        Self::list(url, options, cluster_id, Bucket::connect(url, &options.bucket)?.below(cluster_id), MAIN)
+    }
+
+    /// The first LSN from `at` on that the bucket can restore for a data shard.
+    pub fn restorable_from(&self, shard: ShardId, at: Lsn) -> Result<Option<Lsn>, RestoreError> {
+        let ranges = self.data_shard(shard)?.restorable();
+        Ok(ranges.iter().filter(|range| range.last >= at).map(|range| range.first.max(at)).min())
+    }
+
     fn list(
         url: &BucketUrl,
         options: &TierOptions,

@@ -58,7 +58,9 @@ pub(crate) fn propose(error: &ProposeError) -> SqlError {
             SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, error.to_string())
         }
         ProposeError::Poisoned { .. } => SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, error.to_string()),
-        ProposeError::NotLeader => SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, error.to_string()),
+        ProposeError::NotLeader | ProposeError::ReadOnly => {
+            SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, error.to_string())
+        }
         ProposeError::Unknown => SqlError::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, error.to_string()),
     }
 }

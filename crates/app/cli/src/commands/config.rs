@@ -84,6 +84,12 @@ pub struct TierFlags {
 }
 
 impl TierFlags {
+    /// The same flags, as arguments for `daybook serve`.
+    pub fn arguments(&self) -> Vec<OsString> {
+        let config = self.config.iter().flat_map(|path| ["--config".into(), path.into()]);
+        config.chain(self.sets.iter().map(|Pair { key, value }| format!("--set={key}={value}").into())).collect()
+    }
+
     pub fn resolve(&self) -> Result<TierSettings, SettingsError> {
         let flags = SettingFlags { config: self.config.clone(), sets: self.sets.clone(), ..SettingFlags::default() };
         let environment = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DAYBOOK_TIER_"));

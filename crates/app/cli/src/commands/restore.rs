@@ -1,6 +1,8 @@
 //! `daybook restore`, from a backup directory or from a bucket.
 
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -8,7 +10,7 @@ use daybook_client::output::{Column, Table, counted, print_json, time_text};
 use daybook_client::session::Session;
 use daybook_client::values;
 use daybook_member::tier_options;
-use daybook_node::{ExportedErasures, RepeatedErasures};
+use daybook_node::{ExportedErasures, FollowFile, RepeatedErasures};
 use daybook_settings::{BucketUrl, SettingValue};
 use daybook_snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget};
@@ -64,6 +66,9 @@ struct BucketArguments {
     /// Copy closed segments to the new cluster's part of the bucket instead of the disk.
     #[arg(long)]
     keep_in_bucket: bool,
+    /// Run a read-only server that keeps applying the log in the bucket. --config and --set then take all its settings.
+    #[arg(long, conflicts_with_all = ["list", "from_lsn", "to_lsn", "to_time", "keep_in_bucket", "erasures"])]
+    follow: bool,
 }
 
 pub fn run(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()> {
@@ -106,6 +111,19 @@ fn read_erasures(
 
 fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl) -> anyhow::Result<()> {
     let (flags, settings) = (&arguments.bucket, arguments.tier.resolve()?);
+    if flags.follow
+        && let Some(file) = FollowFile::read(&arguments.data)?
+    {
+        ensure!(
+            file.url == url.to_string() && flags.cluster_id.as_ref().is_none_or(|id| *id == file.cluster_id),
+            "{} is a copy of cluster {} in {}; choose another directory with --data",
+            arguments.data.display(),
+            file.cluster_id,
+            file.url
+        );
+        return serve(arguments);
+    }
+
     let mut clusters = BucketRestore::find(url, &tier_options(&settings))?;
     clusters.retain(|cluster| flags.cluster_id.as_ref().is_none_or(|id| *id == cluster.cluster_id));
     if let Some(lsn) = flags.from_lsn {
@@ -119,6 +137,11 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
         [only] => only,
         _ => bail!("{url} has {} clusters; show them with --list, and choose one with --cluster-id", clusters.len()),
     };
+    if flags.follow {
+        daybook_node::begin_following(&arguments.data, arguments.node_id, url, &cluster.cluster_id)?;
+        return serve(arguments);
+    }
+
     let target = flags.to_lsn.map(Lsn).map(RestoreTarget::Lsn).or(flags.to_time.map(RestoreTarget::Time));
     let target = target.unwrap_or(RestoreTarget::Latest);
 
@@ -138,6 +161,14 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
     warnings.extend(limit);
     let tier = format!(" and tier.url = {}", settings.url.as_ref().unwrap_or(url));
     report(session, arguments, &origin, if flags.keep_in_bucket { &tier } else { "" }, count, &warnings)
+}
+
+/// Replaces this process with the server of the directory.
+fn serve(arguments: &RestoreArguments) -> anyhow::Result<()> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["serve", "--data"]).arg(&arguments.data).args(arguments.tier.arguments());
+    command.arg(format!("--set=node.id={}", arguments.node_id));
+    Err(command.exec()).context("can't start the server; run `daybook serve` with the same --data")
 }
 
 fn list(session: &Session, clusters: &[BucketRestore]) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@
 //! The answer waits for an fsync even with `wal.sync=os`. Otherwise two producers could get one id across a power failure.
 
 use daybook_auth::{Operation, Resource};
-use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated, Stage};
+use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated, ProposeError, Stage};
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
 use crate::broker::{Broker, Caller};
@@ -48,7 +48,10 @@ async fn init(
         // As in Kafka, a producer that already has an id gets a new one; only transactions need an epoch bump.
         let allocated = broker.shards.of_metadata().acknowledging(Stage::Durable).propose(AllocateProducerId).await;
         // Such a producer has no coordinator. After NOT_COORDINATOR, kafka-python would look for one and never write.
-        return allocated.map_err(|_| ErrorCode::CoordinatorLoadInProgress);
+        return allocated.map_err(|error| match error {
+            ProposeError::ReadOnly => error_code::of_propose(&error),
+            _ => ErrorCode::CoordinatorLoadInProgress,
+        });
     };
     if transactional_id.0.is_empty() {
         return Err(ErrorCode::InvalidRequest);

@@ -88,6 +88,9 @@ impl From<ProposeError> for Problem {
     fn from(error: ProposeError) -> Self {
         let (name, title) = match error {
             ProposeError::Unknown => ("outcome-unknown", "the outcome of the write is unknown"),
+            ProposeError::ReadOnly => {
+                return Self::new(StatusCode::CONFLICT, "read-only", "the server is read-only", error.to_string());
+            }
             ProposeError::NotLeader => ("not-leader", "another node is the leader"),
             ProposeError::Closed
             | ProposeError::Poisoned { .. }

@@ -32,7 +32,7 @@ impl EventStore {
         loop {
             sleep(CHECK_INTERVAL).await;
             let state = self.scavenger.report.borrow().as_ref().map(|report| report.state.clone());
-            let (done, requested) = (self.scavenges_done(), self.shard.member_infos().scavenge_requested);
+            let (done, requested) = (self.scavenges_done(), self.shard.scavenge_requested());
             if done.finished > finished {
                 backoff.reset();
                 (finished, pause) = (done.finished, backoff.next_pause());
@@ -75,7 +75,7 @@ impl Run {
             let ended = |node| reports.get(&node).map_or(Lsn(0), |report| report.scavenged.ended);
             shard.members_with_health().iter().any(|member| member.in_sync && ended(member.id.node) < self.request)
         };
-        while shard.member_infos().scavenge_requested == self.request && shard.leader().is_some() && is_running() {
+        while shard.scavenge_requested() == self.request && shard.leader().is_some() && is_running() {
             self.store.scavenger.stop.sleep(CHECK_INTERVAL)?;
         }
         Ok(())

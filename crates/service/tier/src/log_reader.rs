@@ -1,0 +1,71 @@
+//! Reads the log of one shard while another cluster uploads it (decision 217). It only lists and downloads objects.
+
+use std::collections::VecDeque;
+
+use daybook_bucket::{Bucket, BucketError, BucketUrl};
+use daybook_types::{Lsn, ShardId, Term};
+use daybook_wal::Record;
+
+use crate::error::RestoreError;
+use crate::history::LogPart;
+use crate::options::TierOptions;
+use crate::references::Listing;
+use crate::tier::of_shard;
+
+/// A position in the log of a shard. All methods block.
+#[derive(Debug)]
+pub struct LogReader {
+    bucket: Bucket,
+    /// The last entry that the caller has.
+    last: (Term, Lsn),
+    /// The parts of the last listing that were not read yet.
+    parts: VecDeque<LogPart>,
+}
+
+impl LogReader {
+    /// Begins after the entry `last`. `url` is the `tier.url` of the cluster.
+    pub fn open(
+        url: &BucketUrl,
+        options: &TierOptions,
+        cluster_id: &str,
+        shard: ShardId,
+        last: (Term, Lsn),
+    ) -> Result<Self, RestoreError> {
+        let cluster = Bucket::connect(url, &options.bucket)?.below(cluster_id);
+        Ok(Self { bucket: of_shard(&cluster, shard), last, parts: VecDeque::new() })
+    }
+
+    /// Looks for new parts of the log.
+    pub fn list(&mut self) -> Result<(), RestoreError> {
+        self.parts = LogPart::list_after(&self.bucket, self.last)?.into();
+        Ok(())
+    }
+
+    /// Whether the last listing has parts that were not read. After an empty [`Self::read`], they are behind a gap.
+    pub fn has_unread_parts(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
+    /// The entries of the next part. Empty if no listed part continues the log.
+    pub fn read(&mut self) -> Result<Vec<Record>, RestoreError> {
+        for part in self.parts.iter().filter(|part| part.continues(self.last.1)) {
+            let records = match part.read_after(&self.bucket, self.last) {
+                // It has expired since the listing.
+                Err(BucketError::Missing { .. }) => continue,
+                read => read.map_err(|cause| RestoreError::UnreadableLog { lsn: self.last.1, cause })?,
+            };
+
+            if let Some(record) = records.last() {
+                self.last = (record.term, record.lsn);
+                while self.parts.pop_front_if(|part| part.last <= self.last).is_some() {}
+                return Ok(records);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// The entry of the newest restore point. `None` if the shard has none.
+    pub fn newest_point(&self) -> Result<Option<(Term, Lsn)>, RestoreError> {
+        Ok(Listing::read(&self.bucket)?.points.last().map(|point| point.entry))
+    }
+}
