@@ -19,6 +19,7 @@ use daybook_query::{
     visit_plan_expressions,
 };
 use daybook_shards::PastPosition;
+use daybook_sql_catalog::Binding;
 use daybook_types::{Lsn, Timelines};
 use daybook_view::{TemporaryView, ViewHandle};
 
@@ -106,8 +107,8 @@ impl Session {
         let uses = names.uses();
         for used in uses.definitions.iter().filter_map(|name| names.definitions.get(name)) {
             // A move changes the text of a materialized view, but its rows change only with a new state.
-            match used.binding().and_then(|binding| binding.origin.as_ref()) {
-                Some(origin) => (used.id, &origin.state).hash(&mut hasher),
+            match used.binding().and_then(|_| Binding::of(used).origin) {
+                Some(origin) => (used.id, origin.state).hash(&mut hasher),
                 None => (used.id, used.altered).hash(&mut hasher),
             }
         }
