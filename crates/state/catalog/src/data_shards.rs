@@ -109,6 +109,13 @@ impl ShardMap {
                     info.standbys.push(kept.unwrap_or_else(|| new_replica(node, last_incarnation)));
                 }
             }
+
+            // If a switchover is undone, its plan can still be completed. The next plan needs the replicas that have left.
+            for left in earlier.filter(|_| changes_region).iter().flat_map(|earlier| &earlier.leaving) {
+                if info.replica_on(left.node).is_none() && roles.profile(left.node).is_some() {
+                    info.standbys.push(*left);
+                }
+            }
         }
     }
 
