@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::journal::Journal;
 use crate::run::{now_ms, sleep_ms, trace, within};
-use crate::world::{Crash, Link, Machine, Network, Settings, Turns};
+use crate::world::{Crash, Link, Machine, Network, Settings, Snapshot, Turns};
 
 /// Time for anything that must happen, such as a write while a majority is connected. It allows several elections.
 pub const PROGRESS_MS_MAX: u64 = 20_000;
@@ -40,7 +40,7 @@ impl Cluster {
 
     pub fn without_machines(settings: Settings) -> Arc<Self> {
         let (journal, turns, machines, voters) = Default::default();
-        Arc::new(Self { settings, network: Network::start(), journal, turns, machines, voters })
+        Arc::new(Self { settings, network: Network::start(settings.far_nodes), journal, turns, machines, voters })
     }
 
     pub fn machine(&self, node: NodeId) -> Option<Arc<Machine>> {
@@ -113,6 +113,14 @@ impl Cluster {
         let machine = Machine::new(id, self.settings.shard, mode);
         self.machines.lock().push(machine.clone());
         machine.start(self);
+        machine
+    }
+
+    /// Adds a machine with a copy of `snapshot`, but does not start it.
+    pub fn add_with_files(&self, id: MemberId, snapshot: &Snapshot) -> Arc<Machine> {
+        let machine = Machine::new(id, self.settings.shard, StartMode::Join);
+        machine.install(snapshot);
+        self.machines.lock().push(machine.clone());
         machine
     }
 

@@ -47,6 +47,8 @@ pub struct Workload {
     pause_ms_max: u64,
     /// Whether the topics without events are in data shards.
     is_spread: bool,
+    /// The checkers of events and transactions cannot judge a history in which a promotion has lost writes.
+    follows_promotion: AtomicBool,
     acknowledged: Mutex<Lsn>,
     producer_ids: Mutex<BTreeSet<ProducerId>>,
     events: Mutex<daybook_linear::History>,
@@ -80,6 +82,28 @@ impl Workload {
             configs: vec![config(topic)],
         });
         assert!(leader.up().shard.propose_all(topics.to_vec()).await.unwrap().iter().all(Result::is_ok));
+        Self::start_clients(cluster, pause_ms_max, is_spread)
+    }
+
+    /// Starts new clients after a promotion that has kept the plain records below `records_end`.
+    pub fn continue_on(&self, cluster: &Arc<Cluster>, records_end: Offset) -> Arc<Self> {
+        let mut records = self.records.lock().clone();
+        for lost in records.iter_mut().filter(|sent| sent.is_ok_and(|offset| offset >= records_end)) {
+            *lost = Err(Unanswered::NotApplied);
+        }
+        if records != *self.records.lock() {
+            trace("acknowledged records are lost");
+        }
+
+        let next = Self::start_clients(cluster, self.pause_ms_max, self.is_spread);
+        next.follows_promotion.store(true, Ordering::Relaxed);
+        *next.records.lock() = records;
+        *next.producer_ids.lock() = std::mem::take(&mut *self.producer_ids.lock());
+        *next.events.lock() = std::mem::take(&mut *self.events.lock());
+        next
+    }
+
+    fn start_clients(cluster: &Arc<Cluster>, pause_ms_max: u64, is_spread: bool) -> Arc<Self> {
         let workload = Arc::new(Self {
             cluster: cluster.clone(),
             clients: Mutex::default(),
@@ -88,6 +112,7 @@ impl Workload {
             burst: tokio::sync::Notify::new(),
             pause_ms_max,
             is_spread,
+            follows_promotion: AtomicBool::new(false),
             acknowledged: Mutex::default(),
             producer_ids: Mutex::default(),
             events: Mutex::default(),
@@ -125,6 +150,11 @@ impl Workload {
         }
     }
 
+    /// Ends the clients in the middle of their operations.
+    pub fn kill(&self) {
+        self.clients.lock().drain(..).for_each(|client| client.abort());
+    }
+
     pub async fn stop_and_abort(&self) {
         self.stop().await;
         self.cluster.expect("open transactions are aborted", transactions::initialize(self)).await;
@@ -147,9 +177,11 @@ impl Workload {
 
     /// Checks the histories against the events of `shard`, and the other topics of `records`.
     pub fn check(&self, shard: &ShardHandle, records: &ShardHandle) {
-        events::check(self, shard);
+        if !self.follows_promotion.load(Ordering::Relaxed) {
+            events::check(self, shard);
+            transactions::check(self, records);
+        }
         producers::check(self, records);
-        transactions::check(self, records);
         trace(format_args!("the histories are valid up to LSN {}", shard.applied()));
     }
 

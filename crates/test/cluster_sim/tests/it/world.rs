@@ -5,7 +5,7 @@ mod network;
 mod process;
 mod turns;
 
-pub use machine::{Machine, Running, Settings, WAL_DIR, WITNESS, true_time_ms};
+pub use machine::{Machine, Running, SHARD_DIR, Settings, Snapshot, WAL_DIR, WITNESS, true_time_ms};
 pub use network::{Link, Network};
 pub use process::Crash;
 pub use turns::Turns;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use daybook_membership::{
     BalanceService, MemberFile, MembershipService, ReplicaAction, ReplicaService, ask_for_new_copy,
-    avoid_leading_without_main, replica_action,
+    avoid_leading_without_main, needs_current_plan, replica_action,
 };
 use daybook_shard::{ElectionFloor, StartMode};
-use daybook_shards::{Relay, Replica, Services, ShardHandle, ShardInfo};
+use daybook_shards::{ConsistentPrefix, Relay, Replica, Services, ShardHandle, ShardInfo};
 use daybook_types::{NodeId, ShardId};
 use tokio::sync::watch;
 
@@ -25,18 +25,24 @@ struct Node {
     cluster: Arc<Sharded>,
     id: NodeId,
     main: Running,
+    prefix: ConsistentPrefix,
 }
 
 pub(super) async fn run(cluster: Arc<Sharded>, machine: Arc<Machine>) {
     let id = machine.id.node;
     while cluster.main.machine(id).is_some() {
         if let Some(main) = machine.running() {
-            let node = Node { cluster: cluster.clone(), id, main };
+            let node = Node { cluster: cluster.clone(), id, main, prefix: machine.prefix() };
             node.main.process.unless_crashed(node.serve(&machine)).await;
 
             let (crash, _) = node.main.process.crashed().await;
             let processes = node.stored().into_iter().filter_map(|(_, replica)| replica.process());
             processes.for_each(|process| process.crash(crash));
+            for (group, _) in node.stored() {
+                // The next process knows only that the replica exists.
+                node.prefix.set_stored(group.settings.shard, false);
+                node.prefix.set_stored(group.settings.shard, true);
+            }
         }
         sleep_ms(50).await;
     }
@@ -47,7 +53,7 @@ impl Node {
         let (main, turns, replace_after) = (&self.main.shard, &self.cluster.main.turns, self.cluster.replace_after);
         let membership = MembershipService {
             member: machine.member(),
-            info: watch::channel(member_info(machine.id)).1,
+            info: watch::channel(member_info(&self.cluster.main.settings, machine.id)).1,
             // Only `Change::Join` writes it, and simulated members register with their node id instead.
             file: Arc::new(MemberFile::read(Path::new(env!("CARGO_MANIFEST_DIR")), "absent.toml").unwrap()),
             control: self.main.control.clone(),
@@ -59,6 +65,11 @@ impl Node {
 
         self.stored().into_iter().for_each(|(group, replica)| self.open(group, replica));
         loop {
+            for (shard, info, action) in self.actions() {
+                if !needs_current_plan(&info, self.id, self.stored_of(shard).map(|(_, replica)| replica.id)) {
+                    self.act(shard, &info, action);
+                }
+            }
             if !self.actions().is_empty() && main.catch_up().await.is_ok() {
                 self.actions().into_iter().for_each(|(shard, info, action)| self.act(shard, &info, action));
             }
@@ -115,6 +126,7 @@ impl Node {
         let main = self.main.shard.clone();
         let shard = group.settings.shard;
         replica.state.lock().floor = Some(ElectionFloor(Arc::new(move || main.election_floor(shard))));
+        replica.state.lock().prefix = self.prefix.clone();
 
         let this = self.clone();
         tokio::spawn(async move { this.main.process.unless_crashed(this.keep_open(&group, &replica)).await });

@@ -11,7 +11,7 @@ use daybook_command::{
 use daybook_kv::Store;
 use daybook_shards::{Isolation, ShardHandle};
 use daybook_state_machine::StateMachine;
-use daybook_types::{Offset, PartitionId, ShardId};
+use daybook_types::{Lsn, Offset, PartitionId, ShardId};
 
 use super::Sharded;
 use crate::workload::{Topic, fetch, read};
@@ -26,7 +26,10 @@ enum Expected {
 
 /// Returns the single shard.
 pub(super) fn compare(cluster: &Sharded) -> ShardHandle {
-    let single = replay(cluster);
+    let (state, staged) = replay(cluster, Lsn(u64::MAX));
+    assert!(staged.values().all(VecDeque::is_empty), "a staged batch was never ordered");
+
+    let single = reader(&state, &cluster.handle());
     for topic in [Topic::Records, Topic::Transactions] {
         (0..2).for_each(|index| compare_partition(cluster, &single, topic.partition(index)));
     }
@@ -36,13 +39,19 @@ pub(super) fn compare(cluster: &Sharded) -> ShardHandle {
     single
 }
 
-fn replay(cluster: &Sharded) -> ShardHandle {
+/// Applies the entries up to `last`. After a promotion, this can be done only once.
+pub(super) fn replay(cluster: &Sharded, last: Lsn) -> (ShardState, Staged) {
     let batch = |command| if let Command::StageBatch(batch) = command { Some(batch) } else { None };
     let batches = |shard| cluster.group(shard).journal.commands().filter_map(batch).collect();
-    let mut staged: Staged = cluster.map().unwrap().active().map(|(shard, _)| (shard, batches(shard))).collect();
-    let mut state = ShardState::restore(&Arc::new(Store::in_memory())).unwrap();
+    let shards = cluster.data_groups().into_iter().map(|group| group.settings.shard);
+    let mut staged: Staged = shards.map(|shard| (shard, batches(shard))).collect();
+    let empty = || ShardState::restore(&Arc::new(Store::in_memory())).unwrap();
+    let mut state = cluster.kept_prefix.lock().take().unwrap_or_else(empty);
 
     for (at, Entry { time, commands }, outcomes) in cluster.main.journal.entries() {
+        if at.lsn > last {
+            break;
+        }
         let translated =
             commands.into_iter().zip(outcomes).flat_map(|(command, outcome)| translate(command, outcome, &mut staged));
         let (commands, expected): (Vec<_>, Vec<_>) = translated.unzip();
@@ -58,9 +67,12 @@ fn replay(cluster: &Sharded) -> ShardHandle {
         }
     }
 
-    assert!(staged.values().all(VecDeque::is_empty), "a staged batch was never ordered");
-    // Without a checkpoint it keeps all records in memory, and does not read these files.
-    ShardHandle::read_only(ShardId(0), state.derived(), cluster.handle().files().clone())
+    (state, staged)
+}
+
+/// Reads the single shard. Without a checkpoint it keeps all records in memory, and does not use the files of `any`.
+pub(super) fn reader(single: &ShardState, any: &ShardHandle) -> ShardHandle {
+    ShardHandle::read_only(ShardId(0), single.derived(), any.files().clone())
 }
 
 fn translate(mut command: Command, outcome: Outcome, staged: &mut Staged) -> Vec<(Command, Expected)> {

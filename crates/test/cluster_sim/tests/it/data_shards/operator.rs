@@ -180,7 +180,7 @@ async fn survey(cluster: &Sharded) -> Option<Safety> {
     Some(safety)
 }
 
-fn answer(cluster: &Sharded, node: NodeId, shard: ShardId) -> ReplicaAnswer {
+pub(super) fn answer(cluster: &Sharded, node: NodeId, shard: ShardId) -> ReplicaAnswer {
     let group = if shard == ShardId(0) { cluster.main.clone() } else { cluster.group(shard) };
     let running = group.machine(node).and_then(|machine| machine.running());
     match running.filter(|running| running.shard.applied() > Lsn(0)) {
@@ -225,7 +225,7 @@ async fn watch_pauses(cluster: Arc<Sharded>) {
 }
 
 /// Fails the run if `step` takes longer than all moves may take.
-async fn expect(cluster: &Sharded, step: impl Future<Output = ()>, problem: impl Fn() -> String) {
+pub(super) async fn expect(cluster: &Sharded, step: impl Future<Output = ()>, problem: impl Fn() -> String) {
     if within(BALANCE_MS_MAX, step).await.is_none() {
         cluster.all_groups().iter().flat_map(|group| group.machines()).for_each(|machine| trace_status(&machine));
         panic!("{}; {:?}", problem(), cluster.map());

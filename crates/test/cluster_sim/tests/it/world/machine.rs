@@ -11,10 +11,10 @@ use daybook_apply::ShardState;
 use daybook_command::{Member, MemberId, SnapshotNeeded};
 use daybook_kv::Store;
 use daybook_shard::{ClusterOptions, ElectionFloor, Execution, Shard, ShardControl, ShardOptions, StartMode, Storage};
-use daybook_shards::ShardHandle;
+use daybook_shards::{ConsistentPrefix, ShardHandle};
 use daybook_sim::FaultDisk;
-use daybook_types::ShardId;
-use daybook_wal::{Background, SyncPolicy, Wal, Witness};
+use daybook_types::{NodeId, ShardId};
+use daybook_wal::{Background, Salvage, SyncPolicy, Wal, Witness};
 use daybook_world::{Clock, Disk};
 use parking_lot::Mutex;
 
@@ -24,7 +24,7 @@ use crate::cluster::Cluster;
 use crate::journal::Compared;
 use crate::run::{now_ms, random, sleep_ms, trace_member, within};
 
-const SHARD_DIR: &str = "shard-0";
+pub const SHARD_DIR: &str = "shard-0";
 pub const WITNESS: &str = "shard-0.witness";
 pub const WAL_DIR: &str = "shard-0/wal";
 const PARTITIONS_DIR: &str = "shard-0/partitions";
@@ -38,6 +38,8 @@ pub struct Settings {
     pub segment_bytes: u64,
     pub checkpoint_wal_bytes: u64,
     pub log_keep_bytes: u64,
+    /// The members of the second region.
+    pub far_nodes: &'static [NodeId],
 }
 
 impl Default for Settings {
@@ -49,6 +51,7 @@ impl Default for Settings {
             segment_bytes: 8192,
             checkpoint_wal_bytes: 8192,
             log_keep_bytes: 1 << 20,
+            far_nodes: &[],
         }
     }
 }
@@ -77,6 +80,8 @@ pub struct State {
     pub may_have_lost_writes: bool,
     /// For a replica of a data shard.
     pub floor: Option<ElectionFloor>,
+    /// All shards of a node share it.
+    pub prefix: ConsistentPrefix,
     /// Files were damaged, and the member has not caught up since.
     pub is_damaged: bool,
     /// Without this, a member that considers its log incomplete is a violation.
@@ -98,9 +103,9 @@ pub struct Running {
 }
 
 /// The last checkpoint of another member.
-struct Snapshot {
-    disk: FaultDisk,
-    index: Arc<Store>,
+pub struct Snapshot {
+    pub disk: FaultDisk,
+    pub index: Arc<Store>,
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +147,29 @@ impl Machine {
     /// Call this before the first process of the machine has run.
     pub fn take_address_of(&self, old: &Self) {
         self.inherited_address.set(old.member().address.to_string()).unwrap();
+    }
+
+    /// Gives a machine that has not run yet a copy of `snapshot`, and an empty log that begins after it.
+    pub fn install(&self, snapshot: &Snapshot) {
+        let mut state = self.state.lock();
+        copy_files(&snapshot.disk, &state.disk, Path::new(PARTITIONS_DIR));
+        state.index = Some(copy_index(&snapshot.index));
+
+        let checkpoint = Storage::checkpoint_id(&snapshot.index).unwrap();
+        state.disk.create_dir_all(Path::new(WAL_DIR)).unwrap();
+        let log = Salvage::plan(&state.disk, Path::new(WAL_DIR), checkpoint).unwrap();
+        log.without_entries().rewrite(&state.disk).unwrap();
+    }
+
+    /// `None` unless the machine is running.
+    pub fn snapshot(&self) -> Option<Snapshot> {
+        let snapshot = Snapshot { disk: FaultDisk::new(), index: copy_index(&self.running()?.process.index) };
+        copy_files(&self.state.lock().disk, &snapshot.disk, Path::new(PARTITIONS_DIR));
+        Some(snapshot)
+    }
+
+    pub fn prefix(&self) -> ConsistentPrefix {
+        self.state.lock().prefix.clone()
     }
 
     pub fn running(&self) -> Option<Running> {
@@ -293,6 +321,7 @@ impl Machine {
         let floor = self.state.lock().floor.clone();
         let membership = ClusterOptions {
             floor,
+            gate: Some(self.prefix().gate(self.shard)),
             incarnation: self.id.incarnation,
             address: self.member().address,
             transport: Arc::new(Socket {
@@ -315,6 +344,7 @@ impl Machine {
 
         cluster.network.listen(self.id.node, shard.inbound());
         let handle = handle.connected(shard.sender(), shard.status()).with_clock(shard.clock());
+        self.prefix().follow(&handle);
         self.state.lock().running =
             Some(Running { shard: handle, control: shard.control(), state, wal, process: process.clone() });
         Ok(shard)
@@ -379,10 +409,7 @@ impl Machine {
         if faults.contains(&Link::Cut) || faults.contains(&Link::Stalled) {
             return None;
         }
-        let source = cluster.machines().into_iter().find(|machine| machine.id == needed.from.id)?;
-        let snapshot = Snapshot { disk: FaultDisk::new(), index: copy_index(&source.running()?.process.index) };
-        copy_files(&source.state.lock().disk, &snapshot.disk, Path::new(PARTITIONS_DIR));
-        Some(snapshot)
+        cluster.machines().into_iter().find(|machine| machine.id == needed.from.id)?.snapshot()
     }
 
     fn note_failure(&self, cause: &str) {

@@ -13,6 +13,9 @@ use tokio::sync::Notify;
 use super::process::Process;
 use crate::run::{chance, fingerprint, now_ms, random, trace, within};
 
+/// Added to each message between the two regions.
+const FAR_DELAY_MS: u64 = 40;
+
 /// A fault of one direction. Without one, messages take 1 to 3 ms and each lane keeps its order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
@@ -29,6 +32,7 @@ pub enum Link {
 pub struct Network {
     state: Mutex<State>,
     sent: Notify,
+    far_nodes: &'static [NodeId],
 }
 
 #[derive(Default)]
@@ -54,8 +58,8 @@ pub struct Socket {
 }
 
 impl Network {
-    pub fn start() -> Arc<Self> {
-        let network = Arc::new(Self::default());
+    pub fn start(far_nodes: &'static [NodeId]) -> Arc<Self> {
+        let network = Arc::new(Self { far_nodes, ..Self::default() });
         tokio::spawn(network.clone().deliver());
         network
     }
@@ -109,6 +113,8 @@ impl Network {
 
     fn send(&self, route: Route, mut message: Bytes) {
         let (from, to, _) = route;
+        let is_far = self.far_nodes.contains(&from) != self.far_nodes.contains(&to);
+        let earliest_ms = now_ms() + if is_far { FAR_DELAY_MS } else { 0 };
         let mut state = self.state.lock();
         if let Some(&(pattern, byte)) = state.replacements.get(&to)
             && let Some(at) = message.windows(pattern.len()).position(|window| window == pattern)
@@ -121,12 +127,12 @@ impl Network {
             Some(Link::Lossy) => {
                 for _ in 0..u8::from(chance(80)) + u8::from(chance(15)) {
                     let delay_ms = if chance(5) { random(1..4000) } else { random(1..30) };
-                    state.queue(now_ms() + delay_ms, to, message.clone());
+                    state.queue(earliest_ms + delay_ms, to, message.clone());
                 }
             }
             link @ (Some(Link::Slow) | None) => {
                 let last_ms = state.last_arrival_ms.entry(route).or_default();
-                let at_ms = (now_ms() + random(1..if link.is_some() { 400 } else { 4 })).max(*last_ms);
+                let at_ms = (earliest_ms + random(1..if link.is_some() { 400 } else { 4 })).max(*last_ms);
                 *last_ms = at_ms;
                 state.queue(at_ms, to, message);
             }
