@@ -22,6 +22,20 @@ class Operation(typing.NamedTuple):
     end: float
 
 
+class Write(typing.NamedTuple):
+    """A record, a transaction or an event that a promotion may lose."""
+
+    name: str
+    kind: str
+    begin: float
+    # When it was acknowledged, if it was.
+    end: float | None = None
+    # The answer has an offset for a record, and an LSN for an event.
+    offset: int | None = None
+    lsn: int = 0
+    is_aborted: bool = False
+
+
 class PauseMeter:
     """Finds a partition whose count of acknowledged writes stays the same for too long.
 
@@ -100,3 +114,33 @@ def linearizable(operations, stream):
             absent_at[call.version + 1] = max(absent_at[call.version + 1], call.begin)
     for version, (absent, present) in enumerate(zip(itertools.accumulate(absent_at, max), present_at)):
         require(absent <= present, f"version {version} existed at {present}, but not at {absent}")
+
+
+def lost_suffix(writes, offsets, transaction_records):
+    """Checks that a prefix of the writes is stored, each whole and once. Returns the acknowledged writes that are lost.
+
+    `offsets` has those of the stored records of each write. A write that began after the answer to another is later in the log.
+
+    >>> a, b = Write("a", "record", begin=0, end=1, offset=7), Write("b", "transaction", begin=2, end=3)
+    >>> lost_suffix([a, b], {"a": [7], "b": []}, 2) == [b]
+    True
+    >>> lost_suffix([a, b], {"a": [], "b": [0, 0]}, 2)
+    Traceback (most recent call last):
+    judges.Violation: b is stored, but the earlier write a is lost
+    >>> lost_suffix([a, b], {"a": [7], "b": [0]}, 2)
+    Traceback (most recent call last):
+    judges.Violation: b has 1 of 2 records
+    >>> lost_suffix([a], {"a": [8]}, 2)
+    Traceback (most recent call last):
+    judges.Violation: a was acknowledged at offset 7, and is at [8]
+    """
+    lost = [write for write in writes if write.end and not offsets[write.name]]
+    first = min(lost, key=lambda write: write.end, default=Write("", "", 0, math.inf))
+    for write in writes:
+        if stored := offsets[write.name]:
+            records = transaction_records if write.kind == "transaction" else 1
+            require(not write.is_aborted, f"{write.name} was aborted, but is visible")
+            require(len(stored) == records, f"{write.name} has {len(stored)} of {records} records")
+            require(write.offset in (None, stored[0]), f"{write.name} was acknowledged at offset {write.offset}, and is at {stored}")
+            require(write.begin < first.end, f"{write.name} is stored, but the earlier write {first.name} is lost")
+    return lost

@@ -386,7 +386,7 @@ class Views:
             with connect(first) as db:
                 rows, lsn = sorted(db.execute(query)), db.execute("SHOW daybook.lsn").fetchone()[0]
             what = f"{name}_view at LSN {lsn} on member {first.node}"
-            require(sum(row[1] for row in rows) >= acknowledged, f"{what} lacks some of {acknowledged} acknowledged records: {rows}")
+            require(self.cluster.has_stale_reads or sum(row[1] for row in rows) >= acknowledged, f"{what} lacks some of {acknowledged} acknowledged records: {rows}")
             require(name == "numbers" or sum(row[2] for row in rows) == 0, f"{what} shows a part of a transaction: {rows}")
             with connect(second) as db:
                 same(f"{what} and on member {second.node}", rows, sorted(db.execute(f"{query} AS OF LSN {lsn}")))

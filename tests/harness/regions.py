@@ -1,5 +1,6 @@
 """A cluster in two regions, with a link between them that is slower than loopback, and that can be cut."""
 
+import asyncio
 import collections
 import contextlib
 import json
@@ -24,16 +25,15 @@ class RegionNetwork(Network):
         # For each region, the time at which its link will have sent all that it has accepted.
         self.idle_at = collections.Counter()
 
-    def delay(self, sender, receiver, size):
+    async def transmit(self, sender, receiver, size):
         if not sender or not receiver or region_of(sender) == region_of(receiver):
             return 0
 
         # The sender waits here, so that a link without spare bandwidth fills its buffers.
         if rate := self.bytes_per_second:
-            with self.changed:
-                sent_at = max(self.idle_at[region_of(sender)], time.monotonic()) + size / rate
-                self.idle_at[region_of(sender)] = sent_at
-            time.sleep(max(sent_at - time.monotonic(), 0))
+            sent_at = max(self.idle_at[region_of(sender)], time.monotonic()) + size / rate
+            self.idle_at[region_of(sender)] = sent_at
+            await asyncio.sleep(sent_at - time.monotonic())
         return self.round_trip_seconds / 2
 
 
