@@ -136,7 +136,8 @@ impl Local {
             changing: status.changing_members,
             following: self.follower.get().map(|follower| follower.status()),
             members,
-            shards: self.shard_rows(&descriptions, &safety),
+            // The replicas of the followed cluster are unknown here, and would be shown as down.
+            shards: if self.main.shard.follows_bucket() { Vec::new() } else { self.shard_rows(&descriptions, &safety) },
             draining,
             jobs: job_rows(&self.main.shard),
             switching_shards: switching_shards(&self.main.shard).iter().map(|shard| shard.0).collect(),
