@@ -113,6 +113,7 @@ ROUTES = [
     ("POST", "/cluster/members/{node}/lead", ADMINISTRATOR),
     ("POST", "/cluster/jobs/{job}/cancel", ADMINISTRATOR),
     ("POST", "/cluster/upgrade", ADMINISTRATOR),
+    ("POST", "/cluster/switchover", ADMINISTRATOR),
     ("POST", "/cluster/shards", ADMINISTRATOR),
     ("POST", "/cluster/shards/{shard}/abandon", ADMINISTRATOR),
     ("POST", "/cluster/shards/{shard}/recover", ADMINISTRATOR),

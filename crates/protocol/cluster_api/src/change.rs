@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daybook_codec::{Reader, Writer};
 use daybook_command::MemberInfo;
-use daybook_membership::{Change, ChangeError, Refusal};
+use daybook_membership::{Change, ChangeError, Refusal, Switchover};
 use daybook_peer::wire::{self, Changed, Registration, Retry, change, change_answer};
 use daybook_peer::{Credentials, PeerError};
 use daybook_types::{NodeId, ShardId};
@@ -69,5 +69,8 @@ pub(crate) fn decode(change: change::Kind) -> Result<Change, ChangeError> {
         change::Kind::Upgrade(_) => Change::Upgrade,
         change::Kind::Shards(count) => Change::Shards(count),
         change::Kind::Cancel(job) => Change::Cancel(job),
+        change::Kind::Switchover(wire::Switchover { region, accepts_one_voter }) => {
+            Change::Switchover(Switchover { region, accepts_one_voter })
+        }
     })
 }
