@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use daybook_auth::{Identity, Resource};
+use daybook_auth::{Identity, Operation, Resource};
 use daybook_command::DefinitionKind;
 use daybook_view::PlacedCopy;
 use serde::{Deserialize, Serialize};
@@ -35,14 +35,23 @@ impl Local {
         }
         let copies = tokio::time::timeout(WAIT_MAX, self.views.get()?.labeled_copies()).await.ok()?.ok()?;
 
-        let is_visible = |copy: &PlacedCopy| match copy.kind == DefinitionKind::Sink.to_string() {
-            true => identity.describes(Resource::sink(&copy.definition)),
-            false => identity.describes(Resource::view(&copy.definition)),
-        };
         let row = |PlacedCopy { name, kind, label, node, reason, state, lag_ms, .. }| {
             let lag_seconds = lag_ms.map(|lag_ms| lag_ms as f64 / 1000.0);
             PlacementRow { name, kind, members: label, node: node.0, reason, state, lag_seconds }
         };
-        Some(copies.into_iter().filter(is_visible).map(row).collect())
+        Some(copies.into_iter().filter(|copy| self.shows_copy(identity, copy)).map(row).collect())
+    }
+
+    /// Whether `identity` may see `copy`. As in SQL, the rules for the records of a table also apply to the table.
+    fn shows_copy(&self, identity: &Identity, copy: &PlacedCopy) -> bool {
+        let is_sink = copy.kind == DefinitionKind::Sink.to_string();
+        let own = if is_sink { Resource::sink(&copy.definition) } else { Resource::view(&copy.definition) };
+        let Some(topic) = &copy.topic else { return identity.describes(own) };
+
+        let has_streams = self.main.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams);
+        let category = if has_streams && !topic.starts_with('_') { Resource::category(topic) } else { own };
+        let names = [own, Resource::topic(topic), category];
+        identity.allows_either(Operation::Describe, &names)
+            || identity.describes(own) && !identity.denies(Operation::Describe, &names)
     }
 }

@@ -17,6 +17,8 @@ pub struct PlacedCopy {
     pub name: String,
     /// The definition that a user must be allowed to see. For an index, that is its relation.
     pub definition: String,
+    /// The topic, if that definition is a table. Its access rules also apply.
+    pub topic: Option<String>,
     pub kind: String,
     pub label: Option<String>,
     pub node: NodeId,
@@ -105,6 +107,7 @@ impl Placement {
         PlacedCopy {
             name: item.name.clone(),
             definition: item.name.clone(),
+            topic: item.table().ok().map(|table| table.topic.clone()),
             kind: item.kind.to_string(),
             label: item.label().map(str::to_owned),
             node,
