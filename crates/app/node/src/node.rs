@@ -135,6 +135,8 @@ impl Node {
             known: Arc::clone(&sql_process.holds),
             has_bucket: settings.tier.url.is_some(),
         };
+        kafka.guard_removals(holds.clone());
+        store.guard_scavenges(holds.clone());
         let cleaning = cleaner_options(settings, holds);
         let parts = SamplerParts {
             shards: shards.clone(),

@@ -1,14 +1,16 @@
-//! Tells retention and compaction what the tables and views of all members have stored (decision 185).
+//! Tells retention, compaction and the requests that remove records what the tables and views of all members have
+//! stored (decision 185).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_command::Role;
 use daybook_shards::ShardHandle;
-use daybook_types::RulesVersion;
-use daybook_upkeep::{HeldRecords, Holds};
-use daybook_view::{Copies, RetentionHolds};
+use daybook_types::{RulesVersion, TopicId};
+use daybook_upkeep::{HeldRecords, Holds, Removal, VoterCopies};
+use daybook_view::{Copies, RetentionHolds, StoredOffsets};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ClusterHolds {
     /// Shard 0. Its members store the tables, also those over the partitions of data shards.
     pub shard: ShardHandle,
@@ -18,18 +20,33 @@ pub(crate) struct ClusterHolds {
 
 impl Holds for ClusterHolds {
     fn held(&self) -> Option<HeldRecords> {
+        let held = self.known.held(&self.copies(), &self.shard.definitions())?;
+        Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
+    }
+}
+
+impl VoterCopies for ClusterHolds {
+    fn lacking(&self, removal: Removal, topics: &[TopicId]) -> BTreeSet<TopicId> {
+        let lacks = match removal {
+            Removal::Trim => StoredOffsets::lacks_reader,
+            Removal::Scavenge => StoredOffsets::lacks_reader_of_every_record,
+            Removal::Deletion => StoredOffsets::lacks_view,
+        };
+        self.known.lacking(&self.copies(), &self.shard.definitions(), topics, lacks)
+    }
+}
+
+impl ClusterHolds {
+    fn copies(&self) -> Copies {
         // Members of release 0.1 store no tables, and report no offsets.
         let members =
             if self.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS { self.shard.members() } else { Vec::new() };
-        let copies = Copies {
+        Copies {
             this_node: self.shard.node(),
             members: members.iter().map(|member| (member.id.node, member.role == Role::Voter)).collect(),
             catalog: self.shard.catalog(),
             has_bucket: self.has_bucket,
             leader: self.shard.leader().map(|leader| leader.node),
-        };
-
-        let held = self.known.held(&copies, &self.shard.definitions())?;
-        Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
+        }
     }
 }

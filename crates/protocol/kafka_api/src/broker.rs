@@ -11,6 +11,7 @@ use daybook_shards::{ServiceHandle, Shards};
 use daybook_share_coordinator::config::GroupSettings;
 use daybook_share_coordinator::{ShareCoordinator, ShareDelivery, ShareError};
 use daybook_types::{GroupId, TimestampMs};
+use daybook_upkeep::RemovalGuard;
 use tokio::sync::watch;
 
 use crate::arrival::Arrival;
@@ -42,6 +43,7 @@ pub(crate) struct Broker {
     pub uploads: UploadBudget,
     pub started: Instant,
     pub constraints: OnceLock<Box<dyn crate::ConstraintChecker>>,
+    pub removals: RemovalGuard,
 }
 
 /// The services that answer requests about groups.

@@ -55,6 +55,7 @@ impl Server {
             telemetry: Telemetry::default(),
             started: Instant::now(),
             constraints: Default::default(),
+            removals: Default::default(),
             uploads: UploadBudget::new(UploadBudget::USER_BYTES.max(options.request_bytes_max)),
             options,
             access,
@@ -81,6 +82,11 @@ impl Server {
     /// Without it, a topic that validates constraints accepts no records.
     pub fn set_constraint_checker(&self, checker: Box<dyn crate::ConstraintChecker>) {
         self.broker.constraints.get_or_init(|| checker);
+    }
+
+    /// Makes requests fail if they would remove the input of a table or a view that the voters lack.
+    pub fn guard_removals(&self, copies: impl daybook_upkeep::VoterCopies) {
+        self.broker.removals.connect(copies);
     }
 
     pub fn local_client(&self) -> crate::LocalClient {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Topic;
+use daybook_kafka_api::ResponseError;
 use daybook_kafka_api::StrBytes;
 use daybook_kafka_api::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use daybook_kafka_api::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -198,6 +199,8 @@ async fn trim(
     Path(name): Path<String>,
     Json(trim): Json<TopicTrim>,
 ) -> Answer<Done> {
+    const NOT_ON_VOTERS: &str = "a majority of the voters must first have the tables and views that read the topic; run \
+        ALTER … RESET (members), and try again when daybook.placements shows them as live on the voters";
     let topic = api.topic(&client, Operation::Delete, &name).await?;
 
     // All partitions are checked first, so that a refused request deletes nothing.
@@ -213,9 +216,14 @@ async fn trim(
         partitions.push(DeleteRecordsPartition::default().with_partition_index(index).with_offset(before));
     }
 
+    // The response has no message, and one code stands for several causes.
+    let allows_deletion = topic.settings.cleanup_delete && !api.shards.of_metadata().follows_bucket();
+    let cause = |code| (allows_deletion && code == ResponseError::PolicyViolation.code()).then_some(NOT_ON_VOTERS);
+
     let topic = DeleteRecordsTopic::default().with_name(text(&name).into()).with_partitions(partitions);
     let response = api.call(&client, 2, DeleteRecordsRequest::default().with_topics(vec![topic])).await?;
-    response.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|each| check(each.error_code, None))?;
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    results.try_for_each(|each| check(each.error_code, cause(each.error_code)))?;
     Ok(Json(Done {}))
 }
 

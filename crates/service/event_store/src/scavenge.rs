@@ -22,6 +22,7 @@ use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use daybook_upkeep::rewrite::{
     LocalStorage, Pace, Stop, Stopped, Takeover, TakeoverError, clear_kept_wal, rewrite_when_idle,
 };
+use daybook_upkeep::{NotOnVoters, Removal, RemovalGuard, VoterCopies};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -90,6 +91,8 @@ pub enum StartScavengeError {
     Thread { cause: String },
     #[error("the shard has no leader; start the scavenge again when it has one")]
     NotLeader,
+    #[error("deleted events cannot be removed yet: {0}")]
+    NotOnVoters(NotOnVoters),
 }
 
 /// The current or last run of a store.
@@ -99,6 +102,7 @@ pub(crate) struct Scavenger {
     stop: Stop,
     done: watch::Sender<Scavenged>,
     storage: OnceLock<Box<dyn LocalStorage>>,
+    guard: RemovalGuard,
 }
 
 impl Default for Scavenger {
@@ -108,6 +112,7 @@ impl Default for Scavenger {
             stop: Stop::default(),
             done: watch::Sender::default(),
             storage: OnceLock::new(),
+            guard: RemovalGuard::default(),
         }
     }
 }
@@ -135,6 +140,21 @@ impl EventStore {
     /// Lets runs reach the events that are not in segments yet, and the WAL. Only the first call has an effect.
     pub fn scavenge_with(&self, storage: impl LocalStorage) {
         let _ = self.scavenger.storage.set(Box::new(storage));
+    }
+
+    /// Tells [`Self::request_scavenge`] which tables and views the voters have.
+    pub fn guard_scavenges(&self, copies: impl VoterCopies) {
+        self.scavenger.guard.connect(copies);
+    }
+
+    /// Starts a run for a client, unless it could remove the input of a table or a view that the voters lack.
+    pub async fn request_scavenge(&self) -> Result<ScavengeReport, StartScavengeError> {
+        let catalog = self.shard.catalog();
+        let topics = Vec::from_iter(catalog.topics().filter(|topic| topic.settings.streams).map(|topic| topic.id));
+        if !self.scavenger.guard.refused(&self.shard, Removal::Scavenge, &topics).await.is_empty() {
+            return Err(StartScavengeError::NotOnVoters(NotOnVoters));
+        }
+        self.start_scavenge()
     }
 
     /// Starts a run on the files of this member, which asks the other members to run too.

@@ -8,7 +8,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -41,6 +41,8 @@ pub struct StoredOffsets {
     of_all: BTreeMap<TopicId, StoredTopic>,
     /// The topics of the placed relations that this member has not stored, each with whether one needs every record.
     of_absent: BTreeMap<TopicId, bool>,
+    /// The topics that the views among those relations read, directly or through a table.
+    of_absent_views: BTreeSet<TopicId>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
@@ -128,25 +130,13 @@ impl RetentionHolds {
     pub fn held(&self, copies: &Copies, definitions: &Definitions) -> Option<HeldOffsets> {
         let known = self.known.lock().clone();
         let own = known.own.clone().filter(|own| own.definitions >= last_change(definitions))?;
-        let report_of = |node: NodeId| -> Report {
-            if node == copies.this_node {
-                return (known.own.clone(), known.in_bucket.clone());
-            }
-            let decode = |bytes: &Bytes| daybook_codec::decode(bytes.clone(), FORMAT_VERSION, Reader::get).ok();
-            known.others.get(&node).and_then(decode).unwrap_or_default()
-        };
-
-        // A member without a vote can stay down without stopping the log, so it must not stop retention either.
-        let mut keepers = Vec::from_iter(copies.members.iter().map(|(node, votes)| (*votes, report_of(*node).0)));
-        keepers.retain(|(_, stored)| stored.as_ref().is_none_or(|stored| stored.is_kept));
-        let has_voters = keepers.iter().any(|(votes, _)| *votes);
-        keepers.retain(|(votes, _)| *votes == has_voters);
-
-        let mut members = Vec::from_iter(keepers.into_iter().map(|(_, stored)| stored.unwrap_or_default()));
+        let mut members = known.keepers(copies);
         if members.is_empty() {
             members.push(Arc::clone(&own));
         }
-        let bucket = copies.has_bucket.then(|| copies.leader.and_then(|node| report_of(node).1).unwrap_or_default());
+        let bucket = copies
+            .has_bucket
+            .then(|| copies.leader.and_then(|node| known.report_of(node, copies).1).unwrap_or_default());
 
         let mut for_tables = held_for(|stored| &stored.of_tables, &own, &members, bucket.as_deref());
         let awaited = awaited_topics(&copies.catalog, &own, &members, bucket.as_deref());
@@ -155,11 +145,51 @@ impl RetentionHolds {
         Some(HeldOffsets { for_tables, for_all: held_for(|stored| &stored.of_all, &own, &members, bucket.as_deref()) })
     }
 
+    /// Those of `topics` for which no majority of the voters has a current report that contradicts `lacks`.
+    pub fn lacking(
+        &self,
+        copies: &Copies,
+        definitions: &Definitions,
+        topics: &[TopicId],
+        lacks: fn(&StoredOffsets, TopicId) -> bool,
+    ) -> BTreeSet<TopicId> {
+        let known = self.known.lock().clone();
+        let members = known.keepers(copies);
+        let changed = last_change(definitions);
+
+        let is_lacking = |topic: &TopicId| {
+            let complete = members.iter().filter(|stored| stored.definitions >= changed && !lacks(stored, *topic));
+            !members.is_empty() && 2 * complete.count() <= members.len()
+        };
+        topics.iter().copied().filter(is_lacking).collect()
+    }
+
     fn update(&self, change: impl FnOnce(&mut Known)) {
         let mut known = self.known.lock();
         change(&mut known);
         let report: Report = (known.own.clone(), known.in_bucket.clone());
         known.report = daybook_codec::encode(FORMAT_VERSION, |out| out.put(&report));
+    }
+}
+
+impl Known {
+    /// The reports of the voters that maintain tables and views, or of the other members if no voter does.
+    fn keepers(&self, copies: &Copies) -> Vec<Arc<StoredOffsets>> {
+        // A member without a vote can stay down without stopping the log, so it must not stop retention either.
+        let reports = copies.members.iter().map(|(node, votes)| (*votes, self.report_of(*node, copies).0));
+        let mut keepers = Vec::from_iter(reports);
+        keepers.retain(|(_, stored)| stored.as_ref().is_none_or(|stored| stored.is_kept));
+        let has_voters = keepers.iter().any(|(votes, _)| *votes);
+        keepers.retain(|(votes, _)| *votes == has_voters);
+        keepers.into_iter().map(|(_, stored)| stored.unwrap_or_default()).collect()
+    }
+
+    fn report_of(&self, node: NodeId, copies: &Copies) -> Report {
+        if node == copies.this_node {
+            return (self.own.clone(), self.in_bucket.clone());
+        }
+        let decode = |bytes: &Bytes| daybook_codec::decode(bytes.clone(), FORMAT_VERSION, Reader::get).ok();
+        self.others.get(&node).and_then(decode).unwrap_or_default()
     }
 }
 
@@ -222,6 +252,21 @@ fn last_change(definitions: &Definitions) -> Lsn {
 }
 
 impl StoredOffsets {
+    /// Whether the member lacks a relation that is built from the records of `topic`.
+    pub fn lacks_reader(&self, topic: TopicId) -> bool {
+        self.of_absent.contains_key(&topic)
+    }
+
+    /// Whether the member lacks a relation that needs more than the last record of each key of `topic`.
+    pub fn lacks_reader_of_every_record(&self, topic: TopicId) -> bool {
+        self.of_absent.get(&topic) == Some(&true)
+    }
+
+    /// Whether the member lacks a view of `topic`. Unlike a table, a view keeps its state when its topic is deleted.
+    pub fn lacks_view(&self, topic: TopicId) -> bool {
+        self.of_absent_views.contains(&topic)
+    }
+
     /// The first offset of each partition that a table which is not stalled would read again.
     pub fn of_tables(&self) -> impl Iterator<Item = (PartitionId, Offset)> {
         self.of_tables.iter().flat_map(|(topic, stored)| stored.partitions(*topic))
@@ -253,16 +298,23 @@ impl Views {
             ..StoredOffsets::default()
         };
 
+        // A relation that is not planned yet can turn out to be placed on other members.
+        let has_labels = stored.is_kept && definitions.all().any(|item| item.label().is_some());
         for relation in definitions.all() {
             let Some((created, mut topics)) = read_topics(relation, &catalog) else { continue };
             let running = self.running_state(&relation.name).filter(|found| found.links().id == Some(relation.id));
             let is_stalled = running.as_deref().is_some_and(Shared::is_stalled);
             let is_elsewhere = running.as_deref().is_some_and(Shared::is_elsewhere);
-            if running.as_deref().is_some_and(Shared::is_absent) {
+            if running.as_deref().map_or(has_labels, Shared::is_absent) {
                 let needed = needed_topics(relation, &definitions);
                 for topic in needed.existing(&catalog) {
                     *stored.of_absent.entry(topic.id).or_default() |= needed.needs_every_record(topic);
                     topics.push(topic);
+                }
+                if !relation.is_stored_table() {
+                    let of_tables = needed.of_tables.iter().filter_map(|name| catalog.topic(name));
+                    stored.of_absent_views.extend(of_tables.map(|topic| topic.id));
+                    stored.of_absent_views.extend(topics.iter().map(|topic| topic.id));
                 }
             }
 
@@ -311,7 +363,10 @@ impl Shared {
     fn is_absent(&self) -> bool {
         match self.presence() {
             Presence::Kept => false,
-            Presence::Arriving => !self.hold.has_checkpoint() && !self.is_stalled(),
+            Presence::Arriving => {
+                let is_building = matches!(*self.state.lock(), ViewState::Backfilling { .. });
+                is_building || !self.hold.has_checkpoint() && !self.is_stalled()
+            }
             Presence::Leaving | Presence::HandedOver | Presence::Elsewhere => true,
         }
     }

@@ -78,7 +78,7 @@ pub fn routes(group: Group) -> Group {
 }
 
 async fn start(api: Api) -> Result<Response, Problem> {
-    let report = api.store.start_scavenge()?;
+    let report = api.store.request_scavenge().await?;
     Ok(request::json(StatusCode::ACCEPTED, &ScavengeOut::of(Some(&report))))
 }
 

@@ -31,9 +31,10 @@ impl MonitoringService for Monitoring {
 impl OperationsService for Operations {
     /// The thread count and start chunk are specific to KurrentDB's storage and are ignored.
     async fn start_scavenge(&self, _: Request<StartScavengeReq>) -> Result<Response<ScavengeResp>, Status> {
-        match self.0.start_scavenge() {
+        match self.0.request_scavenge().await {
             Ok(report) => Ok(scavenge(report.id, ScavengeResult::Started)),
             Err(StartScavengeError::Running { id }) => Ok(scavenge(id, ScavengeResult::InProgress)),
+            Err(error @ StartScavengeError::NotOnVoters(_)) => Err(Status::failed_precondition(error.to_string())),
             Err(error @ (StartScavengeError::Thread { .. } | StartScavengeError::NotLeader)) => {
                 Err(Status::unavailable(error.to_string()))
             }

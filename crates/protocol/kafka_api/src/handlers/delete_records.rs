@@ -4,6 +4,7 @@
 use daybook_auth::{Operation, Resource};
 use daybook_command::{TrimPartition, TrimRefusal};
 use daybook_types::{Offset, PartitionId};
+use daybook_upkeep::{NotOnVoters, Removal};
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
@@ -24,6 +25,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteReco
             planned.push(plan(broker, caller, &topic.name, asked));
         }
     }
+    refuse_needed_records(broker, &mut planned).await;
+
     // One proposal, so that the whole request takes effect at one LSN.
     let commands: Vec<TrimPartition> = planned.iter().flatten().copied().collect();
     let mut outcomes = match propose(broker, commands).await {
@@ -74,6 +77,23 @@ fn plan(
         HIGH_WATERMARK => Ok(TrimPartition { partition, to: None }),
         to if to >= 0 => Ok(TrimPartition { partition, to: Some(Offset(to)) }),
         _ => Err(ErrorCode::OffsetOutOfRange),
+    }
+}
+
+/// Refuses the trims that would remove the input of a table or a view that the voters lack.
+async fn refuse_needed_records(broker: &Broker, planned: &mut [Result<TrimPartition, ErrorCode>]) {
+    let topics = Vec::from_iter(planned.iter().flatten().map(|trim| trim.partition.topic));
+    let refused = broker.removals.refused(broker.shards.of_metadata(), Removal::Trim, &topics).await;
+
+    // The response has no field for a message.
+    let catalog = broker.shards.catalog();
+    for topic in refused.iter().filter_map(|id| catalog.topic_by_id(*id)) {
+        tracing::warn!(topic = %topic.name, cause = %NotOnVoters, "refused to delete records");
+    }
+    for plan in planned {
+        if plan.as_ref().is_ok_and(|trim| refused.contains(&trim.partition.topic)) {
+            *plan = Err(ErrorCode::PolicyViolation);
+        }
     }
 }
 

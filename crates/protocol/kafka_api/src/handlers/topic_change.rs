@@ -6,6 +6,7 @@ use daybook_auth::Resource;
 use daybook_catalog::{Catalog, OFFSETS_TOPIC, SPREAD_CONFIG, TopicSettings};
 use daybook_command::{Command, CreateTopic, Outcome, ResourceKind, TopicRefusal};
 use daybook_types::{TopicId, TopicName};
+use daybook_upkeep::{NotOnVoters, Removal};
 use uuid::Uuid;
 
 use crate::broker::{Broker, Caller};
@@ -19,17 +20,56 @@ const TOPICS_PER_REQUEST_MAX: usize = 1_000;
 
 /// Applies `commands` in order, in one entry unless they are much work. Audits and returns the result of each.
 pub(super) async fn apply(broker: &Broker, caller: &Caller, commands: Vec<Command>) -> Vec<Result<(), Refusal>> {
+    // Taken first, because it has the names of the topics that are deleted.
+    let catalog = broker.shards.catalog();
+    let removed = Vec::from_iter(commands.iter().filter_map(|command| removed_input(&catalog, command)));
+    let refused = broker.removals.refused(broker.shards.of_metadata(), Removal::Deletion, &removed).await;
+    let is_refused = |command: &Command| removed_input(&catalog, command).is_some_and(|id| refused.contains(&id));
+
+    let allowed = Vec::from_iter(commands.iter().filter(|command| !is_refused(command)));
+    let mut proposed = propose(broker, &catalog, &allowed).await.into_iter();
+    let results = Vec::from_iter(commands.iter().filter_map(|command| match is_refused(command) {
+        true => Some(Err(Refusal::new(ErrorCode::PolicyViolation, NotOnVoters.to_string()))),
+        false => proposed.next(),
+    }));
+
+    for (command, result) in commands.iter().zip(&results) {
+        let (action, resource) = audited_as(&catalog, command);
+        // Only the code, because a message may quote the value of a config.
+        caller.audit(action, resource, &result.as_ref().map_err(|refusal| refusal.error));
+    }
+    results
+}
+
+/// The topic that `command` takes from its views, by deleting it or by turning off its streams.
+fn removed_input(catalog: &Catalog, command: &Command) -> Option<TopicId> {
+    match command {
+        Command::DeleteTopic(delete) => Some(delete.id),
+        Command::AlterTopicConfigs(alter) => {
+            let mut configs = catalog.topic_by_id(alter.id).filter(|topic| topic.settings.streams)?.configs.clone();
+            for (name, value) in &alter.changes {
+                match value {
+                    Some(value) => configs.insert(name.clone(), value.clone()),
+                    None => configs.remove(name),
+                };
+            }
+            (!catalog.settings_of(&configs).streams).then_some(alter.id)
+        }
+        _ => None,
+    }
+}
+
+async fn propose(broker: &Broker, catalog: &Catalog, commands: &[&Command]) -> Vec<Result<(), Refusal>> {
     let count = commands.len();
     if count == 0 {
         return Vec::new();
     }
-    // Taken first, because it has the names of the topics that are deleted.
-    let catalog = broker.shards.catalog();
+
     let mut parts = EntryParts::default();
-    commands.iter().for_each(|command| parts.add(work(&catalog, command)));
+    commands.iter().for_each(|command| parts.add(work(catalog, command)));
     let mut results = Vec::with_capacity(count);
     for length in parts.earlier.into_iter().chain([parts.last]) {
-        let part = commands[results.len()..][..length].to_vec();
+        let part = Vec::from_iter(commands[results.len()..][..length].iter().copied().cloned());
         match broker.shards.of_metadata().propose_all(part).await {
             Ok(outcomes) => results.extend(outcomes.into_iter().map(outcome)),
             Err(error) => {
@@ -38,11 +78,6 @@ pub(super) async fn apply(broker: &Broker, caller: &Caller, commands: Vec<Comman
                 break;
             }
         }
-    }
-    for (command, result) in commands.iter().zip(&results) {
-        let (action, resource) = audited_as(&catalog, command);
-        // Only the code, because a message may quote the value of a config.
-        caller.audit(action, resource, &result.as_ref().map_err(|refusal| refusal.error));
     }
     results
 }

@@ -134,6 +134,9 @@ impl From<StartScavengeError> for Problem {
             StartScavengeError::Running { id } => {
                 Self::new(StatusCode::CONFLICT, "scavenge-running", "a scavenge is running", detail).with("id", id)
             }
+            StartScavengeError::NotOnVoters(_) => {
+                Self::new(StatusCode::CONFLICT, "not-on-voters", "the voters lack a table or a view", detail)
+            }
             StartScavengeError::NotLeader => ProposeError::NotLeader.into(),
             StartScavengeError::Thread { .. } => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the scavenge cannot be started now", detail)

@@ -27,11 +27,14 @@ impl Session {
 
         let members = listed(&views.location(table).wanted);
         let message = format!("cannot {action} table \"{}\" here, because its rows are on {members}", table.name);
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint("connect to a member that has them; `daybook cluster status` lists the addresses"))
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+            "connect to a member that has them (`daybook cluster status` lists the addresses), or keep them on \
+             every member with ALTER TABLE … RESET (members)",
+        ))
     }
 
-    /// Sends a notice if the changes since `before` put a relation or a sink on members that its label does not name.
+    /// Sends a notice if the changes since `before` put a relation or a sink on members that its label does not name,
+    /// or only on members that are down.
     pub(super) fn explain_placement(&self, before: &SqlCatalog) {
         let after = self.shared.definitions();
         if !self.shared.shard.is_replicated() || after.all().all(|item| item.label().is_none()) {
@@ -61,6 +64,18 @@ impl Session {
                 let message =
                     format!("{} \"{}\" is{also} placed on {}, because {reason}", item.kind, item.name, listed(&nodes));
                 self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message));
+            }
+
+            let wanted = self.shared.views.location(item).wanted;
+            if is_changed(item) && !self.shared.views.is_any_in_sync(&wanted) {
+                let message = format!(
+                    "{} \"{}\" waits for {}, because no member with its label is in sync",
+                    item.kind,
+                    item.name,
+                    listed(&wanted)
+                );
+                let hint = "check the members with `daybook cluster status`, or use ALTER … RESET (members)";
+                self.at.notices.push(SqlError::new(sqlstate::WARNING, message).with_hint(hint));
             }
         }
     }

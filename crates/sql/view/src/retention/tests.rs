@@ -13,7 +13,7 @@ fn stored(offset: i64) -> StoredOffsets {
         is_kept: true,
         of_tables: topics.clone(),
         of_all: topics,
-        of_absent: BTreeMap::new(),
+        ..StoredOffsets::default()
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use daybook_shards::{DefinitionKind, MemberReport, Presence, ViewReport};
 use daybook_sql_catalog::CatalogItem;
-use daybook_types::NodeId;
+use daybook_types::{NodeId, NodeRole};
 
 use super::{Running, Views};
 use crate::dump::state_name;
@@ -90,6 +90,11 @@ impl Views {
         Location { wanted, readable, least_behind }
     }
 
+    /// Whether one of `nodes` is this member, or is in sync.
+    pub fn is_any_in_sync(&self, nodes: &[NodeId]) -> bool {
+        nodes.contains(&self.inner.node) || self.others_in_sync().keys().any(|node| nodes.contains(node))
+    }
+
     /// Fails if this member lacks a relation that a restore could not build from the log.
     pub(super) fn refuse_incomplete_dump(&self) -> Result<(), String> {
         let definitions = self.definitions();
@@ -103,6 +108,26 @@ impl Views {
             "this member does not keep \"{}\", and the log does not keep all its input; use a voter or a standby",
             missing.name
         ))
+    }
+
+    /// Whether its placement, or a move that is not complete, keeps `relation` from a majority of the voters.
+    pub(super) fn awaits_voters(&self, relation: &CatalogItem) -> bool {
+        let Some(state) = state_of(relation).filter(|_| self.shard().is_replicated()) else { return false };
+        let placement = self.placement();
+        let reports = self.shard().member_reports();
+
+        let has_it = |node: &NodeId| {
+            let copy = match *node == self.inner.node {
+                true => self.own_state(relation).map(|shared| shared.report()),
+                false => reports.get(node).and_then(|member| member.views.get(&state).copied()),
+            };
+            match copy {
+                Some(copy) => copy.presence == Presence::Kept || copy.presence == Presence::Arriving && copy.is_stalled,
+                None => placement.includes(relation.id, *node),
+            }
+        };
+        let voters = Vec::from_iter(self.shard().member_roles().nodes_with(NodeRole::Voter));
+        !voters.is_empty() && 2 * voters.iter().copied().filter(has_it).count() <= voters.len()
     }
 
     /// The reports of the other members that are running and in sync.

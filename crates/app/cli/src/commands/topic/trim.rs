@@ -62,7 +62,7 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
             match cluster.trim(topic, place.partition, to).await {
                 // This answer has no field for a message.
                 Err(error) if error.code() == Some(POLICY_VIOLATION) => {
-                    bail!("topic {topic} can be trimmed only if its cleanup.policy includes delete")
+                    bail!(explain_refusal(cluster, topic).await)
                 }
                 result => result?,
             }
@@ -77,4 +77,20 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
     table.print()?;
     super::print_stored_tables(super::stored_tables(session, topic).as_deref())?;
     if *dry_run { print_line("\nnothing was deleted; omit --dry-run to delete these records") } else { Ok(()) }
+}
+
+/// Finds out which causes of `POLICY_VIOLATION` can apply. A user who may not read the configs gets all of them.
+async fn explain_refusal(cluster: &mut Cluster, topic: &str) -> String {
+    const POLICY: &str = "its cleanup.policy includes delete";
+    const PLACEMENT: &str = "the server is not read-only, and a majority of the voters has the tables and views that \
+        read the topic; find them with `daybook cluster status`, run ALTER … RESET (members), and try again when \
+        daybook.placements shows them as live on the voters";
+
+    let configs = cluster.topic_configs(topic).await.unwrap_or_default();
+    let policy = configs.into_iter().find(|config| config.name == "cleanup.policy").and_then(|config| config.value);
+    match policy {
+        Some(policy) if policy.contains("delete") => format!("topic {topic} can be trimmed only if {PLACEMENT}"),
+        Some(_) => format!("topic {topic} can be trimmed only if {POLICY}"),
+        None => format!("topic {topic} can be trimmed only if {POLICY}, and if {PLACEMENT}"),
+    }
 }

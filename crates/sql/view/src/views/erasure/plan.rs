@@ -76,6 +76,9 @@ impl Views {
 
             if let Some((name, view)) = view.map(|at| views.remove(at)) {
                 let is_kept = request.keep.contains(name);
+                if is_kept && self.awaits_voters(&view.definition) {
+                    plan.refusals.push(not_on_voters(name));
+                }
                 plan.kept_views.extend(is_kept.then(|| view.state.clone()));
                 rebuilt.extend((!is_kept).then_some(name));
                 let step = if is_kept { "keeps the erased data" } else { "is built again" };
@@ -170,6 +173,13 @@ impl Views {
         }
         self.rebuild_loss(name, &|| false)
     }
+}
+
+fn not_on_voters(view: &str) -> String {
+    format!(
+        "view \"{view}\" could not be built again after --keep, and is not on a majority of the voters; run ALTER … RESET \
+         (members), and try again when daybook.placements shows it as live on the voters"
+    )
 }
 
 fn check_names(survey: &Survey, request: &ErasureRequest) -> ErasurePlan {
