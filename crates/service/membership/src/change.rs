@@ -119,6 +119,10 @@ pub enum Refusal {
          run `daybook cluster upgrade` first"
     )]
     NoRoles,
+    #[error(
+        "no member is in the default region; set node.region to the region of this node (the cluster has: {regions})"
+    )]
+    NoRegion { regions: String },
     #[error("node {node} would hand over again, because it is not in cluster.leader_rack; choose a voter in that rack")]
     OtherRack { node: NodeId },
     #[error("the registration of the member is malformed")]

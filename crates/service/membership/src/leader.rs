@@ -4,11 +4,13 @@
 //! that list, because it stops as soon as it sees the removal. Between these two steps it is *draining*: its data shards
 //! move to other members. Every step can be repeated by the next leader.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::{
-    DrainMember, Member, MemberId, MemberInfo, MemberProfile, MemberStatus, PutMember, RemoveMember, Role, UpgradeRules,
+    DEFAULT_REGION, DrainMember, Member, MemberId, MemberInfo, MemberProfile, MemberStatus, PutMember, RemoveMember,
+    Role, UpgradeRules,
 };
 use daybook_shard::ShardControl;
 use daybook_shards::{Service, ShardHandle, StopSignal};
@@ -195,6 +197,7 @@ impl Leader {
         }
 
         let infos = self.shard.member_infos();
+        check_region(&info.profile, &Vec::from_iter(infos.iter())).map_err(Refused)?;
         info.node = match infos.iter().find(|known| known.incarnation == info.incarnation && known.listeners.is_none())
         {
             Some(retried) => retried.node,
@@ -319,6 +322,19 @@ fn rules_of_all(members: &[&MemberInfo]) -> Result<Option<RulesVersion>, Refusal
 fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:")
         || address.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_loopback())
+}
+
+/// Refuses a node that names no region if the members do. It would silently get no vote, and serve stale reads.
+///
+/// A lost region can return with its old settings after all its members were removed, which includes the founder.
+fn check_region(joining: &MemberProfile, members: &[&MemberInfo]) -> Result<(), Refusal> {
+    let regions = BTreeSet::from_iter(members.iter().map(|member| member.profile.region.as_str()));
+    let has_founder = members.iter().any(|member| member.incarnation == 0);
+    let may_be_returning = !has_founder && !joining.is_serving;
+    if joining.region != DEFAULT_REGION || regions.contains(DEFAULT_REGION) || may_be_returning {
+        return Ok(());
+    }
+    Err(Refusal::NoRegion { regions: Vec::from_iter(regions).join(", ") })
 }
 
 #[cfg(test)]
