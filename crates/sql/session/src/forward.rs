@@ -40,6 +40,7 @@ use crate::names::Uses;
 use crate::plan::Planned;
 use crate::position::{RequestedPosition, WaitLimit, reach, without_offsets};
 use crate::statement::QueryStatement;
+use crate::statement_timeout::limit_planning;
 use crate::{Answer, RowsTag, Session, output};
 
 /// These functions use or change state that only the member of the client has.
@@ -187,7 +188,9 @@ impl Session {
         purpose: Purpose,
     ) -> Result<(NodeId, Rows), SqlError> {
         let is_as_of = statement.wanted.is_as_of();
-        let (call, Reply::Started { lsn, reads }, message) = self.forward(statement, purpose).await? else {
+        let timeout = self.settings.statement_timeout();
+        let started = limit_planning(self.forward(statement, purpose), timeout).await?;
+        let (call, Reply::Started { lsn, reads }, message) = started else {
             return Err(unexpected());
         };
         self.transaction.reads.forwarded = Some(reads);
