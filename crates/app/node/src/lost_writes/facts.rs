@@ -57,6 +57,15 @@ pub(super) fn changes_since(before: &Fingerprints, state: &DerivedState) -> Vec<
     removed.chain(written).map(describe).collect()
 }
 
+/// Removes the last line of a stored text if it is a comment with JSON, as for a materialized view or a captured table.
+/// The server changes that line by itself, for example in an erasure, so nobody has to repeat such a change.
+fn statement_of(text: &str) -> &str {
+    match text.rsplit_once('\n') {
+        Some((statement, last)) if last.starts_with("-- ") && last.ends_with('}') => statement,
+        _ => text,
+    }
+}
+
 impl Facts {
     fn of(state: &DerivedState) -> Self {
         let mut facts = Self::default();
@@ -121,7 +130,7 @@ impl Facts {
                 self.add(name.clone(), Effect::Neutral, definition.text.as_bytes());
             }
             DefinitionKind::Policy => self.add_shown(name.clone(), Effect::Both, definition.text.clone()),
-            _ => self.add_shown(name.clone(), Effect::Neutral, definition.text.clone()),
+            _ => self.add_shown(name.clone(), Effect::Neutral, statement_of(&definition.text).to_owned()),
         }
 
         if let Some(owner) = &definition.owner {

@@ -27,7 +27,9 @@ pub(super) fn run(session: &Session) -> anyhow::Result<()> {
 
     match session.is_json {
         true => print_json(&json!({ "resumed": resumed })),
-        false if resumed.is_empty() => print_line("no source or sink is paused by a promotion"),
+        false if resumed.is_empty() => {
+            print_line("a promotion has paused none of the sources and sinks that this user may see")
+        }
         false => Ok(()),
     }
 }
