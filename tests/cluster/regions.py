@@ -7,6 +7,8 @@ import json
 import logging
 import time
 
+import confluent_kafka as ck
+
 from campaign import Campaign
 from harness import WAIT_SECONDS_MAX, TwoRegions, wait_until
 from harness.network import between
@@ -115,6 +117,10 @@ class RegionCampaign(Campaign):
         self.faults["switchover"] += 1
         self.expect_primary_voters()
         self.ledger.run.await_progress()
+
+        # A transactional librdkafka producer would wait permanently for a former coordinator that is no longer listed.
+        client = ck.Producer({"bootstrap.servers": cluster.primary[0].addresses["kafka"]})
+        require(leader.node in client.list_topics(timeout=WAIT_SECONDS_MAX).brokers, f"{leader} is no longer a broker")
 
     def expect_primary_voters(self):
         status = wait_until("the status of the leader", self.cluster.status)

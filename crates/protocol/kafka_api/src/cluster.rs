@@ -9,6 +9,7 @@
 //! describes a cluster of one broker, which leads all partitions and serves only reads.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role};
@@ -40,6 +41,8 @@ pub(crate) struct Cluster {
     pub in_sync: Vec<BrokerId>,
     /// The standbys that consumers can choose with `client.rack`.
     standbys: Vec<BrokerId>,
+    /// The standbys that are not among the brokers.
+    unlisted_standbys: Vec<Endpoint>,
     /// This broker, if it serves reads without a leader.
     alone: Option<BrokerId>,
 }
@@ -80,6 +83,7 @@ impl Cluster {
             replicas: vec![this.node],
             in_sync: vec![this.node],
             standbys: Vec::new(),
+            unlisted_standbys: Vec::new(),
             alone: None,
         };
         if shard.serves_without_leader() {
@@ -110,6 +114,7 @@ impl Cluster {
             }
         }
         self.brokers.sort_by_key(|broker| broker.node);
+        self.note_unlisted_standbys(&infos, arrival);
         self.leader = Endpoint::none();
         if let Some((node, epoch)) = shard.established_leader()
             && let Some(leader) = self.brokers.iter().find(|broker| broker.node == broker_id(node))
@@ -120,6 +125,16 @@ impl Cluster {
         self.replicas = voters().map(|member| broker_id(member.id.node)).collect();
         self.replicas.sort_by_key(|node| *node != self.leader.node);
         self.in_sync = voters().filter(is_in_sync).map(|member| broker_id(member.id.node)).collect();
+    }
+
+    fn note_unlisted_standbys(&mut self, infos: &Members, arrival: &Arrival) {
+        for info in infos.iter().filter(|info| infos.roles().role(info.node) == NodeRole::Standby) {
+            let node = broker_id(info.node);
+            if let Some(listeners) = info.listeners.as_ref().filter(|_| self.endpoint(node).is_none()) {
+                let (host, port) = arrival.address_of(listeners);
+                self.unlisted_standbys.push(Endpoint { node, host, port, rack: None });
+            }
+        }
     }
 
     /// Adapts the brokers of a Metadata response to the client. Several clients send requests to any listed broker and
@@ -148,15 +163,20 @@ impl Cluster {
     /// Lists each voter that is down at the address of a follower, for librdkafka. It discards a broker that is missing
     /// from a response, but a transactional producer keeps waiting for it as group coordinator. The follower answers
     /// NOT_COORDINATOR, and adds nothing to the lists that an admin client collects from all brokers.
+    ///
+    /// A standby can have been the coordinator before a switchover, so it is listed in the same way. Without a follower,
+    /// it is listed at its own address.
     fn keep_lost_coordinators(&mut self, shard: &ShardHandle) {
-        let is_lost = |node: &&BrokerId| self.brokers.iter().all(|broker| broker.node != **node);
-        let lost: Vec<_> = self.replicas.iter().filter(is_lost).copied().collect();
+        let candidates = self.replicas.iter().copied().chain(self.unlisted_standbys.iter().map(|standby| standby.node));
+        let lost: BTreeSet<_> = candidates.filter(|node| self.endpoint(*node).is_none()).collect();
+        if lost.is_empty() || shard.inspect_transactions(|all| all.after(None).next().is_none()) {
+            return;
+        }
+
         let follows = |broker: &&Endpoint| broker.node != self.leader.node && self.in_sync.contains(&broker.node);
-        if !lost.is_empty()
-            && shard.inspect_transactions(|all| all.after(None).next().is_some())
-            && let Some(follower) = self.brokers.iter().find(follows).cloned()
-        {
-            self.brokers.extend(lost.into_iter().map(|node| Endpoint { node, ..follower.clone() }));
+        match self.brokers.iter().find(follows).cloned() {
+            Some(follower) => self.brokers.extend(lost.into_iter().map(|node| Endpoint { node, ..follower.clone() })),
+            None => self.brokers.append(&mut self.unlisted_standbys),
         }
     }
 
