@@ -30,7 +30,13 @@ async fn trim(node: &Node, topic: TopicId, to: i64) {
 fn held(node: &Node) -> HeldOffsets {
     let holds = RetentionHolds::default();
     holds.set_own(node.views.stored_offsets());
-    let copies = Copies { this_node: node.shard.node(), members: Vec::new(), has_bucket: false, leader: None };
+    let copies = Copies {
+        this_node: node.shard.node(),
+        members: Vec::new(),
+        has_bucket: false,
+        leader: None,
+        catalog: node.shard.catalog(),
+    };
     holds.held(&copies, &node.shard.definitions()).unwrap()
 }
 
