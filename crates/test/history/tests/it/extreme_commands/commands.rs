@@ -125,7 +125,7 @@ impl Generator {
                 change: self.subject_change(),
             }
             .into(),
-            "set_primary_region" => daybook_command::SetPrimaryRegion { region: self.text() }.into(),
+            "set_primary_region" => daybook_command::SetPrimaryRegion { region: self.region() }.into(),
             "put_member" => PutMember(self.member()).into(),
             "remove_member" => RemoveMember { node: self.member().node }.into(),
             "put_user" => PutUser {

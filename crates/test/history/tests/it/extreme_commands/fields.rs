@@ -110,6 +110,12 @@ impl Generator {
         character.repeat(length)
     }
 
+    /// Usually the region of the generated members, because a region without members is refused.
+    pub fn region(&mut self) -> String {
+        let text = self.text();
+        if text.starts_with('n') { daybook_command::MemberProfile::default().region } else { text }
+    }
+
     pub fn bytes(&mut self) -> Bytes {
         self.text().into()
     }
