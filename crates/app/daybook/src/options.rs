@@ -73,7 +73,7 @@ impl Default for Options {
             in_flight_bytes_max: 64 * MIB as usize,
             cache_bytes_max: 240 * MIB,
             checkpoint_wal_bytes: 48 * MIB,
-            reference_bytes_min: 120 * 1024,
+            reference_bytes_min: 0,
             checkpoint_interval: Duration::from_secs(60),
             default_partitions: 1,
         }

@@ -337,7 +337,7 @@ settings! {
         wal_bytes: ByteSize = "48MiB" in 1048576 ..= 68719476736;
         /// A batch of at least this size is written to the disk only once: it stays in its file of the log, and its
         /// partition refers to it. Smaller batches are copied. 0 copies all.
-        reference_bytes_min: ByteSize = "120KiB" in 0 ..= 1073741824;
+        reference_bytes_min: ByteSize = "0" in 0 ..= 1073741824;
         /// Milliseconds after which a checkpoint is taken if anything was written.
         interval_ms: u64 = "60000" in 100 ..= 86400000;
     }
