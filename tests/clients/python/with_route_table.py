@@ -114,6 +114,7 @@ ROUTES = [
     ("POST", "/cluster/jobs/{job}/cancel", ADMINISTRATOR),
     ("POST", "/cluster/upgrade", ADMINISTRATOR),
     ("POST", "/cluster/switchover", ADMINISTRATOR),
+    ("POST", "/cluster/promote", ADMINISTRATOR),
     ("POST", "/cluster/shards", ADMINISTRATOR),
     ("POST", "/cluster/shards/{shard}/abandon", ADMINISTRATOR),
     ("POST", "/cluster/shards/{shard}/recover", ADMINISTRATOR),
