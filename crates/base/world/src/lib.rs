@@ -1,5 +1,5 @@
 //! Traits for the disk and the clock. Only this crate accesses the real ones; tests supply a disk that loses data that
-//! was not fsynced. It also starts the threads that nobody joins, computes the pauses between retries, and gives the log
+//! was not fsynced. It also starts detached threads, computes the pauses between retries, and gives the log
 //! priority over scans.
 //!
 //! Every path is relative to the disk's root, the data directory. Errors carry verb and path.

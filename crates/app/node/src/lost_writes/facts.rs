@@ -58,7 +58,7 @@ pub(super) fn changes_since(before: &Fingerprints, state: &DerivedState) -> Vec<
 }
 
 /// Removes the last line of a stored text if it is a comment with JSON, as for a materialized view or a captured table.
-/// The server changes that line by itself, for example in an erasure, so nobody has to repeat such a change.
+/// The server changes that line by itself, for example in an erasure, so the operator need not repeat such a change.
 fn statement_of(text: &str) -> &str {
     match text.rsplit_once('\n') {
         Some((statement, last)) if last.starts_with("-- ") && last.ends_with('}') => statement,
