@@ -17,7 +17,7 @@ pub use backoff::Backoff;
 pub use clock::{Clock, RealClock};
 pub use disk::{Disk, DiskError, DiskFile, FilePart, FileUsage, Verb, is_damage};
 pub use durable_file::{durable_copies, read_durable, repair_durable, write_durably};
-pub use linux::{lower_process_priority, lower_thread_priority};
+pub use linux::lower_thread_priority;
 pub use os_disk::RealDisk;
 pub use priority::{mark_log_thread, paced_scan, read_ahead, scan_step, set_scan_cache_bytes};
 pub use thread::{drop_in_background, spawn_detached};

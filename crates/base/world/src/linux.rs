@@ -83,14 +83,3 @@ pub(crate) fn evict(file: &File, range: Range<u64>) {
 pub fn lower_thread_priority(nice_increment: i32) {
     let _ = rustix::process::nice(nice_increment);
 }
-
-/// Like [`lower_thread_priority`], for a process that has not started its threads yet.
-///
-/// Outside a control group, Linux first divides the processors among sessions, and a thread's nice value counts only
-/// within its session; see "The autogroup feature" in sched(7). So the process gets its own session with that value.
-pub fn lower_process_priority(nice_increment: i32) {
-    lower_thread_priority(nice_increment);
-    if rustix::process::setsid().is_ok() {
-        let _ = std::fs::write("/proc/self/autogroup", nice_increment.to_string());
-    }
-}

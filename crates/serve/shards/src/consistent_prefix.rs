@@ -98,7 +98,7 @@ impl ApplyGate for ShardGate {
             });
         }
 
-        // Only the sole voter of a shard applies entries before it is registered.
+        // Before a shard is registered, it only replays entries that it had already applied or decided alone.
         let is_learner = self.prefix.progress(self.shard).is_some_and(|own| own.status.is_some() && !own.votes());
         let decided = main.order_progress(self.shard).map_or(0, |progress| progress.borrow().decided.0);
         let is_decided = |command: &Command| match command {
