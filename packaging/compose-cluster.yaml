@@ -1,4 +1,4 @@
-# Three members on one machine, with TLS and the user admin. See docs/install.md.
+# Three members on one machine, with TLS and the user admin. See docs/guides/install.md.
 # Kafka clients in other containers use daybook-1:9092 and so on. Those on the host arrive at the listeners named host.
 name: daybook-cluster
 

@@ -1,4 +1,4 @@
-"""A campaign in which an operator follows docs/cluster.md, while members are killed at random moments.
+"""A campaign in which an operator follows docs/guides/cluster.md, while members are killed at random moments.
 
 The operator waits for three things only: `daybook cluster can-stop` before stopping a member, `/readyz` after starting one, and the
 end of `daybook cluster remove`. Any other wait would hide the faults that this campaign must find.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::finding::Finding;
 use crate::tree::Tree;
 
-const PAGE: &str = "docs/metrics.md";
+const PAGE: &str = "docs/reference/metrics.md";
 const MACROS: [&str; 3] = ["counter!(", "gauge!(", "histogram!("];
 
 pub fn check(tree: &Tree) -> Vec<Finding> {

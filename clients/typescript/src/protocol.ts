@@ -1,4 +1,4 @@
-// The errors and the server-sent events of Daybook's SQL routes. docs/sql/subscribe.md describes the messages.
+// The errors and the server-sent events of Daybook's SQL routes. docs/reference/sql/subscribe.md describes the messages.
 
 /** A problem document (RFC 9457). */
 export interface Problem {

@@ -10,7 +10,7 @@ from harness import free_port, wait_until
 from harness.install import conda
 from target import Secret, Target
 
-# The rights that docs/sinks/redis.md lists.
+# The rights that docs/reference/sinks/redis.md lists.
 RIGHTS = "~app:* ~daybook:sink:* +evalsha +script|load +cluster|slots +select +scan +get +set +del +hset +hmget +hgetall +hincrby +xadd +xlen +pexpire"
 
 

@@ -1,4 +1,4 @@
-//! Divides the memory for caches (decision 43). `docs/operations.md` lists the shares.
+//! Divides the memory for caches (decision 43). `docs/guides/operations.md` lists the shares.
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheBudget {

@@ -50,7 +50,7 @@ pub(crate) async fn start(settings: &Settings, shard: &ShardHandle) -> anyhow::R
         Some(listener) => bail!(
             "{listener} can be reached from other machines, but there are no users. Set security.admin_password \
              (DAYBOOK_SECURITY_ADMIN_PASSWORD) to create an administrator, or set security.allow_anonymous = true to let every \
-             client do everything; see docs/security.md"
+             client do everything; see docs/reference/security.md"
         ),
         None => tracing::info!(
             "there are no users: every client on this machine may do everything; `daybook user create NAME --admin` changes that"

@@ -210,7 +210,7 @@ settings! {
         /// Address that clients should connect to. If empty, the listen address is used. In place of 0.0.0.0, a client gets
         /// the address at which it arrived, or in a cluster the host of cluster.advertised.
         advertised: Option<Address> = "";
-        /// Further listeners for clients on other networks, each with its own advertised address; see docs/kafka.md.
+        /// Further listeners for clients on other networks, each with its own advertised address; see docs/reference/kafka.md.
         extra_listeners: Vec<ExtraListener> = "";
         /// Whether a missing topic is created when a client requests it and allows automatic creation.
         auto_create_topics: bool = "true";
@@ -287,7 +287,7 @@ settings! {
         view_checkpoint_interval_ms: u64 = "10000" in 10 ..= 86400000;
         /// The changes of one table or view that stay on disk for views and sinks that are behind. Beyond it, they load their input again.
         held_changes_bytes_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
-        /// Disk space for the column cache, which speeds up scans; 0 turns it off. See docs/sql/column-cache.md.
+        /// Disk space for the column cache, which speeds up scans; 0 turns it off. See docs/reference/sql/column-cache.md.
         column_cache_bytes_max: ByteSize = "10GiB" in 0 ..= 1125899906842624;
         /// For tests. If not 0, chunks of the column cache have this many rows, and a query writes them before it runs.
         column_cache_test_rows: u32 = "0" in 0 ..= 1000000;
@@ -307,7 +307,7 @@ settings! {
         timeout_ms: u64 = "30000" in 100 ..= 3600000;
     }
 
-    /// Memory use; see docs/operations.md.
+    /// Memory use; see docs/guides/operations.md.
     memory: MemorySettings for sql_process {
         /// Memory for all caches together: recent records, events, and blocks of indexes.
         cache_bytes_max: ByteSize = "240MiB" in 16777216 ..= 1099511627776;
@@ -456,7 +456,7 @@ settings! {
         id_expiration_ms: u64 = "604800000" in 1 ..= 9223372036854775807;
     }
 
-    /// Signing in and auditing; see docs/security.md.
+    /// Signing in and auditing; see docs/reference/security.md.
     security: SecuritySettings {
         /// Whether clients that do not sign in are served on every address. Without users they may do everything; with users
         /// they may do what the rules allow the user ANONYMOUS.

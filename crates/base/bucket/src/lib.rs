@@ -60,9 +60,9 @@ pub enum ConnectError {
 pub enum BucketError {
     #[error("a request for {url} failed: {cause}; check the bucket and the settings in [tier]")]
     Unavailable { url: String, cause: String },
-    #[error("the object {url} is missing; see \"Damaged objects\" in docs/object-storage.md")]
+    #[error("the object {url} is missing; see \"Damaged objects\" in docs/guides/object-storage.md")]
     Missing { url: String },
-    #[error("the object {url} is damaged: {cause}; see \"Damaged objects\" in docs/object-storage.md")]
+    #[error("the object {url} is damaged: {cause}; see \"Damaged objects\" in docs/guides/object-storage.md")]
     Damaged { url: String, cause: String },
 }
 

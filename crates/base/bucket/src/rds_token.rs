@@ -1,4 +1,4 @@
-//! Tokens for the IAM authentication of Amazon RDS, which a client sends instead of a password (docs/connections.md).
+//! Tokens for the IAM authentication of Amazon RDS, which a client sends instead of a password (docs/reference/connections.md).
 //!
 //! A token is a request that is signed with AWS Signature Version 4. The credentials are found as for a bucket. The
 //! signer of `object_store` cannot be used, because it signs such requests only for S3.

@@ -1,4 +1,4 @@
-//! The TLS options that sinks and sources share (docs/connections.md).
+//! The TLS options that sinks and sources share (docs/reference/connections.md).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `INTO CLICKHOUSE`: a `ReplacingMergeTree`, over HTTP. See docs/sinks/clickhouse.md and decision 100.
+//! `INTO CLICKHOUSE`: a `ReplacingMergeTree`, over HTTP. See docs/reference/sinks/clickhouse.md and decision 100.
 //!
 //! Every row has a key and a version, so a repeated or late insert does not change what `FINAL` returns. The position is
 //! stored after the rows, and in the same way.

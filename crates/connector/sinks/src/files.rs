@@ -1,4 +1,4 @@
-//! `INTO FILES`: Parquet, JSON Lines or CSV, in a local directory or in a bucket. See docs/sinks/files.md.
+//! `INTO FILES`: Parquet, JSON Lines or CSV, in a local directory or in a bucket. See docs/reference/sinks/files.md.
 //!
 //! Files never change, so upserts are written as a log of changes. [`commits`] makes each row appear exactly once.
 

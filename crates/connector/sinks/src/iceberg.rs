@@ -1,4 +1,4 @@
-//! `INTO ICEBERG`: a table of format version 2 in a REST catalog. See docs/sinks/iceberg.md and decision 99.
+//! `INTO ICEBERG`: a table of format version 2 in a REST catalog. See docs/reference/sinks/iceberg.md and decision 99.
 //!
 //! One commit of the catalog adds the files and stores the position. An update adds the new row and deletes the old one by
 //! its position, which [`key_index`] finds.

@@ -1,4 +1,4 @@
-//! Another Kafka cluster. Each transaction writes the records and positions of all tables (`docs/sinks/kafka.md`,
+//! Another Kafka cluster. Each transaction writes the records and positions of all tables (`docs/reference/sinks/kafka.md`,
 //! decisions 97 and 201).
 //!
 //! The transactional id stops the previous writer. The epoch in the position keeps an old leader from taking the id back.

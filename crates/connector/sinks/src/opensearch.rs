@@ -1,4 +1,4 @@
-//! An index in OpenSearch or Elasticsearch (docs/sinks/opensearch.md).
+//! An index in OpenSearch or Elasticsearch (docs/reference/sinks/opensearch.md).
 //!
 //! External versions order the writes of a document, but the server forgets the version of a deleted one. So each epoch
 //! writes through its own alias, which the next epoch removes. The position is stored after the documents, in another index.

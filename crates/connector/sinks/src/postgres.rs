@@ -1,4 +1,4 @@
-//! Tables in PostgreSQL, written over one connection (docs/sinks/postgres.md, decision 200).
+//! Tables in PostgreSQL, written over one connection (docs/reference/sinks/postgres.md, decision 200).
 //!
 //! A task writes each batch while the runtime reads and encodes the next one. At most one such task runs, and every other
 //! use of the connection waits for it.

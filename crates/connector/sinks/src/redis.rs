@@ -1,4 +1,4 @@
-//! Keys or a stream in Redis or Valkey (docs/sinks/redis.md).
+//! Keys or a stream in Redis or Valkey (docs/reference/sinks/redis.md).
 //!
 //! A script can only use the keys of one hash slot, so each slot has a state key with the epoch and the number of writes.
 //! Without a cluster there is one slot. The state of the first slot also has the position, and each slot's number of writes at

@@ -1,4 +1,4 @@
-//! HTTP webhooks: one signed request for each change, at least once (`docs/sinks/webhook.md`, decision 97).
+//! HTTP webhooks: one signed request for each change, at least once (`docs/reference/sinks/webhook.md`, decision 97).
 //!
 //! An appended row always has the same id. An upsert gets a new id with each version: a receiver that ignored a repeated
 //! upsert could keep an older value that was sent between the two.

@@ -1,6 +1,6 @@
 //! The HELP texts of metrics. They are the rows of the reference page, which `cargo xtask tidy` keeps complete.
 
-const REFERENCE: &str = include_str!("../../../../docs/metrics.md");
+const REFERENCE: &str = include_str!("../../../../docs/reference/metrics.md");
 
 /// Inserts a HELP line before each TYPE line of a text in the Prometheus format.
 pub(crate) fn add(metrics: &str) -> String {

@@ -1,4 +1,4 @@
-//! Publishes a category as a Linked Data Event Stream, LDES 1.0 (`docs/ldes.md`, decision 131).
+//! Publishes a category as a Linked Data Event Stream, LDES 1.0 (`docs/reference/ldes.md`, decision 131).
 //!
 //! `tree` divides the positions into pages, `publication` writes them as JSON-LD, and `member` converts one event.
 

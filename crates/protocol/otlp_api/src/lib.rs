@@ -1,4 +1,4 @@
-//! Receives OpenTelemetry's traces and logs over HTTP and gRPC (`docs/opentelemetry.md`, decision 130).
+//! Receives OpenTelemetry's traces and logs over HTTP and gRPC (`docs/reference/opentelemetry.md`, decision 130).
 //!
 //! `transport` unwraps a request, `messages` decodes it, `rows` writes each span or log record as JSON, `batches` groups
 //! the rows by partition, and `receiver` appends them.

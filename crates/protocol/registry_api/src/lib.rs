@@ -1,4 +1,4 @@
-//! The REST API of Confluent's schema registry (`docs/schema-registry.md`).
+//! The REST API of Confluent's schema registry (`docs/reference/schema-registry.md`).
 //!
 //! Every member serves it. A read sees all confirmed changes. A known id is answered without a leader, because its schema never
 //! changes.

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-/// The prefix of every `type`. The names after it are stable and listed in docs/http-api.md and docs/event-store-http.md.
+/// The prefix of every `type`. The names after it are stable and listed in docs/reference/http-api.md and docs/reference/event-store-http.md.
 const TYPE_PREFIX: &str = "urn:daybook:problem:";
 /// The Retry-After value for temporary errors.
 const RETRY_AFTER_SECONDS: &str = "1";

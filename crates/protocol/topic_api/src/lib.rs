@@ -1,4 +1,4 @@
-//! Topics, records and groups over HTTP (`docs/http-api.md`).
+//! Topics, records and groups over HTTP (`docs/reference/http-api.md`).
 //!
 //! Changes are requests to the handlers of the Kafka protocol, which authorize, validate and audit them. Lists read the state
 //! directly, and describe only the items of the requested page.

@@ -1,4 +1,4 @@
-//! Sign-in, authorization and auditing for all protocols (`docs/security.md`).
+//! Sign-in, authorization and auditing for all protocols (`docs/reference/security.md`).
 //!
 //! A protocol gives a client's credentials to [`Access`] and receives an [`Identity`]. An identity holds no permissions: each
 //! decision reads the current users and rules, so a revocation also applies to open connections.

@@ -1,4 +1,4 @@
-//! Compares the contracts of topics with a sample (`docs/contracts.md`, decision 103).
+//! Compares the contracts of topics with a sample (`docs/reference/contracts.md`, decision 103).
 //!
 //! Every result assumes that the rates of the sample continue. What has not been measured is `unknown`, never `met`.
 

@@ -1,4 +1,4 @@
-//! The object-store tier: closed segments, restore points and the log in a bucket. See `docs/object-storage.md`,
+//! The object-store tier: closed segments, restore points and the log in a bucket. See `docs/guides/object-storage.md`,
 //! `docs/formats/bucket.md` and decision 34.
 //!
 //! A file is stored as immutable chunks, and a local *chunk list* takes its place. The engine reads it through a

@@ -1,4 +1,4 @@
-//! PostgreSQL's connection strings, as the source and the sink understand them (docs/connections.md).
+//! PostgreSQL's connection strings, as the source and the sink understand them (docs/reference/connections.md).
 //!
 //! The libraries never see the user's text, and so never open a file that it names. Such a file is a secret like any other:
 //! [`crate::ConnectorOptions::resolve`] reads it into a TLS option. No message quotes the text, which can contain a password.

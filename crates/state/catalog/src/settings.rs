@@ -55,7 +55,7 @@ impl SchemaSettings {
     }
 }
 
-/// What must hold for a topic (`docs/contracts.md`).
+/// What must hold for a topic (`docs/reference/contracts.md`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contract {
     /// No write is acknowledged before this stage.

@@ -1,7 +1,7 @@
 //! Decides whether events may be appended to a stream. A pure function of the stream, the expected version and the
 //! event ids.
 //!
-//! The rules are written down in `docs/event-store.md`.
+//! The rules are written down in `docs/reference/event-store.md`.
 
 use daybook_command::{ActualVersion, ExpectedVersion};
 use daybook_event::DELETED;

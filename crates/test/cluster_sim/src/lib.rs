@@ -1,3 +1,3 @@
-//! Deterministic simulation of a replicated shard; see `docs/simulation.md`.
+//! Deterministic simulation of a replicated shard; see `docs/contributing/simulation.md`.
 //!
 //! The code is in `tests/it`, because it needs tokio's paused clock, which must not be compiled into the server.

@@ -3,7 +3,7 @@
 use crate::history::Expected;
 use crate::lanes::Model;
 
-/// The number of trailing events searched for a duplicate when no exact version is expected; see `docs/event-store.md`.
+/// The number of trailing events searched for a duplicate when no exact version is expected; see `docs/reference/event-store.md`.
 const IDEMPOTENCE_WINDOW: usize = 512;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Presents a table without a key to a target that needs one. All copies of a row become one row with two more columns: a
 //! hash of its values, which is the key, and the number of copies.
 //!
-//! Targets store the hashes, so their computation must not change (docs/sinks/several-tables.md).
+//! Targets store the hashes, so their computation must not change (docs/reference/sinks/several-tables.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -100,7 +100,7 @@ pub(super) fn split(
 
 pub(super) fn unsupported(transform: &str, name: &str) -> TargetError {
     TargetError::Invalid(format!(
-        "a sink cannot partition by the transform {transform} of {name}; docs/sinks/iceberg.md lists the transforms and \
+        "a sink cannot partition by the transform {transform} of {name}; docs/reference/sinks/iceberg.md lists the transforms and \
          their types"
     ))
 }

@@ -33,7 +33,7 @@ fn the_message_library_supports_every_row() {
 
 #[test]
 fn the_documentation_lists_the_same_apis_and_versions() {
-    let page = read_document("docs/kafka.md");
+    let page = read_document("docs/reference/kafka.md");
     let lines = page.lines().skip_while(|line| !line.starts_with("| Produce |"));
     let mut documented = Vec::new();
     for line in lines.take_while(|line| line.starts_with('|')) {
@@ -50,7 +50,7 @@ fn the_documentation_lists_the_same_apis_and_versions() {
         let (first, last) = (row.first_version, row.last_version);
         let expected = if first == last { format!("{api} {first}") } else { format!("{api} {first}–{last}") };
         let index = documented.iter().position(|entry| *entry == expected);
-        documented.remove(index.unwrap_or_else(|| panic!("docs/kafka.md does not list {expected}")));
+        documented.remove(index.unwrap_or_else(|| panic!("docs/reference/kafka.md does not list {expected}")));
     }
     assert!(documented.is_empty(), "documented but not supported: {documented:?}");
 }

@@ -1,4 +1,4 @@
-//! Checks every API against the table of required rights in `docs/security.md`.
+//! Checks every API against the table of required rights in `docs/reference/security.md`.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ async fn every_api_needs_exactly_the_documented_rights() {
         let mut probe = Probe { admin: node.sign_in("admin").await, alice: node.sign_in("alice").await, node };
         for row in keys.filter_map(find_api) {
             let needs = documented.remove(&row.name.replace('_', ""));
-            let needs = needs.unwrap_or_else(|| panic!("docs/security.md does not list {}", row.name));
+            let needs = needs.unwrap_or_else(|| panic!("docs/reference/security.md does not list {}", row.name));
             let is_answered = send(&mut probe.node.connect().await, row, row.last_version).await.is_some();
             assert_eq!(is_answered, needs.is_none(), "whether {} is answered before sign-in", row.name);
             if let Some(needs) = needs {
@@ -61,7 +61,7 @@ fn documented() -> BTreeMap<String, Option<Vec<Right>>> {
         let operation = Operation::ALL.iter().find(|known| known.to_string() == operation).expect(text);
         (*operation, RESOURCES.iter().find(|known| known.0 == resource).expect(text).1)
     };
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/security.md"));
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/security.md"));
     let page = page.expect("the page exists");
     let lines = page.lines().skip_while(|line| !line.starts_with("| ApiVersions"));
     let mut by_api = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! `daybook.readers`, `reader_partitions`, `consumer_groups`, `stuck`, `contracts` and `frequent_keys` (`docs/distances.md`).
+//! `daybook.readers`, `reader_partitions`, `consumer_groups`, `stuck`, `contracts` and `frequent_keys` (`docs/reference/distances.md`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Statements that write rows (`docs/writing.md`). Each runs in a transaction, which is implicit unless BEGIN came first.
+//! Statements that write rows (`docs/reference/sql/writing.md`). Each runs in a transaction, which is implicit unless BEGIN came first.
 
 mod alter_table;
 mod commit;

@@ -1,4 +1,4 @@
-//! Which appends are accepted, repeated or refused: the table in `docs/event-store.md`.
+//! Which appends are accepted, repeated or refused: the table in `docs/reference/event-store.md`.
 
 use std::convert::Infallible;
 

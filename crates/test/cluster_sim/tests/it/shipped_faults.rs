@@ -1,4 +1,4 @@
-//! Kinds of faults that comparable systems have released, each named after its report. `docs/simulation.md` lists them.
+//! Kinds of faults that comparable systems have released, each named after its report. `docs/contributing/simulation.md` lists them.
 
 use std::collections::BTreeSet;
 

@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use self::members::Members;
 
-const DOCUMENTS: &[&str] = &["docs/cookbook.md", "docs/time.md", "docs/guides/changing-a-view.md"];
+const DOCUMENTS: &[&str] = &["docs/guides/cookbook.md", "docs/reference/sql/time.md", "docs/guides/changing-a-view.md"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn views_and_batch_queries_agree() {

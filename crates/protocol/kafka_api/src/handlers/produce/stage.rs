@@ -1,4 +1,4 @@
-//! The acknowledgement stage of a produce request (`docs/cluster.md`).
+//! The acknowledgement stage of a produce request (`docs/guides/cluster.md`).
 
 use std::sync::LazyLock;
 
