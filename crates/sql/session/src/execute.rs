@@ -61,6 +61,7 @@ impl Session {
                 Described { parameters: planned.parameters.clone(), schema }
             }
             Kind::Sink(sink) => crate::catalog::sinks::describe(&sink.action),
+            Kind::Source(source) => crate::catalog::sources::describe_statement(source),
             Kind::SourceInquiry(inquiry) => crate::catalog::sources::describe(&inquiry.action),
             Kind::Write(write) => self.describe_writes(std::slice::from_ref(&**write), given)?,
             Kind::Merge(clauses) => self.describe_writes(clauses, given)?,

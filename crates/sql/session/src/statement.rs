@@ -249,7 +249,9 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         verb @ ("CREATE" | "DROP") if words.sees(&[verb, "ACL"]) => AclStatement::parse(words).map(Kind::Acl),
         "CREATE" if words.sees(&["CREATE", "TOPIC"]) => NewTopic::parse(words).map(Kind::CreateTopic),
         "CREATE" => define::create(words, source_kinds),
-        "DROP" | "ALTER" if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) => {
+        "DROP" | "ALTER" | "PREVIEW"
+            if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) =>
+        {
             source::parse(&words, source_kinds)
         }
         "DROP" if words.sees(&["DROP", "INDEX"]) => index::drop_index(words),

@@ -9,6 +9,7 @@
 //! ALTER SOURCE name SET [CONNECTION c] (option = value, …);
 //! ALTER SOURCE name PAUSE | RESUME | PROMOTE [FORCE];
 //! DROP SOURCE [IF EXISTS] name;
+//! PREVIEW SOURCE FROM kind [CONNECTION c] (option = value, …);
 //! ```
 
 use daybook_options::{
@@ -19,8 +20,13 @@ use daybook_text::{Token, TokenCursor, quoted, sqlstate, tokenize};
 use crate::kind::{ADDRESS_OPTIONS, FIXED};
 use crate::{DatabaseSource, Promotion, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
 
+/// The name of the source in `PREVIEW SOURCE`. Its prefix is reserved, so no stored position belongs to it.
+const PREVIEW_NAME: &str = "pg_preview";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceStatement {
+    /// Connects as this source would, and lists its tables. It creates nothing.
+    Preview(Box<SourceDefinition>),
     /// `with_tables`: also create a SQL table for each captured table.
     Create {
         definition: Box<SourceDefinition>,
@@ -70,6 +76,8 @@ impl SourceStatement {
     fn read(cursor: &mut TokenCursor<'_>, kinds: &[SourceKind]) -> Result<Self, SqlError> {
         let statement = if cursor.accept(&["CREATE", "SOURCE"]) {
             create(cursor, kinds)?
+        } else if cursor.accept(&["PREVIEW", "SOURCE"]) {
+            preview(cursor, kinds)?
         } else if cursor.accept(&["ALTER", "SOURCE"]) {
             let name = cursor.identifier()?;
             if cursor.accept(&["CREATE", "TABLES"]) {
@@ -201,13 +209,7 @@ fn create(cursor: &mut TokenCursor<'_>, kinds: &[SourceKind]) -> Result<SourceSt
     let name = cursor.identifier()?;
     cursor.expect("FROM")?;
     let at = cursor.position();
-    let kind = SourceKind::find(&cursor.identifier()?, kinds).map_err(|error| error.at(at))?;
-
-    let mut options = ConnectorOptions::default();
-    for (name, value, at) in read_connector_options(cursor)? {
-        kind.check_option(&name).map_err(|error| error.at(at))?;
-        options.insert(&name, value);
-    }
+    let (kind, mut options) = kind_and_options(cursor, kinds)?;
 
     let clause = cursor.position();
     let with_tables = cursor.accept(&["FOR"]);
@@ -220,6 +222,30 @@ fn create(cursor: &mut TokenCursor<'_>, kinds: &[SourceKind]) -> Result<SourceSt
 
     let definition = Box::new(SourceDefinition::of(&name, kind, options).map_err(|error| error.at(at))?);
     Ok(SourceStatement::Create { definition, if_not_exists, with_tables })
+}
+
+fn preview(cursor: &mut TokenCursor<'_>, kinds: &[SourceKind]) -> Result<SourceStatement, SqlError> {
+    cursor.expect("FROM")?;
+    let at = cursor.position();
+    let (kind, options) = kind_and_options(cursor, kinds)?;
+
+    let definition = SourceDefinition::of(PREVIEW_NAME, kind, options).map_err(|error| error.at(at))?;
+    Ok(SourceStatement::Preview(Box::new(definition)))
+}
+
+fn kind_and_options(
+    cursor: &mut TokenCursor<'_>,
+    kinds: &[SourceKind],
+) -> Result<(SourceKind, ConnectorOptions), SqlError> {
+    let at = cursor.position();
+    let kind = SourceKind::find(&cursor.identifier()?, kinds).map_err(|error| error.at(at))?;
+
+    let mut options = ConnectorOptions::default();
+    for (name, value, at) in read_connector_options(cursor)? {
+        kind.check_option(&name).map_err(|error| error.at(at))?;
+        options.insert(&name, value);
+    }
+    Ok((kind, options))
 }
 
 /// The value of the option `tables` for the words after `FOR`.

@@ -8,7 +8,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
-use daybook_source::{CaughtUp, CopyingRows, InquiryAction, Promotion, SourceStatus};
+use daybook_source::{CaughtUp, CopyingRows, InquiryAction, Promotion, SourceStatement, SourceStatus, UpstreamTable};
 
 use super::sinks::result;
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
@@ -151,6 +151,29 @@ pub(crate) fn describe(action: &InquiryAction) -> Described {
     Described { parameters: vec![], schema: Some(schema) }
 }
 
+pub(crate) fn describe_statement(statement: &SourceStatement) -> Described {
+    let has_rows = matches!(statement, SourceStatement::Preview(_));
+    Described { parameters: vec![], schema: has_rows.then(preview_schema) }
+}
+
+/// The rows of `PREVIEW SOURCE`, in the order of their names.
+pub(crate) fn previewed(mut tables: Vec<UpstreamTable>) -> Result<Answer, SqlError> {
+    tables.sort_by(|left, right| left.name.cmp(&right.name));
+
+    let rows = tables.iter().map(|table| {
+        let key_columns = table.columns.iter().filter(|column| column.is_key);
+        let key = Vec::from_iter(key_columns.map(|column| column.name.as_str())).join(", ");
+        vec![
+            texts(&table.name.schema),
+            texts(&table.name.table),
+            number(table.columns.len()),
+            ScalarValue::Utf8(table.has_key().then_some(key)),
+            ScalarValue::Utf8(table.warning.clone()),
+        ]
+    });
+    result(&preview_schema(), rows.collect())
+}
+
 /// The row of `WAIT FOR SOURCE`, after all copies have ended.
 pub(crate) fn waited(caught_up: &CaughtUp, token: String) -> Result<Answer, SqlError> {
     result(&wait_schema(), vec![vec![number(caught_up.lsn.0), texts(token), number(caught_up.unfinished.len())]])
@@ -168,6 +191,10 @@ pub(crate) fn verified(reports: Vec<TableReport>) -> Result<Answer, SqlError> {
         row
     });
     result(&verify_schema(), rows.collect())
+}
+
+fn preview_schema() -> SchemaRef {
+    Arc::new(Schema::new(vec![text("schema"), text("table"), bigint("columns"), text("key"), text("warning")]))
 }
 
 fn verify_schema() -> SchemaRef {

@@ -23,6 +23,7 @@ use daybook_types::{Lsn, RulesVersion};
 
 use super::define::refuse_system_name;
 use crate::Answer;
+use crate::catalog::sources::previewed;
 use crate::define_error::{propose, refusal};
 use crate::session::Session;
 
@@ -41,6 +42,7 @@ impl Session {
             SourceStatement::Create { .. } => "CREATE SOURCE",
             SourceStatement::Alter { .. } | SourceStatement::CreateTables { .. } => "ALTER SOURCE",
             SourceStatement::Drop { .. } => "DROP SOURCE",
+            SourceStatement::Preview(_) => "PREVIEW SOURCE",
         };
         self.refuse_in_transaction(tag)?;
 
@@ -65,6 +67,7 @@ impl Session {
                 vec![format!("source \"{name}\" does not exist, skipping")]
             }
             SourceStatement::Drop { name, .. } => self.drop_source(name).await?,
+            SourceStatement::Preview(source) => return self.preview_source(source).await,
         };
         Ok(Answer::Done { tag: tag.to_owned(), notice: (!notices.is_empty()).then(|| notices.join("; ")) })
     }
@@ -82,6 +85,16 @@ impl Session {
         self.privileges.authorize(Operation::Describe, Resource::CLUSTER)?;
         let (source, _) = self.defined_source(source)?;
         self.source_control()?.map_position(&source, position.to_owned()).await
+    }
+
+    /// A database is not examined, because one table that cannot be captured would then hide the list of all others.
+    async fn preview_source(&mut self, source: &SourceDefinition) -> Result<Answer, SqlError> {
+        self.uses_of_source(source)?;
+        let control = self.source_control()?;
+        if source.kind.is_mirror {
+            control.examine(source, true).await?;
+        }
+        previewed(control.tables(source).await?)
     }
 
     async fn create_source(&mut self, source: &SourceDefinition, with_tables: bool) -> Result<Notices, SqlError> {

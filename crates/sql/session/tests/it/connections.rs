@@ -27,6 +27,8 @@ async fn only_administrators_change_a_connection_and_no_user_sees_its_secrets() 
         "ALTER CONNECTION db SET (targets = '*')",
         "ALTER CONNECTION db RENAME TO other",
         "DROP CONNECTION db",
+        "PREVIEW SOURCE FROM POSTGRES CONNECTION db",
+        "PREVIEW SOURCE FROM POSTGRES (connection = 'host=other')",
         "SHOW DUMP",
     ] {
         assert_eq!(outcome(user(&node, "ann"), refused).await, "42501", "{refused}");

@@ -1,4 +1,4 @@
-//! A source that uses a connection, and its dump.
+//! A source that uses a connection, its dump, and its preview.
 
 use daybook_test_requires::requires;
 use daybook_test_server::Launch;
@@ -40,4 +40,29 @@ async fn a_source_follows_its_connection_and_is_recreated_by_a_dump() {
     assert_eq!(rows(&restored, "SHOW DUMP WITH SECRETS").await, dump);
     catch_up(&pair.there, &restored).await;
     assert_eq!(rows(&restored, "SELECT id FROM copy ORDER BY id").await, ["1", "2"]);
+}
+
+#[requires(postgres)]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preview_lists_the_tables_and_creates_nothing() {
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE log (line text)";
+    let pair = Pair::without_source(setup, |launch| launch).await;
+    let here = &pair.here;
+    let address = pair.postgres.connection();
+
+    let narrow = format!("PREVIEW SOURCE FROM POSTGRES (connection = '{address}', tables = 't')");
+    assert_eq!(rows(here, &narrow).await, ["public|t|2|id|NULL"]);
+
+    let preview = "PREVIEW SOURCE FROM POSTGRES CONNECTION db";
+    rows(here, &format!("CREATE CONNECTION db TO POSTGRES (connection = '{address}')")).await;
+    let tables = rows(here, preview).await;
+    assert!(tables[0].starts_with("public|log|1|NULL|only inserts"), "{tables:?}");
+    assert_eq!(here.prepare(preview).await.unwrap().columns().len(), 5);
+
+    assert!(rows(here, "SHOW SOURCES").await.is_empty());
+    assert!(rows(&pair.there, "SELECT slot_name FROM pg_replication_slots").await.is_empty());
+    assert!(rows(&pair.there, "SELECT pubname FROM pg_publication").await.is_empty());
+
+    rows(here, "ALTER CONNECTION db SET (connection = 'host=127.0.0.1 port=1')").await;
+    assert!(try_rows(here, preview).await.is_err());
 }
