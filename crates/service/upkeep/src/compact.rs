@@ -24,6 +24,7 @@ use crate::compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 use crate::error::CleanerError;
 use crate::holds::HeldRecords;
 use crate::key_map::KeyMap;
+use crate::omitted_values::omitted_values;
 use crate::rewrite::{Pace, Stop, Takeover};
 
 /// Bytes per read while the key map is built.
@@ -236,8 +237,8 @@ impl Worker {
 
                     for record in decoded.records {
                         let Some(key) = record.key.as_ref().filter(|_| record.offset >= dirty.from) else { continue };
-                        let added = match record.omitted() {
-                            Some(omitted) => keys.put_partial(key, omitted, record.offset),
+                        let added = match omitted_values(&record) {
+                            Some(omitted) => keys.put_partial(key, &omitted, record.offset),
                             None => keys.put(key, record.offset),
                         };
                         if added.is_err() {

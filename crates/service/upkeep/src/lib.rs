@@ -18,6 +18,7 @@ mod error;
 mod holds;
 mod key_map;
 mod needed_tombstones;
+mod omitted_values;
 mod propose_trims;
 mod removal_guard;
 mod retention;
