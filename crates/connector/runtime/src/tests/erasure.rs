@@ -408,3 +408,16 @@ async fn a_row_is_erased_from_a_table_after_its_record_is_gone() {
     assert_eq!(node.sql("SELECT * FROM earliest").await, ["Bob"]);
     assert!(!is_in_views(&node).await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_of_the_invalid_records_of_a_table_are_named() {
+    let mut node = Node::start().await;
+    node.sql(&format!("INSERT INTO t VALUES (1, '{SECRET}')")).await;
+    node.sql("CREATE TABLE numbers (id int PRIMARY KEY, v int) FROM TOPIC t").await;
+    node.sql("SELECT * FROM numbers").await;
+
+    node.sql("CREATE TABLE reasons AS SELECT reason FROM daybook.table_errors").await;
+    assert_eq!(node.sql("SELECT count(*) FROM reasons").await, ["1"]);
+    assert!(plan(&node, "t", &[], &[]).unreached.iter().any(|(place, _)| place == "topic reasons"));
+    assert!(plan(&node, "e", &[], &[]).unreached.is_empty());
+}

@@ -1,6 +1,7 @@
 //! Notes from which topics a write has computed its rows, so that an erasure can follow them (decisions 144 and 145).
 
 use daybook_command::{Derivation, DerivedFrom};
+use daybook_shards::DefinitionKind;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::ViewHandle;
@@ -84,7 +85,7 @@ impl Session {
         reads
     }
 
-    /// Adds the inputs of the views and sinks whose errors or parked rows the write can have read in the schema `daybook`.
+    /// Adds the inputs of the tables, views and sinks whose errors or parked rows the write can have read in the schema `daybook`.
     fn add_quoted_records(&mut self) {
         let reads = &mut self.transaction.reads;
         let shared = &self.shared;
@@ -94,6 +95,11 @@ impl Session {
         if is_read("errors") {
             let has_errors = |view: &ViewHandle| view.rejected_summary().is_some() || view.failing_count() > 0;
             views.extend(shared.views.all().into_iter().filter(has_errors));
+        }
+        if is_read("table_errors") {
+            let definitions = shared.definitions();
+            let tables = definitions.of_kind(DefinitionKind::Table).filter_map(|table| shared.views.table_rows(table));
+            views.extend(tables.filter(|table| table.rejected_summary().is_some()));
         }
         if is_read("views") {
             views.extend(shared.views.all().into_iter().filter(|view| view.inputs().has_failed));
