@@ -421,3 +421,17 @@ async fn copies_of_the_invalid_records_of_a_table_are_named() {
     assert!(plan(&node, "t", &[], &[]).unreached.iter().any(|(place, _)| place == "topic reasons"));
     assert!(plan(&node, "e", &[], &[]).unreached.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_of_stream_names_and_frequent_keys_are_named() {
+    let mut node = Node::start().await;
+    let changes = vec![("daybook.streams".to_owned(), Some("true".to_owned()))];
+    node.log.handle().propose(AlterTopicConfigs { id: node.partition("e").topic, changes }).await.unwrap().unwrap();
+    node.sql("CREATE TABLE names AS SELECT min(stream) AS name FROM daybook.streams").await;
+    node.sql("CREATE TABLE hot AS SELECT min(key) AS name FROM daybook.frequent_keys").await;
+
+    let is_named = |topic, copy: &str| plan(&node, topic, &[], &[]).unreached.iter().any(|(place, _)| place == copy);
+    assert!(is_named("e", "topic names"));
+    assert!(!is_named("t", "topic names"));
+    assert!(is_named("t", "topic hot"));
+}

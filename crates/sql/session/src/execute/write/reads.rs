@@ -1,5 +1,6 @@
 //! Notes from which topics a write has computed its rows, so that an erasure can follow them (decisions 144 and 145).
 
+use daybook_auth::Operation;
 use daybook_command::{Derivation, DerivedFrom};
 use daybook_shards::DefinitionKind;
 use daybook_text::sqlstate;
@@ -61,7 +62,28 @@ impl Session {
         of_views.topics.iter().for_each(|(topic, read_at)| reads.from.add(topic, Derivation::Copy, *read_at));
         reads.outdated_view = of_views.outdated_view.or(reads.outdated_view.take());
         reads.daybook_relations.extend(uses.daybook_relations.iter().cloned());
+        self.add_listed_keys(uses);
         self.add_quoted_records();
+    }
+
+    /// Adds the topics whose keys a query can have read in `daybook.streams` or `daybook.frequent_keys`.
+    fn add_listed_keys(&mut self, uses: &Uses) {
+        let is_read = |relation: &str| uses.daybook_relations.iter().any(|name| name == relation);
+        let reads_streams = is_read("streams");
+        let reads_keys = is_read("frequent_keys");
+        if !reads_streams && !reads_keys {
+            return;
+        }
+
+        let reads = &mut self.transaction.reads;
+        let catalog = self.shared.shard.catalog();
+        for topic in catalog.topics() {
+            let name = topic.name.as_str();
+            let is_listed = reads_streams && topic.settings.streams || reads_keys && !name.starts_with('_');
+            if is_listed && self.privileges.allows_topic(Operation::Read, name) {
+                reads.from.add(name, Derivation::Copy, reads.began_at);
+            }
+        }
     }
 
     /// Returns what the views of a query have read on this member.
