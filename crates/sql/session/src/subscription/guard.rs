@@ -76,6 +76,9 @@ impl Guard {
         if !self.names.iter().all(|name| self.is_still_defined(name, &current)) {
             return Err(no_longer_defined());
         }
+        if let Some(name) = self.names.iter().find(|name| self.may_be_truncated(name, &current, &topics)) {
+            return Err(outdated(format!("table \"{name}\" was truncated or altered")));
+        }
         self.privileges.refuse_stopped(&self.names, &self.committed)?;
 
         self.checked = (Arc::downgrade(&current), Arc::downgrade(&access), Arc::downgrade(&topics));
@@ -134,6 +137,20 @@ impl Guard {
         let tables = old.table().ok().zip(current.get(&new.name).and_then(|new| new.table().ok()));
         let is_extended = tables.is_some_and(|(old, new)| self.ignores_added_columns(old, new));
         !is_taken && (has_same_rows || is_extended || may_keep_plan)
+    }
+
+    /// Whether `name` is an append-only table that can have been truncated since the start. No record describes that
+    /// removal, so the subscription would keep the rows.
+    fn may_be_truncated(&self, name: &str, current: &SqlCatalog, topics: &Catalog) -> bool {
+        let Some(old) = self.committed.get(name).filter(|old| old.kind == DefinitionKind::Table) else { return false };
+        let Some(new) = current.by_id(old.id).filter(|new| new.altered != old.altered) else { return false };
+        let Some(table) = old.table().ok().filter(|table| !table.is_keyed()) else { return false };
+
+        // TRUNCATE stores the definition again and trims the topic. After a further change, only the trim shows it.
+        let is_stored_again = old.name == new.name && old.text == new.text;
+        let shard = &self.privileges.shared.shard;
+        let own_topic = topics.topic(&table.topic).filter(|_| table.own_topic.is_some());
+        is_stored_again || own_topic.is_some_and(|topic| shard.topic_history(topic.id).trimmed > old.altered)
     }
 
     /// Whether `new` has further columns after those of `old`, and the subscription continues without them.

@@ -278,3 +278,17 @@ async fn a_temporary_view_has_the_parameters_and_the_user() {
     let Ok(Answer::Changes { mut rows, .. }) = answer else { panic!("{answer:?}") };
     assert_eq!(take(&mut rows, 1).await, [format!("1|false|{}", expected[0])]);
 }
+
+#[tokio::test]
+async fn truncating_an_append_only_table_resets_its_subscriptions() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    client.done("CREATE TABLE notes (id int, author text); INSERT INTO notes VALUES (1, 'ann')").await;
+    let mut page = Page::open(node.client(), OF_AUTHOR, "ann", None).await;
+    assert_eq!(page.current(&node).await, ["1"]);
+
+    client.done("TRUNCATE notes").await;
+    client.done("INSERT INTO notes VALUES (2, 'ann')").await;
+    assert_eq!(page.current(&node).await, ["2"]);
+    assert_eq!(page.resets, 1);
+}
