@@ -8,6 +8,7 @@ mod renames;
 mod replacement;
 mod sinks;
 mod temporary;
+mod watermarks;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -117,6 +118,7 @@ impl Draft {
         self.refuse_changed_appends()?;
         self.refuse_incomplete_replacements()?;
         self.refuse_ended_exclusions()?;
+        self.refuse_shared_watermarks()?;
         self.refuse_lost_names()
     }
 

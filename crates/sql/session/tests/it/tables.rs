@@ -146,3 +146,19 @@ async fn inferred_columns_are_shown_and_stored() {
     assert_eq!(client.rows("CREATE TABLE d FROM TOPIC t ENVELOPE DEBEZIUM; SELECT * FROM d").await, ["7"]);
     assert_eq!(client.rows("CREATE TABLE s FROM TOPIC t FORMAT TEXT; SELECT min(value) FROM s").await, [first]);
 }
+
+#[tokio::test]
+async fn tables_with_different_times_cannot_share_a_watermark() {
+    let node = Node::start().await;
+    node.topic("clicks").await;
+    let create = |name: &str, origin: &str| {
+        format!("CREATE TABLE {name} (at timestamptz {origin}, WATERMARK FOR at AS at) FROM TOPIC clicks")
+    };
+
+    let different = format!("BEGIN; {}; {}; COMMIT", create("a", ""), create("b", "FROM TIMESTAMP"));
+    let error = node.client().error(&different).await;
+    assert!(error.message.contains("would share one watermark"), "{error:?}");
+
+    node.client().done(&format!("BEGIN; {}; {}; COMMIT", create("a", ""), create("b", ""))).await;
+    node.client().done(&create("c", "FROM TIMESTAMP")).await;
+}
