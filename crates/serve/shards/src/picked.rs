@@ -37,6 +37,7 @@ pub struct RecordPicker<'a> {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PickedRecord {
     Found(Record),
+    /// The record was removed, or the offset belongs to a transaction marker.
     Removed,
     Invalid(InvalidRecords),
 }
@@ -183,6 +184,9 @@ impl OpenBatch {
     }
 
     fn pick(&mut self, offset: Offset) -> Result<Option<Record>, BatchError> {
+        if self.whole.header().is_control() {
+            return Ok(None);
+        }
         if offset < self.next {
             self.left = self.whole.clone();
         }

@@ -158,3 +158,14 @@ proptest! {
         prop_assert_eq!(&Cut::decode(to.encode()).unwrap(), to);
     }
 }
+
+#[test]
+fn a_transaction_marker_is_not_picked_as_a_record() {
+    let mut log = Log::new();
+    log.apply(Action::InTransaction(0));
+    log.apply(Action::End(0, true));
+
+    let mut picker = RecordPicker::new(&log.shard, 1_000_000);
+    assert!(matches!(picker.pick(log.partition, Offset(0)).unwrap(), Some(PickedRecord::Found(_))));
+    assert!(matches!(picker.pick(log.partition, Offset(1)).unwrap(), Some(PickedRecord::Removed)));
+}

@@ -155,7 +155,7 @@ impl LetterBuilder {
 
     fn letter(&self, record: &Undeliverable, picked: PickedRecord) -> Option<Record> {
         let original = match picked {
-            // Members also acquire the offsets that compaction has left empty.
+            // Members also acquire the offsets of transaction markers, and those that compaction has left empty.
             PickedRecord::Removed if !record.is_rejected => return None,
             _ if !self.copies => return Some(self.description(record, "")),
             _ if !self.may_read => {
