@@ -130,6 +130,10 @@ impl Session {
 
         let given: Vec<_> =
             parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect();
+        if let ConflictAction::Update(changes) = &plan.conflict {
+            // Otherwise a mistake in this clause would be reported only when a row conflicts.
+            self.plan_part(&changes.query, &given)?;
+        }
         let returning = plan.returning.as_ref().map(|query| self.plan_part(query, &given)).transpose()?;
         let returned = returning.map(|planned| (Arc::clone(&planned.schema), Vec::new()));
 
