@@ -59,7 +59,14 @@ impl PastRead {
     }
 
     fn report(&self, relation: &Relation) -> Result<(), SqlError> {
-        let message = format!("{relation} no longer has all records that are needed as of LSN {}", self.cut.lsn);
+        let lsn = self.cut.lsn;
+        let is_newer = |topic| self.shard.topic_history(topic).created > lsn;
+        let is_all_events = matches!(relation, Relation::Events { topic: None, .. });
+        let message = if !is_all_events && self.topics_of(relation).into_iter().any(is_newer) {
+            format!("the topic of {relation} was created after LSN {lsn}")
+        } else {
+            format!("{relation} no longer has all records that are needed as of LSN {lsn}")
+        };
 
         let Some(notices) = &self.notices else {
             return Err(SqlError::invalid_parameter(message)

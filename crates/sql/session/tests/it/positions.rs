@@ -132,9 +132,9 @@ async fn the_past_is_not_read_from_a_later_topic_with_the_same_name() {
     }
     let after = node.order(node.topic("orders").await, 1, "ann", "1").await;
 
-    for relation in ["orders", "events()"] {
+    for (relation, reason) in [("orders", "was created after LSN"), ("events()", "no longer has all records")] {
         let error = client.error(&format!("SELECT count(*) FROM {relation} AS OF LSN {before}")).await;
-        assert!(error.message.contains("no longer has all records"), "{relation}: {error:?}");
+        assert!(error.message.contains(reason), "{relation}: {error:?}");
     }
     assert_eq!(client.rows(&format!("SELECT count(*) FROM orders AS OF LSN {after}")).await, ["1"]);
     assert_eq!(client.rows(&format!("SELECT count(*) FROM events() AS OF LSN {after}")).await, ["0"]);
