@@ -84,7 +84,7 @@ fn is_interval(step: &Expr) -> bool {
     }
 }
 
-/// `@`, `|/`, `||/` and `~`.
+/// `@`, `|/`, `||/` and `~`, and `-` before a rank.
 pub(super) fn prefix_operator(expr: &mut Expr) {
     let Expr::UnaryOp { op, expr: value } = &*expr else { return };
     let double = || vec![cast((**value).clone(), DataType::DoublePrecision)];
@@ -92,12 +92,27 @@ pub(super) fn prefix_operator(expr: &mut Expr) {
         UnaryOperator::PGAbs => call("abs", vec![(**value).clone()]),
         UnaryOperator::PGSquareRoot => call("sqrt", double()),
         UnaryOperator::PGCubeRoot => call("cbrt", double()),
+        UnaryOperator::Minus if is_rank(value) => {
+            let zero = Expr::value(Value::Number("0".to_owned(), false));
+            super::rows::binary(zero, BinaryOperator::Minus, (**value).clone())
+        }
         UnaryOperator::BitwiseNot => {
             let all_bits = cast(text("-1"), DataType::SmallInt(None));
             super::rows::binary((**value).clone(), BinaryOperator::PGBitwiseXor, all_bits)
         }
         _ => return,
     };
+}
+
+/// Whether `expr` calls a window function whose result is unsigned in DataFusion, which refuses to negate it.
+fn is_rank(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(inner) => is_rank(inner),
+        Expr::Function(function) if function.over.is_some() => {
+            matches!(last(&function.name).as_deref(), Some("rank" | "dense_rank" | "row_number" | "ntile"))
+        }
+        _ => false,
+    }
 }
 
 /// A string constant and NULL have no type yet. This must run before casts are rewritten, because some of them leave only the string.
