@@ -269,6 +269,7 @@ impl Resolver<'_> {
         if !self.scopes.is_empty() {
             sort_keys::qualify(select, order, &scope);
         }
+        sort_keys::align_distinct_keys(select, order);
         Ok(scope)
     }
 

@@ -30,6 +30,19 @@ pub(super) fn qualify(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
     }
 }
 
+/// Puts the keys of `DISTINCT ON` in the order of `ORDER BY`, as the planner requires. Their own order has no meaning.
+pub(super) fn align_distinct_keys(select: &mut Select, order: &[OrderByExpr]) {
+    let Some(Distinct::On(on)) = &mut select.distinct else { return };
+    let leading = &order[..on.len().min(order.len())];
+    let position = |key: &Expr| leading.iter().position(|sorted| sorted.expr == *key);
+
+    // The clauses can spell one key differently. Only the planner can match those.
+    let positions: HashSet<_> = on.iter().filter_map(position).collect();
+    if positions.len() == on.len() {
+        on.sort_by_cached_key(position);
+    }
+}
+
 /// The column that `item` returns under its own name. The planner drops the alias of such an item, and any parentheses and `+`.
 fn unrenamed_column(item: &SelectItem) -> Option<&Expr> {
     let (SelectItem::UnnamedExpr(value) | SelectItem::ExprWithAlias { expr: value, .. }) = item else { return None };
