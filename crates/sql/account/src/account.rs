@@ -15,7 +15,8 @@ use crate::LIMITS;
 use crate::counters::{self, AccountId, Slot};
 use crate::threads::{BusyWorker, Scope};
 
-/// It is open until its last clone is dropped, and so for as long as a thread works for it.
+/// Counts the memory of one piece of work, such as a statement, and lets other threads interrupt that work. It is open
+/// until its last clone is dropped, and so for as long as a thread works for it.
 #[derive(Clone, Debug)]
 pub struct Account(pub(crate) Arc<Inner>);
 

@@ -84,7 +84,7 @@ impl AccountId {
         }
     }
 
-    /// `None` once the account is closed.
+    /// The counters of this account, or `None` once the account is closed.
     pub fn slot(self) -> Option<&'static Slot> {
         let slot = &SLOTS[self.0 as usize % ACCOUNTS_MAX];
         (self != Self::NONE && slot.id.load(Relaxed) == self.0).then_some(slot)

@@ -28,7 +28,7 @@ pub struct TemporaryFiles {
     total_bytes: Arc<AtomicU64>,
 }
 
-/// It has one writer, and can be read while it grows.
+/// An encrypted file for intermediate results. It has one writer, and can be read while it grows.
 pub struct TemporaryFile {
     file: File,
     key: EncryptingKey,

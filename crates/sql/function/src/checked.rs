@@ -16,7 +16,8 @@ use datafusion::physical_expr_common::datum::apply;
 use crate::Function;
 use crate::number_casts::type_of_last;
 
-/// `name` is `plus`, `minus`, `times`, `divided` or `remainder`. The operands have the type `result`, or are decimals.
+/// An arithmetic operation that fails on overflow. `name` is `plus`, `minus`, `times`, `divided` or `remainder`. The
+/// operands have the type `result`, or are decimals.
 pub fn checked_operator(name: &'static str, left: Expr, right: Expr, result: &DataType) -> Result<Expr> {
     let function = Function::new(name, Signature::any(3, Volatility::Immutable), type_of_last, compute);
     Ok(function.with_setting(name).build().call(vec![left, right, lit(ScalarValue::try_new_null(result)?)]))

@@ -25,7 +25,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     ]
 }
 
-/// Also takes an array of texts.
+/// The function that converts a text, or each text of an array, to a UUID.
 pub fn uuid_input() -> Arc<ScalarUDF> {
     Function::new(
         "uuid_in",
@@ -81,7 +81,8 @@ fn shortened(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-/// `\x` and hexadecimal digits, or PostgreSQL's older form with backslashes.
+/// Parses a `bytea`: `\x` and hexadecimal digits, or PostgreSQL's older form with backslashes. Returns `None` if the
+/// text is invalid.
 pub fn bytea_of_text(text: &str) -> Option<Vec<u8>> {
     if let Some(hex) = text.strip_prefix("\\x") {
         let digits = hex.bytes().filter(|byte| !byte.is_ascii_whitespace());

@@ -32,7 +32,8 @@ pub fn has_key(kind: &DataType) -> bool {
     key_type(kind) != *kind
 }
 
-/// Keys are equal exactly if their values are. The key of an array is the array of the keys of its elements.
+/// An expression for the key by which `value` is compared. Keys are equal exactly if their values are. The key of an
+/// array is the array of the keys of its elements.
 pub fn comparison_key(value: Expr) -> Expr {
     call(
         "comparison_key",
@@ -59,7 +60,8 @@ pub fn sort_key(value: Expr) -> Expr {
     call("sort_key", vec![value], returns, |args, _| sort_keys(&first(&args)?).map(ColumnarValue::Array))
 }
 
-/// `name` is `greatest`, `least` or `nullif`, and `values` have one type. Of equal values, the first is chosen.
+/// A call that chooses one of `values` by comparing their keys. `name` is `greatest`, `least` or `nullif`, and `values`
+/// have one type. Of equal values, the first is chosen.
 pub fn chosen_by_key(name: &str, values: Vec<Expr>) -> Expr {
     let returns: Returns = |args, _| Ok(Arc::new(Field::new("value", args.arg_fields[0].data_type().clone(), true)));
     let mut function = Function::new("", Signature::variadic_any(Volatility::Immutable), returns, |args, name| {

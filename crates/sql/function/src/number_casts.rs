@@ -14,7 +14,7 @@ use daybook_value::{NUMERIC, Numeric, NumericError, Rounding};
 
 use crate::{Function, failure};
 
-/// Also converts the elements of an array.
+/// An expression that converts a number, or each element of an array, to the type `to`.
 pub fn number_cast(value: Expr, to: &DataType) -> Result<Expr> {
     let function = Function::new("number_cast", Signature::any(2, Volatility::Immutable), type_of_last, |args, _| {
         Ok(ColumnarValue::Array(convert(&args.args[0].to_array(args.number_rows)?, args.return_type())?))

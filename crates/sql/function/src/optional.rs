@@ -41,7 +41,8 @@ pub fn single_row() -> Arc<ScalarUDF> {
     single_row.build()
 }
 
-/// Takes the number of outer rows that share one result of a subquery with random values. Returns true, or fails.
+/// The function that prevents outer rows from sharing one result of a subquery with random values. It takes the number
+/// of such rows, fails if that exceeds one, and otherwise returns true.
 pub fn single_outer_row() -> Arc<ScalarUDF> {
     let single_outer_row = Function::new(
         "daybook_single_outer_row",

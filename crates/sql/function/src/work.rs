@@ -129,12 +129,12 @@ impl Argument {
         args.args[at].to_array(1).map(Self)
     }
 
-    /// `None` for NULL, and if these are not [`Self::texts`].
+    /// The text in `row`. Returns `None` for NULL, and if these are not [`Self::texts`].
     pub fn text(&self, row: usize) -> Option<&str> {
         Some(self.0.as_string_opt::<i32>()?.value(self.index(row)?))
     }
 
-    /// 0 for NULL, for a negative number, and if these are not [`Self::counts`].
+    /// The number in `row`. Returns 0 for NULL, for a negative number, and if these are not [`Self::counts`].
     pub fn count(&self, row: usize) -> usize {
         let count = self.0.as_primitive_opt::<Int64Type>().zip(self.index(row));
         count.map_or(0, |(counts, at)| usize::try_from(counts.value(at)).unwrap_or(0))

@@ -26,7 +26,7 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// `None` if the option `name` is not an address.
+    /// Parses the value of an option as an address. Returns `None` if the option `name` is not an address.
     pub fn of(name: &str, value: &str) -> Option<Self> {
         let is_storage_url = STORAGE_OPTIONS.contains(&name) && value.contains("://") && value.contains('@');
         Some(match name {

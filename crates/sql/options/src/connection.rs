@@ -18,7 +18,7 @@ const READS_OPTION: &str = "reads";
 /// The same as for sinks.
 const NAME_BYTES_MAX: usize = 63;
 
-/// `Debug` hides secrets.
+/// The contents of a `CREATE CONNECTION` statement. `Debug` hides secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ConnectionDefinition {
     pub name: String,

@@ -12,7 +12,7 @@ use crate::PostgresConnection;
 /// Enough for a bundle of all public certificate authorities.
 const SECRET_BYTES_MAX: u64 = 1 << 20;
 
-/// `Default` allows nothing.
+/// The secrets, files and credentials of the server that sources and sinks may use. `Default` allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectorPolicy {
     /// `secrets.environment`: names, or prefixes that end with `*`.

@@ -91,7 +91,8 @@ impl PostgresConnection {
         Ok((host, port, self.get("user").unwrap_or_default()))
     }
 
-    /// As `name='value'` pairs. Libraries differ in how they expect a quote inside a value, so the caller escapes it.
+    /// The connection string, as `name='value'` pairs. Libraries differ in how they expect a quote inside a value, so
+    /// the caller escapes it.
     pub fn text(&self, escape: impl Fn(&str) -> String) -> String {
         Vec::from_iter(self.0.iter().map(|(name, value)| format!("{name}='{}'", escape(value)))).join(" ")
     }

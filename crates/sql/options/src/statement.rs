@@ -27,7 +27,8 @@ pub enum ConnectionAction {
 }
 
 impl ConnectionStatement {
-    /// Returns `None` if the words begin another kind of statement. `OWNER TO` is the same for all kinds of definitions.
+    /// Parses `CREATE`, `ALTER` or `DROP CONNECTION`. Returns `None` for other statements, and for `OWNER TO`, which
+    /// one parser reads for all kinds of definitions.
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         let (name, action) = if words.accept(&["CREATE", "CONNECTION"]) {
             let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);

@@ -80,7 +80,7 @@ impl ConnectorOptions {
         self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// An empty value counts as missing.
+    /// The value of the option `name`, or `None` if it is missing or empty.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
@@ -98,7 +98,7 @@ impl ConnectorOptions {
         Ok(self.read(name, "true or false", parse)?.unwrap_or(default))
     }
 
-    /// Both `min` and `max` are allowed.
+    /// The option `name` as an integer, or `default` if it is missing. Fails unless it is in `min..=max`.
     pub fn number<T>(&self, name: &str, default: T, min: T, max: T) -> Result<T, SqlError>
     where
         T: FromStr + PartialOrd + fmt::Display,

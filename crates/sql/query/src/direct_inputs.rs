@@ -32,7 +32,7 @@ pub struct DirectInputs {
 }
 
 impl DirectInputs {
-    /// `functions` is needed because the body of a function can be the name of a topic.
+    /// Collects what `select` names. `functions` is needed because the body of a function can be the name of a topic.
     pub fn of_query(select: &StoredQuery, functions: &FindFunction) -> Result<Self, SqlError> {
         Ok(Self::of_tree(select.tree()?, functions))
     }

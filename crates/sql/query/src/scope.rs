@@ -16,10 +16,11 @@ use crate::walk::ast::{Pass, walk};
 
 /// The search path of the session that writes a statement.
 pub trait SchemaSearch {
-    /// Also returns a schema for a relation that does not exist.
+    /// The schema to which the unqualified name `relation` refers. Also returns a schema for a relation that does not
+    /// exist.
     fn schema_of(&self, relation: &str) -> &str;
 
-    /// `None` unless a user has defined the function.
+    /// The schema of the user-defined function with this name, or `None` if the path has none.
     fn schema_of_function(&self, function: &str) -> Option<&str>;
 }
 

@@ -9,7 +9,8 @@ use daybook_text::Scope;
 use crate::scope::try_apply_scope;
 use crate::{SchemaSearch, SqlError, apply_scope, parse_query, scope_in_path};
 
-/// Clones are cheap, and share the syntax tree.
+/// The text of a definition's query, with the scope in which its names are resolved. Clones are cheap, and share the
+/// syntax tree.
 #[derive(Clone)]
 pub struct StoredQuery {
     text: Arc<str>,
@@ -18,7 +19,7 @@ pub struct StoredQuery {
 }
 
 impl StoredQuery {
-    /// The first use of the syntax tree reports a syntax error.
+    /// Stores `text` without parsing it. A syntax error is reported at the first use of the syntax tree.
     pub fn new(text: &str) -> Self {
         Self { text: text.into(), scope: Arc::default(), parsed: Arc::default() }
     }

@@ -119,7 +119,7 @@ impl Backend {
         self.signal(Interruption::Terminated);
     }
 
-    /// Changes with each cancellation. The value is whether the session was terminated.
+    /// A receiver that is notified at each cancellation. Its value is whether the session was terminated.
     pub fn signals(&self) -> watch::Receiver<bool> {
         self.is_terminated.subscribe()
     }

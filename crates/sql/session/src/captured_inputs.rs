@@ -92,7 +92,7 @@ impl RecentStatuses {
         status
     }
 
-    /// A client that has seen a newer status must not get notices from an older one.
+    /// Empties the cache, so that a client that has seen a newer status gets no notices from an older one.
     pub fn clear(&self) {
         self.0.lock().clear();
     }

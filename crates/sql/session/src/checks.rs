@@ -44,7 +44,7 @@ pub(crate) struct CheckCache {
 }
 
 impl CheckCache {
-    /// `None` if the table has no constraints. Fails if one of them is invalid.
+    /// The compiled `CHECK` constraints of `table`, or `None` if it has none. Fails if one of them is invalid.
     pub fn of(&self, table: &TableDefinition) -> Result<Option<Arc<Checks>>, SqlError> {
         if table.checks.is_empty() {
             return Ok(None);

@@ -164,12 +164,13 @@ impl Sql {
         Self { shared }
     }
 
-    /// Without this, the tables of distances are empty.
+    /// Sets where the catalog gets the distances of readers. Until then, the tables of distances are empty.
     pub fn set_distances(&self, distances: Arc<dyn Distances>) {
         self.shared.distances.get_or_init(|| distances);
     }
 
-    /// Without this, a query fails if it needs a relation that only other members have.
+    /// Sets how queries are forwarded to other members. Until then, a query fails if it needs a relation that only
+    /// other members have.
     pub fn set_members(&self, connector: Arc<dyn crate::ConnectMember>) {
         self.shared.members.connector.get_or_init(|| connector);
     }

@@ -94,7 +94,8 @@ pub(crate) fn read_range(
 }
 
 impl RangeScan {
-    /// Those that can omit rows, the best one first. `steps` are what the query does with the rows.
+    /// The ranges of keys and indexes that can spare the query a full scan, the best one first. `steps` are what the
+    /// query does with the rows.
     pub fn all(view: &ViewHandle, filters: &[Expr], steps: Option<&RowSteps>, state: &dyn Session) -> Vec<Self> {
         let schema = view.schema();
         let tests = Vec::from_iter(filters.iter().flat_map(|filter| tests_of(filter, &schema, state)));
@@ -118,7 +119,8 @@ impl RangeScan {
         self.equal.len()
     }
 
-    /// `None` if the caller has to scan. `steps` must be those with which it was chosen.
+    /// Reads the rows in this range as of `lsn`. Returns `None` if the caller has to scan. `steps` must be those with
+    /// which it was chosen.
     pub fn read(
         &self,
         (view, lsn): (&ViewHandle, Lsn),

@@ -43,8 +43,9 @@ enum Source {
 }
 
 impl KeyLookup {
-    /// Returns `None` unless `plan` only filters, projects, sorts and limits rows that the key or an index of one relation
-    /// finds. A plan with a constant that fails is left to the physical planner, which reports it.
+    /// Turns `plan` into a direct lookup. Returns `None` unless `plan` only filters, projects, sorts and limits rows
+    /// that the key or an index of one relation finds. A plan with a constant that fails is left to the physical
+    /// planner, which reports it.
     pub fn compile(plan: &LogicalPlan, parameters: &[FieldRef], context: &QueryContext) -> Option<Self> {
         let (scan, state) = (scan_below(plan)?, context.state());
         let (view, _) = stored_rows(scan)?;
@@ -111,7 +112,7 @@ impl KeyLookup {
         self.steps.apply(rows, &parameters)
     }
 
-    /// For EXPLAIN.
+    /// Records which key or index the lookup reads a range of, so that EXPLAIN can show it.
     pub fn note_range(&self, at: &ReadAt) {
         if let Source::Range(range) = &self.source {
             at.note_index(&self.view, Some(&range.key));

@@ -196,8 +196,9 @@ impl SessionNames {
             || (self.inputs_of(&view.name()).is_ok_and(reads_all) && is_current())
     }
 
-    /// The planner also looks up the names of WITH clauses and ignores those errors. A denial is therefore recorded only
-    /// when planning has failed because of it.
+    /// Records the last denied read if `error` is a denial, and returns the error for the client. The planner also
+    /// looks up the names of WITH clauses and ignores those errors. A denial is therefore recorded only when planning
+    /// has failed because of it.
     pub fn record_denial(&self, error: SqlError) -> SqlError {
         match self.uses().last_denied {
             Some(readable) if error.sqlstate == INSUFFICIENT_PRIVILEGE => self.privileges.deny_read(&readable),
@@ -228,7 +229,7 @@ impl SessionNames {
         self.check(Operation::Describe, &Readable::View(name.to_owned())).map(|()| None)
     }
 
-    /// It does not apply row policies.
+    /// Resolves a table or a view for a query, and checks the right to read it. It does not apply row policies.
     pub fn defined(&self, definition: &CatalogItem) -> Result<Named, SqlError> {
         let readable = self.privileges.readable(definition);
         if crate::execute::write::is_blind_target(&self.at, &definition.name) {

@@ -44,7 +44,8 @@ pub(crate) struct Loss {
     pub right: String,
 }
 
-/// For the process that runs the sources. The function returns the reason and the remedy if a source must stop.
+/// Makes the check of owners' rights for the process that runs the sources. The returned function gives the reason and
+/// the remedy if a source must stop.
 pub fn source_loss(access: Access) -> impl Fn(&Definition, &Definitions) -> Option<(String, String)> + Send + Sync {
     move |source, definitions| {
         let right = missing::for_connector(&access.owner_of(source), source, definitions)?;

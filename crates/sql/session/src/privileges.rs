@@ -168,7 +168,7 @@ impl Privileges {
         self.identity.authorize_subject(operation, subject).map_err(|denied| permission_denied(&denied))
     }
 
-    /// For a table that decodes with the schemas of `subject`, which can end in `*`.
+    /// Fails unless the user may read the schemas of `subject`, with which a table decodes. It can end in `*`.
     pub fn authorize_schemas(&self, subject: &str) -> Result<(), SqlError> {
         if self.identity.denies_subjects(subject) {
             return Err(permission_denied(&self.identity.deny(Operation::Read, Resource::subject(subject))));
@@ -176,8 +176,8 @@ impl Privileges {
         self.authorize_subject(Operation::Read, subject)
     }
 
-    /// For a view or sink that writes to `topic` with the option `format`. The topic and its schema may exist now, but the
-    /// writer creates them again after a deletion.
+    /// Fails unless the user may let a view or sink write to `topic` with the option `format`. That includes creating
+    /// the topic and its schema even if they exist, because the writer creates them again after a deletion.
     pub fn authorize_output(&self, topic: &str, format: Option<&str>) -> Result<(), SqlError> {
         self.authorize(Operation::Write, Resource::topic(topic))?;
         self.authorize(Operation::Create, Resource::topic(topic))?;
@@ -197,8 +197,9 @@ impl Privileges {
         self.first_denied(reads).map_or(Ok(()), |readable| Err(self.deny_read(readable)))
     }
 
-    /// For computing views from their `inputs` at an earlier position, which can be from before the user was granted the view.
-    /// The history that a materialized view retains is part of that view.
+    /// Fails unless the user may compute views from their `inputs` at an earlier position. That needs rights on the
+    /// inputs, because the position can be from before the user was granted the view. The history that a materialized
+    /// view retains is part of that view.
     pub fn authorize_history(&self, inputs: &[Readable]) -> Result<(), SqlError> {
         self.authorize_past_policies(inputs)?;
         let mut records = inputs.iter().filter(|input| !matches!(input, Readable::View(_) | Readable::AllRows { .. }));

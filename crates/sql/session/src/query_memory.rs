@@ -46,7 +46,7 @@ impl QueryMemory {
         Arc::new(Self { bytes_max, user_share_percent, by_user: Mutex::default() })
     }
 
-    /// `user` is `None` for an administrator.
+    /// The pool from which the queries of `user` reserve memory. `user` is `None` for an administrator.
     pub fn pool(self: &Arc<Self>, user: Option<&str>) -> Arc<dyn MemoryPool> {
         Arc::new(UserPool { memory: Arc::clone(self), user: user.map(Arc::from) })
     }

@@ -29,7 +29,8 @@ impl Session {
 }
 
 impl ReadAt {
-    /// Fails after [`Session::restrict_to_reading`]. A function calls this before it changes anything outside its session.
+    /// Checks that `function` may have an effect. Fails after [`Session::restrict_to_reading`]. A function calls this
+    /// before it changes anything outside its session.
     pub fn permit_effect(&self, function: &str) -> Result<(), SqlError> {
         if self.only_reads.load(Ordering::Relaxed) { Err(refused(&format!("{function}()"))) } else { Ok(()) }
     }

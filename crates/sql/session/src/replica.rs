@@ -14,7 +14,8 @@ use crate::statement::{Kind, SettingStatement, Statement};
 const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Shared {
-    /// Changes repeatedly while this member has no leader. One task checks that for all subscriptions.
+    /// A receiver that is notified repeatedly while this member has no leader. One task checks that for all
+    /// subscriptions.
     pub fn isolations(&self) -> watch::Receiver<()> {
         let isolations = self.isolations.get_or_init(|| {
             let (sender, receiver) = watch::channel(());

@@ -142,7 +142,8 @@ fn combined(mut terms: Vec<Expr>, op: &BinaryOperator) -> Expr {
 }
 
 impl AppliedPolicies {
-    /// For the query that was planned with `names`. `roles` is the state from before the planning.
+    /// Records which policies apply to the query that was planned with `names`. `roles` is the state from before the
+    /// planning.
     pub fn of(names: &SessionNames, roles: &Arc<AccessState>) -> Self {
         let (user, definitions) = (&names.privileges.identity, &names.definitions);
         let used: Vec<_> = names.uses().definitions.iter().filter_map(|name| definitions.get(name)).cloned().collect();

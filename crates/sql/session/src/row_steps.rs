@@ -75,7 +75,8 @@ pub(crate) fn scan_below(mut plan: &LogicalPlan) -> Option<&TableScan> {
 }
 
 impl RowSteps {
-    /// The steps get all columns of the relation. `is_applied` selects the conditions on them that the caller applies itself.
+    /// Compiles `plan` into steps over one batch, or returns `None` if that is not possible. The steps get all columns
+    /// of the relation. `is_applied` selects the conditions on them that the caller applies itself.
     pub fn compile(plan: &LogicalPlan, state: &dyn Session, is_applied: &dyn Fn(&Expr) -> bool) -> Option<Self> {
         let mut steps = Self::default();
         steps.add(plan, state, is_applied)?;
@@ -85,7 +86,7 @@ impl RowSteps {
         Some(steps)
     }
 
-    /// Each of `parameters` must have the type with which the plan was made.
+    /// Runs all steps over `rows`. Each of `parameters` must have the type with which the plan was made.
     pub fn apply(&self, rows: RecordBatch, parameters: &[ScalarValue]) -> Option<RecordBatch> {
         self.steps.iter().try_fold(rows, |rows, step| step.apply(&rows, parameters))
     }
@@ -213,7 +214,7 @@ impl Computed {
         })
     }
 
-    /// `None` unless `expr` has one value for the whole statement.
+    /// Compiles an expression that has one value for the whole statement. Returns `None` for any other.
     pub fn constant(expr: &Expr, state: &dyn Session) -> Option<Self> {
         let is_constant = !expr.any_column_refs() && !expr.is_volatile();
         is_constant.then(|| Self::compile(expr, &Arc::new(DFSchema::empty()), state))?

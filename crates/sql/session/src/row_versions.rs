@@ -48,7 +48,8 @@ struct VersionRows {
 }
 
 impl VersionScan {
-    /// `rows` is what the name `name` refers to.
+    /// Prepares `row_versions(name)`. `rows` is what the name `name` refers to. Fails unless that is a table with
+    /// stored rows.
     pub fn of(name: &str, rows: &dyn TableProvider, definitions: &SqlCatalog) -> Result<Self, SqlError> {
         let Some(scan) = rows.downcast_ref::<TopicScan>().filter(|scan| scan.relation.is_keyed()) else {
             return Err(SqlError::new(

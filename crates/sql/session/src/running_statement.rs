@@ -86,7 +86,8 @@ impl Session {
 }
 
 impl RunningStatement {
-    /// Work that succeeds is reported as such even after an interruption, because it may have changed definitions.
+    /// Runs `work` as a part of the statement. Work that succeeds is reported as such even after an interruption,
+    /// because it may have changed definitions.
     pub async fn run<T>(&self, mut work: Pin<&mut impl Future<Output = Result<T, SqlError>>>) -> Result<T, SqlError> {
         let result = poll_fn(|context| self.poll(context, |context| work.as_mut().poll(context))).await?;
         result.or_else(|error| self.check().and(Err(error)))

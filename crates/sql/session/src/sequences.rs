@@ -54,7 +54,7 @@ struct CounterKey {
 }
 
 impl Sequence {
-    /// Empty unless `table` is a table with identity or serial columns.
+    /// The sequences of the identity and serial columns of `table`. Empty if it is not a table.
     pub fn all_of(table: &Arc<CatalogItem>) -> Vec<Self> {
         let Some(Ok(definition)) = (table.kind == DefinitionKind::Table).then(|| table.table()) else {
             return Vec::new();
@@ -145,7 +145,7 @@ impl Sequence {
         Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message))
     }
 
-    /// `None` restarts it.
+    /// The change that sets the counter of this sequence to `value`. `None` restarts it.
     pub fn change(&self, value: Option<SequenceValue>) -> DefinitionChange {
         DefinitionChange::SetSequence { name: self.table.name.clone(), column: self.column.clone(), value }
     }
@@ -212,7 +212,7 @@ impl SessionSequences {
         Some((changes, temporary))
     }
 
-    /// Call it after the commit has succeeded.
+    /// Keeps the counters of temporary tables for later transactions. Call it after the commit has succeeded.
     pub fn keep_temporary(&mut self, counters: Vec<Counter>) {
         self.temporary = counters;
     }

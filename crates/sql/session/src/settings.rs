@@ -223,7 +223,7 @@ impl Settings {
         Self { values: initial.clone(), initial, last_reported: BTreeMap::new(), has_unreported: true }
     }
 
-    /// `claims` is a JSON object.
+    /// Adds the claims of the client's JWT as the setting `request.jwt.claims`. `claims` is a JSON object.
     pub fn with_claims(mut self, claims: Option<&str>) -> Self {
         for values in [&mut self.values, &mut self.initial] {
             values.extend(claims.map(|claims| (CLAIMS.into(), claims.to_owned())));
@@ -374,7 +374,7 @@ impl Settings {
         self.milliseconds("daybook.wait_ms")
     }
 
-    /// `None` means no timeout.
+    /// How long a statement may run, or `None` if there is no limit.
     pub fn statement_timeout(&self) -> Option<Duration> {
         Some(self.milliseconds("statement_timeout")).filter(|timeout| !timeout.is_zero())
     }

@@ -20,7 +20,7 @@ pub(crate) struct StoredScan<'a> {
 }
 
 impl StoredScan<'_> {
-    /// The plan returns at least the rows that pass `filters`, in no order.
+    /// Plans a scan of the stored rows. The plan returns at least the rows that pass `filters`, in no order.
     pub fn plan(
         self,
         state: &dyn Session,

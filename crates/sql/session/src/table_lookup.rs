@@ -39,7 +39,7 @@ pub(crate) struct TableLookup {
 }
 
 impl TableLookup {
-    /// `None` unless `relation` is a table with a key that SQL can write.
+    /// Prepares lookups by primary key. Returns `None` unless `relation` is a table with a key that SQL can write.
     pub fn of(
         relation: &Relation,
         stored: Option<TableHandle>,

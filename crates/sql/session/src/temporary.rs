@@ -90,7 +90,7 @@ impl Temporary {
         self.usage.get().is_some()
     }
 
-    /// Does nothing during a commit.
+    /// Discards what the open transaction has written to temporary tables. Does nothing during a commit.
     pub fn roll_back(&self) {
         let Some(usage) = self.usage.get().filter(|_| !self.is_committing.load(Ordering::Relaxed)) else { return };
 
@@ -166,7 +166,7 @@ impl Drop for Committing {
 }
 
 impl TemporaryTables {
-    /// Also reaches idle sessions. Blocks.
+    /// Discards the temporary rows that can have erased data, in all sessions including idle ones. Blocks.
     pub fn discard_erased(&self, erasures: &Erasures) {
         let sessions = Vec::from_iter(self.sessions.lock().iter().filter_map(Weak::upgrade));
         sessions.iter().for_each(|at| at.temporary.rows.lock().discard_erased(erasures));

@@ -23,7 +23,8 @@ pub fn stored_text(statement: &str, scope: &Scope) -> String {
 }
 
 impl Attributes {
-    /// `rest` is the statement, with the binding if it has one.
+    /// The text to store: a line with the attributes unless they are the defaults, and then `rest`. `rest` is the
+    /// statement, with the binding if it has one.
     pub fn text(&self, rest: &str) -> String {
         if *self == Self::default() {
             return rest.to_owned();

@@ -94,7 +94,8 @@ impl Binding {
         binding
     }
 
-    /// For a table with keys, which is stored like a view of its records. It is not a part of the table's text.
+    /// Derives the binding of a table with keys, which is stored like a view of its records. The binding is not a part
+    /// of the table's text.
     pub fn of_table(table: &CatalogItem) -> Self {
         let state = format!("table-{:016x}-{}", table.id.number, table.id.created);
         let topics = InputTopics::of(table.relation().map(std::slice::from_ref).unwrap_or_default());
@@ -134,7 +135,8 @@ impl Binding {
         self.origin.as_ref().map_or(UNCOMMITTED, |origin| origin.lsn)
     }
 
-    /// The view sees the columns that captured tables had at this LSN.
+    /// The LSN at which the view was first bound to its inputs. The view sees the columns that captured tables had at
+    /// this LSN.
     pub fn bound_at(&self) -> Lsn {
         self.first_origin.or(self.origin.as_ref().map(|origin| origin.lsn)).unwrap_or(UNCOMMITTED)
     }
@@ -201,7 +203,8 @@ impl BoundInput {
 }
 
 impl Origin {
-    /// Views can have the same LSN, so a name that a file name cannot represent gets a hash.
+    /// Names the state of the view `name` that is created at `lsn`. A name that must be changed to fit a file name also
+    /// gets a hash, because two such views can have the same LSN.
     pub fn new(name: &str, lsn: Lsn) -> Self {
         let legal = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
         let short: String = name.chars().map(legal).take(64).collect();

@@ -117,12 +117,12 @@ impl SqlCatalog {
         known.map_or_else(|| Arc::new(CatalogItem::among(stored, definition.clone())), Arc::clone)
     }
 
-    /// By name, ascending.
+    /// All definitions, in ascending order of their names.
     pub fn all(&self) -> impl Iterator<Item = &Arc<CatalogItem>> {
         self.items.values()
     }
 
-    /// By name, ascending.
+    /// The definitions of one kind, in ascending order of their names.
     pub fn of_kind(&self, kind: DefinitionKind) -> impl Iterator<Item = &Arc<CatalogItem>> {
         self.all().filter(move |item| item.kind == kind)
     }

@@ -64,7 +64,7 @@ impl IndexPart {
         if let Self::Column(name) = self { Some(name) } else { None }
     }
 
-    /// Unlike the shown form, this is also valid for a column whose name is a keyword.
+    /// The part as SQL text. Unlike the shown form, this is also valid for a column whose name is a keyword.
     pub fn sql(&self) -> String {
         self.column().map_or_else(|| self.to_string(), quote_identifier)
     }

@@ -24,7 +24,8 @@ use crate::indexes::{IndexDefinition, IndexKind, indexes_of};
 /// A value that is parsed when it is first needed.
 type Parsed<T> = OnceLock<Result<T, SqlError>>;
 
-/// It dereferences to the stored definition. The method for one kind of definition fails for the other kinds.
+/// A definition, with its statement parsed on first use. It dereferences to the stored definition. The method for one
+/// kind of definition fails for the other kinds.
 pub struct CatalogItem {
     stored: Definition,
     /// The number of bytes of the name that belong to its schema, with the period. 0 in `public`.
@@ -65,7 +66,7 @@ pub fn used_connection(definition: &Definition) -> Option<&str> {
 }
 
 impl CatalogItem {
-    /// For a text that was written with the current names.
+    /// Wraps a definition whose text was written with the current names of its inputs.
     pub fn new(stored: Definition) -> Self {
         let (schema_bytes, new_names, connector_name) = Default::default();
         let (parts, table, relation, captured, view, function, policy, sink, source, connection) = Default::default();
@@ -262,7 +263,7 @@ impl CatalogItem {
             .collect()
     }
 
-    /// The same, as a binding has them.
+    /// The columns and expressions of each index by its name, in the form that a binding has.
     pub fn index_parts(&self) -> BTreeMap<String, Vec<crate::IndexPart>> {
         self.indexes().into_iter().map(|(name, index)| (name, index.parts)).collect()
     }
@@ -272,7 +273,7 @@ impl CatalogItem {
         self.binding()?.future_name.as_deref()
     }
 
-    /// A replacement is not a relation until it has its name.
+    /// Fails if this is a view that is being built to replace another. It cannot be used until it has that name.
     pub fn refuse_replacement(&self) -> Result<(), SqlError> {
         let Some(future) = self.future_name() else { return Ok(()) };
 
@@ -289,7 +290,8 @@ impl CatalogItem {
         })
     }
 
-    /// It has the current names of the policy, of its relation, and of what its conditions read. Its roles are the grants.
+    /// The parsed statement of a policy. It has the current names of the policy, of its relation, and of what its
+    /// conditions read. Its roles are the grants.
     pub fn policy(&self) -> Result<&CreatePolicy, SqlError> {
         let parse = || {
             let written = CreatePolicy::parse(self.statement())?;
@@ -326,7 +328,7 @@ impl CatalogItem {
         parsed(&self.sink, parse).map(Box::as_ref)
     }
 
-    /// All callers in one process must give the same `kinds`.
+    /// The parsed statement of a source. It is cached, so all callers in one process must give the same `kinds`.
     pub fn source(&self, kinds: &[SourceKind]) -> Result<&SourceDefinition, SqlError> {
         let parse = || {
             let source = SourceDefinition::parse(self.statement(), kinds)?.renamed(&self.name);

@@ -39,7 +39,7 @@ impl Buffer {
         Self { directory, first: Vec::new(), file: None, end: 0, memory_bytes_max: ENTRY_BYTES_MAX, total_bytes: None }
     }
 
-    /// For a temporary table.
+    /// A buffer for a temporary table, whose size is counted in `total_bytes`.
     pub fn counted(directory: PathBuf, total_bytes: Arc<AtomicUsize>) -> Self {
         let mut buffer = Self::new(directory);
         buffer.memory_bytes_max = TEMPORARY_MEMORY_BYTES_MAX;
@@ -82,7 +82,8 @@ impl Buffer {
         *self = self.empty();
     }
 
-    /// `range` must come from [`Self::push`]. Fails after [`Self::discard`].
+    /// Reads one batch back from memory or from the file. `range` must come from [`Self::push`]. Fails after
+    /// [`Self::discard`].
     pub fn batch(&self, range: &Range<usize>) -> Result<Bytes, SqlError> {
         let Some(file) = self.file.as_ref().filter(|_| range.end > self.memory_bytes_max) else {
             let found = self.first.get(self.first.partition_point(|(start, _)| *start < range.start));

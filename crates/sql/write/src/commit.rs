@@ -52,7 +52,8 @@ pub struct Commit {
 }
 
 impl Commit {
-    /// Returns the LSN at which everything became visible, or `None` if nothing was to be written.
+    /// Commits `writes` and the changes of definitions. Returns the LSN at which everything became visible, or `None`
+    /// if nothing was to be written.
     pub async fn run(mut self, mut writes: Writes) -> Result<Option<Lsn>, CommitError> {
         let mut command = self.without_records(&mut writes);
         if writes.topics.is_empty() && command.definitions.is_none() {

@@ -30,8 +30,9 @@ pub struct StoredKeys {
 }
 
 impl StoredKeys {
-    /// `stored` is what the stored table has for `keys`. Without one, this reads the whole topic. Fails with SQLSTATE 40001
-    /// if a key is known to have changed since `snapshot`. Blocks.
+    /// Finds the last record of each of `keys` as of `snapshot`. `stored` is what the stored table has for `keys`.
+    /// Without one, this reads the whole topic. Fails with SQLSTATE 40001 if a key is known to have changed since
+    /// `snapshot`. Blocks.
     pub fn at(
         table: &Arc<Table>,
         topic: TopicId,

@@ -37,7 +37,7 @@ pub struct TemporaryRows {
     undo: Vec<(usize, Savepoint)>,
 }
 
-/// The default is the start of the transaction.
+/// A state of the temporary tables to which a transaction can roll back. The default is the start of the transaction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TemporarySavepoint {
     new_versions: usize,
@@ -59,7 +59,8 @@ struct Version {
 }
 
 impl TemporaryRows {
-    /// The bytes of its records are part of `total_bytes` until neither the table nor a cursor needs them.
+    /// Adds an empty table. The bytes of its records are part of `total_bytes` until neither the table nor a cursor
+    /// needs them.
     pub fn create(&mut self, topic: Topic, is_keyed: bool, directory: PathBuf, total_bytes: Arc<AtomicUsize>) {
         self.versions.push(Version::new(Arc::new(topic), is_keyed, Buffer::counted(directory, total_bytes)));
     }
@@ -70,7 +71,7 @@ impl TemporaryRows {
         Ok(())
     }
 
-    /// Fails if the rows can include data that was erased after they were copied.
+    /// The records of a table, for reading. Fails if the rows can include data that was erased after they were copied.
     pub fn get(&self, topic: &str, erasures: &Erasures) -> Result<&Writes, SqlError> {
         let Version { writes, failure, .. } = &self.versions[self.index(topic)?];
         if writes.reads.check(erasures).is_err() {
@@ -89,7 +90,7 @@ impl TemporaryRows {
         }
     }
 
-    /// What the caller appends is part of the open transaction.
+    /// The records of a table, for writing. What the caller appends is part of the open transaction.
     pub fn get_mut(&mut self, topic: &str) -> Result<&mut Writes, SqlError> {
         let at = self.index(topic)?;
         let version = &mut self.versions[at];
@@ -154,7 +155,7 @@ impl TemporaryRows {
         Ok(())
     }
 
-    /// An estimate.
+    /// Estimates the memory of all tables: their buffered records, their keys and what a rollback needs.
     pub fn memory_bytes(&self) -> usize {
         let of_version = |Version { writes, .. }: &Version| {
             let entries: usize =

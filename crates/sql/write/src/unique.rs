@@ -21,7 +21,7 @@ use crate::{Encoded, KeyHash, Table, Writes};
 
 /// The indexed values of a unique index.
 pub trait UniqueKey: Debug + Send + Sync {
-    /// The same for all sessions and members, and different for indexes with other parts.
+    /// Identifies the index. It is the same for all sessions and members, and differs for indexes with other parts.
     fn id(&self) -> &[u8];
 
     /// For each row, a hash of the id and the values. `None` if a value is NULL.
@@ -49,7 +49,8 @@ struct TrackedIndex {
 }
 
 impl Writes {
-    /// Call it after the `records` were pushed. A record that the transaction has not written claims nothing.
+    /// Records that `records` have these `values` in the unique index `key`. Call it after the `records` were pushed. A
+    /// record that the transaction has not written claims nothing.
     pub fn claim(
         &mut self,
         table: &Arc<Table>,
@@ -86,7 +87,8 @@ impl Writes {
         self.of_topic(topic).is_some_and(|writes| writes.keys.get(key).is_some())
     }
 
-    /// For a new index. Makes the commit fail if a row after the snapshot repeats a value.
+    /// Registers a unique index that the transaction creates. The commit then fails if a row after the snapshot repeats
+    /// a value.
     pub fn require_unique(
         &mut self,
         table: &Arc<Table>,
@@ -110,7 +112,7 @@ impl Writes {
 }
 
 impl ExistingValues {
-    /// Returns false if a row with another key has the value.
+    /// Records that the row with `key` has `value`. Returns false if a row with another key has the value.
     pub fn insert(&mut self, value: KeyHash, key: KeyHash) -> bool {
         let is_free = self.0.get(&value).is_none_or(|known| *known == key);
         if is_free {
@@ -121,7 +123,8 @@ impl ExistingValues {
 }
 
 impl UniqueValues {
-    /// Apply cannot compare later records with the existing values, so the commit must have seen all records.
+    /// Whether the transaction creates a unique index. Its commit must then have seen all records, because apply cannot
+    /// compare later records with the existing values.
     pub fn creates_index(&self) -> bool {
         self.indexes.iter().any(|index| index.existing.is_some())
     }

@@ -28,7 +28,7 @@ pub(crate) const BATCH_BYTES: usize = 64 * 1024;
 const OVERHEAD_BYTES: usize = 96;
 /// The two lengths of a record's header.
 const HEADER_BYTES: usize = 10;
-/// Keeps an entry of the log small enough for other members, whatever the topic allows.
+/// The maximum size of a row. It keeps an entry of the log small enough for other members, whatever the topic allows.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The temporary file shares its disk with the log.
 const TRANSACTION_BYTES_MAX: usize = 16 << 30;
@@ -70,7 +70,7 @@ pub(crate) enum Start {
     Created,
 }
 
-/// The default is the start of the transaction.
+/// A state of the writes to which a transaction can roll back. The default is the start of the transaction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Savepoint {
     topics: usize,
@@ -94,7 +94,7 @@ pub struct Found {
 }
 
 impl Writes {
-    /// `directory` is for the temporary file.
+    /// Begins without writes. Records that do not fit in memory go to a temporary file in `directory`.
     pub fn new(directory: PathBuf) -> Self {
         Self::with_buffer(Buffer::new(directory))
     }

@@ -11,7 +11,8 @@ use daybook_text::sqlstate;
 
 use crate::failure;
 
-/// `name` is `var`, `var_pop`, `stddev` or `stddev_pop`.
+/// The aggregate for a variance or a standard deviation of doubles. `name` is `var`, `var_pop`, `stddev` or
+/// `stddev_pop`.
 pub fn spread(name: &str) -> Arc<AggregateUDF> {
     let empty =
         Moments { is_sample: !name.ends_with("_pop"), is_root: name.starts_with("stddev"), ..Moments::default() };

@@ -17,7 +17,8 @@ use crate::conversions;
 use crate::fields::marked;
 use crate::text::outputs;
 
-/// A later type among `Date`, `Timestamp` and `Timestamptz` can represent an earlier one.
+/// The type of an argument or a result in the signature of a function. A later type among `Date`, `Timestamp` and
+/// `Timestamptz` can represent an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Type {
     Null,
@@ -83,7 +84,7 @@ impl Type {
         }
     }
 
-    /// For a date or time type, this is also the name of the function that casts to it.
+    /// The name of the type in SQL. For a date or time type, this is also the name of the function that casts to it.
     pub fn name(&self) -> &'static str {
         NAMES.iter().find(|(_, kind)| kind == self).map_or("array", |(name, _)| name)
     }

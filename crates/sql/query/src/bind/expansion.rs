@@ -23,7 +23,7 @@ const NODES_MAX: usize = 10_000;
 pub(crate) struct Lookups(Arc<AtomicUsize>);
 
 impl Lookups {
-    /// Fails with SQLSTATE 54001 at the limit.
+    /// Counts one more lookup of a relation. Fails with SQLSTATE 54001 at the limit.
     pub fn count(&self) -> Result<(), SqlError> {
         if self.0.fetch_add(1, Ordering::Relaxed) < LOOKUPS_MAX {
             return Ok(());

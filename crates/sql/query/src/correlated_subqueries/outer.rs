@@ -50,7 +50,8 @@ pub(super) enum Rows {
 }
 
 impl Rows {
-    /// For a subquery that is computed once for each combination of outer values.
+    /// Chooses how to treat equal outer rows of a subquery that is computed once for each combination of outer values.
+    /// They can share a result only if the subquery has no random values.
     pub fn of(subquery: &LogicalPlan) -> Self {
         if has_random_values(subquery) { Self::Unique } else { Self::Distinct }
     }

@@ -120,7 +120,7 @@ impl CreateFunction {
         Self { scope, ..self }
     }
 
-    /// `name` is a schema and a name in it.
+    /// The same function with another name. `name` is a schema and a name in it.
     pub fn with_name(&self, name: (&str, &str)) -> Result<Self, SqlError> {
         if stored_name(Some(name.0), name.1) == self.name {
             return Ok(self.clone());

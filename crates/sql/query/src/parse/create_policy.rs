@@ -163,7 +163,7 @@ impl PolicyCondition {
         &self.text
     }
 
-    /// In parentheses, so that it can be an operand.
+    /// The syntax tree of the condition. It is in parentheses, so that it can be an operand.
     pub fn tree(&self) -> Expr {
         Expr::Nested(self.tree.clone())
     }

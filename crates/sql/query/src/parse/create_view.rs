@@ -73,7 +73,7 @@ impl CreateView {
         Self { select: self.select.with_scope(scope), ..self }
     }
 
-    /// `name` is a schema and a name in it.
+    /// The same view with another name. `name` is a schema and a name in it.
     pub fn with_name(&self, name: (&str, &str)) -> Result<Self, SqlError> {
         if stored_name(Some(name.0), name.1) == self.name {
             return Ok(self.clone());
@@ -81,7 +81,7 @@ impl CreateView {
         self.with_parts(&Parts { name: written_name(name), ..Parts::clone(&self.parts) })
     }
 
-    /// `None` removes an option.
+    /// The same view with `changes` applied to its options. `None` removes an option.
     pub fn with_options(&self, changes: &BTreeMap<String, Option<String>>) -> Result<Self, SqlError> {
         let mut parts = Parts::clone(&self.parts);
         for (name, value) in changes {

@@ -54,7 +54,7 @@ pub(crate) struct IndexInfo {
 }
 
 impl IndexInfo {
-    /// `None` unless the index belongs to a constraint, which then has the same name.
+    /// The kind of constraint to which the index belongs, if any. That constraint has the name of the index.
     pub fn constraint_type(&self) -> Option<&'static str> {
         (self.definition.kind == IndexKind::Constraint).then_some(if self.is_primary {
             "PRIMARY KEY"
@@ -72,7 +72,7 @@ impl RelationInfo {
         }
     }
 
-    /// For the column with this index. A serial column is not an identity column.
+    /// How the column at index `at` is numbered, if it is an identity column. A serial column is not one.
     pub fn identity(&self, at: usize) -> Option<ColumnIdentity> {
         let Relation::Table { definition, .. } = self.declared.as_deref()? else { return None };
         definition.columns.get(at)?.identity.filter(|identity| identity.generation != Generation::Serial)

@@ -244,7 +244,7 @@ fn statuses(Privileges { identity, shared, .. }: &Privileges) -> Vec<(String, So
     definitions.of_kind(DefinitionKind::Source).map(|source| (source.name.clone(), status(&source.name))).collect()
 }
 
-/// The values are null while no copy is running.
+/// The values of the columns that show the progress of a copy. They are null while no copy is running.
 fn copying(rows: Option<CopyingRows>) -> [ScalarValue; 3] {
     let Some(rows) = rows else {
         return [ScalarValue::Int64(None), ScalarValue::Int64(None), ScalarValue::Float64(None)];

@@ -148,7 +148,7 @@ fn status(names: &SessionNames, table: &CatalogItem, distance: Distance) -> Row 
     row
 }
 
-/// [`CACHE_COLUMNS`]. `None` if the cache is off, or if the user may not see them.
+/// The values of [`CACHE_COLUMNS`] for `table`. `None` if the cache is off, or if the user may not see them.
 fn cached(names: &SessionNames, table: &CatalogItem) -> Option<[ScalarValue; 3]> {
     let SessionNames { shared, privileges, .. } = names;
     let usage = shared.views.column_cache().usage(&CachedRelation::Definition(table.id))?;

@@ -39,7 +39,7 @@ impl ColumnTypes {
         self.indexes.contains_key(name)
     }
 
-    /// Widens the type if the column is known.
+    /// Adds a column, or widens its type if the name is known. Fails if there are too many columns.
     pub fn add(&mut self, name: &str, sql_type: Option<&str>) -> Result<(), SqlError> {
         let index = *self.indexes.entry(name.to_owned()).or_insert(self.columns.len());
         if index == COLUMNS_MAX {

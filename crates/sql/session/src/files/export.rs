@@ -109,7 +109,8 @@ impl FileExport {
         Ok(Self { place, identity: privileges.identity.clone() })
     }
 
-    /// Returns the number of rows. If the rows end with an error, an earlier file with the path is unchanged.
+    /// Writes `rows` to the file, and returns their number. If the rows end with an error, an earlier file with the
+    /// path is unchanged.
     pub async fn write(
         self,
         mut rows: SendableRecordBatchStream,

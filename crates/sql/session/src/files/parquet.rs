@@ -97,7 +97,7 @@ impl ParquetFile {
         self.groups()[..group].iter().fold(0, |sum, group| sum.saturating_add(group.num_rows().unsigned_abs()))
     }
 
-    /// `columns` are ascending.
+    /// Reads `columns` of the row group `index`, and passes each batch to `on_rows`. `columns` must be ascending.
     pub fn read_group(
         &self,
         index: usize,

@@ -15,13 +15,13 @@ use crate::SqlError;
 const FILES_MAX: usize = 100_000;
 
 pub(super) trait Store: Send + Sync {
-    /// `None` if `path` does not exist, or is a directory.
+    /// Looks up one file. Returns `None` if `path` does not exist, or is a directory.
     fn find(&self, path: &str) -> io::Result<Option<Found>>;
 
     /// The matching files, in any order.
     fn list(&self, pattern: &Pattern) -> io::Result<Vec<Found>>;
 
-    /// If the file was changed after it was found, either this or a later read fails.
+    /// Opens a file for reading. If the file was changed after it was found, either this or a later read fails.
     fn open(&self, file: &Found) -> io::Result<Box<dyn OpenFile>>;
 
     fn create(&self, path: &str) -> io::Result<Box<dyn NewFile>>;

@@ -38,7 +38,7 @@ pub(super) struct TextRows {
 }
 
 pub(super) trait TextDecoder {
-    /// Returns how many bytes it has used. It stops after [`BATCH_ROWS`] rows.
+    /// Decodes rows from `bytes`, and returns how many bytes it has used. It stops after [`BATCH_ROWS`] rows.
     fn decode(&mut self, bytes: &[u8]) -> Result<usize, Failure>;
 
     /// The complete rows since the last flush.
@@ -47,7 +47,7 @@ pub(super) trait TextDecoder {
     /// Whether this can be the last byte of a row.
     fn can_end_row(&self, byte: u8) -> bool;
 
-    /// Call it only at the end of a row.
+    /// Takes the rows that were decoded since the last flush. Call it only at the end of a row.
     fn flush(&mut self) -> Result<TextRows, Failure>;
 
     /// Like [`Self::flush`], at the end of the file. Fails if the file is incomplete.
@@ -61,7 +61,8 @@ struct CsvDecoder {
 }
 
 impl TextReader {
-    /// `declared` replaces the names in the header of CSV, unless only their order differs.
+    /// Opens a CSV or JSON file, which can be compressed. `declared` replaces the names in the header of CSV, unless
+    /// only their order differs.
     pub fn open(
         store: &dyn Store,
         file: &Found,
@@ -77,7 +78,7 @@ impl TextReader {
         Ok(Self { text, decoder: Some(decoder) })
     }
 
-    /// The last batch can be empty.
+    /// Reads the next batch of rows, or returns `None` after the end of the file. The last batch can be empty.
     pub fn next_rows(&mut self) -> Result<Option<TextRows>, Failure> {
         let Some(decoder) = &mut self.decoder else { return Ok(None) };
         let mut batch_bytes = 0;

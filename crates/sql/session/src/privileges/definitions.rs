@@ -43,7 +43,7 @@ pub(crate) enum Basis {
 }
 
 impl Privileges {
-    /// Decides by the committed definitions.
+    /// The privileges of `identity`, according to the owners and grants of the committed definitions.
     pub fn new(identity: Identity, shared: Arc<Shared>) -> Self {
         Self { identity, shared, basis: Arc::default() }
     }
@@ -53,7 +53,8 @@ impl Privileges {
         Self { identity, ..self.clone() }
     }
 
-    /// For names that mean the committed definitions, although the open transaction can have given them to others.
+    /// A copy that ignores the open transaction. Use it for names that mean the committed definitions, because the
+    /// transaction can have given these names to others.
     pub fn committed(&self) -> Self {
         self.with_basis(Basis::Committed)
     }
@@ -62,7 +63,8 @@ impl Privileges {
         Self { basis: Arc::new(Mutex::new(basis)), ..self.clone() }
     }
 
-    /// For checking the earlier statements of a transaction again. They can have run with any role of the user.
+    /// The privileges of the signed-in user, ignoring `SET ROLE`. They are used to check the earlier statements of a
+    /// transaction again, which can have run with any role of the user.
     pub fn of_session_user(&self) -> Self {
         let is_acting = self.identity.current_user() != self.identity.name();
         if is_acting { self.of(self.identity.as_session_user()) } else { self.clone() }

@@ -37,7 +37,7 @@ pub(crate) struct AlterOwner {
 }
 
 impl OwnerStatement {
-    /// `None` for other statements.
+    /// Parses `ALTER … OWNER TO`, `REASSIGN OWNED` or `DROP OWNED`. Returns `None` for other statements.
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         let statement = if words.accept(&["REASSIGN"]) {
             words.expect_all(&["OWNED", "BY"])?;

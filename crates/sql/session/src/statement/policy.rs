@@ -40,7 +40,7 @@ pub(crate) enum PolicyAction {
 }
 
 impl PolicyStatement {
-    /// `None` for other statements.
+    /// Parses a statement that changes a policy or switches row security. Returns `None` for other statements.
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         if words.sees(&["CREATE", "POLICY"]) {
             let policy = CreatePolicy::parse_words(words)?;

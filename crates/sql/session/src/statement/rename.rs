@@ -23,7 +23,8 @@ pub(crate) struct Rename {
 }
 
 impl Rename {
-    /// Returns `None` if the words are another statement.
+    /// Parses the rename of a function, a schema, a sink or a source. Returns `None` if the words are another
+    /// statement.
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         let Some((_, tag, kind)) = KINDS.into_iter().find(|&(word, ..)| words.accept(&["ALTER", word])) else {
             return Ok(None);

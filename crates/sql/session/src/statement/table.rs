@@ -88,7 +88,7 @@ impl NewTable {
 }
 
 impl Like {
-    /// The last option that applies decides.
+    /// Whether the clause copies `option`, such as `DEFAULTS`. The last mention of it or of `ALL` decides.
     pub fn includes(&self, option: &str) -> bool {
         self.options.iter().rfind(|(name, _)| *name == option || *name == "ALL").is_some_and(|(_, included)| *included)
     }

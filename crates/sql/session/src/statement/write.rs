@@ -163,7 +163,8 @@ impl Value {
         Self::parse(&mut TokenCursor::new(text, &tokenize(text)?), &[])
     }
 
-    /// A constant gets a syntax tree only here, if its column needs a conversion that only a query can make.
+    /// The syntax tree of the value. A constant is parsed only here, because it needs a tree only if its column needs a
+    /// conversion that only a query can make.
     pub fn expression(&self) -> Result<Expr, SqlError> {
         match &self.form {
             Form::Other(expression) => Ok(Expr::clone(expression)),

@@ -39,7 +39,7 @@ pub(super) enum RowStep {
 }
 
 impl Computation {
-    /// `None` if the plan cannot be maintained.
+    /// Prepares the computation of the changes of `plan`. Returns `None` if the plan cannot be maintained.
     pub fn compile(plan: &LogicalPlan, scans: &Scans, context: &QueryContext, skips_errors: bool) -> Option<Self> {
         let steps = row_steps(plan, context);
         let has_state = steps.is_none();

@@ -33,7 +33,7 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    /// For the query that was planned with `names`.
+    /// Records the definitions, rights and policies on which the query that was planned with `names` depends.
     pub fn new(
         names: &SessionNames,
         policies: AppliedPolicies,

@@ -45,7 +45,7 @@ pub(super) struct Matches {
 }
 
 impl Estimate {
-    /// For any node but a join, with the estimates of its inputs.
+    /// Estimates the result of a node other than a join, from the estimates of its inputs.
     pub fn of(plan: &LogicalPlan, inputs: &[Self]) -> Self {
         let limited = |input: &Self, rows_max: Option<usize>| Self {
             rows: rows_max.map_or(input.rows, |rows| input.rows.min(rows as f64)),
@@ -209,7 +209,8 @@ impl Matches {
         Self::new(left, right, &keys, join.filter.iter().flat_map(split_conjunction).count())
     }
 
-    /// `filters` is the number of conditions besides the keys.
+    /// Estimates how the rows of `left` and `right` match in a join on `keys`. `filters` is the number of conditions
+    /// besides the keys.
     pub fn new(left: &Estimate, right: &Estimate, keys: &[(&Expr, &Expr)], filters: usize) -> Self {
         let (mut largest, mut product, mut source_rows) = (1.0_f64, 1.0_f64, 1.0_f64);
         for (of_left, of_right) in keys {

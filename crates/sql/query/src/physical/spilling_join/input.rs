@@ -31,7 +31,7 @@ impl InputExec {
         Arc::new(Self { properties, source: Source::Once(Mutex::new(Some(rows))) })
     }
 
-    /// Has only one partition.
+    /// A plan that returns `rows` as its only partition.
     pub fn single(schema: SchemaRef, rows: Rows) -> Plan {
         let properties = PlanProperties::new(
             EquivalenceProperties::new(schema),

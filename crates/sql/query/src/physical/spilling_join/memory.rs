@@ -30,8 +30,9 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    /// `readers` partitions of the join can do this at the same time. The result can have two batches that do not fit, so a
-    /// join advances even if no memory is free.
+    /// Reads batches from `rows` until they end, or until this reader's share of memory is full. `readers` partitions
+    /// of the join can do this at the same time. The result can have two batches that do not fit, so a join advances
+    /// even if no memory is free.
     pub async fn read(rows: &mut Rows, context: &TaskContext, readers: usize) -> Result<Self> {
         let bytes_max = memory_bytes_max(context) / 2 / readers.max(1);
         let memory = MemoryConsumer::new("JoinInput").register(context.memory_pool());
@@ -48,7 +49,8 @@ impl Piece {
         Ok(Self { batches, memory, is_last: true })
     }
 
-    /// The reservation ends when the first batch is taken. The receiver then makes its own.
+    /// Turns the batches into a stream. Their memory is reserved until the first batch is taken. The receiver then
+    /// makes its own reservation.
     pub fn into_rows(self) -> Rows {
         let Self { batches, memory, .. } = self;
         let release = move |batch| {

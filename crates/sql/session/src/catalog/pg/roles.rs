@@ -70,7 +70,7 @@ impl Roles {
         Self { oids, current, server, detailed, state, definitions: Arc::clone(&names.definitions) }
     }
 
-    /// 0 for a role that the session does not see.
+    /// The OID of `role`, or 0 if the session does not see that role.
     pub fn oid(&self, role: &str) -> i32 {
         self.oids.get(role).copied().unwrap_or_default()
     }
@@ -79,12 +79,12 @@ impl Roles {
         self.oids.iter().map(|(name, oid)| (*oid, name.clone())).collect()
     }
 
-    /// `None` for a relation of the system.
+    /// The stored definition of `relation`, or `None` for a relation of the system.
     pub fn definition_of(&self, relation: &RelationInfo) -> Option<&Definition> {
         self.definitions.get(&stored_name(Some(&relation.schema_name), &relation.name)).map(|found| found.stored())
     }
 
-    /// `None` stands for an object of the system.
+    /// The name of the owner of `definition`. The server owns an object of the system, for which it is `None`.
     pub fn owner<'a>(&'a self, definition: Option<&'a Definition>) -> &'a str {
         definition.and_then(|found| found.owner.as_deref()).unwrap_or(&self.server)
     }

@@ -416,7 +416,7 @@ impl Planner<'_> {
 }
 
 impl Operand {
-    /// `None` if the value needs a query.
+    /// Plans a value that can be assigned to `column` directly. Returns `None` if the value needs a query.
     pub fn direct(value: &Value, column: &Column) -> Option<Self> {
         let kind = &column.data_type;
         let takes = |number: &str| {

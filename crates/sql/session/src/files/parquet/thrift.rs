@@ -33,7 +33,7 @@ impl Value {
         fields.get(id - 1).filter(|field| !matches!(field, Self::Other))
     }
 
-    /// `None` if the field is missing, or is not a 32-bit integer from 0 on.
+    /// The field `id` as a count. Returns `None` if it is missing, negative, or not a 32-bit integer.
     pub fn count(&self, id: usize) -> Option<u64> {
         let Self::Number(number) = self.field(id)? else { return None };
         u64::try_from(i32::try_from(*number).ok()?).ok()

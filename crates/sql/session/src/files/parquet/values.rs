@@ -22,7 +22,7 @@ use super::ParquetFile;
 use crate::SqlError;
 
 impl ParquetFile {
-    /// `values` are from the column with the index `at` in the file.
+    /// Converts `values` to the type of `column`. They are from the column with the index `at` in the file.
     pub fn convert(&self, at: usize, values: &ArrayRef, column: &Column, zone: Zone) -> Result<ArrayRef, RowError> {
         if let Some(same) = same_values(values, column) {
             return Ok(same);
