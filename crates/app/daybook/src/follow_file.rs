@@ -27,7 +27,7 @@ pub struct FollowFile {
 }
 
 impl FollowFile {
-    /// `None` if the data directory `data` has never followed a bucket.
+    /// Reads the file from the data directory `data`. Returns `None` if that directory has never followed a bucket.
     pub fn read(data: &Path) -> Result<Option<Self>, DataDirError> {
         let path = data.join(FOLLOW_FILE);
         match read_durable(&path).and_then(|text| toml::from_str(&text).map_err(io::Error::other)) {
@@ -41,7 +41,7 @@ impl FollowFile {
         Ok(Self::read(data)?.filter(|file| !file.is_promoted))
     }
 
-    /// Durable on return. This process must hold the lock of the directory.
+    /// Durably replaces the file in the data directory `data`. This process must hold the lock of that directory.
     pub fn write(&self, data: &Path) -> Result<(), DataDirError> {
         let path = data.join(FOLLOW_FILE);
         let text = toml::to_string(self).map_err(io::Error::other);

@@ -42,12 +42,12 @@ impl DataDir {
         Ok(Vec::from_iter(shards))
     }
 
-    /// Fails with `NotFound` if there is no replica of `shard`.
+    /// Reads what the replica of `shard` has stored outside its log. Fails with `NotFound` if there is no such replica.
     pub fn replica_file(&self, shard: ShardId) -> io::Result<ReplicaFile> {
         toml::from_str(&read_durable(&self.replica_path(shard))?).map_err(io::Error::other)
     }
 
-    /// Durable on return.
+    /// Durably replaces what the replica of `shard` has stored outside its log.
     pub fn set_replica_file(&self, shard: ShardId, file: &ReplicaFile) -> io::Result<()> {
         write_durably(&self.path, &self.replica_path(shard), &toml::to_string(file).map_err(io::Error::other)?, 0o666)
     }

@@ -246,7 +246,8 @@ impl LocalMember {
         RemoteSinks(Arc::downgrade(&self.cluster.local))
     }
 
-    /// Like [`Self::share_sinks`]. The caller must keep `sources` alive.
+    /// Makes the sources of this member available to the others, and returns a handle to those of the leader. Only a
+    /// weak reference is stored, so the caller must keep `sources` alive.
     pub fn share_sources(&self, sources: &Arc<dyn SourceControl>) -> LeaderSources {
         let _ = self.cluster.local.sources.set(Arc::downgrade(sources));
         LeaderSources(Arc::downgrade(&self.cluster.local))
@@ -258,7 +259,7 @@ impl LocalMember {
         OtherQueryServers(Arc::downgrade(&self.cluster.local))
     }
 
-    /// `None` before [`Self::share_views`].
+    /// The running views of this member, or `None` until [`Self::share_views`] is called.
     pub fn views(&self) -> Option<Arc<dyn ViewStates>> {
         self.cluster.local.views.get().cloned()
     }

@@ -40,7 +40,8 @@ impl StateReplacement<'_> {
         Ok(())
     }
 
-    /// Fails with `error` unless a snapshot of another member can remove its cause.
+    /// Replaces a damaged checkpoint with a snapshot from another member, after opening has failed with `error`.
+    /// Returns `error` itself if it has another cause, or if no other member is known.
     pub async fn replace_damaged(&self, error: OpenError) -> anyhow::Result<()> {
         let peers = self.file.get().peers;
         if peers.is_empty() || !error.is_checkpoint_damaged() {

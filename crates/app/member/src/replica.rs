@@ -41,7 +41,8 @@ pub(crate) struct Replica<'a> {
 }
 
 impl Replica<'_> {
-    /// Returns false if the member stops. Otherwise the files are no longer in use.
+    /// Runs the replica, and restarts it after failures, for as long as it is needed. Returns false if the member is
+    /// stopping. After true, the files of the replica are no longer in use.
     pub async fn run_while_needed(mut self) -> bool {
         while self.needed.has_changed().is_ok() {
             if let Err(error) = self.run_once().await {

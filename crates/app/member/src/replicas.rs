@@ -42,7 +42,8 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    /// Returns after `stop`, when all replicas have stopped.
+    /// Runs one task for each data shard that is `stored` here or planned, which keeps its replica in line with the
+    /// plan. Returns after `stop`, when all replicas have stopped.
     pub async fn supervise(self: Arc<Self>, stored: Vec<ShardId>, stop: StopSignal) {
         let (mut map, mut known, mut tasks) = (self.local.main.shard.shard_map(), BTreeSet::new(), JoinSet::new());
         let mut staged = self.data.pending.new_part();
@@ -137,7 +138,7 @@ impl Replicas {
         }
     }
 
-    /// Logs each cause once.
+    /// Shows the replica to the other members as closed by `error`. Logs the error only if the cause has changed.
     pub fn report_failure(&self, id: ShardId, error: &anyhow::Error) {
         let cause = error.to_string();
         let before = self.local.replicas.lock().get(&id).and_then(StoredReplica::problem);

@@ -15,7 +15,7 @@ use crate::ports::Port;
 use crate::tier::{snapshot_target, tier_directory, tier_options};
 use crate::transports::Transports;
 
-/// Holds the lock of the data directory.
+/// The files and settings of a member whose engine is not running. It holds the lock of the data directory.
 pub struct StoppedMember {
     pub data: DataDir,
     pub file: MemberFile,
@@ -23,7 +23,8 @@ pub struct StoppedMember {
 }
 
 impl StoppedMember {
-    /// `None` if no promotion can concern the start of this node. Blocks.
+    /// Opens the data directory to check for a promotion before the start. Returns `None` if no promotion can concern
+    /// this node. Blocks the thread.
     pub fn open(settings: Settings) -> anyhow::Result<Option<Self>> {
         let is_concerned = |known: Remembered| {
             let may_be_replaced = !known.standbys.is_empty() || known.timeline_change.is_some();

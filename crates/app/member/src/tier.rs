@@ -34,7 +34,8 @@ pub fn tier_options(settings: &TierSettings) -> TierOptions {
     }
 }
 
-/// A data shard without a replica here gets the owner 0, which no replica has.
+/// Describes this member's copy of `shard` for the object storage tier. If the member has no replica of that data
+/// shard, the owner is 0, which no replica has.
 pub fn tier_directory(data: &DataDir, shard: ShardId) -> TierDirectory {
     let owner = if shard == SHARD { data.node_id } else { data.replica_file(shard).map_or(0, |file| file.incarnation) };
     TierDirectory {

@@ -112,7 +112,7 @@ impl LostWrites {
         open().with_context(|| format!("can't read {}", path.display()))
     }
 
-    /// `None` after the last one.
+    /// Reads the next lost record from the file, or returns `None` at its end.
     pub fn next_record(&mut self) -> anyhow::Result<Option<LostRecord>> {
         read_frame(&mut self.file).with_context(|| format!("can't read {}", self.path.display()))
     }

@@ -25,7 +25,7 @@ use crate::inspect::{Said, apply, decode};
 use crate::new_history;
 use crate::stopped_shard::{StoppedShard, WHOLE_LOG, stored_data_shards};
 
-/// What a member has.
+/// The report of `daybook cluster recover`: how much of the log a stopped member has, and what can be missing.
 #[derive(Debug, Serialize)]
 pub struct Recovery {
     pub node: u32,
@@ -46,7 +46,8 @@ pub struct Recovery {
     pub new_cluster_id: Option<String>,
 }
 
-/// Only reports what the member has, unless `accept_loss` is set. `progress` receives the bytes copied in the bucket.
+/// Makes the stopped member at `path` the only member of a new cluster. Without `accept_loss`, it only reports what the
+/// member has. `progress` receives the number of bytes copied in the bucket.
 pub fn recover(
     path: &Path,
     tier: &TierSettings,

@@ -68,8 +68,8 @@ fn apply_attached_log(shard: &StoppedShard, part: &Backup, last: Lsn) -> anyhow:
     shard.apply(ShardState::restore(&shard.kv)?, entries)
 }
 
-/// The same from a bucket; see [`BucketRestore::restore`]. Returns the entry that was reached, and
-/// [`RestoredShard::limited_by`].
+/// Builds the data directory `path` from a bucket; see [`BucketRestore::restore`]. Returns the entry that was reached,
+/// and [`RestoredShard::limited_by`].
 pub fn restore_from_bucket(
     bucket: &BucketRestore,
     target: RestoreTarget,

@@ -78,7 +78,8 @@ pub struct ChangeDefinitions {
     pub changes: Vec<DefinitionChange>,
 }
 
-/// The changes after `Rename` need `RulesVersion::CLUSTER_OPERATIONS`, and do not change `altered` of any definition.
+/// One change to the SQL definitions. The variants after `Rename` need `RulesVersion::CLUSTER_OPERATIONS`, and do not
+/// change `altered` of any definition.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 #[codec(closed)]
 pub enum DefinitionChange {

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::declare::EstimatedSize;
 
-/// Applied atomically.
+/// Appends events to one or more streams if all checks pass. Either all events are appended, or none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct AppendEvents {
     /// Every stream that is written or checked, each listed once.

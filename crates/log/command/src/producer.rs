@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::declare::EstimatedSize;
 
-/// A producer id never given before, epoch 0.
+/// Allocates a producer id that has never been used, with epoch 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct AllocateProducerId;
 

@@ -60,7 +60,7 @@ pub struct AlterMembers {
 }
 
 impl Grantee {
-    /// `None` for `PUBLIC`.
+    /// The name of the user or role, or `None` for `PUBLIC`.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Public => None,

@@ -10,7 +10,7 @@ use crate::AppendBatch;
 use crate::append::SizedBatch;
 use crate::declare::EstimatedSize;
 
-/// Applied completely or not at all.
+/// Changes the stored state of a sink. The change is applied completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct UpdateSink {
     pub sink: String,
@@ -19,7 +19,8 @@ pub struct UpdateSink {
     pub change: SinkChange,
 }
 
-/// Only the runtime of sinks interprets the bytes.
+/// A change to the stored state of a sink. Its progress, positions and reports are bytes that only the runtime of sinks
+/// interprets.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 #[codec(closed)]
 pub enum SinkChange {

@@ -14,7 +14,8 @@ use crate::{AppendBatch, AppendEvents, EndTransaction, EventsAppended, EventsRef
 /// recognizes the source by it, so clients cannot use such an id.
 pub const SOURCE_TRANSACTION_PREFIX: &str = "daybook.source.";
 
-/// Applied atomically, except that streams can refuse individual events.
+/// Stores one step of a source: its records and events, together with its new progress. The step is atomic, except that
+/// streams can refuse individual events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct AdvanceSource {
     /// Name of the source's definition.

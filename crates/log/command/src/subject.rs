@@ -74,7 +74,8 @@ pub struct NewVersion {
     pub schema: Arc<Schema>,
 }
 
-/// `None` means the setting of the whole registry, or there the default.
+/// The settings of a subject, or of the whole registry. A field that is `None` takes its value from the registry, or
+/// for the registry itself from the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct SubjectSettings {
     pub compatibility: Option<Compatibility>,

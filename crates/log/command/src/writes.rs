@@ -16,7 +16,7 @@ use crate::{
 /// clients cannot use such an id.
 pub const SQL_TRANSACTION_PREFIX: &str = "daybook.sql.";
 
-/// Applied completely or not at all, in the order of its fields.
+/// Commits a SQL transaction. It is applied completely or not at all, in the order of its fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct CommitWrites {
     pub conditions: Vec<KeysUnchanged>,

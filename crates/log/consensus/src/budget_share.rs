@@ -15,7 +15,7 @@ impl BudgetShare {
         self.0.store(count, Ordering::Relaxed);
     }
 
-    /// At least 1.
+    /// The number of shards that divide each limit among them; at least 1.
     pub fn shards(&self) -> usize {
         self.0.load(Ordering::Relaxed).max(1)
     }

@@ -75,7 +75,8 @@ impl<M: ApplyTarget> Consensus<M> {
         })
     }
 
-    /// Returns when the change is committed, or after `leader_wait`.
+    /// Changes the members of the group, after any earlier change, and waits until that is committed. Fails with
+    /// `TimedOut` after `leader_wait`.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), ControlError> {
         let changed = async {
             let _turn = self.change_turn.lock().await;

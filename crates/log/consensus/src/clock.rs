@@ -62,7 +62,7 @@ pub(crate) struct Sample {
 }
 
 impl ShardClock {
-    /// `floor` is a time that the log has reached.
+    /// Creates a clock that starts at the time of `system`. `floor` is a time that the log has already reached.
     pub fn new(system: Arc<dyn Clock>, floor: TimestampMs) -> Self {
         let offset_ms = system.now_ms().saturating_sub(system.elapsed_ms());
         Self { system, floor, state: Mutex::new(State { offset_ms, basis: Basis::Unknown, jump: None }) }

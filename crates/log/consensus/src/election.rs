@@ -44,7 +44,8 @@ impl<M: ApplyTarget> Consensus<M> {
         self.raft.runtime_config().elect(false);
     }
 
-    /// This member has applied an entry that was proposed after it started, so it lacks nothing that it acknowledged.
+    /// Ends the restrictions on this member's votes. Call it when the member has applied an entry that was proposed
+    /// after its start, because it then has all that it has ever acknowledged.
     pub fn note_caught_up(&self) {
         let mut local = self.local.lock();
         (local.may_have_lost_writes, local.started_at) = (false, None);

@@ -187,14 +187,14 @@ impl<M: ApplyTarget> Consensus<M> {
         self.recent.lock().applied
     }
 
-    /// Set while the leader's log begins after the end of this member's.
+    /// The snapshot that this member must pull, if the leader's log begins after the end of its own.
     pub fn snapshot_needed(&self) -> Option<SnapshotNeeded> {
         let applied = self.applied();
         // A member that has applied nothing also reports LSN 0, although it lacks that entry.
         self.local.lock().snapshot_needed.clone().filter(|needed| needed.lsn > applied || applied == Lsn(0))
     }
 
-    /// Fails once the engine has stopped, which it does when storage fails.
+    /// The current status of the engine. Fails if the engine has stopped, for example after a storage failure.
     pub fn status(&self) -> Result<Status, Stopped> {
         let status = self.metrics(|metrics| metrics.running_state.is_ok().then(|| self.status_from(metrics)));
         status.ok_or_else(|| self.stopped(&"the engine has stopped"))

@@ -137,7 +137,8 @@ impl LogStore {
         self.unsynced.began.lock().front().map_or(Duration::ZERO, Instant::elapsed)
     }
 
-    /// The state machine has applied everything up to `lsn`.
+    /// Drops the cached entries up to `lsn`, which the state machine has applied. With other members, the most recent
+    /// ones stay cached for replication.
     pub fn forget_applied(&self, lsn: Lsn) {
         let mut state = self.state.lock();
         let keep_bytes = if state.is_replicated { state.share.of_memory(REPLICATION_CACHE_BYTES) } else { 0 };

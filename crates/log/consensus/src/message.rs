@@ -115,7 +115,7 @@ pub(crate) struct Probed {
 }
 
 impl Message {
-    /// Record batches become separate parts and are not copied.
+    /// Encodes the message as parts to send in order. Record batches become separate parts, so they are not copied.
     pub fn encode(&self) -> Vec<Bytes> {
         let mut out = Writer::default();
         out.u8(FORMAT_VERSION);

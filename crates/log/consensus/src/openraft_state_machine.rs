@@ -106,7 +106,8 @@ pub(crate) struct Builder {
 }
 
 impl<M: ApplyTarget> Machine<M> {
-    /// `meta` is the metadata of the last checkpoint, if any.
+    /// Creates the state machine at the position of the last checkpoint, whose metadata is `meta`, or else at the start
+    /// of the log. Fails if `meta` cannot be decoded.
     pub fn new(target: M, meta: Option<Bytes>, log: LogStore) -> io::Result<Self> {
         let (applied, membership) = meta.map(decode_meta).transpose()?.unwrap_or_default();
         let checkpoint = applied.map(|applied| (applied, membership.clone()));

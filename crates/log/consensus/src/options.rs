@@ -10,7 +10,8 @@ use daybook_types::{Lsn, Term};
 
 use crate::budget_share::BudgetShare;
 
-/// The default describes a single node without peers.
+/// How a member reaches the other members of its shard, and how long it waits for them. The default describes a single
+/// node without peers.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     pub incarnation: u32,

@@ -132,7 +132,7 @@ impl Peers {
         Call { peers: Arc::clone(self), to: to.clone(), number, answers }
     }
 
-    /// Returns the size of the message in bytes.
+    /// Sends a message to the member `to` without waiting for an answer, and returns its size in bytes.
     pub fn send(&self, to: &Member, lane: Lane, call: u64, body: Body) -> usize {
         let parts = Message { from: self.own.clone(), to: to.id.to_u64(), call, body }.encode();
         let bytes = parts.iter().map(Bytes::len).sum();
@@ -195,7 +195,7 @@ impl State {
 }
 
 impl Call {
-    /// Returns the size of the message in bytes.
+    /// Sends a message that belongs to this call, and returns its size in bytes.
     pub fn send(&self, lane: Lane, body: Body) -> usize {
         self.peers.send(&self.to, lane, self.number, body)
     }

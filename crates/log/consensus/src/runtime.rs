@@ -31,7 +31,8 @@ pub struct TaskGroup {
 }
 
 impl TaskGroup {
-    /// With `is_inline`, disk work runs in the calling task instead of on another thread.
+    /// Creates a group without tasks, whose random numbers come from `seed`. With `is_inline`, disk work runs in the
+    /// calling task instead of on another thread.
     pub fn new(seed: u64, is_inline: bool) -> Arc<Self> {
         Arc::new(Self { rng: AtomicU64::new(seed), is_inline, tasks: Mutex::default() })
     }

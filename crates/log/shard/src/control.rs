@@ -28,7 +28,7 @@ pub struct ShardControl {
     pub(crate) admission: Arc<Admission>,
 }
 
-/// While it exists, up to four times `log_keep_bytes` of the log are kept.
+/// A guard that keeps old log entries from being freed, up to four times `log_keep_bytes`, until it is dropped.
 #[derive(Debug)]
 pub struct LogHold(Arc<AtomicUsize>);
 
@@ -63,7 +63,7 @@ impl ShardControl {
         self.request(Operation::Change(MemberChange::Remove(member))).await.map(drop)
     }
 
-    /// Returns when `to`, or with `None` any other voter, has been elected. Proposals wait meanwhile.
+    /// Makes `to` the leader, or with `None` any other voter, and waits for its election. Proposals wait meanwhile.
     pub async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<(), ControlError> {
         self.request(Operation::Transfer(to)).await.map(drop)
     }
@@ -89,7 +89,7 @@ impl ShardControl {
         self.request(Operation::AppendCommitted(records)).await.map(drop)
     }
 
-    /// While set, records are refused as if this member's own disk were full. Returns the previous value.
+    /// Sets whether records must be refused because another member's disk is full. Returns the previous value.
     pub fn set_other_disk_full(&self, is_full: bool) -> bool {
         self.admission.is_other_full.swap(is_full, Ordering::Relaxed)
     }

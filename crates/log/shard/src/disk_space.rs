@@ -60,7 +60,8 @@ struct Room {
 }
 
 impl Admission {
-    /// See [`daybook_consensus::HasSpace`].
+    /// Whether a follower may store `commands` now; see [`daybook_consensus::HasSpace`]. If so, their size is
+    /// subtracted from the known free space.
     pub fn admits(&self, commands: &[&Command]) -> bool {
         let is_needed = !self.is_dispensable.load(Ordering::Relaxed);
         let bytes: u64 = commands.iter().map(|command| command.bytes() as u64).sum();

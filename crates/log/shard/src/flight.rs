@@ -75,7 +75,7 @@ impl InFlightEntries {
         self.state.lock().has_failed
     }
 
-    /// Returns the number to pass to [`Self::complete`].
+    /// Registers a proposed entry with the callers that wait for it. Returns the number to pass to [`Self::complete`].
     pub fn begin(&self, bytes: usize, quorum: usize, waiters: Vec<Waiter>) -> u64 {
         let mut state = self.state.lock();
         let number = state.begun;

@@ -124,7 +124,8 @@ impl Backup {
         Ok(transferred)
     }
 
-    /// Fails with `NoBackup` unless an update of `dir` has completed.
+    /// Opens the latest complete backup in `dir`. Fails with `NoBackup` if there is none, and with `InUse` while the
+    /// directory is locked for an update.
     pub fn open(dir: &Path) -> Result<Self, SnapshotError> {
         let lock = File::open(dir.join(LOCK_FILE)).ok();
         if lock.as_ref().is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))) {

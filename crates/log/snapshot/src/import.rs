@@ -27,7 +27,7 @@ pub struct ImportedFile {
 }
 
 impl Import {
-    /// `dir` must not have an index store.
+    /// Starts an import by creating an empty index store in `dir`, which must not have one yet.
     pub fn begin(dir: &Path, options: daybook_kv::Options) -> Result<Self, SnapshotError> {
         let index = dir.join(INDEX_DIR);
         create_parent(&index)?;

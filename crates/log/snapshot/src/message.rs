@@ -12,7 +12,7 @@ const FORMAT_VERSION: u8 = 1;
 pub(crate) const CHUNK_BYTES: u64 = 1024 * 1024;
 /// The most that one request compares.
 pub(crate) const HASH_BYTES_MAX: u64 = 16 * CHUNK_BYTES;
-/// An answer exceeds 1 MiB by at most one entry of the index store.
+/// The largest size of an answer. An answer exceeds 1 MiB by at most one entry of the index store.
 pub const ANSWER_BYTES_MAX: usize = daybook_kv::WHOLE_VALUE_BYTES_MAX + 2 * CHUNK_BYTES as usize;
 
 /// Identifies a pinned checkpoint. Random, so that it is not valid after a restart.

@@ -2,7 +2,7 @@
 
 use crate::format::{PAYLOAD_BYTES_MAX, SEGMENT_HEADER_BYTES};
 
-/// See the fields; `Options::default()` is what a shard uses.
+/// The file sizes and the sync policy of a write-ahead log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Length of a segment file. One larger record makes a segment of its own.

@@ -47,7 +47,7 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// A damaged file is treated like a missing one.
+    /// Reads the witness at `path`. If the file is missing or damaged, the witness has no content.
     pub fn open(disk: Arc<dyn Disk>, path: PathBuf) -> Result<Self, DiskError> {
         let current = match disk.open(&path) {
             Ok(file) => read(&*file).map(|content| (content, file)),
@@ -100,7 +100,7 @@ impl Witness {
         Ok(())
     }
 
-    /// Durable on return.
+    /// Durably deletes the file of the witness. Does nothing if the witness has no content.
     pub fn remove(&self) -> Result<(), DiskError> {
         let mut durable = self.durable.lock();
         *durable = None;

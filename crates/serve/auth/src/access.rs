@@ -91,17 +91,18 @@ pub enum SignInError {
 }
 
 impl Access {
-    /// With default options: everything is allowed until a user exists.
+    /// Like [`Self::new`] with the default options, which allow everything until a user exists.
     pub fn open(shard: impl Into<ShardClient>) -> Self {
         Self::new(shard, AccessOptions::default())
     }
 
-    /// `shard` holds the users. Audit records are written only while [`Self::run`] runs.
+    /// Signs clients in against the users that `shard` stores. Audit records are written only while [`Self::run`] runs.
     pub fn new(shard: impl Into<ShardClient>, options: AccessOptions) -> Self {
         Self::with_audit(shard.into(), options, AuditQueue::default())
     }
 
-    /// For another process of the node. `forward` must pass each event to the node's [`Self::record`].
+    /// Like [`Self::new`], for another process of the node, which does not write audit records itself. `forward` must
+    /// pass each event to the node's [`Self::record`].
     pub fn auditing_to(
         shard: ShardClient,
         options: AccessOptions,
@@ -186,7 +187,7 @@ impl Access {
         Identity::new(self, from, ANONYMOUS, Proof::Anonymous)
     }
 
-    /// `user` is the name in a client certificate that the listener has verified. The user need not exist.
+    /// Signs a client in as `user`, the name in a certificate that the listener has verified. The user need not exist.
     pub fn sign_in_certificate(&self, from: Origin, user: &str) -> Result<Identity, SignInError> {
         if !is_user_name(user) {
             return Err(self.refuse(
@@ -200,7 +201,8 @@ impl Access {
         identity.admit().map(|()| self.accept(identity, "certificate"))
     }
 
-    /// `token` is an API token or a JWT. An open node ignores it. Tokens cannot be guessed, so failures are not limited.
+    /// Signs a client in with an API token or a JWT. An open node ignores the token. Failed attempts are not limited,
+    /// because tokens cannot be guessed.
     pub async fn sign_in_bearer(&self, from: Origin, token: &str) -> Result<Identity, SignInError> {
         match &self.0.jwt {
             Some(jwt) if !token.starts_with(crate::api_token::PREFIX) => match jwt.verify(token).await {

@@ -35,8 +35,8 @@ pub enum ChangeError {
 }
 
 impl Identity {
-    /// Requires ALTER on the cluster, except that a client that signed in with a password may replace it. Only administrators
-    /// may create or change administrators.
+    /// Creates or changes a user. Requires ALTER on the cluster, except that a client that signed in with a password
+    /// may replace it. Only administrators may create or change administrators.
     pub async fn put_user(&self, put: PutUser) -> Result<(), ChangeError> {
         let only_sets_password = put.must_exist == Some(true)
             && put.administrator.is_none()
@@ -65,15 +65,15 @@ impl Identity {
         self.propose(put, events).await
     }
 
-    /// Also deletes the user's tokens, memberships and grants, and the rules that allow it something. Fails while the user
-    /// owns a definition.
+    /// Deletes a user with its tokens, memberships and grants, and the rules that allow it something. Fails while the
+    /// user owns a definition.
     pub async fn delete_user(&self, name: &str) -> Result<(), ChangeError> {
         self.authorize_user_change(name).await?;
         self.propose(DeleteUser { name: name.to_owned() }, vec![self.change_event("delete_user", Resource::user(name))])
             .await
     }
 
-    /// Requires ALTER on the cluster.
+    /// Creates a role without members. Requires ALTER on the cluster, and fails if the name is invalid or reserved.
     pub async fn create_role(&self, name: &str) -> Result<(), ChangeError> {
         self.authorize_role_change().await?;
         let is_reserved = ["public", "none"].iter().any(|word| name.eq_ignore_ascii_case(word));
@@ -90,7 +90,7 @@ impl Identity {
         self.propose(CreateRole { name: name.to_owned() }, events).await
     }
 
-    /// Like [`Self::delete_user`].
+    /// Deletes a role with its memberships and grants, as [`Self::delete_user`] does for a user.
     pub async fn delete_role(&self, name: &str) -> Result<(), ChangeError> {
         self.authorize_role_change().await?;
         let events = vec![self.change_event("delete_role", Resource::user(name))];

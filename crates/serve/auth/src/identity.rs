@@ -137,7 +137,7 @@ impl Identity {
         Self::new(self.access(), self.origin(), self.name(), self.0.proof.clone())
     }
 
-    /// For [`Access::import`].
+    /// Converts this identity into a value that another process of the node can pass to [`Access::import`].
     pub fn export(&self) -> SignedIn {
         let SignIn { origin, name, proof, role, .. } = &*self.0;
         SignedIn { origin: *origin, name: name.clone(), proof: proof.clone(), role: role.clone() }
@@ -222,16 +222,18 @@ impl Identity {
         })
     }
 
-    /// For the streams of a category, which `topic` stores. The rules for the topic with the name of the category also apply
-    /// to a standalone stream, so that they do not depend on when the stream was created.
+    /// Whether the operation is allowed on the streams of `category` that `topic` stores. The rules for the topic with
+    /// the name of the category also apply to a standalone stream, so that they do not depend on when the stream was
+    /// created.
     pub fn allows_stream(&self, operation: Operation, category: &str, topic: &str) -> bool {
         let names = [Resource::category(category), Resource::topic(topic), Resource::topic(category)];
         let names = if topic == STANDALONE_TOPIC { &names[..] } else { &names[..2] };
         self.decide(|rights| rights.allow(operation, names))
     }
 
-    /// The rules for a topic also apply to the subjects of its keys and values. A client that may write may also read, as
-    /// serializers do, unless a rule for the subject denies it.
+    /// Whether the operation is allowed on a subject of the schema registry. The rules for a topic also apply to the
+    /// subjects of its keys and values. A client that may write may also read, as serializers do, unless a rule for the
+    /// subject denies it.
     pub fn allows_subject(&self, operation: Operation, subject: &str) -> bool {
         let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
         let names: Vec<_> = topic.map(Resource::topic).into_iter().chain([Resource::subject(subject)]).collect();
@@ -322,7 +324,8 @@ impl Identity {
         self.authorize_stream(operation, stream.category(), STANDALONE_TOPIC)
     }
 
-    /// For an `action`, such as `backup`, that no rule can allow.
+    /// Fails, and records the denial, unless the client is an administrator. Use it for an `action`, such as `backup`,
+    /// that no rule can allow.
     pub fn authorize_administrator(&self, action: &str) -> Result<(), Denied> {
         if self.is_administrator() {
             return Ok(());

@@ -62,7 +62,8 @@ pub fn verifier_of_salted_password(
 }
 
 impl Access {
-    /// An open node ignores the credentials, because some clients always send a default user.
+    /// Signs a client in with a user name and a password. An open node ignores the credentials, because some clients
+    /// always send a default user.
     pub async fn sign_in_password(&self, from: Origin, user: &str, password: &str) -> Result<Identity, SignInError> {
         if self.is_open() {
             return Ok(self.anonymous(from));

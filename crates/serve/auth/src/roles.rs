@@ -28,7 +28,7 @@ impl Roles {
         Self { made_in: Arc::downgrade(state), names, principals, restricted_as: Vec::new(), is_allowed: true }
     }
 
-    /// For `user`, who acts as `role`. An administrator may act as any role or user.
+    /// The roles that apply while `user` acts as `role`. An administrator may act as any role or user.
     pub fn acting(state: &Arc<AccessState>, user: &str, groups: &[String], is_administrator: bool, role: &str) -> Self {
         let acted = Self::of_user(state, role, &[]);
         if is_administrator {

@@ -262,7 +262,7 @@ impl ContractResult {
     }
 }
 
-/// As in `45 s` or `1.5 h`.
+/// Formats a duration for people, with at most one decimal, as in `45 s` or `1.5 h`.
 pub fn duration_text(seconds: f64) -> String {
     scaled(seconds, [(1.0, "s"), (60.0, "min"), (3_600.0, "h"), (86_400.0, "d")])
 }

@@ -71,7 +71,8 @@ impl Sample {
 }
 
 impl TopicLoad {
-    /// Rules for a category also apply to the event topic with its name.
+    /// Whether `user` may perform the operation on this topic. Rules for a category also apply to the event topic with
+    /// its name.
     pub fn allows(&self, user: &Identity, operation: Operation) -> bool {
         let topic = Resource::topic(&self.name);
         let is_category = self.has_streams && !self.name.starts_with('_');

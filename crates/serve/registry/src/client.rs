@@ -34,7 +34,7 @@ pub struct VersionName {
 }
 
 impl RegistryClient {
-    /// `None` if `url` is not an HTTP or HTTPS URL.
+    /// Creates a client of the registry at `url`. Returns `None` if that is not an HTTP or HTTPS URL.
     pub fn new(http: reqwest::Client, url: &str) -> Option<Self> {
         let mut url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
         url.set_query(None);
@@ -46,12 +46,12 @@ impl RegistryClient {
         Self { user: user.map(str::to_owned), password: password.map(str::to_owned), ..self }
     }
 
-    /// Includes the subjects that are soft deleted.
+    /// Lists the names of all subjects, including those that are soft deleted.
     pub async fn subjects(&self) -> Result<Vec<String>, RequestError> {
         self.get(&["subjects"], true).await
     }
 
-    /// Empty if the subject does not exist.
+    /// Lists the version numbers of a subject. The list is empty if the subject does not exist.
     pub async fn versions(&self, subject: &str, with_deleted: bool) -> Result<Vec<SchemaVersion>, RequestError> {
         let versions = self.get(&["subjects", subject, "versions"], with_deleted).await;
         Ok(found(versions)?.unwrap_or_default())

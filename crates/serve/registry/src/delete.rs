@@ -15,7 +15,8 @@ pub struct Deletion {
 }
 
 impl Registry {
-    /// Returns the deleted versions.
+    /// Deletes one or all versions of a subject, and returns their numbers. A permanent deletion fails with
+    /// `NotDeleted` unless they were soft deleted before.
     pub async fn delete(&self, subject: &str, deletion: Deletion) -> Result<Vec<SchemaVersion>, RegistryError> {
         let Deletion { version, is_permanent, is_forced } = deletion;
         let changed = self.change(subject, move |subject| {

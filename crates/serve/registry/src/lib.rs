@@ -30,7 +30,7 @@ const ATTEMPTS_MAX: usize = 100;
 /// Limits the processors and the memory that parsing and comparing can take.
 static THREADS: Semaphore = Semaphore::const_new(2);
 
-/// Clones are cheap.
+/// A handle to the schema registry that a shard stores. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Registry {
     shard: ShardClient,
@@ -55,7 +55,8 @@ impl Registry {
         Self { shard }
     }
 
-    /// Sees every change that any member has confirmed, except on a standby that has lost the primary region.
+    /// Reads a subject. It first waits for every change that any member has confirmed, except on a standby that has
+    /// lost the primary region.
     pub async fn subject(&self, name: &str) -> Result<SubjectReader, RegistryError> {
         self.shard.catch_up_unless_cut_off().await?;
         Ok(self.local_subject(name))
@@ -101,7 +102,7 @@ impl Registry {
 }
 
 impl SubjectReader {
-    /// At least one, in ascending order.
+    /// The versions of the subject in ascending order. Fails with `UnknownSubject` if there is none.
     pub fn versions(&self, includes_deleted: bool) -> Result<Vec<SubjectVersion>, RegistryError> {
         let versions: Vec<_> = self.state.visible(includes_deleted).collect();
         if versions.is_empty() {

@@ -61,7 +61,8 @@ pub(crate) struct Session {
 }
 
 impl ShardServer {
-    /// Create at most one for a shard. Fails if the system provides no shared memory.
+    /// Creates the server, and makes `shard` publish its changes in shared memory. Create at most one for a shard.
+    /// Fails if the system provides no shared memory.
     pub fn new(shard: ShardHandle) -> io::Result<Self> {
         let counters = SharedCounters::create(ChangeCounters::COUNT)?;
         shard.publish_changes(ChangeCounters(counters.values));

@@ -41,7 +41,7 @@ impl ShardHandle {
         self.derived.inspect_sinks(|all| all.needed_from(partition))
     }
 
-    /// The default for a sink that has not run yet.
+    /// The stored state of a sink, or the default value if the sink has not run yet.
     pub fn sink(&self, name: &str) -> crate::StoredSink {
         self.derived.inspect_sinks(|all| all.get(name))
     }
@@ -106,7 +106,7 @@ impl ShardHandle {
         self.derived.digest()
     }
 
-    /// Changes after each entry that concerns the reader in another process.
+    /// A watch that is notified after each entry that concerns the reader in another process.
     pub fn wake_ups(&self) -> watch::Receiver<()> {
         self.derived.wake_ups()
     }
@@ -173,7 +173,8 @@ impl ShardHandle {
         self.derived.log(id)
     }
 
-    /// Create the watch before reading and await it afterwards, so that no change is missed.
+    /// Creates a watch for changes of `partitions`. Create it before reading and await it afterwards, so that no change
+    /// is missed.
     pub fn watch(&self, partitions: &[PartitionId]) -> Watch {
         Watch::new(partitions.iter().filter_map(|id| self.derived.log(*id)))
     }

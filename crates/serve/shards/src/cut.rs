@@ -37,7 +37,7 @@ impl Cut {
         Self { lsn, time, partitions: Arc::new(partitions) }
     }
 
-    /// `None` if the partition did not exist or is not part of this cut.
+    /// One partition as of this cut, or `None` if it did not exist or is not part of the cut.
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionCut> {
         self.partitions.get(&id)
     }

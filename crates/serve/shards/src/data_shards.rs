@@ -64,7 +64,7 @@ impl ShardHandle {
         self.derived.shard_map()
     }
 
-    /// `None` if the partition is not spread.
+    /// The data shard to which a spread partition is assigned, or `None` if the partition is not spread.
     pub fn placement(&self, id: PartitionId) -> Option<Placement> {
         self.derived.placement(id)
     }
@@ -135,7 +135,7 @@ impl ShardHandle {
         *self.log.data_shards.remote.write() = Some(remote);
     }
 
-    /// `None` if the partition is not spread.
+    /// The members that serve a spread partition, or `None` if the partition is not spread.
     pub fn spread_leader(&self, id: PartitionId) -> Option<PartitionLeader> {
         let placement = self.placement(id)?;
         let map = Arc::clone(&self.shard_map().borrow());

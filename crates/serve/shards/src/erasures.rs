@@ -141,12 +141,12 @@ impl PlaceReport {
 }
 
 impl ShardHandle {
-    /// Only the main shard has any.
+    /// All erasures that have been applied. They are stored in the main shard, so a data shard has none.
     pub fn erasures(&self) -> Arc<Erasures> {
         self.derived.erasures()
     }
 
-    /// An erasure appears shortly before its entry counts as applied.
+    /// Watches the list of erasures. A new one appears shortly before its entry counts as applied.
     pub fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>> {
         self.derived.watch_erasures()
     }

@@ -141,7 +141,7 @@ impl std::ops::AddAssign for MissedOffsets {
 }
 
 impl ShardHandle {
-    /// Empty on a single node, and until a leader has sent them.
+    /// The last report of each member. The map is empty on a single node, and until a leader has sent the reports.
     pub fn member_reports(&self) -> Arc<BTreeMap<NodeId, MemberReport>> {
         Arc::clone(&self.log.reports.borrow())
     }

@@ -18,6 +18,8 @@ impl ShardHandle {
         self.derived.has_data_shards()
     }
 
+    /// The shard and the term through which this member leads the partition.
+    ///
     /// # Errors
     /// `NotLeader` unless this member leads the shard that stores the partition's new records.
     pub fn leads_partition(&self, id: PartitionId) -> Result<LeadingTerm, ProposeError> {

@@ -72,8 +72,8 @@ struct OpenBatch {
 }
 
 impl<'a> RecordPicker<'a> {
-    /// `bytes_max` is the budget in bytes after expansion. The last batch can exceed it by the same amount. With
-    /// [`EXPANDED_BYTES_MAX`], the first pick always has a result.
+    /// Creates a picker that decodes about `bytes_max` bytes, counted after expansion. The last batch can exceed that
+    /// budget by the same amount. With [`EXPANDED_BYTES_MAX`], the first pick always has a result.
     pub fn new(shard: &'a ShardHandle, bytes_max: usize) -> Self {
         Self { shard, partitions: HashMap::new(), bytes_max, expanded_bytes: 0, is_exhausted: false }
     }

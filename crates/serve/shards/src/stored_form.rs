@@ -34,7 +34,7 @@ pub struct Rewrite {
 }
 
 impl ShardHandle {
-    /// `None` if the partition does not exist. Does not block.
+    /// Describes what has been removed from a partition, or returns `None` if it does not exist. Does not block.
     pub fn stored_form(&self, id: PartitionId) -> Option<StoredForm> {
         // In this order, so that batches that move to the files, or a trim, cannot appear as a gap.
         let memory_start = self.look_at(id, |tail| tail.memory_start).ok()?;

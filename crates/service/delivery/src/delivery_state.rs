@@ -41,7 +41,7 @@ impl<H: Clone + Eq> DeliveryState<H> {
         Self { open: BTreeMap::new(), next: start }
     }
 
-    /// Everything below is finished.
+    /// The lowest number that is not finished.
     pub fn floor(&self) -> u64 {
         self.open.first_key_value().map_or(self.next, |(first, _)| *first)
     }
@@ -78,7 +78,7 @@ impl<H: Clone + Eq> DeliveryState<H> {
         }
     }
 
-    /// Numbers below `next` will not be opened any more.
+    /// Skips the numbers below `next` that have not been opened, so that they can no longer be opened.
     pub fn pass(&mut self, next: u64) {
         self.next = self.next.max(next);
     }

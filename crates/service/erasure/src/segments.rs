@@ -19,7 +19,8 @@ pub(crate) struct PartitionRewrite<'a> {
 }
 
 impl PartitionRewrite<'_> {
-    /// The new segments take effect after [`Takeover::wait`].
+    /// Rewrites the segments of the partition that have erased data. The new segments take effect after
+    /// [`Takeover::wait`].
     pub fn run(&mut self, files: &Arc<PartitionFiles>, takeover: &mut Takeover, stop: &Stop) -> Result<(), RunError> {
         if files.has_unpublished_rewrites() {
             takeover.add(files, 0);

@@ -33,7 +33,8 @@ impl EventStore {
         Self { caller: Some(caller), ..self.clone() }
     }
 
-    /// `None` for the store of the node itself or of an embedding program, which may do everything.
+    /// The client whose rights limit this store. It is `None` for the node itself and for an embedding program, which
+    /// may do everything.
     pub fn caller(&self) -> Option<&Identity> {
         self.caller.as_ref()
     }

@@ -85,7 +85,7 @@ impl StreamCache {
         self.streams.get(name).and_then(|(cached_in, stream)| (cached_in == epoch).then_some(stream))
     }
 
-    /// `epoch` must have been obtained before `stream`.
+    /// Caches the state of a stream. The caller must have obtained `epoch` before it read `stream`.
     pub fn add_stream(&self, name: &StreamName, epoch: StoreEpoch, stream: &Stream) {
         self.streams.insert(name.clone(), (epoch, stream.clone()));
     }
@@ -98,7 +98,8 @@ impl StreamCache {
         (is_unchanged && cached.event.offset >= now.start?).then(|| cached.event.clone())
     }
 
-    /// `removals` must have been obtained before the event's batch.
+    /// Caches a copy of an event, unless it is too large. The caller must have obtained `removals` before it read the
+    /// batch of the event.
     pub fn add_event(&self, key: EventKey, removals: PartitionRemovals, event: &Recorded) {
         if event_bytes(event) > EVENT_BYTES_MAX {
             return;

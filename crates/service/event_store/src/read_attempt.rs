@@ -25,7 +25,8 @@ pub(crate) struct ReadAttempt<'a> {
 }
 
 impl ReadAttempt<'_> {
-    /// After `None`, the read must return what it has.
+    /// Reads the record at `offset`. Returns `None` if the time or the bytes of this attempt are used up; the read must
+    /// then return what it has.
     pub fn pick(&mut self, partition: PartitionId, offset: Offset) -> Result<Option<PickedRecord>, ReadError> {
         self.is_late = self.deadline.is_some_and(|deadline| Instant::now() > deadline);
         Ok(if self.is_late { None } else { self.picker.pick(partition, offset)? })

@@ -152,7 +152,7 @@ impl Coordinator {
         Self { inner }
     }
 
-    /// Answered once the rebalance that it causes or takes part in has a generation.
+    /// Joins a classic group, and waits until the resulting rebalance has produced and stored a generation.
     pub async fn join(&self, request: JoinRequest) -> Result<Joined, JoinRefused> {
         let refused = |error| JoinRefused { error, member: request.member.clone() };
         let answer = self.begin_join(&request).map_err(refused)?;
@@ -292,7 +292,8 @@ impl Coordinator {
         })
     }
 
-    /// `None` if no classic group of this id is known here; it may still have offsets.
+    /// Describes a classic group. Returns `None` if none with this id is known here, although it may still have
+    /// offsets.
     pub fn describe(&self, group: &GroupId) -> Result<Option<GroupDescription>, GroupError> {
         self.with_shard(group, |shard, _| match shard.get(group) {
             Some(AnyGroup::Classic(group)) => Ok(Some(group.describe())),
@@ -300,7 +301,7 @@ impl Coordinator {
         })
     }
 
-    /// `None` if no consumer group (KIP-848) of this id is known here.
+    /// Describes a consumer group (KIP-848). Returns `None` if none with this id is known here.
     pub fn describe_consumer(&self, group: &GroupId) -> Result<Option<ConsumerDescription>, GroupError> {
         self.with_shard(group, |shard, _| match shard.get(group) {
             Some(AnyGroup::Consumer(group)) => Ok(Some(group.describe())),
@@ -308,7 +309,7 @@ impl Coordinator {
         })
     }
 
-    /// Fails with `UnknownGroup` or `NotStreamsGroup` if no streams group has this id.
+    /// Describes a streams group. Fails with `NotStreamsGroup` for another kind of group, or with `UnknownGroup`.
     pub fn describe_streams(&self, group: &GroupId) -> Result<StreamsDescription, GroupError> {
         self.with_shard(group, |shard, _| match shard.get(group) {
             Some(AnyGroup::Streams(group)) => Ok(group.describe()),
@@ -317,7 +318,7 @@ impl Coordinator {
         })
     }
 
-    /// Only the state and protocol type; cheap enough to call on every commit. `None` if the group is unknown.
+    /// The state and the protocol type of a group, or `None` if it is unknown. Cheap enough to call on every commit.
     pub fn listed(&self, group: &GroupId) -> Result<Option<ListedGroup>, GroupError> {
         self.with_shard(group, |shard, _| Ok(shard.get(group).map(|known| known.listed(group))))
     }

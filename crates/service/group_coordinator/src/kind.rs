@@ -233,7 +233,8 @@ impl AnyGroup {
         }
     }
 
-    /// In a transaction (KIP-447). Producers before that name no member.
+    /// Decides for which partitions the claimed member may commit offsets in a transaction (KIP-447). Producers that
+    /// predate that KIP name no member.
     pub fn check_transactional_commit(
         &mut self,
         claim: &MemberClaim,

@@ -1,6 +1,7 @@
 //! Settings and memory limits of the coordinator.
 
-/// Times are in milliseconds. The comments give Kafka's name for a setting, if it has one.
+/// The settings of the group coordinator. Times are in milliseconds. The comments give Kafka's name for a setting, if
+/// it has one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `group.initial.rebalance.delay.ms`: how long a group's first rebalance waits for further members, so that a burst of

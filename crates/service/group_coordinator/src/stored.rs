@@ -81,7 +81,7 @@ impl Records {
         daybook_codec::decode(self.state.clone(), FORMAT_VERSION, |from| from.u8().and_then(|_| read(from)))
     }
 
-    /// A record omits the id of its member, which `with_id` adds.
+    /// Decodes the stored members. Their records omit the member id, so `with_id` must add it to each.
     pub fn read_members<T: Codec>(&self, with_id: fn(MemberId, T) -> T) -> Result<Vec<T>, DecodeError> {
         let member = |(id, record): (&String, &Bytes)| {
             daybook_codec::decode(record.clone(), FORMAT_VERSION, Reader::get)

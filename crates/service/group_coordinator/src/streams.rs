@@ -162,7 +162,8 @@ impl StreamsGroup {
         self.topology.0.values().flat_map(Subtopology::inputs).map(|input| &**input)
     }
 
-    /// `knows_epochs`: whether the request version supports member epochs.
+    /// Decides for which partitions the claimed member may commit offsets. `knows_epochs` says whether the version of
+    /// its request supports member epochs.
     pub fn check_commit(&self, claim: &MemberClaim, knows_epochs: bool) -> Result<CommitPermit, GroupError> {
         if claim.generation.is_none() && self.is_empty() {
             return Ok(CommitPermit::Any);

@@ -11,7 +11,8 @@ use crate::ident::MonotonicMs;
 use crate::kind::AnyGroup;
 use crate::stored::Records;
 
-/// In order. Empty if the members are not consumers, or if the records cannot be decoded.
+/// The sorted names of the topics to which the members of a stored group subscribe. The list is empty if the members
+/// are not consumers, or if the records cannot be decoded.
 pub fn subscribed_topics(id: &GroupId, stored: Membership, topics: &dyn Topics) -> Vec<String> {
     let records = Records { state: stored.state, members: stored.members };
     let group = AnyGroup::restore(id.clone(), &records, Arc::default(), topics, MonotonicMs(0));

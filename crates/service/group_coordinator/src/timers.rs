@@ -7,7 +7,7 @@ use std::hash::Hash;
 
 use crate::ident::MonotonicMs;
 
-/// Timers of one millisecond fire in the order of `T`.
+/// A set of deadlines, each identified by a `T`. Those of the same millisecond fire in the order of `T`.
 #[derive(Debug)]
 pub struct Timers<T> {
     by_time: BTreeSet<(MonotonicMs, T)>,

@@ -21,7 +21,7 @@ const PLAN_INTERVAL: Duration = Duration::from_millis(250);
 /// A shard that has not formed in this time is founded again.
 const FORMING_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Runs on the leader of shard 0.
+/// The service that decides which members hold the replicas of data shards. It runs on the leader of shard 0.
 pub struct BalanceService {
     /// The replicas of a member that is silent for this long are replaced, and so is a replica that is behind for this long.
     pub replace_after: Duration,

@@ -12,7 +12,7 @@ use crate::switchover::Switchover;
 /// The pause before a change is repeated.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// `address` is the advertised address of the member port.
+/// A request to the leader to change the cluster. `address` is the advertised address of the member port.
 #[derive(Debug)]
 pub enum Change {
     /// The leader assigns the node id.

@@ -61,7 +61,8 @@ impl Service for MembershipService {
 }
 
 impl Leader {
-    /// Returns the node that the change concerns; for a change of the whole cluster, this one.
+    /// Carries out a change, after any that is running. Returns the node that it concerns, or this node if it concerns
+    /// the whole cluster.
     pub async fn change(&self, change: Change) -> Result<NodeId, ChangeError> {
         let _changing = self.changing.lock().await;
         match change {

@@ -13,7 +13,7 @@ use daybook_types::{DecisionNumber, Lsn, NodeId, ShardId, Term, TimestampMs};
 use daybook_wal::Record;
 use serde::{Deserialize, Serialize};
 
-/// A member that has missed this many promotions can no longer find out what it has lost.
+/// How many promotions are remembered. A member that has missed this many can no longer find out what it has lost.
 pub const PROMOTIONS_MAX: usize = 16;
 const NODE_BITS: u32 = 10;
 const PREFIX_KEY: &str = "kept-prefix";

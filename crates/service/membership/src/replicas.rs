@@ -117,7 +117,8 @@ pub fn is_moving(info: &ShardInfo) -> bool {
     !info.is_abandoned && info.report.as_ref().is_none_or(|report| report.completed != info.generation)
 }
 
-/// Runs beside each replica, and never returns. A leader that cannot reach shard 0 could not answer any producer.
+/// Marks a replica as unfit to lead while its member has no contact with the leader of shard 0, because it could not
+/// answer any producer then. Never returns.
 pub async fn avoid_leading_without_main(main: ShardHandle, control: ShardControl) {
     let mut contact_at: Option<Instant> = None;
     loop {

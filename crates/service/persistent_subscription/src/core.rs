@@ -53,7 +53,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// `start` is the last stored checkpoint: the first unfinished number.
+    /// Creates a group without consumers that continues at `start`, the first unfinished number of its last checkpoint.
     pub fn new(policy: Policy, start: u64, now: MonotonicMs) -> Self {
         Self {
             policy,
@@ -117,7 +117,8 @@ impl Group {
         }
     }
 
-    /// `slots`: how many items it may hold at a time.
+    /// Adds a consumer that may hold `slots` items at a time. Fails if `slots` is 0, the id is in use, or the group is
+    /// full.
     pub fn attach(&mut self, id: ConsumerId, slots: usize, now: MonotonicMs) -> Result<Vec<Effect>, AttachRefused> {
         if slots == 0 {
             return Err(AttachRefused::NoSlots);

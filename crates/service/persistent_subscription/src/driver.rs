@@ -37,7 +37,8 @@ use task::{REQUESTS_MAX, Request, Task};
 /// Maximum subscriptions per store.
 const SUBSCRIPTIONS_MAX: usize = 10_000;
 
-/// Clones are cheap and share the same state. The tasks end when the last clone and the last consumer are dropped.
+/// A handle to the running persistent subscriptions. Clones are cheap and share the same state. The tasks end when the
+/// last clone and the last consumer are dropped.
 #[derive(Clone)]
 pub struct Subscriptions {
     inner: Arc<Inner>,
@@ -161,7 +162,7 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// `slots`: how many events the consumer may hold at a time.
+    /// Adds a consumer that may hold `slots` events at a time to the subscription `name`.
     pub async fn join(&self, name: &SubscriptionName, slots: usize, profile: Profile) -> Result<Consumer, JoinError> {
         let running = self.running(name).map_err(|_| JoinError::Unknown(name.clone()))?;
         let (answer, answered) = oneshot::channel();

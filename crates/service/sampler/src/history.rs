@@ -63,7 +63,8 @@ struct Ring {
 }
 
 impl History {
-    /// `latency_buckets` has the upper bounds of a histogram with their cumulative counts.
+    /// Adds a sample to the series of the node, its topics and its readers. `latency_buckets` has the upper bounds of a
+    /// histogram with their cumulative counts.
     pub fn record(&mut self, sample: &Sample, latency_buckets: Vec<(f64, u64)>) {
         self.samples += 1;
         let node = self.node_values(sample, latency_buckets);
@@ -87,7 +88,8 @@ impl History {
         }
     }
 
-    /// Uses the finest ring that reaches back to `since_ms`. Starts the series if it is not recorded.
+    /// The recorded values since `since_ms`, at the finest resolution that reaches back that far. If the series is not
+    /// being recorded, this starts it.
     pub fn plot(&mut self, of: HistoryOf, since_ms: i64) -> Plot {
         let names = match of {
             HistoryOf::Node => NODE_COLUMNS,

@@ -28,7 +28,7 @@ pub(crate) struct Timing {
 }
 
 impl Timing {
-    /// Rates are averages over this time.
+    /// The time over which rates are averaged, in seconds.
     pub fn window(self) -> f64 {
         WINDOW_SAMPLES * self.interval
     }

@@ -44,7 +44,8 @@ pub(crate) struct Schedule {
 }
 
 impl Partition {
-    /// `previous` is the time of the last sample. Other members are not asked after `deadline`.
+    /// Measures the bounds and the write rate of the partition again. `previous` is the time of the last sample. Other
+    /// members are not asked after `deadline`.
     pub fn update(
         &mut self,
         shard: &ShardHandle,
@@ -75,7 +76,8 @@ impl Partition {
         }
     }
 
-    /// For a partition that was created after the last sample, so that its first records count for its rate.
+    /// A partition that had no records at `time`. Use it for one that was created after the last sample, so that its
+    /// first records count for its rate.
     pub fn empty_at(time: f64, timing: Timing) -> Self {
         let mut partition = Self::default();
         partition.rate.note(time, 0.0, timing);

@@ -106,6 +106,8 @@ struct Memory {
 }
 
 impl Sampler {
+    /// Creates a sampler. Periodic samples begin with [`Self::run`].
+    ///
     /// # Panics
     /// Outside a Tokio runtime.
     pub fn new(parts: SamplerParts) -> Self {
@@ -151,7 +153,7 @@ impl Sampler {
         }
     }
 
-    /// The most frequent first. Blocks.
+    /// Reads recent records of a topic, and returns their most frequent keys in descending order. Blocks the thread.
     pub fn frequent_keys(&self, load: &TopicLoad) -> Vec<FrequentKey> {
         let Some(topic) = self.shards().catalog().topic(&load.name).map(|topic| topic.id) else { return Vec::new() };
         let _turn = self.0.reading_keys.lock();

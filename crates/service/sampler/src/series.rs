@@ -9,7 +9,8 @@ use metrics::gauge;
 const READERS_MAX: usize = 1000;
 const PARTITIONS_MAX: usize = 100;
 
-/// Writes to the current recorder, which should be a new one so that the series of removed readers end.
+/// Writes a sample as metrics to the current recorder. Use a new recorder each time, so that the series of removed
+/// readers end.
 pub fn record_series(sample: &Sample, catalog: &Catalog) {
     sample.node.disk_size_bytes.inspect(|bytes| gauge!("daybook_disk_size_bytes").set(*bytes as f64));
     sample.node.disk_available_bytes.inspect(|bytes| gauge!("daybook_disk_available_bytes").set(*bytes as f64));

@@ -72,7 +72,7 @@ impl Unread {
         }
     }
 
-    /// Nothing is readable between the reader and this offset.
+    /// The first offset at which the reader can find a readable record.
     pub fn first(&self) -> Offset {
         self.first_readable.unwrap_or(self.next)
     }

@@ -88,7 +88,7 @@ const RESET: &str = "share.auto.offset.reset";
 const ISOLATION: &str = "share.isolation.level";
 const RENEW: &str = "share.renew.acknowledge.enable";
 
-/// By name.
+/// All configs of groups, ordered by name.
 pub const TABLE: &[Definition] = &[
     Definition {
         name: "consumer.heartbeat.interval.ms",

@@ -52,7 +52,7 @@ struct Inner {
 }
 
 impl ShareDelivery {
-    /// Runs until `services`, which are those of the main shard, stop.
+    /// Starts the delivery of records on this node. It runs until `services`, which are those of the main shard, stop.
     pub fn start(services: &mut Services, settings: Settings, access: Access) -> Self {
         let inner = Arc::new(Inner {
             sessions: Mutex::new(Sessions::new(settings.sessions_max)),

@@ -1,6 +1,7 @@
 //! Default settings of groups, and memory limits.
 
-/// Times are in milliseconds. The comments give Kafka's names; the defaults are Kafka's.
+/// The server's settings for share groups. Times are in milliseconds. The comments give Kafka's names; the defaults are
+/// Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `group.share.record.lock.duration.ms`

@@ -38,7 +38,7 @@ impl Chunk {
         format!("{CHUNKS_DIR}/{:032x}-{}-{}-{}", self.content.hash, self.content.bytes, self.node, self.sequence)
     }
 
-    /// `name` is without the directory.
+    /// Parses the name of a chunk's object, without its directory. Returns `None` if it has another form.
     pub fn parse(name: &str) -> Option<Self> {
         let (hash, rest) = name.split_once('-')?;
         let [bytes, node, sequence] = numbers(rest)?;

@@ -69,7 +69,7 @@ pub(crate) fn read_rules(main: &Bucket) -> Result<Vec<Erasure>, BucketError> {
 }
 
 impl Marks {
-    /// Omits the marks of erasures that are not in the history `timelines`.
+    /// Lists the marks in the bucket, except those of erasures that are not in the history `timelines`.
     pub fn read(bucket: &Bucket, timelines: &Timelines) -> Result<Self, BucketError> {
         Ok(Self(bucket.list(MARKS_DIR)?.iter().filter_map(|name| Mark::parse(name, timelines)).collect()))
     }

@@ -34,7 +34,7 @@ pub struct Restorable {
 }
 
 impl LogPart {
-    /// In ascending order of the last entry.
+    /// Lists the parts of the log in the bucket, in ascending order of their last entries.
     pub fn list(bucket: &Bucket) -> Result<Vec<Self>, BucketError> {
         Ok(Self::from_names(&bucket.list(LOG_DIR)?))
     }

@@ -23,7 +23,7 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Begins after the entry `last`. `url` is the `tier.url` of the cluster.
+    /// Creates a reader of the entries of `shard` that follow `last`. `url` is the `tier.url` of the cluster.
     pub fn open(
         url: &BucketUrl,
         options: &TierOptions,

@@ -15,7 +15,8 @@ use crate::transfer::SEALED_BYTES_MAX;
 /// A name and the content. `None` if the object was deleted after the listing.
 type Object = Option<(String, Bytes)>;
 
-/// Downloads one object at a time. If a chunk ends within a batch, the rest of that batch is appended to it.
+/// Iterates over all objects below `url`, and downloads one at a time. If a chunk ends within a batch, the rest of that
+/// batch is appended to it.
 pub fn all_objects(
     url: &BucketUrl,
     options: &TierOptions,

@@ -82,7 +82,8 @@ impl Ownership {
         Ok(ListId { node, sequence: self.sequence, process: self.process })
     }
 
-    /// Call when the valid list is this process's own. The permission to take over is valid only once.
+    /// Removes the file that permits a takeover, so that it is used only once. Call it when the valid list in the
+    /// bucket is this process's own.
     pub fn confirm(&self) -> std::io::Result<()> {
         if_exists(fs::remove_file(self.shard_dir.join(TAKE_OVER_FILE))).map(drop)
     }

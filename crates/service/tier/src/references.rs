@@ -87,7 +87,8 @@ impl Listing {
 }
 
 impl ListId {
-    /// A list sorts after the one it replaces, so a listing that runs during the replacement finds at least one.
+    /// The name of the list's object in the bucket. It sorts after that of the list it replaces, so a listing that runs
+    /// during the replacement finds at least one.
     pub fn name(&self) -> String {
         format!("{REFERENCES_DIR}/member-{}-{:020}-{:020}", self.node, self.sequence, self.process)
     }

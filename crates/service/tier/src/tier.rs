@@ -79,7 +79,8 @@ pub fn offline_disk(
 }
 
 impl Tier {
-    /// `None` if `tier.url` is empty. Sends no request, so a node starts while its bucket is unavailable.
+    /// Prepares the tier of one shard, or returns `None` if `tier.url` is empty. It sends no request, so a node can
+    /// start while its bucket is unavailable.
     pub fn open(options: &TierOptions, data: &TierDirectory) -> Result<Option<Arc<Self>>, TierError> {
         let Some(url) = &options.url else { return Ok(None) };
         let cluster_bucket = Bucket::connect(url, &options.bucket)?.below(&data.cluster_id);
@@ -134,7 +135,8 @@ impl Tier {
         )
     }
 
-    /// Restore points of shard 0 contain the state of views, so none is taken before this call.
+    /// Gives the tier access to the views. Restore points of shard 0 contain their state, so none is taken before this
+    /// call.
     pub fn share_views(&self, views: Arc<dyn ViewStates>) {
         let _ = self.views.set(views);
     }

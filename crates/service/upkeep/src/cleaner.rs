@@ -80,6 +80,8 @@ impl Cleaner {
 }
 
 impl Worker {
+    /// Creates a worker for the partitions of `shard`.
+    ///
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn new(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Self {

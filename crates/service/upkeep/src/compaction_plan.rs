@@ -44,8 +44,8 @@ pub struct Dirty {
     pub to: Offset,
 }
 
-/// `first_timestamp` returns the time of a segment's first batch, if it is readable. It is called only if a maximum lag
-/// is set.
+/// Chooses the offsets of a partition to compact, or returns `None` if no compaction is due. `first_timestamp` returns
+/// the time of a segment's first batch, if it is readable. It is called only if a maximum lag is set.
 pub fn plan(
     settings: &TopicSettings,
     look: Compactable<'_>,

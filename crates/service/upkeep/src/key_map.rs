@@ -39,7 +39,7 @@ impl KeyMap {
         Self { hashers: [RandomState::new(), RandomState::new()], latest: HashMap::default(), keys_max }
     }
 
-    /// Offsets must be inserted in ascending order.
+    /// Records `offset` as the latest one of `key`. Offsets must be inserted in ascending order.
     pub fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
         self.put_hash(self.hash(key), offset)
     }

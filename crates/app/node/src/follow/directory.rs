@@ -93,7 +93,7 @@ pub(crate) fn prepare(settings: &mut Settings) -> anyhow::Result<()> {
 }
 
 impl Followed {
-    /// `None` unless the data directory follows a bucket.
+    /// Reads which bucket the data directory follows. Returns `None` if it follows none.
     pub fn of(settings: &Settings) -> anyhow::Result<Option<Self>> {
         let Some(file) = FollowFile::active(&settings.data)? else { return Ok(None) };
         let url =

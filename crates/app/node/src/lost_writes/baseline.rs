@@ -30,7 +30,8 @@ pub(super) struct KeptRecords {
 }
 
 impl Baseline {
-    /// `state` is at the end of `kept`, and its data shards had `mismatches`.
+    /// Records which records of each partition a promotion keeps. `state` must have applied exactly `kept`, and
+    /// `mismatches` are the offsets at which its data shards disagree with it.
     pub fn new(kept: Prefix, state: &DerivedState, mismatches: &[Mismatch]) -> Self {
         let mut partitions = BTreeMap::new();
         for topic in state.catalog().topics() {
@@ -46,7 +47,7 @@ impl Baseline {
         Self { kept, partitions, facts: fingerprints(state) }
     }
 
-    /// Also removes the oldest baselines.
+    /// Stores this baseline for the promotion `id`, and removes the oldest ones above `PROMOTIONS_MAX`.
     pub fn store(&self, kv: &Store, id: PromotionId) -> Result<(), KvError> {
         let stored = kv.scan(Space::Meta, PromotionId::KEY_PREFIX.as_bytes());
         let mut old = stored.map(|entry| entry.map(|(key, _)| key)).collect::<Result<Vec<_>, _>>()?;
@@ -66,7 +67,7 @@ impl Baseline {
 }
 
 impl KeptRecords {
-    /// No record below this offset was lost.
+    /// The lowest offset that can have been lost: the start of the oldest open transaction, or else the kept end.
     pub fn first_lost(&self) -> Offset {
         self.open.values().copied().fold(self.end, Offset::min)
     }

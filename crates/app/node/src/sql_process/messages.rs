@@ -41,7 +41,8 @@ impl Start {
         }
     }
 
-    /// All other settings have their defaults.
+    /// Builds the settings of the SQL process from the values that the node has sent. All other settings have their
+    /// defaults.
     pub fn settings(&self) -> Result<Settings, SettingsError> {
         let mut layers = Layers::default();
         self.settings.iter().for_each(|(key, value)| layers.set_flag(key, value, key));

@@ -50,7 +50,7 @@ struct Floor {
 const KEEPS_ALL: Floor = Floor { from: Offset(0), recorded: None, last: None };
 
 impl<'a> ScavengeFilter<'a> {
-    /// `None` if the partition no longer exists.
+    /// Creates the filter for the records that a partition has now. Returns `None` if the partition no longer exists.
     pub fn new(shard: &'a ShardHandle, partition: PartitionId, now: TimestampMs, pace: Pace) -> Option<Self> {
         let end = shard.partition(partition)?.end_offset;
         Some(Self { shard, index: shard.streams(), partition, end, now, floors: HashMap::new(), pace })

@@ -17,7 +17,7 @@ use crate::request::JoinRequest;
 const ID_PREFIX_BYTES_MAX: usize = 1_024;
 
 impl Group {
-    /// The answer to `waiter` is among the effects of this event or of a later one.
+    /// Handles a JoinGroup request. The answer to `waiter` is among the returned effects, or those of a later event.
     pub fn join(
         &mut self,
         request: &JoinRequest,

@@ -59,7 +59,7 @@ impl MemberList {
         self.members.get(id)
     }
 
-    /// For changes that affect no counter.
+    /// Gives mutable access to a member. The counters of the list are not updated, so change nothing that they count.
     pub fn get_mut(&mut self, id: &MemberId) -> Option<&mut Member> {
         self.members.get_mut(id)
     }
@@ -102,7 +102,8 @@ impl MemberList {
         self.iter().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0)
     }
 
-    /// The caller must ensure that neither the member id nor the instance id is in use.
+    /// Adds a member, which becomes the leader if there is none. The caller must ensure that neither the member id nor
+    /// the instance id is in use.
     pub fn add(&mut self, member: Member) {
         debug_assert!(!self.contains(&member.id));
         self.remove_pending(&member.id);

@@ -15,8 +15,8 @@ use crate::request::Protocol;
 pub(crate) struct Protocols(Vec<Protocol>);
 
 impl Protocols {
-    /// Only the first protocol of each name is kept, so that no member has two votes. Metadata is copied, because a
-    /// slice would keep the whole request buffer alive.
+    /// Stores the protocols that a member supports. Only the first protocol of each name is kept, so that no member has
+    /// two votes. Metadata is copied, because a slice would keep the whole request buffer alive.
     pub fn new(given: &[Protocol]) -> Self {
         let mut unique: Vec<Protocol> = Vec::new();
         for protocol in given {

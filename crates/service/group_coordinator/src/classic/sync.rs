@@ -11,7 +11,7 @@ use crate::ident::{MemberId, MonotonicMs};
 use crate::request::SyncRequest;
 
 impl Group {
-    /// The answer to `waiter` is among the effects of this event or of a later one.
+    /// Handles a SyncGroup request. The answer to `waiter` is among the returned effects, or those of a later event.
     pub fn sync(&mut self, request: &SyncRequest, waiter: WaiterId, now: MonotonicMs) -> Vec<Effect> {
         match self.check_sync(request) {
             Ok(()) => self.sync_member(request, waiter, now),

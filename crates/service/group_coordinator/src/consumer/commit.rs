@@ -27,7 +27,8 @@ impl CommitPermit {
 }
 
 impl ConsumerGroup {
-    /// `knows_epochs`: whether the request version supports member epochs.
+    /// Decides for which partitions the claimed member may commit offsets. `knows_epochs` says whether the version of
+    /// its request supports member epochs.
     pub fn check_commit(&self, claim: &MemberClaim, knows_epochs: bool) -> Result<CommitPermit, GroupError> {
         // An administrator, or a client with manual assignment, may commit only while the group is empty.
         if claim.generation.is_none() && self.members.is_empty() {

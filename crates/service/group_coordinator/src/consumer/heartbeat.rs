@@ -16,7 +16,8 @@ use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 /// Maximum heartbeats per second for one group during a rebalance: the larger the group, the longer each member waits.
 const REBALANCE_HEARTBEATS_PER_SECOND_MAX: u64 = 2_000;
 
-/// A field is `None` if the member omitted it because it did not change.
+/// A heartbeat request of a member of a consumer group (KIP-848). A field is `None` if the member omitted it because it
+/// did not change.
 #[derive(Clone, Debug)]
 pub struct ConsumerHeartbeat {
     pub group: GroupId,

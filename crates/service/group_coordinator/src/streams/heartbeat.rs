@@ -10,7 +10,8 @@ use crate::assignment::Topics;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 
-/// A field is `None` if the member omitted it because it did not change.
+/// A heartbeat request of a member of a streams group (KIP-1071). A field is `None` if the member omitted it because it
+/// did not change.
 #[derive(Clone, Debug, Default)]
 pub struct StreamsHeartbeat {
     pub member: MemberId,
@@ -111,7 +112,8 @@ impl StreamsHeartbeat {
 }
 
 impl StreamsGroup {
-    /// `request` must have passed [`StreamsHeartbeat::check`].
+    /// Handles a heartbeat, with which a member joins, stays or leaves. `request` must have passed
+    /// [`StreamsHeartbeat::check`].
     pub fn heartbeat(
         &mut self,
         request: &StreamsHeartbeat,

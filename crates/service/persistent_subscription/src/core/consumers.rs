@@ -29,12 +29,12 @@ impl ConsumerList {
         self.seats.contains_key(&id)
     }
 
-    /// Free slots of all.
+    /// How many more items all consumers together can take.
     pub fn free(&self) -> usize {
         self.free
     }
 
-    /// Items held by all.
+    /// How many items all consumers together hold.
     pub fn held(&self) -> usize {
         self.held
     }

@@ -26,7 +26,7 @@ impl DeliveryState {
         Self { open: Open::new(start), keep: Keep { kept: start, keeping: None, last: now } }
     }
 
-    /// Everything below is finished.
+    /// The lowest number of the lane that is not finished.
     pub fn floor(&self) -> u64 {
         self.open.floor()
     }
@@ -49,7 +49,7 @@ impl DeliveryState {
         self.open.open(number, affinity)
     }
 
-    /// Numbers below `next` will not be offered any more.
+    /// Skips the numbers below `next` that have not been offered, so that they can no longer be offered.
     pub fn pass(&mut self, next: u64) {
         self.open.pass(next);
     }

@@ -29,7 +29,7 @@ impl Pins {
         Self { buckets: vec![Bucket::default(); BUCKETS], owned: BTreeMap::new() }
     }
 
-    /// The new consumer takes the buckets that others own beyond an even share, idle buckets first.
+    /// Adds a consumer. It takes the buckets that others own beyond an even share, idle buckets first.
     pub fn add(&mut self, id: ConsumerId) {
         self.owned.insert(id, 0);
         let assigned: usize = self.owned.values().sum();

@@ -13,7 +13,7 @@ pub enum Strategy {
     Pinned,
 }
 
-/// Times in milliseconds; limits in items.
+/// How a group distributes, retries and buffers its items. Times are in milliseconds, and limits count items.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     pub strategy: Strategy,

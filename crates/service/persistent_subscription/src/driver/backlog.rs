@@ -16,7 +16,8 @@ use crate::stored_format;
 /// After this time, the stored checkpoints are used for the tasks that have not answered.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The optional fields are known only where the subscription runs.
+/// How much a persistent subscription has left to deliver. The optional fields are known only on the member that runs
+/// it.
 #[derive(Debug, Default)]
 pub struct Backlog {
     /// The version or position of the first unfinished event.
@@ -33,7 +34,7 @@ pub struct Backlog {
     replayed: u64,
 }
 
-/// `running` is `None` on a follower.
+/// The backlog of each stored subscription. On a follower, `running` is `None`, and the stored checkpoints are used.
 pub async fn backlogs(store: &EventStore, running: Option<Subscriptions>) -> Vec<(Definition, Backlog)> {
     let (mut all, deadline) = (Vec::new(), Instant::now() + WAIT_MAX);
     for (_, body) in store.shard().subscriptions() {

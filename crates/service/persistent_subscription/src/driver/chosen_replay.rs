@@ -72,7 +72,8 @@ impl Subscriptions {
         Ok(ParkedPage { events, total: end - waiting, next })
     }
 
-    /// Unless the chosen events are the oldest, the others get new numbers.
+    /// Replays the parked events with these `numbers`. Unless they are the oldest, the other parked events get new
+    /// numbers. Fails if one is not parked, or if an earlier replay is still running.
     pub async fn replay_chosen(&self, name: &SubscriptionName, mut numbers: BTreeSet<u64>) -> Result<(), ManageError> {
         let _changes = self.inner.changes.lock().await;
         let ParkedState { stream, info, first, waiting, end } = self.parked_state(name).await?;

@@ -42,7 +42,7 @@ impl Feed {
         Ok(Self { target, looking })
     }
 
-    /// From the item `next` on.
+    /// Subscribes to the events of this feed, beginning with the version or position `next`.
     pub fn follow(&self, store: &EventStore, next: u64) -> Subscription {
         let from = match (&self.target, next.checked_sub(1)) {
             (_, None) => FollowFrom::Start,

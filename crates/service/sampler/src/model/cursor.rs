@@ -66,7 +66,8 @@ pub(crate) struct Capacity {
 }
 
 impl Lag {
-    /// Without a current end of the input, an earlier lag is still a lower bound, but zero says nothing.
+    /// The part of this lag that remains valid while the end of the input is unknown. A positive value is still a lower
+    /// bound, but zero says nothing and becomes `None`.
     pub fn outdated(self) -> Self {
         Self {
             records: self.records.filter(|records| *records > 0),
@@ -110,8 +111,9 @@ impl Cursor {
         self.rate.per_second(timing).or(is_at_end.then_some(0.0))
     }
 
-    /// `catch_up` is the time that the present rates give. `loss` predicts a loss, at the present rate if its argument is
-    /// true and otherwise for a reader that has stopped.
+    /// Computes the status and the figures of the reader. `catch_up` is the time in seconds that it needs at the
+    /// present rates. `loss` predicts a loss, at the present rate if its argument is true and otherwise for a reader
+    /// that has stopped.
     pub fn distance(
         &self,
         lag: Lag,
@@ -169,7 +171,8 @@ impl Cursor {
 }
 
 impl Capacity {
-    /// `total` counts the records that were read until the time `moved`.
+    /// Notes that the reader had read `total` records at the time `moved`. Returns its capacity in records per second,
+    /// if that has been measured during a backlog.
     pub fn note(&mut self, moved: f64, total: f64, has_backlog: bool, timing: Timing) -> Option<f64> {
         if !has_backlog || self.rate.steps() > 0 && self.rate.is_overdue(timing) {
             self.rate = Rate::default();

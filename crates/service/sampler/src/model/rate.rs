@@ -38,7 +38,8 @@ impl Rate {
         }
     }
 
-    /// `None` until the counter has advanced, or has failed to for a whole window.
+    /// The average growth of the counter per second. It is `None` until the counter has advanced, or has not advanced
+    /// for a whole window.
     pub fn per_second(&self, timing: Timing) -> Option<f64> {
         let (first, last) = self.points.front().zip(self.points.back())?;
         let is_overdue = self.is_overdue(timing);

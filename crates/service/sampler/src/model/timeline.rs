@@ -36,7 +36,7 @@ impl Timeline {
         }
     }
 
-    /// `None` if `position` is not written yet.
+    /// Estimates when `position` was written. Returns `None` if it is not written yet.
     pub fn time_of(&self, position: i64) -> Option<f64> {
         let index = self.spans.partition_point(|span| span.end <= position);
         let span = self.spans.get(index)?;

@@ -11,7 +11,8 @@ use crate::ident::MemberId;
 
 pub type Assignment = BTreeSet<PartitionId>;
 
-/// `wanted`: all partitions that each member subscribes to. `before`: what each has.
+/// Assigns partitions to the members of a share group. `wanted` has all partitions to which each member subscribes, and
+/// `before` has its current assignment.
 pub fn assign(
     wanted: &BTreeMap<MemberId, Assignment>,
     before: &BTreeMap<MemberId, Assignment>,

@@ -160,7 +160,8 @@ impl Window {
         after.state()
     }
 
-    /// Call this when [`Self::state_without`] is stored. The revision therefore does not change.
+    /// Marks `records` as finished after their dead letters were written. Call it when [`Self::state_without`] is
+    /// stored. That state already omits them, so the revision does not change.
     pub fn finish_undeliverable(&mut self, records: &[Undeliverable]) {
         for record in records {
             self.undeliverable.remove(&number(record.offset));
@@ -176,7 +177,7 @@ impl Window {
         self.revision
     }
 
-    /// All records below this offset are finished.
+    /// The offset of the first record that is not finished.
     pub fn start(&self) -> u64 {
         self.delivery_state.floor()
     }

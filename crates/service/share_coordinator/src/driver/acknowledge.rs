@@ -25,7 +25,8 @@ impl ShareDelivery {
         Ok(self.inner.sessions.lock().acknowledge(&key, epoch)?)
     }
 
-    /// Returns when all accepted acknowledgements are stored.
+    /// Applies the acknowledgements of a member, and waits until the accepted ones are stored. Returns one result for
+    /// each partition.
     pub async fn acknowledge(&self, group: &GroupId, member: &MemberId, asks: Vec<AcknowledgeAsk>) -> Vec<Taken> {
         let all = asks.into_iter().map(|ask| async move {
             let partition = ask.partition;

@@ -64,7 +64,7 @@ impl ShareCoordinator {
         self.groups.lock().contains_key(group)
     }
 
-    /// `None`: no such share group.
+    /// The epoch and the members of a share group, or `None` if the group does not exist.
     pub fn describe(&self, group: &GroupId) -> Option<Described> {
         if let Some(group) = self.groups.lock().get(group) {
             let member = |(id, member): (&MemberId, &crate::core::Member)| MemberInfo {

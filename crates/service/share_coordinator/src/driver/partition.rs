@@ -94,7 +94,8 @@ impl SharePartition {
         self.discarded.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// An administrator resets and deletes the stored state through the coordinator, which can be another node.
+    /// Discards the window if the stored state differs from what this node last wrote. That happens when an
+    /// administrator resets or deletes it through the coordinator, which can be another node.
     pub fn forget_if_changed(&self, inner: &Inner, writing: &mut Writing<'_>) {
         if inner.shard.share_partition(&self.group, self.partition).as_ref() != Some(&writing.state) {
             self.forget(writing);
@@ -152,8 +153,9 @@ impl SharePartition {
         })
     }
 
-    /// Discards the window if the stored state may now differ from what it expects. `letters` come with an entry that was
-    /// applied before their records were read.
+    /// Stores the state `next`, together with any dead `letters`. Their LSN is that of an entry that was applied before
+    /// their records were read. After a failure, the window is discarded if the stored state may differ from what it
+    /// expects.
     pub async fn write(
         &self,
         inner: &Inner,

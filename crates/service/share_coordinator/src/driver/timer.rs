@@ -29,7 +29,8 @@ impl Timer {
         }
     }
 
-    /// `tick` handles everything that is due, and returns the next deadline.
+    /// Calls `tick` at each deadline and whenever the timer is woken. `tick` must handle everything that is due, and
+    /// return the next deadline.
     pub async fn run(&self, tick: impl Fn(MonotonicMs) -> Option<MonotonicMs>) {
         loop {
             *self.wakes_at.lock() = None;
