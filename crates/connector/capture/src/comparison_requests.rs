@@ -16,7 +16,8 @@ pub struct ComparisonRequest {
     pub reply: ComparisonReply,
 }
 
-/// If all its clones are dropped without an answer, the request fails.
+/// Sends the result of a comparison to the request that waits for it. If all its clones are dropped without an answer,
+/// the request fails.
 #[derive(Clone, Debug)]
 pub struct ComparisonReply(mpsc::Sender<Result<TableDifference, CaptureError>>);
 

@@ -21,7 +21,7 @@ pub struct CaptureError {
 }
 
 impl CaptureError {
-    /// Trying again may help.
+    /// Creates an error after which the source tries again.
     pub fn new(what: impl Into<String>) -> Self {
         Self { what: what.into(), remedy: None, stops: false, quotes_data: false, concerns_table: false }
     }
@@ -41,7 +41,7 @@ impl CaptureError {
         Self { remedy: Some(remedy.into()), ..self }
     }
 
-    /// See [`Self::concerns_table`].
+    /// Marks the error as one that concerns a single table. See [`Self::concerns_table`].
     #[must_use]
     pub fn of_table(self) -> Self {
         Self { concerns_table: true, ..self }

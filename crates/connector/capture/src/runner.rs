@@ -62,7 +62,7 @@ impl Environment {
         }
     }
 
-    /// Fails if this node may not connect to such a system now.
+    /// Creates the driver for a kind of source. Fails if this node runs no sources, or does not have that kind.
     pub fn upstream(&self, kind: SourceKind) -> Result<Box<dyn Upstream>, CaptureError> {
         if !self.is_enabled {
             return Err(CaptureError::lost(
@@ -76,7 +76,8 @@ impl Environment {
         Ok((declared.upstream)(&self.parts))
     }
 
-    /// Returns `None` if a newer version has written the definition.
+    /// Parses the stored definition of a source, with its current name and connection. Returns `None` if a newer
+    /// version has written the definition.
     pub fn parse(&self, stored: &Definition) -> Option<SourceDefinition> {
         let source = SourceDefinition::parse(&stored.text, &source_kinds(self.kinds)).ok()?.renamed(&stored.name);
 

@@ -15,7 +15,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::RowTemplate;
 use crate::writer::has_records;
 
-/// `K` identifies a table in the progress.
+/// The pending comparisons of a source, each with its reason and its waiting requests. `K` identifies a table in the
+/// progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparisons<K> {
     pending: BTreeMap<K, (ComparisonReason, Vec<ComparisonReply>)>,

@@ -147,7 +147,7 @@ pub fn put(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("writing to a Vec cannot fail");
 }
 
-/// After a delete: lets compaction forget the key.
+/// Returns the record without a value that follows a delete, so that compaction can remove the key.
 pub fn tombstone(of: &Record) -> Record {
     Record { value: None, ..of.clone() }
 }

@@ -49,7 +49,8 @@ impl LostPosition {
         Self { cause: cause.into(), loss, may_catch_up: false }
     }
 
-    /// Fails unless the source may give up `position`. If it may, the caller compares the tables.
+    /// Decides whether the source may continue although it has lost `position`. If so, the caller must compare the
+    /// tables. Otherwise the error tells the user how to continue.
     pub fn accept(&self, source: &DatabaseSource, position: &str) -> Result<Recovery, CaptureError> {
         let cause = &self.cause;
         if source.options().values().get("abandon_position").is_none_or(|abandoned| abandoned != position) {
@@ -107,7 +108,7 @@ impl Loss {
 }
 
 impl Recovery {
-    /// `None` once it is old.
+    /// Returns the warning about the lost position, or `None` after it has expired.
     pub fn warning(&self) -> Option<String> {
         (now_seconds() < self.until).then(|| self.warning.clone())
     }

@@ -75,7 +75,7 @@ struct Message<'m> {
     headers: Option<&'m RawValue>,
 }
 
-/// `fallback_id` provides the event id if the message has none.
+/// Converts the JSON of a logical message to an event. `fallback_id` provides the event id if the message has none.
 pub fn outbox_message(content: &[u8], fallback_id: impl FnOnce() -> String) -> Result<OutboxEvent, CaptureError> {
     let message: Message<'_> = serde_json::from_slice(content).map_err(|error| {
         CaptureError::new(format!("a message is not a valid event: {}", json_problem(&error))).remedy(

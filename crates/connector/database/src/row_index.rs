@@ -32,8 +32,9 @@ pub type IndexKey = Vec<(String, Option<Collation>)>;
 /// The values of a row that are not NULL, by the names of their columns. Each is a [`Value::Text`](crate::Value::Text).
 pub type Cells = BTreeMap<String, Vec<u8>>;
 
-/// Each version of a row is a node, which holds the number of equal rows and has the row as its data. For each key, another
-/// node holds the place of that version. If it holds 0, the earlier rows with its values are all gone.
+/// An index that finds the current rows of a captured table by the values of some columns. Each version of a row is a
+/// node, which holds the number of equal rows and has the row as its data. For each key, another node holds the place
+/// of that version. If it holds 0, the earlier rows with its values are all gone.
 pub struct RowIndex {
     keys: Vec<IndexKey>,
     shapes: BTreeMap<String, Shape>,
@@ -114,7 +115,8 @@ impl RowIndex {
         self.apply(record.key.as_deref(), &event).map_err(file_failed)
     }
 
-    /// `None` if a value is NULL, because no row refers to it. `values` has the names of the key's own columns.
+    /// Begins a search for the rows that have `values` in the columns of `key`. Returns `None` if a value is NULL,
+    /// because no row refers to it. `values` has the names of the key's own columns.
     pub fn search(&self, key: usize, values: &Cells) -> Option<RowSearch> {
         let hash = self.key_hash(key, values)?;
         Some(RowSearch { hash, next: 0, pass: 0..0, has_seen_rows: false })

@@ -45,7 +45,8 @@ impl RowTemplate {
         }
     }
 
-    /// A deletion with a key does not contain the row, because its other values can be masked by now.
+    /// Builds the change record for a row that is given as JSON. A deletion with a key does not contain the row,
+    /// because its other values can be masked by now.
     pub fn record(&self, operation: Operation, key: Option<&[u8]>, row: &[u8]) -> Record {
         let null = b"null".as_slice();
         let (before, after, ending) = match operation {

@@ -85,7 +85,7 @@ pub struct Record {
     pub destination: Destination,
 }
 
-/// While a table is being compared, it has a second copy beside its topic.
+/// Where a record is written: to the topic, or to the second copy that a table has during a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Destination {
     Topic,

@@ -77,7 +77,8 @@ impl Table {
         Self::treated(source, dialect, oid, name, columns, &[])
     }
 
-    /// `least` is empty, or has for each column what the database requires in addition to the options and the lineage.
+    /// Describes a captured table, and decides which columns are masked or omitted. `least` is empty, or has for each
+    /// column what the database requires in addition to the options and the lineage.
     pub fn treated(
         source: &DatabaseSource,
         dialect: &'static Dialect,

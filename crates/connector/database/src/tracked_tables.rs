@@ -32,7 +32,8 @@ pub trait TableState {
     fn is_busy(&self) -> bool;
 }
 
-/// Use [`Self::get_mut`] or [`Self::entry`] where it happens often. The other mutable methods mark all tables.
+/// A map with the progress of each table. It tracks which entries can have changed, so that a step need not examine
+/// all. Prefer [`Self::get_mut`] and [`Self::entry`], because the other mutable methods mark all tables.
 #[derive(Debug)]
 pub struct TrackedTables<K, V> {
     all: BTreeMap<K, V>,
@@ -65,7 +66,7 @@ impl<K: Ord + Clone, V> TrackedTables<K, V> {
         self.all.get_mut(table)
     }
 
-    /// The caller must not remove the entry.
+    /// Returns the entry of a table, and marks it as changed. The caller must not remove the entry.
     pub fn entry(&mut self, table: K) -> Entry<'_, K, V> {
         self.mark(&table);
         self.all.entry(table)

@@ -60,7 +60,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// `bootstrap` is `HOST:PORT`, several with commas between.
+    /// Connects to a Kafka cluster. `bootstrap` has one or more `HOST:PORT`, separated by commas.
     pub async fn connect(bootstrap: &str, options: ClusterOptions) -> Result<Self, ClientError> {
         let bootstrap: Vec<_> = bootstrap.split(',').map(|address| address.trim().to_owned()).collect();
         for address in &bootstrap {

@@ -93,7 +93,8 @@ impl Wire {
 }
 
 impl Cluster {
-    /// From the first offset to the high watermark, which can be inside an open transaction.
+    /// Returns the offsets of a partition, from the first to the high watermark. The end can be inside an open
+    /// transaction.
     pub async fn offset_range(&mut self, partition: &TopicPartition) -> Result<Range<Offset>, ClientError> {
         let mut ends = [Offset(0); 2];
         for (end, query) in ends.iter_mut().zip([OffsetQuery::Earliest, OffsetQuery::Latest]) {

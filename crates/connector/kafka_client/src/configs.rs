@@ -75,7 +75,7 @@ impl Cluster {
         Ok(self.describe_configs(kind, &[name], None).await?.remove(name).unwrap_or_default())
     }
 
-    /// For each topic, the configs with these names, or all.
+    /// Reads the configs of each topic: those in `names`, or all if that is `None`.
     pub async fn configs_of_topics(
         &mut self,
         topics: &[&str],

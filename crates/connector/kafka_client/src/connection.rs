@@ -284,7 +284,7 @@ impl Wire {
         }
     }
 
-    /// [`Self::receive`], bounded by the time an answer may take.
+    /// Receives the next answer like [`Self::receive`], but fails after `answer_timeout_ms`.
     pub async fn receive_in_time(&mut self) -> Result<Answer, WireError> {
         let timeout_ms = self.options.answer_timeout_ms;
         match timeout(Duration::from_millis(timeout_ms), self.receive()).await {

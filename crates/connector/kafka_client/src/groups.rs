@@ -73,8 +73,8 @@ impl Cluster {
         Ok(groups)
     }
 
-    /// State and members. A missing group gives `GROUP_ID_NOT_FOUND` or the state `Dead`, depending on the broker
-    /// version.
+    /// Reads the state and the members of a consumer group. A missing group gives `GROUP_ID_NOT_FOUND` or the state
+    /// `Dead`, depending on the broker version.
     pub async fn describe_group(&mut self, group: &str) -> Result<GroupDescription, ClientError> {
         let mut retry = Retry::new(self.options.retry_timeout_ms);
         loop {

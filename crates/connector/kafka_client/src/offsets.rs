@@ -49,7 +49,7 @@ impl OffsetQuery {
     }
 }
 
-/// `offset` is `None` where no record matches.
+/// The answer to an [`OffsetQuery`] for one partition. `offset` is `None` where no record matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
     pub offset: Option<Offset>,

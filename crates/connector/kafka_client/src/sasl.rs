@@ -53,7 +53,8 @@ struct Salt {
 }
 
 impl SaslCredentials {
-    /// `secret` is the password, or for OAUTHBEARER the token. That mechanism ignores `user`.
+    /// Creates the credentials for SASL. `secret` is the password, or for OAUTHBEARER the token. That mechanism ignores
+    /// `user`.
     pub fn new(mechanism: SaslMechanism, user: &str, secret: &str) -> Self {
         Self { mechanism, user: user.to_owned(), secret: secret.to_owned(), salted: Arc::default() }
     }

@@ -131,7 +131,8 @@ impl TransactionalProducer {
         }
     }
 
-    /// Does nothing if no batch was sent. After an error, the transaction may still have been committed.
+    /// Commits the open transaction. Does nothing if no batch was sent. After an error, the transaction may still have
+    /// been committed.
     pub async fn commit(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         if std::mem::take(&mut self.in_transaction).is_empty() {
             return Ok(());

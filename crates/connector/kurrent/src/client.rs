@@ -47,7 +47,7 @@ pub(crate) struct Client {
 pub(crate) struct Events(Streaming<ReadResp>);
 
 impl Client {
-    /// Also checks the right to read `$all`.
+    /// Connects to KurrentDB, and checks that the user may read `$all`.
     pub async fn connect(options: &ConnectorOptions) -> Result<Self, CaptureError> {
         let address = Address::parse(options.text("connection").unwrap_or_default())?;
         let tls = address.has_tls.then(|| client_tls(options)).transpose()?;
@@ -69,7 +69,7 @@ impl Client {
         Err(failed(last))
     }
 
-    /// From the event at `from` to the current end.
+    /// Reads `$all` forwards, from the event at `from` to the current end.
     pub async fn read_all(&self, from: Option<AllPosition>) -> Result<Events, CaptureError> {
         self.read(all_from(from), ReadDirection::Forwards, TO_THE_END).await.map_err(failed)
     }
@@ -80,7 +80,7 @@ impl Client {
             .map_err(failed)
     }
 
-    /// From the event with that version to the first one.
+    /// Reads a stream backwards, from the event with `version` to the first one.
     pub async fn read_backwards(&self, stream: &str, version: u64) -> Result<Events, CaptureError> {
         let stream = options::StreamOptions {
             stream_identifier: Some(StreamIdentifier { stream_name: stream.to_owned().into() }),
@@ -143,7 +143,7 @@ impl Client {
 }
 
 impl Events {
-    /// `None` at the end. Cancel-safe.
+    /// Returns the next event, or `None` at the end. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<UpstreamEvent>, CaptureError> {
         self.receive().await.map_err(failed)
     }

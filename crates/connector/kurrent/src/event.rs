@@ -28,7 +28,7 @@ pub(crate) struct UpstreamEvent {
 }
 
 impl UpstreamEvent {
-    /// `None` if a required field is missing.
+    /// Converts an event of KurrentDB's protocol. Returns `None` if a required field is missing.
     pub fn of(mut event: RecordedEvent) -> Option<Self> {
         let id = match event.id?.value? {
             Value::String(text) => Uuid::parse_str(&text).ok()?,

@@ -46,7 +46,8 @@ pub(crate) struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    /// `end` is the position of the last upstream event.
+    /// Continues the import at its stored position. Fails if that is after `end`, the position of the last upstream
+    /// event.
     pub async fn resume(context: &'a SourceContext, end: Option<AllPosition>) -> Result<Self, CaptureError> {
         let stored = context.progress().await?;
         let last = (stored.step > 0).then(|| serde_json::from_slice(&stored.body)).transpose();

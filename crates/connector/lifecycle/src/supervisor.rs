@@ -61,7 +61,8 @@ pub trait Connectors: Send + Sync + 'static {
         versions
     }
 
-    /// `None` if there is nothing to run. The runner must propose only under `lease`.
+    /// Creates the runner for a definition, and the handle through which it is reached. Returns `None` if there is
+    /// nothing to run. The runner must propose only under `lease`.
     fn prepare(
         self: &Arc<Self>,
         stored: &Definition,
@@ -69,14 +70,15 @@ pub trait Connectors: Send + Sync + 'static {
         versions: &DefinitionVersions,
     ) -> Option<(Self::Api, Self::Runner)>;
 
-    /// Has a thread of its own, so it may block. It is cancelled at a wait.
+    /// Runs one connector. It has its own thread, so it may block. It can be cancelled wherever it awaits.
     fn run(runner: Self::Runner) -> impl Future<Output = ()>;
 
     /// Removes the local files of dropped definitions. It is called on every member.
     fn clean_up(&self, _definitions: &Definitions) {}
 }
 
-/// Dropping it cancels all runs without waiting for them.
+/// Starts and stops the connectors of this node as their definitions change. Dropping it cancels all runs without
+/// waiting for them.
 pub struct Supervisor<C: Connectors> {
     pub environment: Arc<C>,
     shard: ShardClient,
@@ -132,7 +134,7 @@ impl<C: Connectors> Supervisor<C> {
         supervisor
     }
 
-    /// `None` if the current definition does not run on this node.
+    /// Returns the handle of a running connector, or `None` if the current definition does not run on this node.
     pub fn api_of(&self, name: &str) -> Option<C::Api> {
         self.follow();
         self.runs.lock().by_name.get(name).filter(|run| run.stop.is_some()).map(|run| run.api.clone())

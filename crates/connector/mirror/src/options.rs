@@ -46,8 +46,8 @@ impl Selection {
         Self { included: included.map(patterns), excluded: excluded.map(patterns).unwrap_or_default() }
     }
 
-    /// By convention, names that begin with `_` belong to the cluster and its tools. Only a pattern that also begins
-    /// with `_` includes them.
+    /// Whether the patterns select this topic or group. By convention, names that begin with `_` belong to the cluster
+    /// and its tools. Only a pattern that also begins with `_` includes them.
     pub fn takes(&self, name: &str) -> bool {
         let includes = |pattern: &str| matches(pattern, name) && (pattern.starts_with('_') || !name.starts_with('_'));
         let is_included = self.included.as_ref().map_or(includes("*"), |all| all.iter().any(|each| includes(each)));

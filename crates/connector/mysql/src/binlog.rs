@@ -45,7 +45,7 @@ pub(crate) struct Binlog {
 }
 
 impl Binlog {
-    /// MySQL can also send transactions that are in `after`.
+    /// Starts to read the binlog after the transactions in `after`. MySQL can also send some of those again.
     pub async fn open(
         mut connection: Connection,
         source: &SourceDefinition,
@@ -78,7 +78,7 @@ impl Binlog {
         Ok(binlog)
     }
 
-    /// Cancel-safe.
+    /// Waits for the next event of the binlog. Fails if the server ends the stream or stays silent. Cancel-safe.
     pub async fn next(&mut self) -> Result<Event, CaptureError> {
         let received = match self.stream.next().now_or_never() {
             Some(received) => received,

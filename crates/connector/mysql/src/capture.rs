@@ -95,7 +95,7 @@ struct Monitor {
 }
 
 impl Capture {
-    /// `stored` is empty for a new source.
+    /// Connects to the server, and prepares to capture from the progress in `stored`, which is empty for a new source.
     pub async fn open(context: &SourceContext, stored: &[u8], output: Output) -> Result<Self, CaptureError> {
         let mut progress = if stored.is_empty() { Progress::default() } else { Progress::read(stored)? };
         let source = DatabaseSource::of(&context.source)?.with_lineage(progress.lineage.clone());

@@ -202,7 +202,8 @@ impl CatalogTable {
         RowFormat::new(source, self.name.clone(), columns)
     }
 
-    /// The server has no ids for tables and columns, so their names identify them.
+    /// Describes the captured columns, for the SQL table. The server has no ids for tables and columns, so their names
+    /// identify them.
     pub fn upstream(&self, source: &DatabaseSource, has_collations: bool) -> UpstreamTable {
         let RowFormat { table, .. } = self.format(source);
         let taken = table.columns.into_iter().zip(&self.columns).filter(|(column, _)| column.is_taken);

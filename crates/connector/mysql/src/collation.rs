@@ -21,7 +21,8 @@ pub(crate) struct ChosenCollation {
 }
 
 impl ChosenCollation {
-    /// `name` is empty for a column that is not text.
+    /// Chooses the collation that equals MySQL's collation `name`, or else the most similar one. `name` is empty for a
+    /// column that is not text.
     pub fn of(name: &str) -> Self {
         let (charset, rules) = name.split_once('_').unwrap_or_default();
         let is_unicode = UNICODE_SUBSETS.contains(&charset);
@@ -68,7 +69,7 @@ impl Catalog {
 }
 
 impl CatalogColumn {
-    /// Its type in Daybook SQL.
+    /// Returns the type of the column in Daybook's SQL, including how its text is compared.
     pub fn sql_type(&self, has_collations: bool) -> String {
         let plain = self.column_type.sql();
         if matches!(self.column_type, ColumnType::Inet4 | ColumnType::Inet6) {
@@ -102,7 +103,7 @@ impl CatalogColumn {
         chosen.is_exact && (has_collations || (chosen.collation.is_none() && self.labels().is_none()))
     }
 
-    /// Those of an enum or a set, from a declaration such as `enum('a','it''s')`.
+    /// Returns the labels of an enum or a set, from a declaration such as `enum('a','it''s')`.
     pub fn labels(&self) -> Option<Vec<String>> {
         let list = self.declared.strip_prefix("enum(").or_else(|| self.declared.strip_prefix("set("))?;
         let mut characters = list.chars().peekable();

@@ -46,7 +46,7 @@ impl HarmlessChanges {
         keeps_values
     }
 
-    /// For a table that was changed in a way that [`Self::account_for`] does not see.
+    /// Discards the known columns of a table. Call it after a change that [`Self::account_for`] does not see.
     pub fn forget(&mut self, table: &TableName) {
         self.columns.remove(table);
     }

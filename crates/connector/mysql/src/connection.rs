@@ -152,7 +152,7 @@ impl Connection {
         parse_gtids(&text)
     }
 
-    /// Every transaction whose changes are visible is before this position.
+    /// Asks the server where its binlog ends. Every transaction whose changes are visible is before this position.
     pub async fn binlog_end(&mut self) -> Result<FilePosition, CaptureError> {
         let [file, offset, ..] = self.binlog_status().await?;
         FilePosition::parse(&file, &offset)

@@ -89,7 +89,8 @@ impl ForeignKey {
 }
 
 impl Cascades {
-    /// `is_running` is false for a table whose changes are omitted.
+    /// Finds the cascading foreign keys in the catalog, and decides which of them the source can follow. `is_running`
+    /// is false for a table whose changes are omitted.
     pub fn new(source: &DatabaseSource, catalog: &Catalog, is_running: impl Fn(&TableName) -> bool) -> Self {
         let mut cascades = Self::default();
         let mut obstacles = Vec::new();

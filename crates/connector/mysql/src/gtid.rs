@@ -125,7 +125,7 @@ impl GtidSet {
         both
     }
 
-    /// MariaDB: as much of this position as a server has whose `gtid_binlog_state` is `newest`.
+    /// MariaDB: returns the part of this position that a server has. `newest` is that server's `gtid_binlog_state`.
     pub fn limited_to(&self, newest: &[Gtid]) -> Self {
         let mut limited = Self::default();
         for (&domain, &(server, number)) in &self.domains {

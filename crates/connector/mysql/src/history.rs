@@ -132,7 +132,7 @@ impl Digest {
         }
     }
 
-    /// `before` is the position before the transaction.
+    /// Returns the fingerprint of the transaction that was read. `before` is the position before the transaction.
     pub fn finish(&self, gtid: &Gtid, before: &GtidSet) -> Fingerprint {
         let logged_at = self.first_rows_at.or(self.first_query_at).unwrap_or_default();
         let contents = (self.committed_us.unwrap_or(logged_at.into()), self.rows.sum());

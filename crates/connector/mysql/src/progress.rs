@@ -79,7 +79,7 @@ impl Progress {
         table.restart_copy(true);
     }
 
-    /// See [`TrackedTables::write_for_step`].
+    /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
     pub fn write(&self, may_append: bool) -> Bytes {
         if may_append || self.comparisons.is_empty() {
             return self.tables.write_for_step(self, may_append);

@@ -48,7 +48,7 @@ pub(crate) struct RowFormat {
 }
 
 impl RowFormat {
-    /// Each column has its name, whether it is part of the key, and its type.
+    /// Creates the record format of a table. Each column has its name, whether it is part of the key, and its type.
     pub fn new(
         source: &DatabaseSource,
         name: TableName,
@@ -57,7 +57,7 @@ impl RowFormat {
         Self::treated(source, name, columns, &[])
     }
 
-    /// See [`Table::treated`].
+    /// Like [`Self::new`], but also withholds what `least` requires. See [`Table::treated`].
     pub fn treated(
         source: &DatabaseSource,
         name: TableName,

@@ -112,7 +112,7 @@ impl Snapshot {
         self.visible.as_ref().map_or(self.end >= read, |visible| visible.includes(captured))
     }
 
-    /// For a transaction before `end`.
+    /// Whether the snapshot can lack the changes of a transaction, although it is before `end` in the binlog.
     pub fn may_lack(&self, gtid: &Gtid, is_xa: bool) -> bool {
         self.visible.as_ref().map_or(is_xa, |visible| !visible.contains(gtid))
     }

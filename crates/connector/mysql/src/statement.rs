@@ -63,7 +63,7 @@ pub(crate) struct ColumnClause {
 }
 
 impl Statement {
-    /// `database` is the default for names.
+    /// Classifies a SQL statement of the binlog. Unqualified table names belong to `database`.
     pub fn parse(text: &str, database: &str) -> Self {
         Self::read(Tokens { rest: &tokenize(text), database }).unwrap_or(Self::Other)
     }

@@ -50,7 +50,8 @@ impl PreparedTransactions {
         self.waiting.push((xid, before, held));
     }
 
-    /// Returns `None` if it was prepared before the source was created.
+    /// Removes a prepared XA transaction that has ended, and returns its events. Returns `None` if it was prepared
+    /// before the source was created.
     pub fn end(&mut self, xid: &str) -> Option<HeldEvents> {
         self.recent_commits.truncate(RECENT_COMMITS_MAX);
         self.recent_commits.push_front(xid.to_owned());
@@ -64,7 +65,8 @@ impl PreparedTransactions {
         self.waiting.first().map(|(_, before, _)| before)
     }
 
-    /// MariaDB can count an XA commit in the position of a snapshot before its changes are visible.
+    /// Asks the server whether the recent XA commits have finished. MariaDB can count an XA commit in the position of a
+    /// snapshot before its changes are visible.
     pub async fn are_commits_visible(&mut self, connection: &mut Connection) -> Result<bool, CaptureError> {
         if self.recent_commits.is_empty() {
             return Ok(true);

@@ -40,7 +40,8 @@ const REPORTS_PER_CHECK: u32 = 20;
 /// How often tables and the slot are checked if heartbeats are disabled.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Needs a runtime with more than one thread, since queries block theirs.
+/// A running capture of a PostgreSQL database, which turns copied rows and changes into steps. It needs a
+/// multi-threaded runtime, because its queries block their thread.
 #[derive(Debug)]
 pub struct Capture {
     source: Arc<DatabaseSource>,

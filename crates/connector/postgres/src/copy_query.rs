@@ -57,7 +57,8 @@ pub(crate) struct WholeTable {
 }
 
 impl Request {
-    /// `None`: a transaction that must be seen still runs, or the names of the request now mean something else.
+    /// Reads one chunk of the table in the order of its key, in its own transaction. Returns `None` if a transaction
+    /// that the chunk must include is still running, or if the names in the request now mean another table or column.
     pub fn read(&self, connection: &mut Connection) -> Result<Option<Rows>, CaptureError> {
         let Some(seen) = begin(connection, &self.must_see)? else { return Ok(None) };
         let key: Vec<_> = self.table.key().iter().map(|column| quote_identifier(&column.name)).collect();
@@ -69,7 +70,7 @@ impl Request {
         Ok(is_meant.then_some(Rows { result, seen, is_first: self.is_first, is_last }))
     }
 
-    /// See [`Self::read`].
+    /// Opens a cursor over the whole table, in one transaction. Returns `None` in the same cases as [`Self::read`].
     pub fn read_whole(&self, mut connection: Connection) -> Result<Option<WholeTable>, CaptureError> {
         let Some(seen) = begin(&mut connection, &self.must_see)? else { return Ok(None) };
         connection.query(&format!("DECLARE daybook CURSOR FOR {}", self.select()))?;

@@ -16,7 +16,7 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Includes the text of an array.
+    /// Takes the number of dimensions from the text of an array, if it is the first that is not empty.
     pub fn add_array(&mut self, text: &[u8]) {
         if self.dimensions == 0 && text != b"{}" {
             self.dimensions = text.iter().take_while(|byte| **byte == b'{').count();

@@ -131,7 +131,8 @@ impl Progress {
         (table.copying, self.has_new_copies) = (Some(Copying::default()), true);
     }
 
-    /// Until then, the stream can have changes that the first copy includes, and a comparison would publish them again.
+    /// Whether the first copy of a table has ended, so that the table can be compared. Until then, the stream can have
+    /// changes that the first copy includes, and a comparison would publish them again.
     pub fn is_past_first_copy(&self, oid: u32) -> bool {
         self.tables.get(&oid).is_some_and(|table| table.copying.is_none()) || self.comparisons.reason(&oid).is_some()
     }
@@ -161,7 +162,7 @@ impl Progress {
         serde_json::to_vec(self).expect("maps of plain values become JSON").into()
     }
 
-    /// See [`TrackedTables::write_for_step`].
+    /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
     pub fn write_for_step(&self, may_append: bool) -> Bytes {
         if may_append || self.comparisons.is_empty() {
             return self.tables.write_for_step(self, may_append);

@@ -32,7 +32,8 @@ impl Assembly {
         Ok(())
     }
 
-    /// Like [`Self::stop_table`], for the error of a query of that table. The cause can also be the server.
+    /// Handles a failed query of a table. Calls [`Self::stop_table`] if the error is about the statement, and returns
+    /// any other error, such as a lost connection.
     pub fn query_failed(&mut self, oid: u32, error: CaptureError) -> Result<(), CaptureError> {
         if !error.is_about_statement() {
             return Err(error);

@@ -152,7 +152,7 @@ impl Parking {
         self.ids.contains_key(row)
     }
 
-    /// Includes the rows whose delivery is not committed yet.
+    /// Returns where each parked append is in its topic. Includes the rows whose delivery is not committed yet.
     pub fn origins(&self) -> impl Iterator<Item = Origin> {
         self.ids.keys().filter_map(|row| if let RowId::Append(origin) = row { Some(*origin) } else { None })
     }

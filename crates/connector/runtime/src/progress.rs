@@ -106,7 +106,7 @@ impl SinkLog {
         Ok(applied.answer?)
     }
 
-    /// Returns false if the log already has this report.
+    /// Stores the state and the last error of the sink in the log. Returns false if the log already has this report.
     pub async fn report(&self, state: SinkState, error: Option<String>) -> Result<bool, Fault> {
         self.change_report(|report| {
             report.failed_at =

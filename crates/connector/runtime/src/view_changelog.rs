@@ -47,7 +47,7 @@ impl ViewChangelog {
         Self { shared_with_view: Arc::default(), stored: Mutex::default(), created, altered }
     }
 
-    /// Does what the log does for a sink. The answer is the epoch.
+    /// Applies a change to the changelog's state in memory, as the log does for an ordinary sink. Returns the epoch.
     pub fn update(&self, shard: &ShardClient, change: SinkChange) -> Result<u64, Fault> {
         match change {
             SinkChange::Claim { epoch_min } => {

@@ -105,7 +105,8 @@ struct Requests {
 }
 
 impl Writer {
-    /// Call this after choosing the LSN of a round, so that the round includes all retries that were requested before it.
+    /// Reads from the log what users have requested: an early commit, or changes to parked rows. Call this after
+    /// choosing the LSN of a round, so that the round includes all retries that were requested before it.
     pub async fn read_requests(&mut self) -> Result<(), Fault> {
         self.check_owner_rights()?;
         self.parking.end_pauses(std::time::Instant::now());
@@ -352,7 +353,8 @@ impl Writer {
         Ok(())
     }
 
-    /// For upserts, the rows that were sent must be those at the LSN of the position.
+    /// Commits the written rows and the current position in the target. For upserts, the rows that were sent must be
+    /// those at the LSN of the position.
     pub async fn commit(&mut self) -> Result<(), Fault> {
         self.stop_if_outdated().await;
         self.position.sink = self.connection.sink;

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{TargetError, WriteVersion};
 
-/// A write has at least one row. Upserts have each key at most once; appends are in order.
+/// The rows of one write to a target. A write has at least one row. Upserts have each key at most once; appends are in
+/// order.
 #[derive(Clone, Debug)]
 pub struct SinkBatch {
     /// Every column is nullable. Only the key of a delete has a meaning.

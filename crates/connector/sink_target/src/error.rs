@@ -6,7 +6,8 @@ use daybook_net::http::RequestError;
 
 use crate::Epoch;
 
-/// The texts are shown to users and must not contain secrets.
+/// Why a call to a target has failed, which decides how the sink retries. The texts are shown to users and must not
+/// contain secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
     /// An outage, an overload or an unknown result. The sink retries soon.

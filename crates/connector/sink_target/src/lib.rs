@@ -151,13 +151,14 @@ pub trait Target: Send {
         Ok(())
     }
 
-    /// Called about once a second while there is nothing to write or commit. An error makes the runtime connect again,
-    /// and so notice that the target has lost rows.
+    /// Checks that an idle target still has its data. Called about once a second while there is nothing to write or
+    /// commit. An error makes the runtime connect again, and so notice that the target has lost rows.
     async fn check_idle(&mut self) -> Result<(), TargetError> {
         Ok(())
     }
 
-    /// `None` if the rows cannot be read back.
+    /// Returns the interface that reads the target's rows, for loads and verifications, or `None` if the rows cannot be
+    /// read back.
     fn contents(&mut self) -> Option<&mut dyn Contents> {
         None
     }

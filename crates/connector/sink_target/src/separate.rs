@@ -69,7 +69,8 @@ impl SeparateTargets {
         Ok(Self::of(tables))
     }
 
-    /// For targets whose `commit` only adds their position to a shared transaction. `end` then commits that.
+    /// Makes all tables commit together. The `commit` of each target must only add its position to a shared
+    /// transaction, which `end` then commits.
     pub fn with_transaction(self, end: impl Fn() -> Call<'static, ()> + Send + 'static) -> Self {
         Self { end_transaction: Some(Box::new(end)), ..self }
     }

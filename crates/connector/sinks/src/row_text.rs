@@ -19,7 +19,7 @@ impl RowText {
         Ok(Self { columns: batch.cells()?, zone: Zone::named("UTC"), buffer: BytesMut::new() })
     }
 
-    /// `None` for NULL.
+    /// Returns a value in PostgreSQL's text format, or `None` for NULL.
     pub fn cell(&mut self, row: usize, column: usize) -> Result<Option<&str>, String> {
         let cells = &self.columns[column];
         if cells.is_null(row) {

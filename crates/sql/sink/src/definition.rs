@@ -247,7 +247,8 @@ impl SinkDefinition {
         Ok(new)
     }
 
-    /// Fails if `other` describes other rows, because the target has the earlier ones.
+    /// Returns this sink with the options of `other`. Fails if the input, the kind, the mode or the key differs,
+    /// because the target already has rows of the earlier definition.
     pub fn with_options_of(&self, other: Self) -> Result<Self, SqlError> {
         if (&self.input, &self.kind, self.mode, &self.key) != (&other.input, &other.kind, other.mode, &other.key) {
             let message =

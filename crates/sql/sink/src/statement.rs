@@ -75,7 +75,7 @@ pub enum WaitToken {
 }
 
 impl SinkStatement {
-    /// Returns `None` if the words begin another kind of statement.
+    /// Parses a statement about a sink. Returns `None` if the words begin another kind of statement.
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         let (name, action) = if words.accept(&["CREATE", "SINK"]) {
             let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);

@@ -11,7 +11,8 @@ pub struct TableDescription {
     pub columns: Vec<ColumnDescription>,
 }
 
-/// For a table that a sink reads `FROM SOURCE`, its name in the captured database. Otherwise its name in Daybook.
+/// The name from which a target derives its name for a table. For a table that a sink reads `FROM SOURCE`, its name in
+/// the captured database. Otherwise its name in Daybook.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SinkTableName {
     pub schema: String,

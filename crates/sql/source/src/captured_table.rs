@@ -80,7 +80,8 @@ pub struct TableUsage<'a> {
 }
 
 impl CapturedTable {
-    /// `types` has the columns, with their SQL types, that do not use the default type. Fails if one is not captured.
+    /// Describes a SQL table that follows an upstream table. `types` has the columns, with their SQL types, that do not
+    /// use the default type. Fails if one is not captured.
     pub fn new(source: &str, table: &UpstreamTable, types: &[(String, String)]) -> Result<Self, SqlError> {
         let mut columns: Vec<_> = table.columns.iter().map(CapturedColumn::new).collect();
         for (name, sql_type) in types {
@@ -246,12 +247,13 @@ impl CapturedColumn {
         self.upstream.is_required || self.upstream.is_key
     }
 
-    /// See [`SourceColumn::upstream_type`]. Also `None` if the user has chosen another type.
+    /// Returns the type of the column in the captured database. See [`SourceColumn::upstream_type`]. Also `None` if the
+    /// user has chosen another type.
     pub fn upstream_type(&self) -> Option<&str> {
         self.upstream.upstream_type.as_deref().filter(|_| self.declared.is_none())
     }
 
-    /// Newest first, without those that remain as additional columns.
+    /// Returns the earlier names of the column, newest first, except those that remain as additional columns.
     pub fn former_names(&self) -> impl Iterator<Item = &String> {
         self.former.iter().filter(|name| !self.aliases.contains(name))
     }

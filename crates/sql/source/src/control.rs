@@ -54,7 +54,8 @@ pub enum Polled<T> {
     NotYet(SourceState),
 }
 
-/// At `lsn`, the log has everything that the database had committed at some time, except in the `unfinished` tables.
+/// The result of waiting for a source. At `lsn`, the log has everything that the database had committed at some time,
+/// except in the `unfinished` tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaughtUp {
     pub lsn: Lsn,
@@ -72,7 +73,7 @@ pub struct VerifyRequest {
     pub repairs: bool,
 }
 
-/// The log has all repairs at `lsn`.
+/// The result of `VERIFY SOURCE`. The log has all repairs at `lsn`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
     pub lsn: Lsn,
@@ -113,6 +114,6 @@ pub trait SourceControl: Send + Sync {
     /// Compares the topics of tables with the database. The comparison continues while the caller repeats the call.
     async fn verify(&self, request: &VerifyRequest) -> Result<Polled<Verified>, SqlError>;
 
-    /// Returns `None` if the source is not known yet or has been removed.
+    /// Returns the current status of a source, or `None` if it is not known yet or has been removed.
     fn status(&self, name: &str) -> Option<SourceStatus>;
 }

@@ -112,7 +112,7 @@ impl Deref for DatabaseSource {
 }
 
 impl DatabaseSource {
-    /// See [`SourceDefinition::from_options`].
+    /// Creates a database source from a list of options. See [`SourceDefinition::from_options`].
     pub fn from_options<'a>(
         name: &str,
         given: impl IntoIterator<Item = (&'a str, String)>,
@@ -121,7 +121,8 @@ impl DatabaseSource {
         Self::of(&SourceDefinition::from_options(name, given, kinds)?)
     }
 
-    /// Fails if an option is invalid, or if the source does not read a database.
+    /// Parses the options of a source that captures a database. Fails if an option is invalid, or if the source does
+    /// not read a database.
     pub fn of(definition: &SourceDefinition) -> Result<Self, SqlError> {
         let SourceDefinition { name, kind, .. } = definition;
         if kind.is_mirror {

@@ -31,7 +31,7 @@ pub enum InquiryAction {
 }
 
 impl SourceInquiry {
-    /// Returns `None` if the words begin another kind of statement.
+    /// Parses `WAIT FOR SOURCE` or `VERIFY SOURCE`. Returns `None` if the words begin another kind of statement.
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         let (name, action) = if words.accept(&["WAIT", "FOR", "SOURCE"]) {
             (words.identifier()?, read_wait(&mut words)?)

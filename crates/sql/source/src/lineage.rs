@@ -126,7 +126,8 @@ impl Lineage {
         is_default(self)
     }
 
-    /// For a source that continues in another database, where the same ids mean other tables and columns.
+    /// Discards the ids of tables and columns, and keeps their names. Call it when the source continues in another
+    /// database, where the same ids mean other objects.
     pub fn forget_ids(&mut self) {
         self.followed.retain(|entry| !(entry.is_gone && entry.waits()));
         // The entries of existing tables have the latest names, so they count as the newest.

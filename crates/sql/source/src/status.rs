@@ -119,7 +119,7 @@ impl SourceTable {
 }
 
 impl CopyingRows {
-    /// From 0 to 1.
+    /// Returns the estimated fraction of the rows that are copied, from 0 to 1.
     pub fn share(self) -> f64 {
         if self.of_about == 0 { 0.0 } else { self.copied as f64 / self.of_about as f64 }
     }
@@ -192,7 +192,7 @@ impl SourceStatus {
         serde_json::to_string(self).expect("it contains no map")
     }
 
-    /// `None` for a form that this release does not know.
+    /// Parses the JSON form. Returns `None` for a form that this release does not know.
     pub fn from_json(text: &str) -> Option<Self> {
         serde_json::from_str(text).ok()
     }

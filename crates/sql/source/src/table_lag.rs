@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 /// In place of the end of a lag that continues.
 const OPEN: u64 = u64::MAX;
 
-/// Part of the definition of a table, so that it begins in the same entry as a change of the columns.
+/// Until which LSNs a captured table is not consistent with its database. It is part of the table's definition, so that
+/// a lag begins in the same entry as a change of the columns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableLag {
     /// Before this LSN, the rows can lack the values of new or changed columns.
@@ -30,7 +31,7 @@ impl TableLag {
         Self { changes_until: OPEN, ..self }
     }
 
-    /// For a table that has caught up at `lsn`.
+    /// Returns the lag of the table after it has caught up at `lsn`.
     #[must_use]
     pub fn ended_at(self, lsn: u64) -> Self {
         Self { values_until: self.values_until.min(lsn), changes_until: self.changes_until.min(lsn) }

@@ -61,6 +61,7 @@ pub(super) struct Merge<'a, R> {
 }
 
 impl<R: Rules> Merge<'_, R> {
+    /// Compares the second copy with the topic's rows. With `publishes`, it also produces the correcting records.
     /// Blocks briefly whenever it reads a file.
     pub async fn run(mut self, publishes: bool) -> io::Result<Merged> {
         if !publishes {

@@ -100,7 +100,7 @@ impl Sorter {
         Ok(())
     }
 
-    /// Can be called several times.
+    /// Returns all entries in the order of their keys, from memory and from the files. Can be called several times.
     pub fn sorted(&mut self, space: &mut SpillSpace) -> io::Result<Sorted<'_>> {
         while self.runs.len() > RUNS_MAX {
             let merged = self.runs.chunks(RUNS_MAX).map(|runs| space.write(Sorted::new(runs.to_vec(), &[])?));

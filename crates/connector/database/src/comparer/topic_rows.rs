@@ -110,7 +110,7 @@ impl ValueDecoder {
         Self { shard, format, codecs: BTreeMap::new() }
     }
 
-    /// `None` if the value does not have the format of the source.
+    /// Decodes the value of a record to JSON. Returns `None` if the value does not have the format of the source.
     pub fn json<'v>(&mut self, value: &'v [u8]) -> Option<Cow<'v, [u8]>> {
         let Some(format) = self.format else { return Some(value.into()) };
         let (id, body) = split_prefix(value)?;

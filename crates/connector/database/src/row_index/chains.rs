@@ -33,7 +33,7 @@ pub(super) struct Node {
 }
 
 impl Chains {
-    /// `nodes` is the expected number.
+    /// Creates an empty hash table in `file`, sized for the expected number of `nodes`.
     pub fn new(file: TemporaryFile, nodes: u64, memory_bytes_max: usize) -> Self {
         let buckets = ((nodes / NODES_PER_BUCKET) as usize).min(memory_bytes_max / size_of::<u64>()).max(BUCKETS_MIN);
         let nodes_max = buckets as u64 * NODES_PER_BUCKET_MAX;
@@ -83,7 +83,8 @@ impl Chains {
         self.buckets.fill(0);
     }
 
-    /// A new table would get as many nodes as this one has now, so it must grow well beyond them to be replaced.
+    /// Raises the limit of nodes to at least twice the number that were loaded. A replacement would start with as many
+    /// nodes, so it is useful only after the table has grown.
     pub fn mark_loaded(&mut self) {
         self.nodes_max = self.nodes_max.max(self.nodes * 2);
     }

@@ -36,7 +36,8 @@ pub(crate) struct MappedColumn {
 }
 
 impl<'a> TableMap<'a> {
-    /// `definition` is the event after the table's id and the flags.
+    /// Reads the table's name from a table map event, and keeps its columns undecoded. `definition` is the event after
+    /// the table's id and the flags.
     pub fn parse(definition: &'a [u8]) -> Result<Self, Malformed> {
         let mut input = Input(definition);
         let mut name = || {
@@ -46,7 +47,7 @@ impl<'a> TableMap<'a> {
         Ok(Self { name: TableName { schema: name()?, table: name()? }, columns: input })
     }
 
-    /// Returns `None` if the event was written without full metadata.
+    /// Decodes the descriptions of the columns. Returns `None` if the event was written without full metadata.
     pub fn columns(&self, flavor: Flavor) -> Result<Option<Vec<MappedColumn>>, Malformed> {
         let mut input = self.columns;
         let (codes, parameters) = (input.packed_string()?, Input(input.packed_string()?));

@@ -57,7 +57,7 @@ struct Firing {
 }
 
 impl CascadeState {
-    /// Every change of a table must pass here, in order.
+    /// Applies change records to the table's index, if it has one. The caller must pass every change, in order.
     pub fn note(&mut self, name: &TableName, records: &[Record]) {
         let Some(index) = self.indexes.get_mut(name) else { return };
         if let Err(error) = records.iter().try_for_each(|record| index.rows.note(record)) {

@@ -17,7 +17,8 @@ pub(crate) struct Names {
 }
 
 impl Names {
-    /// With `folds_names`, the server stores the names of tables in lower case.
+    /// Finds how a statement changes the names of tables and columns. With `folds_names`, the server stores the names
+    /// of tables in lower case.
     pub fn parse(text: &str, database: &str, folds_names: bool) -> Self {
         let mut reader = Reader { names: Self::default(), folds_names };
         reader.statement(Tokens { rest: &tokenize(text), database });

@@ -89,7 +89,7 @@ impl<'a> Tokens<'a> {
         self.rest.first().is_some_and(|token| token.is(keywords)) && self.rest.split_off_first().is_some()
     }
 
-    /// Returns whether there was at least one.
+    /// Skips tokens for as long as they are among `keywords`. Returns whether there was at least one.
     pub fn eat_all(&mut self, keywords: &str) -> bool {
         std::iter::from_fn(|| self.eat(keywords).then_some(())).count() > 0
     }

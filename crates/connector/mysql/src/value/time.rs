@@ -30,7 +30,7 @@ impl Moment {
         read_packed(input, 5, digits).map(Self::of_packed_datetime)
     }
 
-    /// The result is in UTC.
+    /// Decodes a `TIMESTAMP` of the binlog that has `digits` fractional digits. The result is in UTC.
     pub fn read_timestamp(input: &mut Input<'_>, digits: u8) -> Result<Self, Malformed> {
         let (bytes, unit) = fraction_layout(digits);
         let (seconds, microseconds) = (input.big_endian(4)?, input.big_endian(bytes)? * unit);
@@ -47,7 +47,8 @@ impl Moment {
         })
     }
 
-    /// A packed value has the microseconds in its lowest 24 bits, and bit fields above them.
+    /// Decodes MySQL's packed form of a `TIME`. A packed value has the microseconds in its lowest 24 bits, and bit
+    /// fields above them.
     pub fn of_packed_time(packed: i64) -> Self {
         let (fields, microseconds) = (packed.unsigned_abs() >> 24, packed.unsigned_abs() & 0xff_ffff);
         Self {
@@ -68,7 +69,7 @@ impl Moment {
         write_fields(self.date, 4, b'-', out);
     }
 
-    /// With six digits after the point.
+    /// Writes the time as `HH:MM:SS.ffffff`, always with six fractional digits.
     pub fn write_full_time(self, out: &mut Vec<u8>) {
         out.extend(self.is_negative.then_some(b'-'));
         write_fields(self.time, 2, b':', out);
@@ -76,7 +77,7 @@ impl Moment {
         padded(self.microseconds, 6, out);
     }
 
-    /// Without zeros at the end of the fraction.
+    /// Writes the time as `HH:MM:SS`, followed by its fraction without trailing zeros.
     pub fn write_time(self, out: &mut Vec<u8>) {
         self.write_full_time(out);
         while out.pop_if(|last| *last == b'0').is_some() {}

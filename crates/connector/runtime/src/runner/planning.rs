@@ -45,7 +45,7 @@ impl Environment {
         if sink.input.has_several_tables() { self.views.plan_sink_tables(sink) } else { Ok(vec![self.plan(sink)?]) }
     }
 
-    /// For a sink with one input.
+    /// Plans how a sink with one input reads its rows.
     pub fn plan(&self, sink: &SinkDefinition) -> Result<SinkPlan, SqlError> {
         let SinkInput::Topic(name) = &sink.input else {
             return self.views.plan_sink(sink, sink.input.select().unwrap_or_default());
@@ -91,7 +91,8 @@ impl Environment {
         Ok(kind)
     }
 
-    /// The kind is `None` for a topic of this cluster. Fails if the connection of the sink does not allow the target.
+    /// Checks the options of a sink, and returns its kind of target and a description of the target of each plan. The
+    /// kind is `None` for a topic of this cluster. Fails if the connection of the sink does not allow the target.
     pub fn targets_of(
         &self,
         sink: &SinkDefinition,
@@ -153,7 +154,8 @@ impl Environment {
         (kind.targets)(spec).map_err(Fault::from)?.iter().try_for_each(|target| connection.check_target(target))
     }
 
-    /// Its files can contain keys. An erasure changes the name, so that every member removes them.
+    /// Returns the directory for the local files of a sink. Its files can contain keys. An erasure changes the name, so
+    /// that every member removes them.
     pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
         let suffix = self.views.sink_rebuilt_at(sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
         self.scratch.join(format!("{}{suffix}", sink.id))

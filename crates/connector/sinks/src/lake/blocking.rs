@@ -19,14 +19,15 @@ use super::{COMMIT_INTERVAL_DEFAULT, Result};
 pub(crate) trait BlockingTarget: Sized + Send + 'static {
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self>;
     fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>>;
-    /// Returns whether the next commit removes earlier rows. If not, the load can be committed in parts.
+    /// Begins a load of all rows. Returns whether the next commit removes earlier rows. If not, the load can be
+    /// committed in parts.
     fn begin_load(&mut self, version: WriteVersion) -> Result<bool>;
     fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>>;
     /// Makes the load keep the earlier rows of these keys. There is at least one.
     fn keep(&mut self, keys: &SinkBatch) -> Result<()>;
     fn commit(&mut self, position: &SinkPosition) -> Result<()>;
 
-    /// Called once per commit interval while there is nothing to write.
+    /// Checks that an idle target still has its data. Called once per commit interval while there is nothing to write.
     fn check_idle(&mut self) -> Result<()> {
         Ok(())
     }

@@ -144,7 +144,8 @@ pub(super) struct Trigger {
 }
 
 impl Definition {
-    /// Returns `None` for each table that does not exist.
+    /// Reads the definitions of the tables from PostgreSQL's catalog. Returns `None` for each table that does not
+    /// exist.
     pub async fn read_all(
         connection: &Connection,
         names: &[TableName],

@@ -21,7 +21,8 @@ pub(super) struct Enforcement {
 }
 
 impl Enforcement {
-    /// Must run outside a transaction.
+    /// Decides whether the sink bypasses triggers and foreign keys, from its options and its user's rights. Must run
+    /// outside a transaction.
     pub async fn choose(connection: &Connection, specs: &[TargetSpec]) -> Result<Self, TargetError> {
         let choice = specs[0].options.choice("constraints", &["auto", "enforce", "skip"])?;
         let has_upserts = specs.iter().any(|spec| spec.mode == SinkMode::Upsert);

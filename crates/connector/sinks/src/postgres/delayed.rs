@@ -61,7 +61,8 @@ impl Delayed {
         &self.tables
     }
 
-    /// The keys of `rows` must be valid in the table's types. Rows without a batch are stale rows that must be deleted.
+    /// Puts rows into a temporary table, so that one statement can later write all rows that depend on each other. The
+    /// keys of `rows` must be valid in the table's types. Rows without a batch are stale rows that must be deleted.
     pub async fn add(
         &mut self,
         connection: &Connection,

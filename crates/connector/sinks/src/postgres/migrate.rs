@@ -125,7 +125,8 @@ impl Migration<'_> {
         self.connection.run(&statements.join(";")).await
     }
 
-    /// Returns false if the old rows have prevented a part of the migration.
+    /// Alters the table to match its input. A table that no sink has created only gets missing columns. Returns false
+    /// if the old rows have prevented a part of the migration.
     pub async fn migrate(&self, mut found: Definition) -> Result<bool, TargetError> {
         let Some(mark) = found.comment.as_deref().and_then(Mark::parse) else {
             return self.add_columns(&found).await.map(|()| true);

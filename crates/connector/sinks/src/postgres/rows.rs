@@ -53,7 +53,7 @@ impl TextRows {
         Ok(all)
     }
 
-    /// The other columns are NULL.
+    /// Converts the key columns of the selected rows to text. The other columns are NULL.
     pub fn of_keys(table: &Table, batch: &SinkBatch, rows: &[usize]) -> Result<Self, TargetError> {
         Self::of_columns(table, batch, rows, &Vec::from_iter(table.key()))
     }

@@ -38,8 +38,9 @@ pub(super) fn delete(table: &Table) -> String {
 }
 
 impl Combined {
-    /// When a key changes from 1.0 to 1.00, the new row can be written before the old key is deleted. So a row is deleted only
-    /// by its own spelling. That does not apply to 0 and -0, which are one key for the runtime.
+    /// Adds the steps that delete `rows` from the table. When a key changes from 1.0 to 1.00, the new row can be
+    /// written before the old key is deleted. So a row is deleted only by its own spelling. That does not apply to 0
+    /// and -0, which are one key for the runtime.
     pub fn delete(&mut self, table: &Table, rows: &str) {
         let is_float = |column: &Column| ["real", "double precision"].contains(&column.own_type.name.as_str());
         let spelled = Vec::from_iter(table.key().filter(|column| !column.has_one_spelling() && !is_float(column)));

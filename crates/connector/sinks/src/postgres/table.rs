@@ -152,7 +152,7 @@ impl Column {
         Ok(Self { at, quoted, own_type: input.own_type.clone(), has_wanted_type, stored })
     }
 
-    /// Its type in the target.
+    /// The name of the column's type in the target database.
     pub fn type_name(&self) -> &str {
         &self.stored.column_type.name
     }

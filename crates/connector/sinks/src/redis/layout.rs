@@ -98,7 +98,7 @@ impl Layout {
         if has_one_slot { slot..=slot } else { 0..=SLOTS - 1 }
     }
 
-    /// `slot` is `None` without a cluster.
+    /// Returns the Redis key that stores the sink's state for a hash slot. `slot` is `None` without a cluster.
     pub fn state_key(&self, slot: Option<Slot>) -> String {
         match slot {
             Some(slot) => format!("{STATE_PREFIX}{{{}}}{}", slots::tag_of(slot), self.name),

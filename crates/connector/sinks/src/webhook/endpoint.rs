@@ -61,7 +61,8 @@ enum Answer {
 }
 
 impl Message {
-    /// Each of `fields` starts with a comma. The name of a sink needs no escapes.
+    /// Builds the id and the JSON body of an event. Each of `fields` starts with a comma. The name of a sink needs no
+    /// escapes.
     pub fn new(id: Uuid, event_type: &str, sink: &str, fields: &str) -> Self {
         let body = format!(r#"{{"type":"{event_type}","sink":"{sink}"{fields}}}"#);
         Self { id: format!("msg_{}", id.simple()), body: body.into() }

@@ -13,9 +13,10 @@ struct Catalog<'a> {
 }
 
 impl Lineage {
-    /// `tables` is the current catalog. `has_caught_up` is whether the source has read all changes from before its options
-    /// were last changed. Until then, a mask that was removed still applies, because it may have been corrected for a
-    /// rename that the source has not reached.
+    /// Updates the tables and columns to which each mask and column list applies. `tables` is the current catalog.
+    /// `has_caught_up` is whether the source has read all changes from before its options were last changed. Until
+    /// then, a mask that was removed still applies, because it may have been corrected for a rename that the source has
+    /// not reached.
     pub fn observe(&mut self, source: &DatabaseSource, tables: &[TableFacts], has_caught_up: bool) {
         let catalog = Catalog::of(tables);
         if has_caught_up {

@@ -33,7 +33,8 @@ pub enum NameChange {
 }
 
 impl Lineage {
-    /// `is_selected` says whether the source would capture a table.
+    /// Lets the masks and column lists follow one statement that changes names. `is_selected` says whether the source
+    /// would capture a table.
     pub fn apply(&mut self, source: &DatabaseSource, change: &NameChange, is_selected: impl Fn(&TableName) -> bool) {
         match change {
             NameChange::Create { table, .. } if is_scratch(table) && !is_selected(table) => {
