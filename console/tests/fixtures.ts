@@ -66,6 +66,15 @@ export async function fill(scope: Page | Locator, fields: Record<string, string>
   for (const [label, value] of Object.entries(fields)) await scope.getByLabel(label, { exact: true }).fill(value);
 }
 
+export async function choose(scope: Page | Locator, fields: Record<string, string>) {
+  for (const [label, value] of Object.entries(fields))
+    await scope.getByLabel(label, { exact: true }).selectOption(value);
+}
+
+export async function follow(page: Page, name: string) {
+  await page.getByRole("link", { name, exact: true }).first().click();
+}
+
 /** Completes the open dialog, and waits for it to succeed. */
 export async function submit(page: Page, fields: Record<string, string> = {}) {
   const form = page.locator("dialog form");
@@ -104,7 +113,7 @@ export async function inspect(page: Page, name: string) {
 
 /** Serves another build with the headers of the embedded one, so that the program need not be compiled again. */
 async function replaceFiles(page: Page, directory: string) {
-  await page.route(/\/(assets\/[\w.]+)?$/, async (route) => {
+  await page.route(/\/(assets\/[\w.-]+)?$/, async (route) => {
     const file = /assets\/.*/.exec(route.request().url())?.[0] ?? "index.html";
     const { "content-length": _length, "content-encoding": _encoding, ...headers } = (await route.fetch()).headers();
     await route.fulfill({ headers, body: await readFile(join(directory, file)) });

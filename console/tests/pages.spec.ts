@@ -28,14 +28,17 @@ const VIEWS: [string, string | RegExp, string?][] = [
   ["subscriptions", "shipping"],
   ["subscriptions/$ce-order/shipping", /order-\d|"viewer" does not have READ on group/, "Replay all"],
   ["subscriptions/$ce-order/shipping?tab=consumers", "Free slots"],
-  ["sources", "archive"],
+  ["sources", "archive", "Add source"],
+  ["sources?add=true", "Choose or add a connection", "Add connection"],
   ["sources/archive", "Streaming", "Pause"],
   ["sinks", "revenue_feed"],
-  ["sinks/revenue_feed", "CREATE SINK"],
+  ["sinks/revenue_feed", /Rows written\s*[1-9]/],
+  ["sinks/revenue_feed?tab=definition", "CREATE SINK"],
   ["sinks/revenue_feed?tab=parked-rows", "No parked rows"],
   ["sql", "revenue_by_product"],
   ["members", "Node 1"],
   ["access", "SCRAM-SHA-256", "Create user"],
+  ["access/viewer", "DESCRIBE", "Add rule"],
   ["access?tab=rules", "DESCRIBE", "Add rule"],
   ["access?tab=tokens", "Create token"],
   ["distances", "recommendations"],
@@ -83,6 +86,7 @@ test("a new node needs no sign-in, and explains its empty pages", async ({ page 
     "Subscriptions",
     "Sources",
     "Sinks",
+    "Connections",
   ]) {
     await page.getByRole("link", { name, exact: true }).click();
     await expect(page.locator(".empty strong")).toHaveText(new RegExp(`^No .*${name}$`, "i"));

@@ -1,6 +1,6 @@
 // The SQL page.
 
-import { api, button, downloaded, expect, inspect, open, rows, test } from "./fixtures";
+import { api, button, choose, downloaded, expect, inspect, open, rows, test } from "./fixtures";
 
 test("the editor completes names, and a statement in a link runs only on request", async ({ page }) => {
   const statements: unknown[] = [];
@@ -71,4 +71,24 @@ test("more tabs follow queries than the browser has connections", async ({ page,
 
   const query = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SUBSCRIBE%FROM tabs%'";
   await expect.poll(async () => (await api("sql", { query })).rows).toEqual([["6"]]);
+});
+
+test("a chart follows its query", async ({ page }) => {
+  await api("sql", { query: "CREATE TABLE profits (shop text, day date, n int, PRIMARY KEY (shop, day))" });
+  await api("sql", { query: "INSERT INTO profits VALUES ('east', '2026-01-01', 30), ('west', '2026-01-01', -10)" });
+
+  await open(page, "sql?query=SELECT * FROM profits ORDER BY n DESC");
+  await button(page, "Follow live").click();
+  await button(page, "Chart").click();
+  await expect(page.getByText("only one of them is drawn")).toBeVisible();
+  await choose(page, { "One line for each": "shop" });
+  await api("sql", { query: "INSERT INTO profits VALUES ('east', '2026-01-09', 20), ('west', '2026-01-09', 40)" });
+  await expect(page.locator(".legend li")).toHaveText(["2026-01-09", "east 20", "west 40"]);
+  await inspect(page, "lines");
+
+  await choose(page, { By: "shop" });
+  await api("sql", { query: "UPDATE profits SET n = 90 WHERE n = 20" });
+  await expect(page.locator(".bars li")).toHaveText(["east90", "west40", "east30", "west-10"]);
+  await expect(page.locator(".bars i").first()).toHaveAttribute("style", /margin-left: 10%; width: 90%/);
+  await inspect(page, "bars");
 });

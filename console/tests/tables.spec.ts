@@ -1,6 +1,6 @@
 // The pages of tables, and the links between topics, tables, views and sinks.
 
-import { api, expect, inspect, open, rows, test, visit } from "./fixtures";
+import { api, button, choose, expect, fill, inspect, open, rows, test, visit } from "./fixtures";
 
 test("links lead from a topic through its table and a view to a sink", async ({ page }) => {
   await api("sql", { query: "CREATE INDEX by_price ON products (price)" });
@@ -35,4 +35,18 @@ test("a table without stored rows shows no figures of them", async ({ page }) =>
   await expect(rows(page, "Rows").first()).toBeVisible();
   await expect(page.locator("main")).toContainText("It stores nothing itself");
   await expect(page.locator("main")).not.toContainText(/Size on disk|Indexes/);
+});
+
+test("a plain view is created from a query, and is listed", async ({ page }) => {
+  await open(page, "views?add=true");
+  await button(page, "Edit as SQL").click();
+  await fill(page, { Query: "SELECT 42 AS answer;", Name: "Plain one" });
+  await choose(page, { Kind: "VIEW" });
+  await button(page, "Create view").click();
+  await expect(rows(page, "Rows")).toHaveText(["42"]);
+  await expect(page.locator(".tabs a")).toHaveText(["First rows", "Readers", "Definition"]);
+
+  await visit(page, "views");
+  await expect(rows(page, "Views")).toContainText([/Plain one\s*Plain/]);
+  await inspect(page, "plain view in the list");
 });

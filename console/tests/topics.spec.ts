@@ -119,3 +119,30 @@ test("records are paged, searched and followed", async ({ page }) => {
   ]);
   await expect(page.getByText("Cancelled · 0 records")).toBeVisible();
 });
+
+test("an SQL condition filters records, only on request, and can change nothing", async ({ page }) => {
+  await api("topics", { name: "amounts", partitions: 1 });
+  await produce(
+    "amounts",
+    [5, 150, 99, 2000].map((amount) => JSON.stringify({ amount })),
+  );
+
+  await open(page, "topics/amounts?where=(value::jsonb ->> 'amount')::int > 100 -- large");
+  await expect(page.getByText("not applied yet")).toBeVisible();
+  await expect(rows(page, "Records")).toHaveCount(4);
+  const [newest, , older] = await rows(page, "Records").allTextContents();
+  await button(page, "Search").click();
+  await expect(rows(page, "Records")).toHaveText([newest!, older!]);
+  await button(page, "Details").first().click();
+  await expect(page.getByRole("group", { name: "Value" })).toContainText('"amount": 2000');
+  await inspect(page, "condition");
+
+  await page.getByLabel("Start at").selectOption("time_ms");
+  await fill(page, { Contains: "15", Partition: "0", Time: "2020-01-01T00:00" });
+  await button(page, "Search").click();
+  await expect(rows(page, "Records")).toHaveText([older!]);
+
+  await page.getByLabel("SQL condition").fill("true); CREATE SCHEMA injected; SELECT 1 WHERE (true");
+  await button(page, "Search").click();
+  await expect(page.getByRole("alert")).toContainText("read-only request");
+});

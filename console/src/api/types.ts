@@ -20,6 +20,8 @@ export interface Paged<T> {
 
 export type Session = Get<"/session">;
 export type User = Get<"/users">[number];
+export type Role = Get<"/roles">[number];
+export type Grant = Get<"/grants">[number];
 export type Rule = Get<"/acls">[number];
 export type Token = Get<"/tokens">[number];
 /** Only older servers omit the two lists. */
@@ -71,6 +73,9 @@ export type Source = Item<"/sources"> &
   Columns<"kind" | "reason" | "remedy" | "warnings", "behind_records" | "behind_bytes" | "behind_ms">;
 export type Sink = Item<"/sinks"> &
   Columns<"input" | "target" | "last_error", "rows_written" | "parked_rows" | "lag_ms">;
+
+/** A row of `daybook.connections`. */
+export type Connection = Record<"name" | "kind" | "definition", string> & Record<"targets" | "used_by", string | null>;
 
 /** A row of `daybook.tables`. */
 export type TableStatus = { name: string; stored: boolean } & Columns<

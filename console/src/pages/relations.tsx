@@ -11,9 +11,15 @@ import { SlicedTable } from "../ui/table";
 import { held } from "./distances/readers";
 
 const LINKS_MAX = 8;
-const SECTIONS: Record<string, string> = { table: "tables", "materialized view": "views", sink: "sinks" };
+const SECTIONS: Record<string, string> = {
+  table: "tables",
+  view: "views",
+  "materialized view": "views",
+  sink: "sinks",
+  principal: "access",
+};
 
-/** A name and a kind of `daybook.definitions`. */
+/** A name and a kind of `daybook.definitions`, or the kind `principal` for a user or a role. */
 type Definition = { name: string; kind: string };
 type Reader = Definition & { status: string | null } & Record<
     "lag_records" | "lag_seconds" | "held_bytes" | "held_bytes_max",
@@ -132,7 +138,6 @@ export function Indexes({
   );
 }
 
-/** A plain view has no page, so its link opens a query. */
 function addressOf({ name, kind }: Definition): string {
   const section = SECTIONS[kind];
   return section ? link([section, name]) : link(["sql"], { query: `SELECT * FROM ${qualified(name)}` });

@@ -69,7 +69,7 @@ export function GoTo() {
 }
 
 function findRelations(search: string, signal: AbortSignal) {
-  const query = `SELECT name, kind FROM daybook.definitions WHERE kind IN ('table', 'materialized view')
+  const query = `SELECT name, kind FROM daybook.definitions WHERE kind IN ('table', 'view', 'materialized view')
     AND strpos(lower(name), lower(${literal(search)})) > 0 ORDER BY length(name), name LIMIT 8`;
   return selectRows<{ name: string; kind: string }>(query, signal);
 }

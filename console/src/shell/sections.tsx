@@ -11,6 +11,7 @@ import {
   Layers,
   LayoutDashboard,
   type LucideIcon,
+  Plug,
   Server,
   ShieldCheck,
   SquareTerminal,
@@ -19,7 +20,11 @@ import {
 } from "lucide-preact";
 import type { VNode } from "preact";
 import { AccessPage } from "../pages/access/page";
-import { ConnectorPage, ConnectorsPage } from "../pages/connectors";
+import { PrincipalPage } from "../pages/access/principal";
+import { AddSinkPage } from "../pages/connectors/add-sink";
+import { AddSourcePage } from "../pages/connectors/add-source";
+import { ConnectionsPage } from "../pages/connectors/connections";
+import { ConnectorPage, ConnectorsPage } from "../pages/connectors/connector";
 import { DistancesPage } from "../pages/distances/page";
 import { GroupPage } from "../pages/groups/group";
 import { GroupsPage } from "../pages/groups/list";
@@ -35,7 +40,10 @@ import { TablesPage } from "../pages/tables/list";
 import { TablePage } from "../pages/tables/table";
 import { TopicsPage } from "../pages/topics/list";
 import { TopicPage } from "../pages/topics/topic";
-import { ViewPage, ViewsPage } from "../pages/views";
+import { CreateViewPage } from "../pages/views/create";
+import { ViewsPage } from "../pages/views/list";
+import { ViewPage } from "../pages/views/view";
+import { parameter } from "../route";
 
 interface Section {
   /** Starts a part of the navigation. */
@@ -70,7 +78,12 @@ export const SECTIONS: Section[] = [
     icon: Table2,
     page: (name) => (name ? <TablePage name={name} /> : <TablesPage />),
   },
-  { segment: "views", title: "Views", icon: Eye, page: (name) => (name ? <ViewPage name={name} /> : <ViewsPage />) },
+  {
+    segment: "views",
+    title: "Views",
+    icon: Eye,
+    page: (name) => (name ? <ViewPage name={name} /> : listOrForm(<ViewsPage />, <CreateViewPage />)),
+  },
   {
     segment: "schemas",
     title: "Schemas",
@@ -95,14 +108,31 @@ export const SECTIONS: Section[] = [
     segment: "sources",
     title: "Sources",
     icon: ArrowRightToLine,
-    page: (name) => (name ? <ConnectorPage kind="source" name={name} /> : <ConnectorsPage kind="source" />),
+    page: (name) =>
+      name ? (
+        <ConnectorPage kind="source" name={name} />
+      ) : (
+        listOrForm(<ConnectorsPage kind="source" />, <AddSourcePage />)
+      ),
   },
   {
     segment: "sinks",
     title: "Sinks",
     icon: ArrowRightFromLine,
-    page: (name) => (name ? <ConnectorPage kind="sink" name={name} /> : <ConnectorsPage kind="sink" />),
+    page: (name) =>
+      name ? <ConnectorPage kind="sink" name={name} /> : listOrForm(<ConnectorsPage kind="sink" />, <AddSinkPage />),
   },
+  { segment: "connections", title: "Connections", icon: Plug, page: () => <ConnectionsPage /> },
   { heading: "Cluster", segment: "members", title: "Members", icon: Server, page: () => <MembersPage /> },
-  { segment: "access", title: "Users and rules", icon: ShieldCheck, page: () => <AccessPage /> },
+  {
+    segment: "access",
+    title: "Users and roles",
+    icon: ShieldCheck,
+    page: (name) => (name ? <PrincipalPage name={name} /> : <AccessPage />),
+  },
 ];
+
+/** A form has no segment of its own in the address, because any segment can be the name of an object. */
+function listOrForm(list: VNode, form: VNode): VNode {
+  return parameter("add") ? form : list;
+}

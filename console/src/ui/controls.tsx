@@ -62,13 +62,15 @@ interface FieldProps {
   min?: number;
   pattern?: string;
   autocomplete?: string;
+  /** Values that the browser offers. Any other can be typed. */
+  suggestions?: string[];
   /** Makes it a text area. */
   rows?: number;
   /** Makes it a selection among values, or among pairs of a value and its title. */
   options?: readonly (string | readonly [string, string])[];
 }
 
-export function Field({ label, hint, initial, value, onValue, rows, options, type, ...rest }: FieldProps) {
+export function Field({ label, hint, initial, value, onValue, rows, options, suggestions, type, ...rest }: FieldProps) {
   const id = useId();
   const pairs = options?.map((option) => (typeof option === "string" ? ([option, option] as const) : option));
   const [typed, setTyped] = useState(initial ?? pairs?.[0]?.[0] ?? "");
@@ -96,7 +98,14 @@ export function Field({ label, hint, initial, value, onValue, rows, options, typ
         </select>
       )}
       {rows && <textarea rows={rows} {...attributes} />}
-      {!pairs && !rows && <input type={type} step={1} {...attributes} />}
+      {!pairs && !rows && <input type={type} step={1} list={suggestions && `${id}-list`} {...attributes} />}
+      {suggestions && (
+        <datalist id={`${id}-list`}>
+          {suggestions.map((value) => (
+            <option value={value} />
+          ))}
+        </datalist>
+      )}
       {hint && <small id={`${id}-hint`}>{hint}</small>}
     </div>
   );
@@ -105,15 +114,22 @@ export function Field({ label, hint, initial, value, onValue, rows, options, typ
 export function Checkbox({
   label,
   checked,
+  disabled,
   onValue,
 }: {
   label: string;
   checked: boolean;
+  disabled?: boolean;
   onValue: (checked: boolean) => void;
 }) {
   return (
     <label class="checkbox">
-      <input type="checkbox" checked={checked} onChange={(event) => onValue(event.currentTarget.checked)} />
+      <input
+        type="checkbox"
+        checked={checked}
+        disabled={disabled}
+        onChange={(event) => onValue(event.currentTarget.checked)}
+      />
       {label}
     </label>
   );

@@ -49,10 +49,12 @@ interface FormProps {
   confirm?: string;
   disabled?: boolean;
   wide?: boolean;
+  /** Stays visible beside the buttons. */
+  footer?: ComponentChildren;
   children?: ComponentChildren;
 }
 
-export function FormDialog({ title, verb, action, danger, confirm, disabled, wide, children }: FormProps) {
+export function FormDialog({ title, verb, action, danger, confirm, disabled, wide, footer, children }: FormProps) {
   const { busy, error, run } = useAction();
   const [typed, setTyped] = useState("");
   const isBlocked = disabled || (confirm !== undefined && typed !== confirm);
@@ -78,6 +80,8 @@ export function FormDialog({ title, verb, action, danger, confirm, disabled, wid
         </div>
         <div class="dialog-actions">
           <ErrorNotice error={error} />
+          {footer}
+          <span class="grow" />
           <Button onClick={closeDialog}>Cancel</Button>
           <Button type="submit" kind={danger || confirm ? "danger" : "primary"} disabled={isBlocked} aria-busy={busy}>
             {verb}

@@ -2,8 +2,9 @@
 
 import { ChevronRight } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { link, parameter, route } from "../route";
+import { arrivalNotices, Notice } from "./states";
 
 interface PageProps {
   title: string;
@@ -18,6 +19,10 @@ export function Page({ title, parent, description, badge, actions, children }: P
   useEffect(() => {
     document.title = `${title} · Daybook`;
   }, [title]);
+
+  const [arrival] = useState(arrivalNotices.peek());
+  const notices = arrival?.address === link(route.value.segments) ? arrival.messages : [];
+  useEffect(() => void (arrivalNotices.value = undefined), []);
 
   return (
     <div class="page">
@@ -37,6 +42,9 @@ export function Page({ title, parent, description, badge, actions, children }: P
         </div>
         <div class="row">{actions}</div>
       </header>
+      {notices.map((message) => (
+        <Notice tone="info">{message}</Notice>
+      ))}
       {children}
     </div>
   );

@@ -14,6 +14,9 @@ const ICONS = { good: CircleCheck, info: Info, neutral: Info, warning: TriangleA
 const toast = signal("");
 let toastTimer: number | undefined;
 
+/** Messages for the page at `address`, which shows them until the user leaves it. */
+export const arrivalNotices = signal<{ address: string; messages: string[] }>();
+
 export function Loaded<T>({
   resource: { data, error },
   children,

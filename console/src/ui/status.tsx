@@ -9,7 +9,7 @@ const WORDS: [Tone, string[]][] = [
     "info",
     ["Catching up", "Starting", "Loading", "Copying", "Moving", "Leaving", "Replaying", "Assigning", "Reconciling"],
   ],
-  ["info", ["Opening", "Backfilling", "Building", "Arriving"]],
+  ["info", ["Connecting", "Opening", "Backfilling", "Building", "Arriving"]],
   ["warning", ["Behind", "Degraded", "Stalled", "Retrying", "Missed", "Preparing rebalance", "Completing rebalance"]],
   ["bad", ["At risk", "Lost", "Failed", "Failing", "Stopped", "Not ready", "Overdue", "Unavailable"]],
 ];

@@ -1,9 +1,10 @@
-// Users, their rules and their API tokens.
+// Users and roles, their rules and their API tokens.
 
 import { KeyRound } from "lucide-preact";
 import { session } from "../../api/request";
 import { DialogButton } from "../../ui/dialog";
 import { Page, Tabs } from "../../ui/layout";
+import { Roles } from "./roles";
 import { Rules } from "./rules";
 import { Tokens } from "./tokens";
 import { ChangePassword, Users } from "./users";
@@ -18,11 +19,11 @@ export function AccessPage() {
 
   return (
     <Page
-      title="Users and rules"
+      title="Users and roles"
       description="They apply to Kafka, SQL, HTTP and this console alike."
       actions={actions}
     >
-      <Tabs tabs={{ Users: <Users />, Rules: <Rules />, Tokens: <Tokens /> }} />
+      <Tabs tabs={{ Users: <Users />, Roles: <Roles />, Rules: <Rules />, Tokens: <Tokens /> }} />
     </Page>
   );
 }

@@ -2,14 +2,17 @@
 
 import { Plus, ShieldCheck, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
+import { useGet } from "../../api/hooks";
 import { request } from "../../api/request";
 import { lacksOnCluster } from "../../api/rights";
 import type { Rule } from "../../api/types";
 import { words } from "../../format";
 import { Field, type FormValues } from "../../ui/controls";
 import { DialogButton, FormDialog } from "../../ui/dialog";
+import { Card } from "../../ui/layout";
 import { List } from "../../ui/list";
-import { Badge, Empty } from "../../ui/states";
+import { Badge, Empty, Loaded } from "../../ui/states";
+import { type Column, SlicedTable } from "../../ui/table";
 
 const OPERATIONS = [
   "READ",
@@ -42,43 +45,76 @@ export function Rules() {
           A user may do something if a rule allows it and no rule denies it. Administrators need no rules.
         </Empty>
       }
-      columns={[
-        { title: "User", cell: (rule) => <strong>{rule.principal.replace(/^User:/, "")}</strong> },
-        {
-          title: "Effect",
-          cell: ({ permission }) => <Badge tone={permission === "allow" ? "good" : "bad"}>{words(permission)}</Badge>,
-        },
-        { title: "Operation", cell: (rule) => <code>{rule.operation}</code> },
-        { title: "Resource", cell: (rule) => words(rule.resource_type) },
-        {
-          title: "Name",
-          cell: (rule) => (
-            <>
-              {rule.pattern === "prefixed" && "Starts with "}
-              <code>{rule.name}</code>
-            </>
-          ),
-        },
-        { title: "Host", cell: (rule) => (rule.host === "*" ? "Any" : rule.host) },
-        {
-          title: "Actions",
-          kind: "actions",
-          cell: (rule) => (
-            <DialogButton
-              kind="quiet"
-              icon={Trash2}
-              label="Remove the rule"
-              denied={denied}
-              opens={<RemoveRule rule={rule} />}
-            />
-          ),
-        },
-      ]}
+      columns={columns()}
     />
   );
 }
 
-function AddRule() {
+/** The rules that apply to the user or role `name`, which are those of all `grantees`. */
+export function RulesOf({ name, grantees }: { name: string; grantees: Set<string> }) {
+  const rules = useGet<Rule[]>("acls");
+  const add = (
+    <DialogButton icon={Plus} denied={lacksOnCluster("alter")} opens={<AddRule user={name} />}>
+      Add rule
+    </DialogButton>
+  );
+  return (
+    <Card title="Rules for topics, groups and other resources" actions={add}>
+      <Loaded resource={rules}>
+        {(all) => (
+          <SlicedTable
+            label="Rules"
+            rows={all.filter((rule) => grantees.has(userOf(rule)))}
+            empty={<p class="padded muted">None</p>}
+            columns={columns()}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+function columns(): Column<Rule>[] {
+  const denied = lacksOnCluster("alter");
+  return [
+    { title: "User or role", cell: (rule) => <strong>{userOf(rule)}</strong> },
+    {
+      title: "Effect",
+      cell: ({ permission }) => <Badge tone={permission === "allow" ? "good" : "bad"}>{words(permission)}</Badge>,
+    },
+    { title: "Operation", cell: (rule) => <code>{rule.operation}</code> },
+    { title: "Resource", cell: (rule) => words(rule.resource_type) },
+    {
+      title: "Name",
+      cell: (rule) => (
+        <>
+          {rule.pattern === "prefixed" && "Starts with "}
+          <code>{rule.name}</code>
+        </>
+      ),
+    },
+    { title: "Host", cell: (rule) => (rule.host === "*" ? "Any" : rule.host) },
+    {
+      title: "Actions",
+      kind: "actions",
+      cell: (rule) => (
+        <DialogButton
+          kind="quiet"
+          icon={Trash2}
+          label="Remove the rule"
+          denied={denied}
+          opens={<RemoveRule rule={rule} />}
+        />
+      ),
+    },
+  ];
+}
+
+function userOf(rule: Rule): string {
+  return rule.principal.replace(/^User:/, "");
+}
+
+function AddRule({ user }: { user?: string }) {
   const [resource, setResource] = useState("topic");
   const isCluster = resource === "cluster";
 
@@ -98,7 +134,7 @@ function AddRule() {
   return (
     <FormDialog title="Add a rule" verb="Add" action={add}>
       <div class="columns">
-        <Field label="User" name="user" placeholder="A name, or * for all" required />
+        <Field label="User or role" name="user" initial={user} placeholder="A name, or * for all" required />
         <Field
           label="Effect"
           name="permission"

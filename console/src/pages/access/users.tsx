@@ -1,21 +1,24 @@
 // The list of users and its dialogs.
 
 import { KeyRound, Plus, ShieldCheck, Trash2 } from "lucide-preact";
+import { useGet } from "../../api/hooks";
 import { request, session } from "../../api/request";
 import { lacksAdministrator, lacksOnCluster } from "../../api/rights";
-import type { User } from "../../api/types";
+import type { Role, User } from "../../api/types";
 import { link } from "../../route";
 import { Field, type FormValues } from "../../ui/controls";
 import { DialogButton, FormDialog } from "../../ui/dialog";
 import { List } from "../../ui/list";
 import { Badge, Empty, Notice } from "../../ui/states";
+import { principalLinks, rolesOf } from "./roles";
 
-const ROLES = [
+const KINDS = [
   ["", "User: may do what the rules allow"],
   ["administrator", "Administrator: may do everything"],
 ] as const;
 
 export function Users() {
+  const roles = useGet<Role[]>("roles").data;
   return (
     <List<User>
       label="Users"
@@ -32,21 +35,13 @@ export function Users() {
         </Empty>
       }
       columns={[
-        { title: "Name", cell: (user) => <strong>{user.name}</strong> },
+        { title: "Name", cell: ({ name }) => <a href={link(["access", name])}>{name}</a> },
         {
-          title: "Role",
+          title: "Kind",
           cell: (user) => (user.administrator ? <Badge tone="info">Administrator</Badge> : <Badge>User</Badge>),
         },
         { title: "Password", cell: (user) => user.mechanisms.join(", ") || "None" },
-        {
-          title: "Access",
-          cell: (user) =>
-            user.administrator ? (
-              "Everything"
-            ) : (
-              <a href={link(["access"], { tab: "rules", search: user.name })}>Show rules</a>
-            ),
-        },
+        { title: "Roles", kind: "wrap", cell: ({ name }) => principalLinks(rolesOf(name, roles)) },
         { title: "Actions", kind: "actions", cell: actions },
       ]}
     />
@@ -70,9 +65,9 @@ function actions({ name, administrator }: User) {
   const denied = administrator ? lacksAdministrator() : lacksOnCluster("alter");
   const remove = () => request("POST", "users/delete", { body: { name } }).then(() => `Deleted the user ${name}`);
 
-  async function changeRole(values: FormValues) {
-    await request("POST", "users/alter", { body: { name, administrator: Boolean(values("role")) } });
-    return `Changed the role of ${name}`;
+  async function changeKind(values: FormValues) {
+    await request("POST", "users/alter", { body: { name, administrator: Boolean(values("kind")) } });
+    return `Changed the kind of ${name}`;
   }
   return (
     <>
@@ -86,11 +81,11 @@ function actions({ name, administrator }: User) {
       <DialogButton
         kind="quiet"
         icon={ShieldCheck}
-        label={`Change the role of ${name}`}
+        label={`Change the kind of ${name}`}
         denied={lacksAdministrator()}
         opens={
-          <FormDialog title={`Change the role of ${name}`} verb="Change" action={changeRole}>
-            <Field label="Role" name="role" options={ROLES} initial={administrator ? "administrator" : ""} />
+          <FormDialog title={`Change the kind of ${name}`} verb="Change" action={changeKind}>
+            <Field label="Kind" name="kind" options={KINDS} initial={administrator ? "administrator" : ""} />
           </FormDialog>
         }
       />
@@ -113,7 +108,7 @@ function CreateUser() {
   const isFirst = session.value?.open;
 
   async function create(values: FormValues) {
-    const body = { name: values("name"), password: newPassword(values), administrator: Boolean(values("role")) };
+    const body = { name: values("name"), password: newPassword(values), administrator: Boolean(values("kind")) };
     await request("POST", "users", { body });
     return `Created the user ${body.name}`;
   }
@@ -122,7 +117,7 @@ function CreateUser() {
       {isFirst && <Notice tone="warning">Once a user exists, clients that do not sign in lose their access.</Notice>}
       <Field label="Name" name="name" required />
       <PasswordFields />
-      <Field label="Role" name="role" options={isFirst ? ROLES.slice(1) : ROLES} />
+      <Field label="Kind" name="kind" options={isFirst ? KINDS.slice(1) : KINDS} />
     </FormDialog>
   );
 }

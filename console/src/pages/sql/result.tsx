@@ -8,11 +8,13 @@ import { NUMERIC, runSql } from "../../api/sql";
 import type { SqlResult } from "../../api/types";
 import { downloadCsv } from "../../download";
 import { duration, plural } from "../../format";
+import { parameter } from "../../route";
 import { Code, Preview } from "../../ui/code";
-import { Button } from "../../ui/controls";
+import { Button, Segments } from "../../ui/controls";
 import { Empty, Loaded, Notice } from "../../ui/states";
 import { Status } from "../../ui/status";
 import { type Column, SlicedTable } from "../../ui/table";
+import { Chart } from "./chart";
 import type { Execution } from "./execution";
 
 type Order = { index: number; sign: number };
@@ -30,6 +32,7 @@ export function Result({
 }) {
   const { columns, rows, notices, lsn, truncated, tag } = result;
   const facts = [plural(rows.length, "row"), lsn != null && `LSN ${lsn}`, !live && seconds && duration(seconds)];
+  const order = live && columns.length ? liveOrder(query, result) : undefined;
   const save = () =>
     downloadCsv(
       "result",
@@ -53,17 +56,29 @@ export function Result({
           <div class="card-status">
             {live && <Status word={running ? "live" : "paused"} />}
             <span class="grow">{running && !live ? "Running…" : facts.filter(Boolean).join(" · ")}</span>
+            <Segments
+              label="Form of the result"
+              name="show"
+              options={[
+                ["", "Table"],
+                ["chart", "Chart"],
+              ]}
+            />
             <Button kind="quiet" icon={Download} onClick={save}>
               Export CSV
             </Button>
           </div>
-          <Rows
-            key={JSON.stringify([query, live, columns])}
-            label="Result"
-            result={result}
-            sorted={live ? liveOrder(query, result) : undefined}
-            empty={<Empty title="The result has no rows" />}
-          />
+          {parameter("show") === "chart" && rows.length ? (
+            <Chart result={{ ...result, rows: sortedRows(result, order) }} />
+          ) : (
+            <Rows
+              key={JSON.stringify([query, live, columns])}
+              label="Result"
+              result={result}
+              sorted={order}
+              empty={<Empty title="The result has no rows" />}
+            />
+          )}
         </>
       ) : (
         <Empty icon={CircleCheck} title={tag}>
@@ -84,7 +99,7 @@ interface QueryRowsProps {
 
 /** The current rows of a query that the console has written. */
 export function QueryRows({ label, query, empty, once }: QueryRowsProps) {
-  const resource = useLoad(query, "", (signal) => runSql({ query }, signal), once ? 0 : undefined);
+  const resource = useLoad(query, "", (signal) => runSql({ query, read_only: true }, signal), once ? 0 : undefined);
   return <Loaded resource={resource}>{(result) => <Rows label={label} result={result} empty={empty} />}</Loaded>;
 }
 
@@ -100,14 +115,7 @@ function Rows({
   empty: ComponentChildren;
 }) {
   const [order, setOrder] = useState(sorted);
-  const rows = useMemo(() => {
-    if (!order) return result.rows;
-    return result.rows.toSorted(
-      (a, b) =>
-        order.sign *
-        compare(a[order.index] ?? "", b[order.index] ?? "", NUMERIC.test(result.columns[order.index]!.type)),
-    );
-  }, [result, order]);
+  const rows = useMemo(() => sortedRows(result, order), [result, order]);
 
   const columns = result.columns.map(({ name, type }, index): Column<Row> => {
     const sign = order?.index === index ? order.sign : 0;
@@ -150,6 +158,14 @@ function Rows({
       details={isShortened ? details : undefined}
     />
   );
+}
+
+function sortedRows({ columns, rows }: SqlResult, order?: Order): Row[] {
+  if (!order) return rows;
+
+  const { index, sign } = order;
+  const isNumeric = NUMERIC.test(columns[index]!.type);
+  return rows.toSorted((a, b) => sign * compare(a[index] ?? "", b[index] ?? "", isNumeric));
 }
 
 /** A subscription delivers rows in no order. This uses the first key of ORDER BY if it is a column of the result. */

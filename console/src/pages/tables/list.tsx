@@ -1,7 +1,7 @@
 // The list of tables, with those that have stopped first.
 
 import { Plus, Table2 } from "lucide-preact";
-import { literal, selectRows } from "../../api/sql";
+import { literal, selectPage } from "../../api/sql";
 import type { Paged, TableStatus } from "../../api/types";
 import { bytes, count } from "../../format";
 import { link } from "../../route";
@@ -64,12 +64,7 @@ export function TopicOf({ table: { topic, state } }: { table: TableStatus }) {
   return topic && state !== "waiting" ? <a href={link(["topics", topic])}>{topic}</a> : <>{topic}</>;
 }
 
-async function load(topic: string | undefined, page: PageQuery, signal: AbortSignal): Promise<Paged<TableStatus>> {
-  const items = await selectRows<TableStatus & { total: number }>(
-    `SELECT *, count(*) OVER () AS total FROM daybook.tables
-    WHERE strpos(lower(name), lower(${literal(page.search)})) > 0 ${topic ? `AND topic = ${literal(topic)}` : ""}
-    ORDER BY state IN ('stalled', 'stopped', 'failing') DESC, name LIMIT ${page.limit} OFFSET ${page.offset}`,
-    signal,
-  );
-  return { items, total: items[0]?.total ?? 0 };
+function load(topic: string | undefined, page: PageQuery, signal: AbortSignal): Promise<Paged<TableStatus>> {
+  const query = `SELECT * FROM daybook.tables ${topic ? `WHERE topic = ${literal(topic)}` : ""}`;
+  return selectPage(query, "state IN ('stalled', 'stopped', 'failing') DESC, name", page, signal);
 }

@@ -3,6 +3,9 @@
 import { path, request } from "../../api/request";
 import type { RecordData, TopicRecord } from "../../api/types";
 
+/** An excerpt has only the beginning of its key and its value, and no headers. */
+export type ListedRecord = TopicRecord & { isExcerpt?: boolean };
+
 /** Bytes that are not text are shown in hexadecimal. */
 export function dataText(data: RecordData | null | undefined): string | null {
   if (!data) return null;
@@ -15,8 +18,8 @@ export function hexadecimal(base64: string): string {
 }
 
 /** A scan shortens large values. This loads the rest, if there is any. */
-export async function wholeRecord(topic: string, record: TopicRecord, signal?: AbortSignal): Promise<TopicRecord> {
+export async function wholeRecord(topic: string, record: ListedRecord, signal?: AbortSignal): Promise<TopicRecord> {
   const parts = [record.key, record.value, ...record.headers.map((header) => header.value)];
-  if (!parts.some((part) => part?.truncated)) return record;
+  if (!record.isExcerpt && !parts.some((part) => part?.truncated)) return record;
   return request("GET", path`topics/${topic}/records/${record.partition}/${record.offset}`, { signal });
 }

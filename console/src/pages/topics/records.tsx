@@ -1,4 +1,5 @@
 // Browses, searches, follows and exports the records of a topic.
+// An SQL condition in the address runs only after the user has submitted it, because anyone can send the user a link.
 
 import { Download, Pause, Play, Radio, Search, X } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
@@ -10,14 +11,17 @@ import { Preview } from "../../ui/code";
 import { Button, Field, type FormValues, submitted } from "../../ui/controls";
 import { DialogButton, FormDialog } from "../../ui/dialog";
 import { Bar, Card } from "../../ui/layout";
-import { Empty, ErrorNotice, Loading } from "../../ui/states";
+import { Empty, ErrorNotice, Loading, Notice } from "../../ui/states";
 import { SlicedTable } from "../../ui/table";
+import { DEFAULT_LIMIT } from "./condition";
 import { RecordDetails } from "./record";
 import { dataText, wholeRecord } from "./record-data";
 import { RECORDS_MAX, rescan, type Scan, useScan } from "./scan";
 
 export function Records({ topic }: { topic: TopicDetail }) {
-  const query = scanQuery();
+  const [submittedCondition, setSubmittedCondition] = useState("");
+  const where = parameter("where") === submittedCondition && !parameter("follow") ? submittedCondition : "";
+  const query: Query = { ...scanQuery(), where };
   const { scan, cancel, restart, loadMore } = useScan(topic.name, query);
   const [follows, isRunning] = [Boolean(query.follow), scan.state === "running"];
 
@@ -28,10 +32,17 @@ export function Records({ topic }: { topic: TopicDetail }) {
 
   return (
     <Card>
-      <Filters key={queryString(query)} follows={follows} />
+      <Filters
+        key={queryString({ ...query, where: parameter("where") })}
+        follows={follows}
+        onCondition={setSubmittedCondition}
+      />
+      {parameter("where") && !where && (
+        <Notice tone="info">The condition is not applied yet. Check it, and choose Search.</Notice>
+      )}
       <div class="card-status">
-        {isRunning && !follows && <Bar share={scan.scanned / scan.total} />}
-        <span class="grow">{paused ? "Paused" : summary(scan, follows)}</span>
+        {isRunning && !follows && !where && <Bar share={scan.scanned / scan.total} />}
+        <span class="grow">{paused ? "Paused" : summary(scan, query)}</span>
         {isRunning && !follows && (
           <Button kind="quiet" icon={X} onClick={cancel}>
             Cancel
@@ -90,14 +101,18 @@ function scanQuery(): Query {
   return Object.fromEntries(["search", "partition", ...range].map((name) => [name, parameter(name)]));
 }
 
-function Filters({ follows }: { follows: boolean }) {
+function Filters({ follows, onCondition }: { follows: boolean; onCondition: (condition: string) => void }) {
   const [start, setStart] = useState(["offset", "time_ms"].find((name) => parameter(name)) ?? parameter("from"));
   const startTime = time(Number(parameter("time_ms")) || Date.now()).replace(" ", "T");
 
   function apply(values: FormValues) {
     const typed = Object.fromEntries(["search", "partition", "offset", "limit"].map((name) => [name, values(name)]));
+    const where = values("where").trim();
+    onCondition(where);
     setParameters({
       ...typed,
+      where,
+      follow: follows && !where,
       from: start === "oldest" && start,
       time_ms: values("time") && Date.parse(values("time")),
     });
@@ -154,19 +169,34 @@ function Filters({ follows }: { follows: boolean }) {
           placeholder="Text in the key, value or headers"
         />
       </div>
+      <div class="condition">
+        <Field
+          label="SQL condition on key, value, headers or timestamp"
+          name="where"
+          initial={parameter("where")}
+          placeholder="(value::jsonb ->> 'amount')::numeric > 100"
+        />
+      </div>
       <Button type="submit" icon={Search}>
         Search
       </Button>
-      <Button icon={Radio} aria-pressed={follows} onClick={() => setParameters({ follow: !follows })}>
+      <Button
+        icon={Radio}
+        aria-pressed={follows}
+        denied={!follows && Boolean(parameter("where")) && "Remove the SQL condition to follow the topic."}
+        onClick={() => setParameters({ follow: !follows })}
+      >
         Follow live
       </Button>
     </form>
   );
 }
 
-function summary({ records, state, scanned, total }: Scan, follows: boolean): string {
+function summary({ records, state, scanned, total }: Scan, { follow, where, limit }: Query): string {
   const found = plural(records.length, "record");
-  if (follows) return `${state === "running" ? "Following" : "Stopped"} · ${found}, newest first`;
+  if (where && state !== "ended") return state === "running" ? "Searching…" : "Cancelled";
+  if (where) return records.length < (Number(limit) || DEFAULT_LIMIT) ? found : `${found}, which is the limit`;
+  if (follow) return `${state === "running" ? "Following" : "Stopped"} · ${found}, newest first`;
 
   const progress = `${found} · searched ${count(scanned)} of ${count(total)}`;
   if (state === "cancelled") return `Cancelled · ${progress}`;

@@ -5,6 +5,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { batches, connectionLost, path, Problem, send } from "../../api/request";
 import type { ScanLine, TopicRecord } from "../../api/types";
 import { type Query, queryString } from "../../route";
+import { matchingRecords } from "./condition";
 
 export const RECORDS_MAX = 10_000;
 const FOLLOWED_MAX = 500;
@@ -62,7 +63,10 @@ export function useScan(topic: string, query: Query) {
     };
 
     try {
-      await read({ cursor, poll: query.follow });
+      if (query.where)
+        Object.assign(current, { records: await matchingRecords(topic, query, own.signal), state: "ended" });
+      else await read({ cursor, poll: query.follow });
+
       while (query.follow) {
         const next = current.cursor;
         Object.assign(current, { state: "running", cursor: undefined });

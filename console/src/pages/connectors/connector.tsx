@@ -1,23 +1,27 @@
 // Sources and sinks. Every change is an SQL statement, which the user sees before it runs.
 
-import { ArrowRightFromLine, ArrowRightToLine, CircleCheck, Pause, Play, Plus, Repeat, Trash2 } from "lucide-preact";
-import { useLoad } from "../api/hooks";
-import { Problem, request } from "../api/request";
-import { lacksAdministrator } from "../api/rights";
-import { identifier, literal, runSql } from "../api/sql";
-import type { Paged, Sink, Source } from "../api/types";
-import { bytes, count, duration, sentence } from "../format";
-import { go, link } from "../route";
-import { Code } from "../ui/code";
-import { DialogButton, FormDialog } from "../ui/dialog";
-import { Card, Page, Tabs } from "../ui/layout";
-import { List } from "../ui/list";
-import { Empty, Loaded, Notice } from "../ui/states";
-import { Status } from "../ui/status";
-import type { Column } from "../ui/table";
-import { Distance } from "./distances/distance";
-import { Inputs } from "./relations";
-import { QueryRows } from "./sql/result";
+import { ArrowRightFromLine, ArrowRightToLine, Pause, Play, Plus, Trash2 } from "lucide-preact";
+import { useLoad } from "../../api/hooks";
+import { Problem, request } from "../../api/request";
+import { lacksAdministrator } from "../../api/rights";
+import { identifier } from "../../api/sql";
+import type { Paged, Sink, Source } from "../../api/types";
+import { bytes, count, duration, plural, sentence } from "../../format";
+import { go, link, parameter } from "../../route";
+import { Code } from "../../ui/code";
+import { Button } from "../../ui/controls";
+import { DialogButton } from "../../ui/dialog";
+import { Card, Figures, Page, Tabs } from "../../ui/layout";
+import { List } from "../../ui/list";
+import { StatementDialog } from "../../ui/statement";
+import { Empty, Loaded, Notice } from "../../ui/states";
+import { Status } from "../../ui/status";
+import type { Column } from "../../ui/table";
+import { Distance } from "../distances/distance";
+import { Inputs } from "../relations";
+import { ParkedRows } from "./parked-rows";
+import { SourceTables } from "./source-tables";
+import { SYSTEMS, systemTitle } from "./systems";
 
 type Kind = "source" | "sink";
 type Connector = Source | Sink;
@@ -27,25 +31,18 @@ const KINDS = {
     title: "Sources",
     icon: ArrowRightToLine,
     description: "A source copies PostgreSQL, MySQL, Kafka or KurrentDB into topics, and keeps them current.",
-    example: `CREATE SOURCE shop FROM POSTGRES (
-    connection = 'postgresql://replicator@db/shop',
-    password_env = 'SHOP_PASSWORD',
-    tables = 'public.*'
-)`,
+    advice: "Add one to capture the tables of your database.",
   },
   sink: {
     title: "Sinks",
     icon: ArrowRightFromLine,
     description: "A sink keeps a database, a search index, a cache or files equal to a view.",
-    example: `CREATE SINK totals_out FROM totals INTO POSTGRES (
-    connection = 'postgresql://writer@db/shop',
-    table = 'totals'
-)`,
+    advice: "Add one to send a table, a view or a topic to another system.",
   },
 };
 
 const SOURCE_COLUMNS: Column<Source>[] = [
-  { title: "System", cell: (source) => source.kind },
+  { title: "System", cell: (source) => source.kind && systemTitle(source.kind) },
   { title: "Records behind", kind: "number", cell: (source) => count(source.behind_records) },
   { title: "Bytes behind", kind: "number", cell: (source) => bytes(source.behind_bytes) },
   { title: "Lag", kind: "number", cell: (source) => duration(source.behind_ms && source.behind_ms / 1000) },
@@ -60,13 +57,13 @@ const SINK_COLUMNS: Column<Sink>[] = [
 ];
 
 export function ConnectorsPage({ kind }: { kind: Kind }) {
-  const { title, icon, description, example } = KINDS[kind];
+  const { title, icon, description, advice } = KINDS[kind];
   const list = {
     label: title,
     path: `${kind}s`,
     empty: (
       <Empty icon={icon} title={`No ${kind}s`} permittedOnly>
-        One statement creates a {kind}:<Code label="Example" text={example} />
+        {advice}
       </Empty>
     ),
   };
@@ -81,10 +78,14 @@ export function ConnectorsPage({ kind }: { kind: Kind }) {
       title={title}
       description={description}
       actions={
-        <a class="button primary" href={link(["sql"], { query: example })}>
-          <Plus size={15} />
-          Create with SQL
-        </a>
+        <Button
+          kind="primary"
+          icon={Plus}
+          denied={kind === "source" && lacksAdministrator()}
+          onClick={() => go(link([`${kind}s`], { add: true }))}
+        >
+          Add {kind}
+        </Button>
       }
     >
       {kind === "source" ? (
@@ -99,7 +100,6 @@ export function ConnectorsPage({ kind }: { kind: Kind }) {
 export function ConnectorPage({ kind, name }: { kind: Kind; name: string }) {
   const resource = useLoad(name, "", (signal) => find(kind, name, signal));
   const connector = resource.data;
-  const tables = `SELECT * FROM daybook.source_tables WHERE source = ${literal(name)}`;
 
   return (
     <Page
@@ -113,26 +113,64 @@ export function ConnectorPage({ kind, name }: { kind: Kind; name: string }) {
         {(connector) => (
           <>
             <Problems connector={connector} />
-            <Distance kind={kind} name={name} />
-            <Tabs
-              tabs={{
-                Definition: connector.definition != null && (
-                  <Card padded>
-                    <Code label="Definition" text={connector.definition} />
-                  </Card>
-                ),
-                Tables: kind === "source" && (
-                  <Card>
-                    <QueryRows label="Tables" query={tables} empty={<Empty title="The source captures no tables" />} />
-                  </Card>
-                ),
-                "Parked rows": kind === "sink" && <ParkedRows sink={connector as Sink} />,
-              }}
-            />
+            {kind === "source" ? <SourceTabs source={connector as Source} /> : <SinkTabs sink={connector as Sink} />}
           </>
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function SourceTabs({ source: { name, kind, state, definition } }: { source: Source }) {
+  const hasTables = SYSTEMS[kind ?? ""]?.source === "tables";
+  const progress = (
+    <>
+      {hasTables && <SourceTables name={name} isCopying={["connecting", "copying"].includes(state)} />}
+      <Distance kind="source" name={name} />
+    </>
+  );
+  return <Tabs tabs={{ Progress: progress, Definition: definitionTab(definition) }} />;
+}
+
+function SinkTabs({ sink }: { sink: Sink }) {
+  const { name, target, rows_written, parked_rows, definition } = sink;
+  const progress = (
+    <>
+      <Figures
+        figures={{
+          Target: target && systemTitle(target),
+          "Rows written": count(rows_written),
+          "Parked rows": count(parked_rows),
+        }}
+      />
+      <Distance kind="sink" name={name} />
+    </>
+  );
+  return (
+    <>
+      {Boolean(parked_rows) && (
+        <Notice tone="warning">
+          <p>
+            The target has refused {plural(parked_rows!, "row")}. The sink parks such rows, and continues with the
+            others.{" "}
+            {parameter("tab") !== "parked-rows" && <a href={link(["sinks", name], { tab: "parked-rows" })}>See why</a>}
+          </p>
+        </Notice>
+      )}
+      <Tabs
+        tabs={{ Progress: progress, "Parked rows": <ParkedRows sink={sink} />, Definition: definitionTab(definition) }}
+      />
+    </>
+  );
+}
+
+function definitionTab(definition: string | null | undefined) {
+  return (
+    definition != null && (
+      <Card padded>
+        <Code label="Definition" text={definition} />
+      </Card>
+    )
   );
 }
 
@@ -174,7 +212,7 @@ function Actions({ kind, connector: { name, state } }: { kind: Kind; connector: 
         icon={Trash2}
         denied={denied}
         opens={
-          <Statement
+          <StatementDialog
             verb="Drop"
             object={`the ${kind}`}
             query={`DROP ${object}`}
@@ -188,63 +226,10 @@ function Actions({ kind, connector: { name, state } }: { kind: Kind; connector: 
       <DialogButton
         icon={state === "paused" ? Play : Pause}
         denied={denied}
-        opens={<Statement verb={verb} object={`the ${kind}`} query={`ALTER ${object} ${verb.toUpperCase()}`} />}
+        opens={<StatementDialog verb={verb} object={`the ${kind}`} query={`ALTER ${object} ${verb.toUpperCase()}`} />}
       >
         {verb}
       </DialogButton>
     </>
-  );
-}
-
-function ParkedRows({ sink: { name, parked_rows } }: { sink: Sink }) {
-  const alter = `ALTER SINK ${identifier(name)}`;
-  const actions = (
-    <>
-      <DialogButton
-        disabled={!parked_rows}
-        opens={<Statement verb="Discard" object="all parked rows" query={`${alter} SKIP ALL`} confirm={name} />}
-      >
-        Discard all
-      </DialogButton>
-      <DialogButton
-        icon={Repeat}
-        disabled={!parked_rows}
-        opens={<Statement verb="Retry" object="all parked rows" query={`${alter} RETRY ALL`} />}
-      >
-        Retry all
-      </DialogButton>
-    </>
-  );
-
-  return (
-    <Card title="Rows that the target has refused" actions={actions}>
-      <QueryRows
-        label="Parked rows"
-        query={`SELECT * FROM daybook.parked_rows WHERE sink = ${literal(name)}`}
-        empty={<Empty icon={CircleCheck} title="No parked rows" />}
-      />
-    </Card>
-  );
-}
-
-interface StatementProps {
-  verb: string;
-  object: string;
-  query: string;
-  confirm?: string;
-  /** The address to show afterwards. */
-  next?: string;
-}
-
-function Statement({ verb, object, query, confirm, next }: StatementProps) {
-  async function run() {
-    const { tag, notices } = await runSql({ query });
-    if (next) go(next);
-    return [`${tag} has succeeded`, ...notices.map((notice) => notice.message)].map(sentence).join(" ");
-  }
-  return (
-    <FormDialog title={`${verb} ${object}`} verb={verb} confirm={confirm} action={run}>
-      <Code label="Statement" text={query} />
-    </FormDialog>
   );
 }
