@@ -17,7 +17,8 @@ use crate::sas_deletes::SasDeletes;
 /// The memory of one upload or download. S3 needs at least 5 MiB in a part.
 pub const PART_BYTES: u64 = 8 << 20;
 
-/// Clones share the connections. It does not implement `Debug`, because it holds the credentials.
+/// An asynchronous client for the objects of one bucket. Clones share the connections. It does not implement `Debug`,
+/// because it holds the credentials.
 #[derive(Clone)]
 pub struct ObjectClient {
     pub store: Arc<dyn ObjectStore>,
@@ -69,7 +70,7 @@ impl ObjectClient {
         Ok(bytes)
     }
 
-    /// Returns false, and writes nothing, if the object exists.
+    /// Writes a new object. Returns false, and writes nothing, if the object exists.
     pub async fn create(&self, path: &Path, contents: Bytes) -> Result<bool, ObjectError> {
         match self.store.put_opts(path, contents.into(), PutMode::Create.into()).await {
             Ok(_) => Ok(true),
@@ -78,7 +79,7 @@ impl ObjectClient {
         }
     }
 
-    /// An object or a range above `bytes_max` is not downloaded.
+    /// Downloads an object, or a byte range of it. Fails with `TooLarge`, before the download, above `bytes_max` bytes.
     pub async fn get(&self, path: &Path, range: Option<Range<u64>>, bytes_max: u64) -> Result<Bytes, ObjectError> {
         let object = self.store.get_opts(path, GetOptions::new().with_range(range)).await?;
         if object.range.end.saturating_sub(object.range.start) > bytes_max {
@@ -109,7 +110,7 @@ impl ObjectClient {
         Ok(found.common_prefixes.iter().map(|path| path.filename().unwrap_or_default().to_owned()).collect())
     }
 
-    /// Does nothing if `from` does not exist.
+    /// Moves the object `from` to the path `to`. Does nothing if `from` does not exist.
     pub async fn rename(&self, from: &Path, to: &Path) -> Result<(), ObjectError> {
         // Servers differ in how they report a missing source of a copy.
         let bytes = match self.store.head(from).await {
@@ -126,7 +127,7 @@ impl ObjectClient {
         self.delete(vec![from.clone()]).await
     }
 
-    /// Objects that do not exist are ignored.
+    /// Deletes the objects at `paths`. Objects that do not exist are ignored.
     pub async fn delete(&self, paths: Vec<Path>) -> Result<(), ObjectError> {
         if let Some(deletes) = &self.sas_deletes {
             return deletes.delete(paths).await;

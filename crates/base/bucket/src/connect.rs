@@ -33,7 +33,8 @@ struct Connector(reqwest::Client);
 type Built = Result<Arc<dyn ObjectStore>, String>;
 
 impl ObjectClient {
-    /// Sends no request. A request that fails after `retry_time_max` is not repeated.
+    /// Creates a client for `bucket`, without contacting the server. The client retries a failed request for at most
+    /// `retry_time_max`.
     pub fn connect(
         provider: Provider,
         bucket: &str,

@@ -35,7 +35,7 @@ const THREADS: usize = 2;
 /// Callers repeat their whole work, so a request is retried only briefly.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Clones share the connections.
+/// A blocking client for the objects below one bucket URL. Clones share the connections.
 #[derive(Clone)]
 pub struct Bucket {
     client: ObjectClient,
@@ -67,7 +67,7 @@ pub enum BucketError {
 }
 
 impl Bucket {
-    /// Sends no request.
+    /// Creates a client with the server's credentials. It sends no request, so it does not notice wrong credentials.
     pub fn connect(url: &BucketUrl, options: &BucketOptions) -> Result<Self, ConnectError> {
         let client = ObjectClient::connect(url.provider, &url.bucket, options, Identity::Server, RETRY_TIME_MAX);
         let client = client.map_err(|cause| ConnectError::Options { url: url.clone(), cause })?;
@@ -104,7 +104,7 @@ impl Bucket {
         Ok(())
     }
 
-    /// An object above `bytes_max` is reported as damaged, and is not downloaded.
+    /// Downloads the object `name`. An object above `bytes_max` is reported as damaged, and is not downloaded.
     pub fn get(&self, name: &str, bytes_max: u64) -> Result<Bytes, BucketError> {
         let bytes =
             self.request("get", name, |client, path| async move { client.get(&path, None, bytes_max).await })?;
@@ -127,7 +127,7 @@ impl Bucket {
         self.request("list", "", |client, path| async move { client.directories(&path).await })
     }
 
-    /// Objects that do not exist are ignored.
+    /// Deletes the named objects. Objects that do not exist are ignored.
     pub fn delete(&self, names: impl IntoIterator<Item = String>) -> Result<(), BucketError> {
         let paths: Vec<_> = names.into_iter().map(|name| self.path(&name)).collect();
         let count = paths.len() as u64;

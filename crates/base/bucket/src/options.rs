@@ -38,7 +38,8 @@ pub enum Encryption {
     KmsDualLayer,
 }
 
-/// For [`crate::Identity::Server`], values that are `None` are taken from the environment variables of the provider.
+/// The endpoint, credentials and encryption of a bucket. For [`crate::Identity::Server`], values that are `None` are
+/// taken from the environment variables of the provider.
 #[derive(Clone, Debug, Default)]
 pub struct BucketOptions {
     pub endpoint: Option<Endpoint>,

@@ -4,7 +4,8 @@ use bytes::{Buf, Bytes};
 
 use crate::{Codec, DecodeError};
 
-/// Byte strings are returned as slices of the input. Reading past the end fails with [`DecodeError::Short`].
+/// Decodes values from a buffer, in order. Byte strings are returned as slices of the input. Reading past the end fails
+/// with [`DecodeError::Short`].
 #[derive(Debug)]
 pub struct Reader {
     bytes: Bytes,

@@ -4,7 +4,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::Codec;
 
-/// Large byte strings stay separate parts, so a record batch goes from the socket's buffer to the WAL without a copy.
+/// Collects encoded values. Large byte strings stay separate parts, so a record batch goes from the socket's buffer to
+/// the WAL without a copy.
 #[derive(Debug, Default)]
 pub struct Writer {
     /// Everything except the shared parts.

@@ -12,7 +12,8 @@ use crate::letters::is_from_below;
 use crate::selector::SelectorHash;
 use crate::{Erasure, ErasureRule, NotJson, SelectorKind, is_letter_of, with_null_fields};
 
-/// None is ever removed, because a snapshot or a restore can bring back older files.
+/// All erasures that have been requested. None is ever removed, because a snapshot or a restore can bring back older
+/// files.
 #[derive(Clone, Debug, Default)]
 pub struct Erasures {
     all: Vec<Arc<Erasure>>,
@@ -48,7 +49,7 @@ impl Erasures {
         self.all.push(Arc::new(erasure));
     }
 
-    /// In the order of the log. Several can have the same LSN.
+    /// Iterates over the erasures in the order of the log. Several can have the same LSN.
     pub fn iter(&self) -> std::slice::Iter<'_, Arc<Erasure>> {
         self.all.iter()
     }
@@ -57,7 +58,7 @@ impl Erasures {
         self.all.get(*self.by_id.get(&id)?)
     }
 
-    /// 0 if there is no erasure.
+    /// The LSN of the latest erasure, or 0 if there is none.
     pub fn last_lsn(&self) -> Lsn {
         self.all.last().map_or(Lsn(0), |erasure| erasure.lsn)
     }
@@ -67,7 +68,7 @@ impl Erasures {
         self.topics.get(&topic).map_or(Lsn(0), |topic| topic.last)
     }
 
-    /// No record from this offset on is affected.
+    /// The offset from which no erasure affects the records of `partition`.
     pub fn end_of(&self, partition: PartitionId) -> Offset {
         self.topics.get(&partition.topic).map_or(Offset(0), |topic| end_in(&topic.ends, partition))
     }
@@ -84,7 +85,7 @@ impl Erasures {
         }
     }
 
-    /// `record` must not be part of a control batch.
+    /// Decides whether the erasures keep, change or remove `record`, which must not be part of a control batch.
     pub fn effect(&self, partition: PartitionId, record: &Record) -> RecordChange {
         let rules = self.rules_for(partition, record);
         if rules.iter().any(|rule| rule.fields.is_empty()) {

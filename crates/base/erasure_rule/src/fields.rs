@@ -17,8 +17,9 @@ const NULL: &[u8] = b"null";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotJson;
 
-/// `None` if each field is missing or already null. In an array, a step that is a number selects that element, and any
-/// other step applies to all elements. Case is ignored, because tables read a column from any spelling of its name.
+/// Returns the JSON `value` with the fields at `paths` set to null, or `None` if each field is missing or already null.
+/// In an array, a step that is a number selects that element, and any other step applies to all elements. Case is
+/// ignored, because tables read a column from any spelling of its name.
 pub fn with_null_fields(value: &[u8], paths: &[&[String]]) -> Result<Option<Bytes>, NotJson> {
     let at = if value.first() == Some(&0) { SCHEMA_PREFIX_BYTES } else { 0 };
     let mut scan = Scan { text: value, at, found: Vec::new() };

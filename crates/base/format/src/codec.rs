@@ -21,7 +21,8 @@ pub struct Codec {
 }
 
 impl Codec {
-    /// Without a `message`, a Protobuf codec reads any message of the file, and writes the first.
+    /// Creates the codec for a registered schema. Without a `message`, a Protobuf codec reads any message of the file,
+    /// and writes the first.
     pub fn new(id: SchemaId, source: &SchemaSource, message: Option<&str>) -> Result<Self, SchemaError> {
         let (payload, json) = match source.schema.schema_type {
             SchemaType::Avro => (Payload::Avro(Avro::registered(source)?), JsonSchema::default()),
@@ -31,7 +32,7 @@ impl Codec {
         Ok(Self { id: Some(id), payload, json })
     }
 
-    /// For a schema that is not in the registry.
+    /// Creates the codec for a schema that is not in the registry.
     pub fn of_payload(id: Option<SchemaId>, payload: Payload) -> Self {
         Self { id, payload, json: JsonSchema::default() }
     }

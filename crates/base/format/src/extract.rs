@@ -51,7 +51,8 @@ pub(crate) struct Container<'w> {
 }
 
 impl<'s> Extractor<'s> {
-    /// For an encoded value of `bytes` bytes.
+    /// Clears `slots` and starts an extraction. Its output is limited in proportion to `bytes`, the size of the encoded
+    /// value.
     pub fn new(slots: &'s mut [Slot], bytes: usize) -> Self {
         slots.fill(Slot::default());
         let size_max = SIZE_MIN + bytes * SIZE_PER_BYTE;
@@ -116,7 +117,7 @@ impl<'s> Extractor<'s> {
         self.string(to, &prefix.chars().chain(digits).collect::<String>());
     }
 
-    /// `kind` is `Object` or `Array`.
+    /// Begins an object or an array at `target`. `kind` is `Object` or `Array`.
     #[inline]
     pub fn open<'w>(&mut self, target: Target<'w>, kind: Kind) -> Container<'w> {
         let start = self.text.len();

@@ -73,7 +73,8 @@ impl Payload {
         Avro::new(schema).map(Self::Avro)
     }
 
-    /// `has_indexes` says whether each value begins with the indexes of its message, as it does after a prefix.
+    /// Creates a reader for `message` of the Protobuf text `schema`. `has_indexes` says whether each value begins with
+    /// the indexes of its message, as it does after a prefix.
     pub fn protobuf(schema: &str, message: &str, has_indexes: bool) -> Result<Self, SchemaError> {
         let mut protobuf = Protobuf::new(schema, message)?;
         protobuf.has_indexes = has_indexes;

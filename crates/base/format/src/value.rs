@@ -107,7 +107,8 @@ pub fn float(text: &str) -> Option<f64> {
     }
 }
 
-/// Parsed directly, because a conversion from a double would round twice.
+/// Parses a 32-bit float; `None` if the text is invalid or overflows. It is not converted from a double, which would
+/// round twice.
 pub fn real(text: &str) -> Option<f32> {
     text.parse().ok().filter(|value: &f32| value.is_finite() || float(text).is_some_and(|value| !value.is_finite()))
 }

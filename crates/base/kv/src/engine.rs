@@ -136,7 +136,7 @@ impl Files {
         self.commit_batch(batch)
     }
 
-    /// Also starts to move each full memtable to a table.
+    /// Commits `batch`, and starts to move each full memtable to a table.
     pub fn commit_batch(&self, batch: OwnedWriteBatch) -> fjall::Result<()> {
         self.integrity.commit(batch, &self.keyspaces())?;
 

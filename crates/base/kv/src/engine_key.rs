@@ -20,7 +20,7 @@ pub(crate) struct EngineKey(Vec<u8>);
 pub(crate) type KeyRange = (Bound<EngineKey>, Bound<EngineKey>);
 
 impl EngineKey {
-    /// `None` if the key is too long.
+    /// The engine's key for `key` in `space`, in the form that keeps the order of keys. `None` if the key is too long.
     pub fn ordered(space: Space, key: &[u8]) -> Option<Self> {
         (key.len() <= ORDERED_KEY_BYTES_MAX).then(|| Self::truncated(space, key))
     }

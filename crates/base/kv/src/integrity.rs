@@ -27,7 +27,7 @@ pub(crate) struct Integrity {
 }
 
 impl Integrity {
-    /// Fails unless all keyspaces have the same commits, without gaps.
+    /// Reads the commit markers of `keyspaces`. Fails unless all keyspaces have the same commits, without gaps.
     pub fn open(keyspaces: &[&Keyspace]) -> fjall::Result<Self> {
         let markers = keyspaces.iter().map(|keyspace| markers(keyspace)).collect::<fjall::Result<Vec<_>>>()?;
         let last = markers.iter().flatten().copied().max();
@@ -39,8 +39,8 @@ impl Integrity {
         Ok(Self { last_commit: Mutex::new(last.unwrap_or(0)), damage: OnceLock::new() })
     }
 
-    /// Each commit replaces the marker of the previous one, so a lost commit leaves a marker behind. Marker 0 stays, and
-    /// shows that the first commit is present.
+    /// Commits `batch` with a numbered marker in each keyspace. Each commit replaces the marker of the previous one, so
+    /// a lost commit leaves a marker behind. Marker 0 stays, and shows that the first commit is present.
     pub fn commit(&self, mut batch: OwnedWriteBatch, keyspaces: &[&Keyspace]) -> fjall::Result<()> {
         let marker = |number: u64| [MARKER_PREFIX, &number.to_be_bytes()].concat();
         let mut last = self.last_commit.lock().unwrap_or_else(PoisonError::into_inner);

@@ -31,7 +31,8 @@ pub enum RequestError {
     Malformed(String),
 }
 
-/// The client uses the proxy of the environment. It follows no redirects, which could send data to another host.
+/// Starts to build an HTTP client with `tls`. The client uses the proxy of the environment. It follows no redirects,
+/// which could send data to another host.
 pub fn client_builder(tls: &ClientTls) -> ClientBuilder {
     reqwest::Client::builder()
         .tls_backend_preconfigured(tls.config())

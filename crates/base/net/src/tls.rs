@@ -30,7 +30,8 @@ pub enum TlsError {
 }
 
 impl ClientTls {
-    /// Without `ca`, the CAs of the operating system are trusted.
+    /// Creates the TLS configuration of a client, optionally with its own certificate. Without `ca`, the CAs of the
+    /// operating system are trusted.
     pub fn new(ca: Option<&Pem>, certificate_and_key: Option<&(Pem, Pem)>) -> Result<Self, TlsError> {
         let roots = ca.map(Pem::roots).transpose()?.unwrap_or_else(system_roots);
         let own = certificate_and_key.map(|(certificate, key)| certificate.with_key(key)).transpose()?;
@@ -80,7 +81,7 @@ impl ClientTls {
         self
     }
 
-    /// For a library that opens its own connections.
+    /// A copy of the rustls configuration, for a library that opens its own connections.
     pub fn config(&self) -> ClientConfig {
         ClientConfig::clone(&self.0)
     }
@@ -134,7 +135,7 @@ pub fn system_certificates() -> &'static [CertificateDer<'static>] {
     &CERTIFICATES
 }
 
-/// All its cipher suites have forward secrecy and authenticated encryption.
+/// The cryptography provider for rustls. All its cipher suites have forward secrecy and authenticated encryption.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }

@@ -36,7 +36,7 @@ pub struct CrcCheck {
 }
 
 impl CrcCheck {
-    /// For the batch that begins with `header`.
+    /// Starts to verify the checksum of the batch that begins with `header`.
     pub fn new(header: &BatchHeader) -> Self {
         let computed = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
         Self { stored: header.crc, computed, uncovered: CRC_FROM }

@@ -124,7 +124,7 @@ impl FilteredBatch {
         self.kept_records
     }
 
-    /// These also count as kept.
+    /// The number of records whose value was replaced. These also count as kept.
     pub fn changed_records(&self) -> i32 {
         self.changed_records
     }

@@ -24,13 +24,13 @@ pub(crate) struct BatchCheck {
 }
 
 impl BatchCheck {
-    /// For the batches in `range`, of which the first has the base offset `first`.
+    /// Starts a check of the batches in the byte range `range`. The first must have the base offset `first`.
     pub fn new(range: Range<u64>, first: Offset) -> Self {
         let Range { start: at, end } = range;
         Self { at, next_offset: first, received_to: at, end, is_exact: true, head: Vec::new(), incomplete: None }
     }
 
-    /// The same, if only a lower bound of the first offset is known.
+    /// Like [`Self::new`], if only a lower bound of the first offset is known.
     pub fn from_at_least(range: Range<u64>, first_min: Offset) -> Self {
         Self { is_exact: false, ..Self::new(range, first_min) }
     }

@@ -23,7 +23,7 @@ impl PartitionFiles {
         self.read_below(from, Offset(i64::MAX), bytes_max)
     }
 
-    /// The same, without the batches that begin at `until` or after it. `None` too if the first one does.
+    /// Like [`Self::read`], but omits the batches that begin at or after `until`. Returns `None` if no batch is left.
     pub fn read_below(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Option<FileSlice>, ReadError> {
         let Some(view) = self.view(|segments| segments.partition_point(|s| s.ends.next_offset <= from))? else {
             return Ok(None);

@@ -82,7 +82,7 @@ impl SchemaType {
         }
     }
 
-    /// Ignores case.
+    /// The schema type that has this name in the REST API, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name))
     }

@@ -77,7 +77,7 @@ impl Timelines {
         self.current_branch().map_or(self.first, |branch| branch.id)
     }
 
-    /// `None` in the first timeline.
+    /// The branch with which the current timeline began. `None` in the first timeline.
     pub fn current_branch(&self) -> Option<&Branch> {
         self.branches.last()
     }

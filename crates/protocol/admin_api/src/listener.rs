@@ -94,7 +94,7 @@ impl HttpPort {
         Ok(Self { listener, leader: None, options })
     }
 
-    /// For the routes that need the leader.
+    /// Sets how a follower forwards the requests for routes that need the leader.
     pub fn forwarding_to(self, leader: Arc<dyn Leader>) -> Self {
         Self { leader: Some(leader), ..self }
     }

@@ -26,7 +26,8 @@ use crate::requests::ToMember;
 const REQUESTS_MAX: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The member answers forwarded requests for as long as this exists.
+/// The HTTP routes to which other members can forward requests. The member answers forwarded requests for as long as
+/// this exists.
 pub struct SharedRoutes {
     local: Arc<Local>,
     router: Router,

@@ -48,7 +48,7 @@ struct Pool {
 }
 
 impl RemoteReader {
-    /// Must be called on a runtime.
+    /// Creates a reader without connections. Panics outside a Tokio runtime.
     pub fn new(local: &Arc<Local>) -> Self {
         Self {
             local: Arc::downgrade(local),

@@ -73,7 +73,7 @@ impl Repairs {
 }
 
 impl LocalShard {
-    /// Never returns.
+    /// Watches for damaged files, and tries to repair them. Never returns.
     pub async fn repair_damage(&self) {
         let (mut attempts, mut is_index_damaged) = (HashMap::<PathBuf, Attempts>::new(), false);
         let mut gauge = DamagedFiles(0);

@@ -39,7 +39,7 @@ pub struct ReceivedReports {
 type NodeReport<'a> = &'a (dyn Fn() -> Report + Sync);
 
 impl Local {
-    /// Runs until shard 0 stops.
+    /// Measures this member's disk usage and exchanges reports with the other members, until shard 0 stops.
     pub async fn exchange_reports(&self) {
         let usage = Mutex::new(DiskUsage::default());
         let of_node = || {

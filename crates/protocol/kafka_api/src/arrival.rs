@@ -42,7 +42,8 @@ impl Advertised {
 }
 
 impl Arrival {
-    /// `local` is the server's end of the connection.
+    /// Finds the listener at which a client has arrived, and the address to advertise to it. `local` is the server's
+    /// end of the connection.
     pub fn at(local: SocketAddr, remote: &Remote, main: &Advertised, extras: &[ExtraListener]) -> Self {
         let accepts =
             |bound: SocketAddr| bound == local || (bound.ip().is_unspecified() && bound.port() == local.port());

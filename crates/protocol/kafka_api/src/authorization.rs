@@ -39,7 +39,8 @@ pub(crate) enum Rule {
 }
 
 impl Caller {
-    /// The message of the refusal contains the resource's name.
+    /// Checks that the client may use `resource` for `operation`. The message of the refusal contains the resource's
+    /// name.
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Refusal> {
         if self.identity.allows(operation, resource) {
             return Ok(());
@@ -63,7 +64,7 @@ impl Caller {
         self.identity.allows(Operation::Describe, resource)
     }
 
-    /// A topic may be created with CREATE on the cluster or on its name.
+    /// Checks that the client may create `topic`, which needs CREATE on the cluster or on that name.
     pub fn authorize_creation(&self, topic: &str) -> Result<(), Refusal> {
         match self.allows_on_cluster(Operation::Create) {
             true => Ok(()),

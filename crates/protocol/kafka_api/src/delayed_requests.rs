@@ -16,7 +16,7 @@ pub(crate) struct DelayedRequests {
 }
 
 impl DelayedRequests {
-    /// For a connection that has just been accepted.
+    /// Creates the state of a connection that has just been accepted, starting at the shard's applied LSN.
     pub fn new(shard: &ShardHandle) -> Self {
         Self { seen: AtomicU64::new(shard.applied().0), must_close: AtomicBool::new(false) }
     }

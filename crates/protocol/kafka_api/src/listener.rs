@@ -79,7 +79,8 @@ impl Server {
         self.listener.local_addr()
     }
 
-    /// Without it, a topic that validates constraints accepts no records.
+    /// Sets the checker for the constraints of tables. Without it, a topic that validates constraints accepts no
+    /// records.
     pub fn set_constraint_checker(&self, checker: Box<dyn crate::ConstraintChecker>) {
         self.broker.constraints.get_or_init(|| checker);
     }

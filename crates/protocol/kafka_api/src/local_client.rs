@@ -14,7 +14,8 @@ use crate::frame::Head;
 use crate::handlers::{self, find_api, produce};
 use crate::wire::{self, ApiKey, Request, text};
 
-/// Its requests are not throttled. It cannot fetch.
+/// Calls the Kafka handlers from within the process, without a connection. Its requests are not throttled. It cannot
+/// fetch.
 #[derive(Clone)]
 pub struct LocalClient(pub(crate) SharedBroker);
 
@@ -24,7 +25,8 @@ pub struct LocalClient(pub(crate) SharedBroker);
 pub struct LocalCallError(String);
 
 impl LocalClient {
-    /// Errors of the handler are codes in the response.
+    /// Handles `request` with the rights of `client`, and returns the response. Errors of the handler are codes in the
+    /// response.
     pub async fn call<R: Request>(
         &self,
         client: Identity,

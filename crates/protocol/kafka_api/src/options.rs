@@ -6,7 +6,8 @@ use daybook_listen::Transport;
 
 use crate::arrival::Advertised;
 
-/// The comments give Kafka's name for a setting, if it has one, and Kafka's default if it differs.
+/// The settings of the Kafka listener. The comments give Kafka's name for a setting, if it has one, and Kafka's default
+/// if it differs.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `advertised.listeners`: the address that clients of the main listener are given to connect to.

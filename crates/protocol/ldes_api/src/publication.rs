@@ -23,7 +23,7 @@ pub(crate) struct Publication {
 }
 
 impl Publication {
-    /// A denial does not show whether the category exists.
+    /// Finds a published category. Rights are checked first, so a denial does not show whether the category exists.
     pub async fn open(store: EventStore, category: &str) -> Result<Self, Problem> {
         store.authorize(Operation::Read, EventScope::Category(category))?;
         // Another member may have linked to this page from a complete one, which the client does not read again.
@@ -50,7 +50,7 @@ impl Publication {
         Ok(Self { store, topic, timeline: timeline.unwrap_or_default(), data_context })
     }
 
-    /// Reads files.
+    /// Builds the root page as JSON-LD. It reads files, so it can block.
     pub fn root(&self) -> Result<Value, ReadError> {
         let name = self.topic.name.as_str();
         let mut stream = json!({

@@ -31,7 +31,7 @@ pub(crate) struct PageContent {
 }
 
 impl PageRange {
-    /// Accepts only what a link can contain.
+    /// Parses a page name such as `512-768`. Returns `None` for a range that no link can contain.
     pub fn parse(text: &str) -> Option<Self> {
         let (from, to) = text.split_once('-')?;
         let range = Self { from: Position(from.parse().ok()?), to: Position(to.parse().ok()?) };

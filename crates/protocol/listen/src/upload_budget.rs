@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use thiserror::Error;
 
-/// Clones share the budget.
+/// Limits the memory that the unfinished requests of each user can hold. Clones share the budget.
 #[derive(Clone, Debug)]
 pub struct UploadBudget(Arc<Mutex<Reserved>>);
 
@@ -35,12 +35,12 @@ impl UploadBudget {
     /// The usual limit for one user.
     pub const USER_BYTES: usize = 256 * 1024 * 1024;
 
-    /// All users together can hold less than twice `user_bytes_max`.
+    /// Creates a budget in which one user can hold up to `user_bytes_max`, and all together less than twice that.
     pub fn new(user_bytes_max: usize) -> Self {
         Self(Arc::new(Mutex::new(Reserved { free_bytes: 2 * user_bytes_max, by_user: HashMap::new() })))
     }
 
-    /// Reserves nothing yet.
+    /// Starts to count the memory of a request of `user`. Nothing is reserved until [`Upload::resize`].
     pub fn begin(&self, user: &str) -> Upload {
         Upload { budget: self.clone(), user: user.into(), bytes: 0 }
     }

@@ -38,7 +38,8 @@ impl JsonObject<'_> {
         }
     }
 
-    /// A variant of a later version of OTLP is written as its number.
+    /// Writes an enum field as the name that `variants` has for `number`. A variant of a later version of OTLP is
+    /// written as its number.
     pub fn variant(&mut self, name: &str, number: i32, variants: &[&str]) {
         match variants.get(number as usize) {
             Some(variant) => self.text(name, variant.as_bytes()),

@@ -36,7 +36,8 @@ pub struct OtlpReceiver {
 }
 
 impl OtlpReceiver {
-    /// Without `new_topic_partitions`, a missing topic is an error.
+    /// Creates a receiver, which gives new topics `new_topic_partitions` partitions. With `None`, a missing topic is an
+    /// error.
     pub fn new(shards: Shards, new_topic_partitions: Option<i32>) -> Self {
         Self {
             shards,

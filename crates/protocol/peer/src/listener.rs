@@ -71,7 +71,7 @@ pub struct Incoming {
 pub struct PeerPort(Listener);
 
 impl PeerPort {
-    /// Port 0 selects a free port.
+    /// Binds the member port to `address`. Port 0 selects a free port.
     pub async fn bind(address: SocketAddr, transport: Transport) -> io::Result<Self> {
         let limits = Limits { connections_max: CONNECTIONS_MAX, shutdown_grace: SHUTDOWN_GRACE };
         Ok(Self(Listener::bind(address, limits).await?.with_transport(transport)))

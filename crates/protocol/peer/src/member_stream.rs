@@ -7,7 +7,8 @@ use prost::Message;
 use crate::error::PeerError;
 use crate::stream::PeerStream;
 
-/// Dropping it closes the connection. After an error or a cancelled call it must not be used again.
+/// A connection to another member, with typed messages. Dropping it closes the connection. After an error or a
+/// cancelled call it must not be used again.
 pub struct MemberStream<Sent, Received>(PeerStream, PhantomData<fn(Sent) -> Received>);
 
 impl<Sent, Received> MemberStream<Sent, Received> {
@@ -42,7 +43,7 @@ impl PeerStream {
         Ok(self)
     }
 
-    /// For [`daybook_ipc::requests!`].
+    /// Gives the connection its message types, for the code that [`daybook_ipc::requests!`] generates.
     pub fn into_stream<Sent, Received>(self) -> MemberStream<Sent, Received> {
         MemberStream(self, PhantomData)
     }

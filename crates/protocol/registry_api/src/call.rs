@@ -88,7 +88,7 @@ impl Call {
         self.query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Python's client writes `True`.
+    /// Whether the query parameter `name` is `true`. Case is ignored, because Python's client writes `True`.
     pub fn flag(&self, name: &'static str) -> bool {
         self.parameters(name).any(|value| value.eq_ignore_ascii_case("true"))
     }
@@ -124,7 +124,8 @@ impl Call {
         run_sized(bytes.len(), || serde_json::from_slice(&bytes)).map_err(bad_request)
     }
 
-    /// Every client may read the settings of the whole registry. Only rules for the cluster allow changing them.
+    /// Checks `operation` on the subject in the path. Every client may read the settings of the whole registry. Only
+    /// rules for the cluster allow changing them.
     pub fn authorize(&self, operation: Operation) -> Result<(), ApiError> {
         match self.path.subject.as_str() {
             WHOLE_REGISTRY if operation == Operation::Read => Ok(()),

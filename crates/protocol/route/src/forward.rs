@@ -40,7 +40,8 @@ pub struct ResponseHead {
 }
 
 impl ForwardedRequest {
-    /// The body counts towards the client's upload limit until the second value is dropped.
+    /// Reads a whole request so that it can be forwarded. The body counts towards the client's upload limit until the
+    /// second value is dropped.
     pub async fn read(client: &Identity, request: Request) -> Result<(Self, Upload), Problem> {
         let (method, uri) = (request.method().to_string(), request.uri().to_string());
         let last_event_id = request.headers().get(LAST_EVENT_ID).map(|id| id.as_bytes().to_vec());

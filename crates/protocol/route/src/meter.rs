@@ -20,7 +20,8 @@ struct Series {
 }
 
 impl Route {
-    /// Does nothing for gRPC, whose result is not in the status.
+    /// Records the status and the duration of a request in the metrics. Does nothing for gRPC, whose result is not in
+    /// the status.
     pub fn count(&self, status: StatusCode, started: Instant) {
         if self.description.summary.is_none() {
             return;

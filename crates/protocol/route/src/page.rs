@@ -40,7 +40,7 @@ impl Paging {
         self.search.as_ref().is_none_or(|search| name.to_lowercase().contains(search))
     }
 
-    /// Calls `describe` only for the items of the page.
+    /// Selects the requested page of `all`, and counts the total. Calls `describe` only for the items of the page.
     pub fn page<I, T>(&self, all: impl IntoIterator<Item = I>, describe: impl FnMut(I) -> T) -> Page<T> {
         let mut all = all.into_iter().fuse();
         let skipped = all.by_ref().take(self.offset.unwrap_or(0)).count();
@@ -48,7 +48,8 @@ impl Paging {
         Page { total: skipped + items.len() + all.count(), items }
     }
 
-    /// Without `limit`, returns all items. For lists whose length apply limits.
+    /// Like [`Self::page`], but returns all items if the request has no `limit`. Use it only for lists whose length is
+    /// bounded.
     pub fn array<I, T>(&self, all: impl IntoIterator<Item = I>, describe: impl FnMut(I) -> T) -> PageAsArray<T> {
         PageAsArray(Self { limit: self.limit.or(Some(usize::MAX)), ..self.clone() }.page(all, describe))
     }

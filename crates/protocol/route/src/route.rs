@@ -108,7 +108,7 @@ impl Route {
         Self { action: Some(action), ..self }
     }
 
-    /// A follower forwards the request to the leader. The response must not be a stream.
+    /// Marks the route as needing the leader, to which a follower then forwards it. The response must not be a stream.
     pub fn on_leader(self) -> Self {
         Self { needs_leader: true, ..self }
     }
@@ -130,13 +130,14 @@ impl Route {
         self
     }
 
-    /// For a handler that reads the body itself.
+    /// Declares the request body for the OpenAPI document, for a handler that reads the body itself.
     pub fn accepts<T: ToSchema>(mut self, media_type: &'static str) -> Self {
         self.description.body = Some(Content::of::<T>(media_type));
         self
     }
 
-    /// For a handler that writes the response itself. For a stream, `T` is one message.
+    /// Declares a response for the OpenAPI document, for a handler that writes it itself. For a stream, `T` is one
+    /// message.
     pub fn returns<T: ToSchema>(mut self, status: u16, media_type: &'static str) -> Self {
         self.description.responses.push((status, Content::of::<T>(media_type)));
         self

@@ -27,7 +27,8 @@ pub struct RouteGroup<S> {
     routes: Routes,
 }
 
-/// Matches paths with the same library as the router, so both select the same route.
+/// Finds the declared route of a request. Matches paths with the same library as the router, so both select the same
+/// route.
 pub struct RouteTable {
     by_path: matchit::Router<Vec<Arc<Route>>>,
     /// The first segments of the schema registry's paths.
@@ -40,7 +41,8 @@ impl Routes {
         RouteGroup { tag, state, routes: Self::default() }
     }
 
-    /// Only administrators can call those methods of the services that are not in `methods`.
+    /// Creates the routes of gRPC services. Only administrators can call those methods of the services that are not in
+    /// `methods`.
     pub fn grpc(services: Router, methods: Vec<Route>) -> Self {
         Self {
             router: services.reset_fallback(),
@@ -143,7 +145,8 @@ impl RouteTable {
         self.by_path.at(path).ok()?.value.iter().find(|route| route.method == method).map(Arc::as_ref)
     }
 
-    /// Clients of the schema registry try optional paths, and expect the status 404.
+    /// Who may request a path that has no declared route: normally only administrators. For the registry's paths, a
+    /// sign-in is enough, because its clients try optional paths and expect the status 404.
     pub fn permission_of_undeclared(&self, path: &str) -> Permission {
         if self.is_incomplete || self.registry.contains(first_segment(path)) {
             Permission::SignedIn

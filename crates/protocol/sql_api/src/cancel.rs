@@ -36,7 +36,8 @@ pub enum Full {
 }
 
 impl Cancels {
-    /// `user` may have `share_percent` of the connections that other users leave of `connections_max`, and at least one.
+    /// Registers a connection and returns its cancel key, unless a limit is reached. `user` may have `share_percent` of
+    /// the connections that other users leave of `connections_max`, and at least one.
     pub fn register(
         &self,
         session: &Session,
@@ -60,7 +61,8 @@ impl Cancels {
         Ok(CancelKey { cancels: self.clone(), process, secret })
     }
 
-    /// As in PostgreSQL, the client does not learn whether the key was valid.
+    /// Cancels the running statement of the connection with this key. As in PostgreSQL, the client does not learn
+    /// whether the key was valid.
     pub fn cancel(&self, process: i32, secret: i32) {
         if let Some(slot) = self.connections.lock().get(&process)
             && slot.secret == secret

@@ -21,7 +21,7 @@ pub(crate) const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 /// A row group of Parquet is sent in several messages, because a client keeps a whole message in memory.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
-/// Returns the number of rows sent.
+/// Sends the rows of `stream` as the output of `COPY … TO STDOUT`, and returns their number.
 pub async fn send<R, W>(
     guard: &mut Guard<R>,
     output: &mut Output<W>,

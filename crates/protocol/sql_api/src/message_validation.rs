@@ -17,7 +17,7 @@ pub enum MalformedMessage {
     Negative(char),
 }
 
-/// `body` is the part after the length field.
+/// Checks the structure of a client's message of the type `kind`. `body` is the part after the length field.
 pub fn check(kind: u8, body: &[u8]) -> Result<(), MalformedMessage> {
     let mut rest = Rest { kind: kind.into(), body };
     match kind {

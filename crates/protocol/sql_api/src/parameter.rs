@@ -32,7 +32,7 @@ pub struct Bound<'a> {
     pub bytes: Option<&'a [u8]>,
 }
 
-/// `wanted` is the parameter type that the engine expects.
+/// Converts a parameter from its wire format to `wanted`, the type that the engine expects.
 pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<ScalarValue, SqlError> {
     let Some(bytes) = bound.bytes else {
         return Ok(ScalarValue::try_from(wanted).unwrap_or(ScalarValue::Null));

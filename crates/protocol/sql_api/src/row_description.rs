@@ -8,7 +8,7 @@ use postgres_types::Type;
 
 use crate::data_row::Format;
 
-/// Columns with no entry in `formats` use text format.
+/// Builds the message that describes the columns of a result. Columns with no entry in `formats` use text format.
 pub fn row_description(schema: &SchemaRef, formats: &[Format]) -> PgWireBackendMessage {
     let fields = schema.fields().iter().enumerate().map(|(at, field)| {
         let pg_type = type_of_field(field);

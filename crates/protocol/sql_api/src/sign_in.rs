@@ -22,7 +22,8 @@ const RESPONSE_BYTES_MAX: usize = 32 * 1024;
 /// So a client asks for a token by this user name.
 const TOKEN_USER: &str = "token";
 
-/// `user` is the name in the startup packet. The caller sends AuthenticationOk, and limits the time.
+/// Authenticates a new connection, and returns its identity. `user` is the name in the startup packet. The caller sends
+/// AuthenticationOk, and limits the time.
 pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     access: &Access,
     remote: &Remote,

@@ -18,7 +18,8 @@ const TOKENS_MAX: usize = 100_000;
 const TOKENS_PER_USER_MAX: usize = 100;
 const ACLS_MAX: usize = 100_000;
 
-/// A user without verifiers can sign in only with a token or a certificate.
+/// A stored user, with the verifiers of its password. A user without verifiers can sign in only with a token or a
+/// certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct User {
     /// Rules do not apply to an administrator.
@@ -43,7 +44,7 @@ impl AccessState {
         !self.users.is_empty()
     }
 
-    /// If not, users have only the rights that definitions give them.
+    /// Whether any access rule exists. If not, users have only the rights that definitions give them.
     pub fn has_rules(&self) -> bool {
         self.acls().next().is_some()
     }

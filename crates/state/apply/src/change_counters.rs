@@ -29,7 +29,7 @@ pub enum Metadata {
     Members,
 }
 
-/// Has [`Self::COUNT`] values.
+/// Counters that tell a reader which parts of the state have changed. The slice has [`Self::COUNT`] values.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeCounters(pub &'static [AtomicU64]);
 
@@ -40,17 +40,18 @@ impl ChangeCounters {
         Lsn(self.0[APPLIED].load(Ordering::Acquire))
     }
 
-    /// Increases when `part` changes. A copy that is taken after this call has at least this version.
+    /// The version of `part`, which increases when it changes. A copy that is taken after this call has at least this
+    /// version.
     pub fn version(self, part: Metadata) -> u64 {
         self.0[part as usize].load(Ordering::Acquire)
     }
 
-    /// False only if no entry after `lsn` has changed a partition of `topic`.
+    /// Whether an entry after `lsn` may have changed a partition of `topic`. Only the answer `false` is certain.
     pub fn may_have_changed(self, topic: TopicId, lsn: Lsn) -> bool {
         self.of_topic(topic).load(Ordering::SeqCst) > lsn.0
     }
 
-    /// Increases after the start of any partition has moved.
+    /// A counter that increases after the start of any partition has moved.
     pub fn trim_count(self) -> u64 {
         self.0[TRIMS].load(Ordering::Acquire)
     }

@@ -35,12 +35,12 @@ impl DerivedState {
         self.shard_map.subscribe()
     }
 
-    /// `None` unless the partition exists and is spread.
+    /// Where the records of the partition `id` are stored. `None` unless the partition exists and is spread.
     pub fn placement(&self, id: PartitionId) -> Option<Placement> {
         self.log(id)?.look(|tail| tail.placement)
     }
 
-    /// `None` if the data shard was never planned.
+    /// Watches what the main shard knows about the progress of `shard`. `None` if the data shard was never planned.
     pub fn order_progress(&self, shard: ShardId) -> Option<watch::Receiver<OrderProgress>> {
         Some(self.queue(shard)?.progress())
     }

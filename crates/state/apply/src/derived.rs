@@ -34,7 +34,8 @@ use crate::kinds::schema_marks::SchemaMarks;
 use crate::steps::Steps;
 use crate::watermarks::Watermarks;
 
-/// Shared between apply, which writes, and any number of readers.
+/// The state that results from the applied entries of a shard. Shared between apply, which writes, and any number of
+/// readers.
 #[derive(Debug)]
 pub struct DerivedState {
     pub(crate) catalog: RwLock<Arc<Catalog>>,
@@ -220,12 +221,12 @@ impl DerivedState {
         BatchNumber(self.staged.lock().batches.numbers().start)
     }
 
-    /// Apply waits while `look` runs.
+    /// Calls `look` with the counters of identity columns. Apply waits while `look` runs.
     pub fn inspect_sequences<T>(&self, look: impl FnOnce(&Sequences) -> T) -> T {
         look(&self.sequences.read())
     }
 
-    /// Apply waits while `look` runs.
+    /// Calls `look` with the progress of all sinks. Apply waits while `look` runs.
     pub fn inspect_sinks<T>(&self, look: impl FnOnce(&SinkProgress) -> T) -> T {
         look(&self.sinks.read())
     }
@@ -295,12 +296,13 @@ impl DerivedState {
         }
     }
 
-    /// Changes after each entry that concerns the reader of the counters; see [`ChangeCounters::watch_only`].
+    /// A receiver that is notified after each entry that concerns the reader of the counters; see
+    /// [`ChangeCounters::watch_only`].
     pub fn wake_ups(&self) -> watch::Receiver<()> {
         self.wake_ups.subscribe()
     }
 
-    /// Increases after the start of any partition has moved.
+    /// A counter that increases after the start of any partition has moved.
     pub fn trim_count(&self) -> u64 {
         self.trims.load(Ordering::Acquire)
     }

@@ -49,7 +49,7 @@ impl Catalog {
         self.by_name.values()
     }
 
-    /// Changes only when a topic is created, deleted or extended. For callers that poll.
+    /// A counter for callers that poll. It changes only when a topic is created, deleted or extended.
     pub fn changes(&self) -> u64 {
         self.changes
     }
@@ -112,7 +112,8 @@ impl Catalog {
         Ok(topic)
     }
 
-    /// A topic in an open transaction cannot become an event topic, because uncommitted records must not be indexed.
+    /// Changes the configs of a topic, and returns the changed topic. A topic in an open transaction cannot become an
+    /// event topic, because uncommitted records must not be indexed.
     pub fn alter_configs(
         &mut self,
         command: &AlterTopicConfigs,
@@ -136,7 +137,7 @@ impl Catalog {
         Ok(self.put(Topic { configs: altered.configs, ..Topic::clone(&topic) }))
     }
 
-    /// The topic as it was before and as it is now.
+    /// Raises the number of a topic's partitions. Returns the topic as it was before and as it is now.
     pub fn create_partitions(&mut self, command: CreatePartitions) -> Result<(Arc<Topic>, Arc<Topic>), TopicRefusal> {
         let before = self.changeable(command.id)?;
         before.check_not_mirrored()?;

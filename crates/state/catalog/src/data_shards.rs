@@ -14,7 +14,7 @@ use crate::{Jobs, MemberRoles};
 /// Data shards have the ids from 1 to this.
 pub const DATA_SHARDS_MAX: u32 = 64;
 
-/// Empty unless an operator has created data shards.
+/// The data shards of the cluster, and their replicas. Empty unless an operator has created data shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct ShardMap {
     pub shards: BTreeMap<ShardId, ShardInfo>,

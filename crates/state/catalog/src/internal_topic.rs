@@ -38,7 +38,8 @@ pub(crate) fn offsets_topic_configs() -> BTreeMap<String, String> {
     configs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Sets everything that removes records, so that broker defaults cannot. These values are rules of apply.
+/// The command that creates the audit topic. It sets each config that removes records, so that no broker default
+/// applies. These values are rules of apply.
 pub fn create_audit_topic(id: TopicId) -> CreateTopic {
     let fixed = [(INTERNAL_CONFIG, "true"), ("cleanup.policy", "delete"), ("segment.bytes", "67108864")];
     let configs = fixed.into_iter().chain(AUDIT_RETENTION).map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -60,7 +60,7 @@ pub struct Move {
     pub targets: Vec<NodeId>,
 }
 
-/// The numbers are stored.
+/// Whether a job is running, or how it has ended. The numbers are part of the disk format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub enum JobState {
     Running = 0,

@@ -8,7 +8,8 @@ use daybook_command::{DEFAULT_REGION, MemberProfile};
 use daybook_types::{NodeId, NodeRole};
 use serde::{Deserialize, Serialize};
 
-/// Has no members on a node that no other node has ever joined.
+/// The profiles of the members and the primary region, which determine each member's role. Has no members on a node
+/// that no other node has ever joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRoles {
     pub(crate) primary_region: String,

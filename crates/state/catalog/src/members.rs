@@ -14,7 +14,7 @@ use crate::MemberRoles;
 
 const FORMAT_VERSION: u8 = 1;
 
-/// Empty on a node that no other node has ever joined.
+/// The members of the cluster. Empty on a node that no other node has ever joined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     by_node: BTreeMap<NodeId, MemberInfo>,

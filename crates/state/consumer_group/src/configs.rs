@@ -11,7 +11,7 @@ const GROUPS_MAX: usize = 10_000;
 /// The configs set for one group.
 pub type ConfigsOfGroup = BTreeMap<String, String>;
 
-/// Invariant: no group with nothing set.
+/// The configs of all groups. A group for which nothing is set has no entry.
 #[derive(Debug, Default)]
 pub struct GroupConfigs {
     groups: BTreeMap<GroupId, ConfigsOfGroup>,
@@ -23,7 +23,7 @@ impl GroupConfigs {
         self.groups.get(group)
     }
 
-    /// By name of the group.
+    /// Each group with its configs, sorted by name.
     pub fn groups(&self) -> impl Iterator<Item = (&GroupId, &ConfigsOfGroup)> {
         self.groups.iter()
     }

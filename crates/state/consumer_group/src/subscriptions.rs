@@ -37,7 +37,7 @@ impl Subscriptions {
         self.bodies.insert(name, body);
     }
 
-    /// By name, ascending.
+    /// The name and the stored body of each subscription, sorted by name.
     pub fn all(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         self.bodies.iter().map(|(name, body)| (name.as_str(), body))
     }

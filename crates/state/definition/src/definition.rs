@@ -164,7 +164,8 @@ impl Definition {
         })
     }
 
-    /// The initial format has no `dependencies`. [`crate::Definitions::from_stored`] derives them.
+    /// Decodes a stored definition. The initial format has no `dependencies`. [`crate::Definitions::from_stored`]
+    /// derives them.
     pub fn decode(name: String, bytes: Bytes) -> Result<Self, DecodeError> {
         let has_id = bytes.first() != Some(&INITIAL_VERSION);
         daybook_codec::decode(bytes, if has_id { VERSION_WITH_ID } else { INITIAL_VERSION }, |from| {

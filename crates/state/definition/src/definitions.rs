@@ -70,7 +70,7 @@ impl Definitions {
         &self.public_schema
     }
 
-    /// `schema` has no period at its end, and can be `public`.
+    /// Finds the definition of a schema. `schema` has no period at its end, and can be `public`.
     pub fn schema(&self, schema: &str) -> Option<&Arc<Definition>> {
         if schema == "public" {
             return Some(&self.public_schema);
@@ -85,8 +85,8 @@ impl Definitions {
         named.map(|(_, found)| found).filter(move |found| found.as_policy().is_some_and(|(own, _)| own == table))
     }
 
-    /// False only if after `since`, no source or sink with this name was created, altered, renamed or dropped. Drops and
-    /// renames are known from `RulesVersion::CLUSTER_OPERATIONS` on.
+    /// Whether a source or sink with this name may have been created, altered, renamed or dropped after `since`. Only
+    /// `false` is certain. Drops and renames are known from `RulesVersion::CLUSTER_OPERATIONS` on.
     pub fn may_have_changed(&self, name: &str, since: Lsn) -> bool {
         self.get(name).is_some_and(|found| found.altered > since) || self.former_names.may_have_changed(name, since)
     }
@@ -109,12 +109,12 @@ impl Definitions {
         Arc::make_mut(&mut self.former_names).note(name, lsn);
     }
 
-    /// By name, ascending.
+    /// All definitions, sorted by name.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Definition>> {
         self.by_name.values()
     }
 
-    /// By name, ascending.
+    /// The definitions of one kind, sorted by name.
     pub fn of_kind(&self, kind: DefinitionKind) -> impl Iterator<Item = &Arc<Definition>> {
         self.all().filter(move |definition| definition.kind == kind)
     }
@@ -168,7 +168,8 @@ impl Definitions {
         Ok(())
     }
 
-    /// Binds all dependencies again, so the new text must be valid with their current names.
+    /// Replaces the text of a definition. Binds all dependencies again, so the new text must be valid with their
+    /// current names.
     pub fn alter(&mut self, alter: &AlterDefinition, lsn: Lsn) -> Result<(), DefinitionRefusal> {
         let AlterDefinition { kind, name, text, uses } = alter;
         let found = self.find(*kind, name)?;
@@ -184,7 +185,8 @@ impl Definitions {
         Ok(())
     }
 
-    /// Returns the names of all dropped definitions, in ascending order.
+    /// Drops a definition, and with `cascade` those that depend on it. Returns the names of all dropped definitions, in
+    /// ascending order.
     pub fn drop(&mut self, drop: &DropDefinition) -> Result<Vec<String>, DefinitionRefusal> {
         let DropDefinition { kind, name, cascade } = drop;
         self.find(*kind, name)?;
@@ -203,7 +205,8 @@ impl Definitions {
         Ok(gone.into_iter().collect())
     }
 
-    /// Returns the names that the change has freed. Apply also checks the rules version, the roles and the sequences.
+    /// Carries out one change of the definitions. Returns the names that the change has freed. Apply also checks the
+    /// rules version, the roles and the sequences.
     pub fn change(
         &mut self,
         change: &DefinitionChange,

@@ -67,7 +67,8 @@ impl SequencesOfDefinition {
         self.by_column.get(column).copied()
     }
 
-    /// `None` removes the counter. `name` is that of the definition, for the message.
+    /// Sets the counter of an identity column. `None` removes the counter. `name` is that of the definition, for the
+    /// message.
     pub fn set(&mut self, name: &str, column: &str, value: Option<SequenceValue>) -> Result<(), DefinitionRefusal> {
         let Some(value) = value else {
             self.by_column.remove(column);

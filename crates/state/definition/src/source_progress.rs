@@ -155,7 +155,7 @@ impl SourceProgress {
         self.by_name.insert(source, progress);
     }
 
-    /// By name, ascending.
+    /// Each source with its progress, sorted by name.
     pub fn all(&self) -> impl Iterator<Item = (&str, &Progress)> {
         self.by_name.iter().map(|(name, progress)| (name.as_str(), progress))
     }

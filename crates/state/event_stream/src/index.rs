@@ -40,11 +40,12 @@ pub enum InMemory {
     Unchanged(StoreEpoch),
 }
 
-/// If a stream is [`InMemory::Unchanged`] twice with the same epoch, it did not change in between.
+/// Identifies the state of the index store for one topic. If a stream is [`InMemory::Unchanged`] twice with the same
+/// epoch, it did not change in between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreEpoch(TopicNumber, Position);
 
-/// Shared between apply, which writes, and readers.
+/// The index of all event streams, in memory and in the index store. Shared between apply, which writes, and readers.
 #[derive(Debug)]
 pub struct StreamIndex {
     pub(crate) memory: RwLock<Memory>,
@@ -66,7 +67,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Oldest first.
+    /// The parts of the index that are in memory, oldest first. The last is the active one.
     pub fn generations(&self) -> impl DoubleEndedIterator<Item = &Generation> {
         self.frozen.iter().map(Arc::as_ref).chain(std::iter::once(&self.active))
     }

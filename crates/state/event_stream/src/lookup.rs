@@ -34,7 +34,7 @@ impl StreamIndex {
         self.places_of(number, name, None, from, to)
     }
 
-    /// The same of a stream that was looked up before.
+    /// Like [`Self::places`], for a stream whose `id` is known from an earlier lookup.
     pub fn places_of_known(
         &self,
         topic: TopicId,

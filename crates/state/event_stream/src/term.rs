@@ -15,7 +15,7 @@ impl IndexTerm {
         Self::new(2, tag)
     }
 
-    /// For the id of an event without a stream.
+    /// The term under which an event without a stream is indexed by the hash of its id.
     pub fn of_id(id: u64) -> Self {
         Self::new(3, &id.to_le_bytes())
     }

@@ -28,7 +28,7 @@ pub struct AbortedIndex {
 }
 
 impl AbortedIndex {
-    /// In the order of their markers, as a checkpoint kept them.
+    /// Restores the index from a checkpoint. `list` must be in the order of the markers.
     pub fn restore(list: impl IntoIterator<Item = AbortedTransaction>) -> Self {
         Self { list: list.into_iter().collect() }
     }

@@ -7,14 +7,15 @@ use tokio::sync::watch;
 
 use crate::NumberedQueue;
 
-/// Shared by the partitions of that shard, and with readers. These see only the decisions of complete entries.
+/// The main shard's decisions for one data shard. Shared by the partitions of that shard, and with readers. These see
+/// only the decisions of complete entries.
 #[derive(Debug)]
 pub struct DecisionQueue {
     state: Mutex<OrderState>,
     progress: watch::Sender<OrderProgress>,
 }
 
-/// Only apply changes it.
+/// The pending decisions for a data shard, and how far its batches are ordered. Only apply changes it.
 #[derive(Debug)]
 pub struct OrderState {
     pub decisions: NumberedQueue<Decision>,
@@ -83,7 +84,7 @@ impl DecisionQueue {
         self.lock().decisions.push(decision);
     }
 
-    /// Apply calls this after each entry.
+    /// Shows the current progress to readers, and wakes them if it has changed. Apply calls this after each entry.
     pub fn publish(&self) {
         let now = self.lock().progress();
         self.progress.send_if_modified(|progress| std::mem::replace(progress, now) != now);

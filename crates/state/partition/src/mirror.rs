@@ -36,7 +36,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Keeps all timestamps, also under log append time. The caller must then call `PartitionLog::wake`.
+    /// Appends batches of another cluster at their original offsets. Keeps all timestamps, also under log append time.
+    /// The caller must then call `PartitionLog::wake`.
     pub fn append_mirrored(&mut self, append: &MirrorAppend, at: AppendContext) {
         let mut tail = self.log.hold();
         if tail.end == Offset(0) {

@@ -44,7 +44,7 @@ impl<T: Queued> NumberedQueue<T> {
         (start..numbers.end).zip(self.items.range((start - self.first) as usize..))
     }
 
-    /// Returns the number of the item.
+    /// Appends `item`, and returns the number that it gets.
     pub fn push(&mut self, item: T) -> u64 {
         self.bytes += item.queued_bytes();
         self.items.push_back(item);

@@ -68,7 +68,8 @@ impl Partition {
         partition
     }
 
-    /// `None` unless this is the main shard's copy of a spread partition.
+    /// Where the records of this partition are stored. `None` unless this is the main shard's copy of a spread
+    /// partition.
     pub fn placement(&self) -> Option<Placement> {
         self.spread.as_ref().map(|(placement, _)| *placement)
     }

@@ -40,7 +40,7 @@ impl Subjects {
         schemas.chain(subjects).chain(registrations).chain([self.revisions_pair()])
     }
 
-    /// Keys may come in any order.
+    /// Restores one key and value of a checkpoint. Keys may come in any order.
     pub fn restore(&mut self, key: Bytes, value: Bytes) -> Result<(), DecodeError> {
         let mut key = Reader::new(key);
         match key.u8()? {

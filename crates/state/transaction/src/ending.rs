@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId};
 
-/// Must be carried out in the same apply that ended the transaction, so that the end is atomic.
+/// The markers and offsets that the end of a transaction must settle. Must be carried out in the same apply that ended
+/// the transaction, so that the end is atomic.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {

@@ -30,12 +30,12 @@ impl Transactions {
         self.by_id.get(id)
     }
 
-    /// All of them, by name.
+    /// All transactional ids with their state, sorted by name.
     pub fn all(&self) -> impl Iterator<Item = (&TransactionalId, &Transactional)> {
         self.by_id.iter()
     }
 
-    /// Those after `after`, by name; all if `None`.
+    /// The transactional ids that sort after `after`, in order; all if it is `None`.
     pub fn after(
         &self,
         after: Option<&TransactionalId>,

@@ -102,7 +102,7 @@ impl Schema {
         &self.types[id]
     }
 
-    /// `depth` counts the records around the type.
+    /// Converts an Avro type to its format-independent shape. `depth` counts the records around the type.
     pub fn shape(&self, id: TypeId, depth: usize) -> Shape {
         match self.get(id) {
             Type::Boolean => Shape::Boolean,

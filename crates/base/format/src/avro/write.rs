@@ -29,7 +29,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// For an input of `bytes` bytes.
+    /// Creates a writer that appends to `out`. Its work is limited in proportion to `bytes`, the size of the input.
     pub fn new(schema: &'a Schema, bytes: usize, out: &'a mut Vec<u8>) -> Self {
         Self { schema, out, depth: 0, work_left: WORK_MIN + bytes * WORK_PER_BYTE, is_default: false }
     }

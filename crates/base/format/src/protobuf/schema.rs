@@ -88,7 +88,8 @@ impl Schema {
         self.messages.iter().position(|message| message.indexes == indexes)
     }
 
-    /// A field is identified by its number. One that the writer does not have is absent, and so has its zero value.
+    /// Adapts this writer's schema to the fields of `reader`. A field is identified by its number. One that the writer
+    /// does not have is absent, and so has its zero value.
     pub fn resolve(&mut self, reader: &Self) {
         let by_name: HashMap<_, _> = reader.messages.iter().map(|message| (&message.name, message)).collect();
         let first_enum = self.enums.len();
@@ -112,7 +113,7 @@ impl Schema {
         }
     }
 
-    /// `depth` counts the messages around the type.
+    /// Converts a Protobuf type to its format-independent shape. `depth` counts the messages around the type.
     pub fn shape(&self, kind: &Kind, depth: usize) -> Shape {
         let of_field = |field: &Field| match field.is_repeated {
             true => (field.name.clone(), Shape::List(Box::new(self.shape(&field.kind, RECORD_DEPTH_MAX)))),

@@ -21,7 +21,8 @@ impl Codecs {
         Self { shard, client, parsed: HashMap::new() }
     }
 
-    /// `None` if the id is not registered. Parses the schema when it is first used.
+    /// The codec for the schema `id`, or the reason why it cannot be used. `None` if the id is not registered. Parses
+    /// the schema when it is first used.
     pub fn get(&mut self, id: SchemaId) -> Option<Result<&Codec, String>> {
         if !self.parsed.contains_key(&id) {
             let codec = self.parse(id)?;

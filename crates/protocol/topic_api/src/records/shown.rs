@@ -66,7 +66,8 @@ impl ShownRecord {
         }
     }
 
-    /// `wanted` is in lower case. A batch that cannot be read always matches, so that a search does not skip it silently.
+    /// Whether the key, the value or a header contains the text `wanted`, which must be in lower case. A batch that
+    /// cannot be read always matches, so that a search does not skip it silently.
     pub fn contains(&self, wanted: &str) -> bool {
         let has = |text: &str| text.to_lowercase().contains(wanted);
         let mut parts = self.key.iter().chain(&self.value).chain(self.headers.iter().flat_map(|header| &header.value));

@@ -28,12 +28,14 @@ pub(crate) struct RecentKeys {
 }
 
 impl RecentKeys {
-    /// Includes the keys of all records from `start` up to the partition's `end`. `None` if some are unknown.
+    /// Returns key hashes that include those of all records from `start` up to the partition's `end`. `None` if some
+    /// are unknown.
     pub fn between(&self, start: Offset, end: Offset) -> Option<impl Iterator<Item = u32>> {
         (end == self.end && (self.start..=end).contains(&start)).then(|| self.after(start))
     }
 
-    /// Includes the keys of all SQL transactions that have ended after `start`. `None` if some are unknown.
+    /// Returns key hashes that include those of all SQL transactions that have ended after `start`. `None` if some are
+    /// unknown.
     pub fn of_sql_after(&self, start: Offset) -> Option<impl Iterator<Item = u32>> {
         self.hashes.front().is_none_or(|(first, _)| *first <= start).then(|| self.after(start))
     }

@@ -21,7 +21,7 @@ impl Definitions {
         self.all().chain([&self.public_schema])
     }
 
-    /// Can include the schema `public`.
+    /// The definitions that `role` owns, which can include the schema `public`.
     pub fn owned_by<'a>(&'a self, role: &'a str) -> impl Iterator<Item = &'a Arc<Definition>> {
         self.all_with_public_schema().filter(move |each| each.owner.as_deref() == Some(role))
     }

@@ -27,7 +27,8 @@ impl<'a> SchemaIds<'a> {
         Self { shard, topic, parts, refusal: None }
     }
 
-    /// A null key or value is valid.
+    /// Checks the schema ids of one record's key and value, and remembers the first refusal. A null key or value is
+    /// valid.
     #[inline]
     pub fn check(&mut self, record: i32, heads: [Option<Head>; 2]) {
         for (part, head) in heads.into_iter().enumerate() {
