@@ -5,8 +5,6 @@ use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -43,8 +41,6 @@ pub struct DataDir {
     pub incarnation: u32,
     /// What the open shards must still write.
     pub pending: PendingBytes,
-    /// See [`daybook_shard::ReferenceOptions::is_allowed`].
-    pub(crate) allows_references: Arc<AtomicBool>,
     lock: DataDirLock,
 }
 
@@ -177,8 +173,7 @@ impl DataDirLock {
 
     fn into_data_dir(self, Identity { node_id, incarnation, cluster_id }: Identity) -> Result<DataDir, DataDirError> {
         let (path, pending) = (self.path.clone(), PendingBytes::default());
-        let data =
-            DataDir { path, node_id, cluster_id, incarnation, pending, allows_references: Arc::default(), lock: self };
+        let data = DataDir { path, node_id, cluster_id, incarnation, pending, lock: self };
 
         for shard in std::iter::once(SHARD).chain(data.shards().map_err(io_error("list", &data.path))?) {
             data.complete_installation(shard)?;

@@ -23,7 +23,7 @@ const PARTS: [&str; 2] = ["index", "partitions"];
 
 /// Where a snapshot is collected in the data directory `data`. An incomplete one is kept, so that a pull can resume.
 pub fn incoming_snapshot_dir(data: &Path, shard: ShardId) -> PathBuf {
-    data.join(Storage::shard_dir(shard)).with_extension(daybook_segment::INCOMING_EXTENSION)
+    data.join(Storage::shard_dir(shard)).with_extension("incoming")
 }
 
 impl DataDir {
@@ -98,7 +98,7 @@ fn complete(data: &Path, shard: ShardId) -> io::Result<()> {
 }
 
 pub(crate) fn accepted_dir(data: &Path, shard: ShardId) -> PathBuf {
-    incoming_snapshot_dir(data, shard).with_extension(daybook_segment::ACCEPTED_EXTENSION)
+    incoming_snapshot_dir(data, shard).with_extension("accepted")
 }
 
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {

@@ -39,7 +39,6 @@ mod data_dir;
 mod daybook;
 mod error;
 mod follow_file;
-mod free_kept_wal;
 mod install_snapshot;
 mod local_storage;
 mod open_shard;

@@ -16,7 +16,6 @@ use tokio::task::spawn_blocking;
 
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
-use crate::free_kept_wal::free_kept_wal;
 use crate::options::{Options, TierConnection};
 
 const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -87,7 +86,6 @@ impl OpenShard {
         let shard = Shard::start_member(storage, state, Arc::new(RealClock), options, cluster).await?;
         let handle =
             handle.connected(shard.sender(), shard.status()).running_on(shard.runtime()).with_clock(shard.clock());
-        tokio::spawn(free_kept_wal(Arc::downgrade(&stores.files), stores.wal()));
         Ok(Self { shard, handle, pins, stores })
     }
 }
@@ -148,7 +146,5 @@ pub(crate) fn open_storage(
     }
     let mut storage = Storage::with_index(&disk, &dir, kv, &options.wal).map_err(cannot_open)?;
     storage.space = space;
-    storage.references.is_allowed = Arc::clone(&data.allows_references);
-    storage.references.bytes_min = budget.options.reference_bytes_min;
     Ok((storage, state))
 }

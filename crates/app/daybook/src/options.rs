@@ -40,8 +40,6 @@ pub struct Options {
     /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup. At most a fifth of
     /// `cache_bytes_max` takes effect.
     pub checkpoint_wal_bytes: u64,
-    /// A checkpoint leaves batches of at least this size in the files of the log, instead of copying them. 0 copies all.
-    pub reference_bytes_min: usize,
     /// Age at which a checkpoint is taken if anything was written.
     pub checkpoint_interval: Duration,
     /// Number of partitions with which a category's topic is created; Kafka consumers can divide them among themselves.
@@ -73,7 +71,6 @@ impl Default for Options {
             in_flight_bytes_max: 64 * MIB as usize,
             cache_bytes_max: 240 * MIB,
             checkpoint_wal_bytes: 48 * MIB,
-            reference_bytes_min: 0,
             checkpoint_interval: Duration::from_secs(60),
             default_partitions: 1,
         }

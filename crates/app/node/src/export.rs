@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook::{DataDir, SHARD};
@@ -57,13 +56,13 @@ fn export_shard(data: &DataDir, tier: &TierSettings, id: ShardId, each: Output<'
     let (partitions, wal) = (shard.join(PARTITIONS_DIR), Storage::wal_dir(&shard));
     if disk.exists(&partitions)? {
         for name in disk.list(&partitions)? {
-            export_partition(&disk, &partitions.join(&name), &name, each)?;
+            export_partition(&*disk, &partitions.join(&name), &name, each)?;
         }
     }
     if disk.exists(&wal)? { export_log(&*disk, &wal, each) } else { Ok(()) }
 }
 
-fn export_partition(disk: &Arc<dyn Disk>, dir: &Path, name: &str, each: Output<'_>) -> anyhow::Result<()> {
+fn export_partition(disk: &dyn Disk, dir: &Path, name: &str, each: Output<'_>) -> anyhow::Result<()> {
     let mut names = disk.list(dir)?;
     names.sort_unstable();
     for file in names.iter().filter_map(|name| name.strip_suffix(daybook_segment::CHUNK_LIST_SUFFIX)) {
@@ -107,8 +106,8 @@ fn status(header: &BatchHeader, markers: &BTreeMap<(i64, Offset), MarkerKind>) -
 /// An intact batch, or the positions of damaged bytes.
 type FilePart = Result<(BatchHeader, Bytes), Range<usize>>;
 
-fn intact_batches(disk: &Arc<dyn Disk>, path: &Path) -> anyhow::Result<impl Iterator<Item = FilePart>> {
-    let file = daybook_segment::open_segment(disk, path)?;
+fn intact_batches(disk: &dyn Disk, path: &Path) -> anyhow::Result<impl Iterator<Item = FilePart>> {
+    let file = disk.open(path)?;
     let mut bytes = vec![0; usize::try_from(file.len()?)?];
     file.read_at(&mut bytes, 0)?;
     let (bytes, mut at) = (Bytes::from(bytes), 0);

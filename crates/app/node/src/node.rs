@@ -357,7 +357,6 @@ pub(crate) fn engine_options(settings: &Settings) -> daybook::Options {
         in_flight_bytes_max: settings.shard.in_flight_bytes_max.0 as usize,
         cache_bytes_max: settings.memory.cache_bytes_max.0,
         checkpoint_wal_bytes: settings.checkpoint.wal_bytes.0,
-        reference_bytes_min: settings.checkpoint.reference_bytes_min.0 as usize,
         checkpoint_interval: Duration::from_millis(settings.checkpoint.interval_ms),
         default_partitions: settings.kafka.default_partitions,
     }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use daybook::{DAMAGED_PREFIX, DataDir, SHARD};
 use daybook_apply::{DerivedState, Mismatch, RestoreError, ShardState};
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_member::{tier_directory, tier_options};
-use daybook_segment::{FileEnds, KEPT_WAL_DIR, PARTITIONS_DIR, PartitionStore, open_local, reference_list_path};
+use daybook_segment::{FileEnds, PARTITIONS_DIR, PartitionStore};
 use daybook_settings::TierSettings;
 use daybook_shard::{OpenStorageError, Storage};
 use daybook_tier::{DamagedChunks, TierOptions, offline_disk};
@@ -244,7 +243,6 @@ impl Plan {
         if rebuilds_index {
             // The next start applies the whole log.
             saved.keep(&shard.join(PARTITIONS_DIR))?;
-            saved.keep(&shard.join(KEPT_WAL_DIR))?;
             saved.keep(&shard.join("index"))?;
             return Ok(disk.sync_dir(&shard)?);
         }
@@ -370,15 +368,6 @@ fn rewrite_log(disk: &dyn Disk, shard: &Path, salvage: &Salvage, saved: &Saved<'
     Ok(salvage.rewrite(disk)?)
 }
 
-/// Copies a file durably. The copy of a segment includes its batches in kept files of the WAL.
-fn copy_joined(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let file = open_local(from)?;
-    let mut bytes = vec![0; usize::try_from(file.len()?)?];
-    file.read_at(&mut bytes, 0)?;
-    fs::write(to, bytes)?;
-    Ok(File::open(to)?.sync_all()?)
-}
-
 /// The directory that receives what a repair replaces.
 struct Saved<'a> {
     data: &'a Path,
@@ -394,9 +383,6 @@ impl Saved<'_> {
             fs::create_dir_all(parent)?;
             if from.is_dir() {
                 fs::rename(&from, &to)?;
-            } else if from.exists() && (reference_list_path(&from).exists() || from.metadata()?.nlink() > 1) {
-                // A link would lose the batches that are in kept files of the WAL, or keep such a file from being freed.
-                copy_joined(&from, &to).map_err(io::Error::other)?;
             } else if from.exists() {
                 // The WAL can be on another device.
                 fs::hard_link(&from, &to).or_else(|error| match error.kind() {

@@ -114,13 +114,15 @@ settings! {
 
     /// This node.
     node: NodeSettings {
-        /// Role with which this node joins a cluster. A serving member only answers clients and computes views. A standby
-        /// keeps a copy of all data in another region. Keep the value after a switchover or a promotion.
+        /// Role with which this node joins a cluster. A voter can vote and lead. A serving member only answers clients and
+        /// computes views. A standby keeps a copy of all data in another region. Do not change it after a switchover or a
+        /// promotion.
         role: NodeRole = "voter";
         /// Region of this node, which cannot change after it has joined. Only members of the primary region vote. If
         /// empty, it is "second" for a standby and "first" for other roles.
         region: Option<RegionName> = "";
-        /// Labels by which the option `members` places tables, views, indexes and sinks on this node.
+        /// Labels of this node. A table, view, index or sink can name a label in its option `members`, and then runs on the
+        /// nodes that have this label.
         labels: Labels = "";
         /// Rack or availability zone of this node; Kafka's broker.rack.
         rack: Option<String> = "";
@@ -139,17 +141,19 @@ settings! {
 
     /// Replication to other nodes.
     cluster: ClusterSettings {
-        /// Address on which other members are served; port 0 picks a free one. The default port is replaced by a free one
-        /// if HTTP does not use its default port.
+        /// Address on which this node accepts the other members; port 0 picks a free one. If you change the HTTP port but not
+        /// this one, a free port is used too, so that several nodes can run on one machine.
         listen: Address = "127.0.0.1:2114";
         /// Address that other members should connect to. If empty, the listen address is used.
         advertised: Option<Address> = "";
         /// Members of the cluster that a node with an empty data directory joins. A member without a leader also looks for
         /// the others at these addresses.
         join: Option<JoinToken> = "";
-        /// Whether the nodes in cluster.join form a new cluster if all of them are running and empty. Needs a secret.
+        /// Lets all nodes start with identical settings: if all nodes in cluster.join are running and have no data, they form a
+        /// new cluster. This also needs a shared secret.
         bootstrap: bool = "false";
-        /// Whether a voter starts although no standby and no running voter answers. Set it only if no standby was promoted.
+        /// In a cluster with standbys, a starting voter waits until a standby or a running voter answers, because the other
+        /// region may have been promoted meanwhile. This setting skips the wait. Set it only if no standby was promoted.
         start_without_standbys: bool = "false";
         /// Secret that all members share. If empty, the first member generates one; see `daybook cluster token`.
         secret: Option<ClusterSecret> = "";
@@ -157,24 +161,28 @@ settings! {
         leader_rack: Option<String> = "";
         /// A leader that is silent for two to three times this many milliseconds is replaced.
         election_timeout_ms: u64 = "1000" in 100 ..= 60000;
-        /// Milliseconds between two comparisons of the members' states.
+        /// Members regularly compare their states, to detect bugs and faulty hardware. These are the milliseconds between two
+        /// comparisons.
         compare_interval_ms: u64 = "600000" in 500 ..= 31536000000;
-        /// The highest version of the apply rules to which this node lets its log be upgraded. If empty, the newest.
+        /// Holds back an upgrade. The rules by which members apply the log have a version, which an upgrade raises. While this
+        /// is set, the version is not raised above it. If empty, there is no limit.
         rules_max: Option<u32> = "" in 5 ..= 4294967295;
-        /// Milliseconds after which an unreachable voter is replaced by a learner that has caught up, if there is one.
+        /// If a voter is unreachable for this many milliseconds, a learner (a member that has the log but no vote) takes over
+        /// its vote. This needs a learner that has caught up.
         replace_after_ms: u64 = "1800000" in 1000 ..= 9223372036854775807;
         /// Milliseconds after which a move of a replica, or the removal of a member, is stopped if it makes no progress.
         job_timeout_ms: u64 = "300000" in 1000 ..= 31536000000;
         /// Bytes of log kept for members that are behind. A member that is further behind pulls a snapshot.
         log_keep_bytes: ByteSize = "1GiB" in 1048576 ..= 1099511627776;
-        /// Bytes per second that this member sends as snapshots and copies of views. It must exceed the rate of writes.
+        /// Maximum bytes per second at which this member sends snapshots and copies of views to others. It must exceed the rate
+        /// of writes, or the receiver cannot catch up.
         snapshot_bytes_per_second_max: ByteSize = "512MiB" in 1048576 ..= 1099511627776;
     }
 
     /// Limits that apply to each listener.
     listen: ListenSettings for sql_process {
-        /// Maximum connections from one remote address that have not signed in yet. At most half of a listener's
-        /// connections are used for them.
+        /// Maximum connections from one remote address that have not signed in yet. In addition, such connections can use at
+        /// most half of the connection limit of a listener.
         pending_per_address_max: u32 = "1000" in 1 ..= 1000000;
         /// Milliseconds in which a new connection must complete its TLS handshake.
         handshake_timeout_ms: u64 = "10000" in 100 ..= 600000;
@@ -207,8 +215,8 @@ settings! {
     kafka: KafkaSettings {
         /// Address on which Kafka clients are served; port 0 picks a free one.
         listen: Address = "127.0.0.1:9092";
-        /// Address that clients should connect to. If empty, the listen address is used. In place of 0.0.0.0, a client gets
-        /// the address at which it arrived, or in a cluster the host of cluster.advertised.
+        /// Address that Kafka clients are instructed to connect to. If empty, kafka.listen is used. If its host is 0.0.0.0, a
+        /// single node names the address that the client connected to, and a cluster names the host of cluster.advertised.
         advertised: Option<Address> = "";
         /// Further listeners for clients on other networks, each with its own advertised address; see docs/reference/kafka.md.
         extra_listeners: Vec<ExtraListener> = "";
@@ -230,18 +238,18 @@ settings! {
     http: HttpSettings {
         /// Address on which HTTP is served; port 0 picks a free one.
         listen: Address = "127.0.0.1:2113";
-        /// Address that other members name to clients. If empty, the listen address is used, with the host of
-        /// kafka.advertised, or else of cluster.advertised, in place of 0.0.0.0.
+        /// HTTP address of this node that other members give to clients. If empty, http.listen is used. If its host is 0.0.0.0,
+        /// the host of kafka.advertised or else of cluster.advertised replaces it.
         advertised: Option<Address> = "";
-        /// Further names of this node, separated by commas, that anonymous clients without TLS may use in the Host header;
-        /// * for any name.
+        /// To keep web pages from using the node, it refuses anonymous requests without TLS whose Host header is an unknown
+        /// public domain name. List further names of this node here, separated by commas, or * for any name.
         allowed_hosts: Option<String> = "";
         /// Origins of the web applications that may call this port from a browser, separated by commas, such as
         /// `https://shop.example.com`. See docs/guides/web-application.md.
         allowed_origins: Option<String> = "";
         /// Maximum concurrent connections. Further connections are closed.
         connections_max: u32 = "20000" in 1 ..= 1000000;
-        /// Maximum connections of one user. It does not apply to administrators or an open node.
+        /// Maximum connections of one user. It does not apply to administrators or a node without users.
         connections_per_user_max: u32 = "5000" in 1 ..= 1000000;
     }
 
@@ -249,43 +257,46 @@ settings! {
     sql: SqlSettings for sql_process {
         /// Address on which SQL clients are served; port 0 picks a free one.
         listen: Address = "127.0.0.1:5433";
-        /// Address that other members name to clients. If empty, the listen address is used, with the host of
-        /// kafka.advertised, or else of cluster.advertised, in place of 0.0.0.0.
+        /// SQL address of this node that other members give to clients. If empty, sql.listen is used. If its host is 0.0.0.0,
+        /// the host of kafka.advertised or else of cluster.advertised replaces it.
         advertised: Option<Address> = "";
         /// Maximum concurrent connections. Further connections receive an error and are closed.
         connections_max: u32 = "1000" in 1 ..= 100000;
         /// How many of sql.connections_max only administrators may use.
         reserved_connections: u32 = "3" in 0 ..= 100000;
-        /// One user may use this percentage of the connections, and of sql.memory_bytes_max, that the other users leave.
-        /// It does not apply to administrators or an open node.
+        /// Keeps one user from taking all connections or all of sql.memory_bytes_max. Of the amount that other users are not
+        /// using, one user may take this percentage. It does not apply to administrators or a node without users.
         user_share_percent: u32 = "75" in 1 ..= 100;
-        /// Maximum running statements and open cursors of one user. It does not apply to administrators or an open node.
+        /// Maximum running statements and open cursors of one user. It does not apply to administrators or a node without users.
         statements_per_user_max: u32 = "100" in 1 ..= 100000;
-        /// Maximum subscriptions of one user, also over HTTP. It does not apply to administrators or an open node.
+        /// Maximum subscriptions of one user, also over HTTP. It does not apply to administrators or a node without users.
         subscriptions_per_user_max: u32 = "500" in 1 ..= 100000;
-        /// Maximum size of the temporary tables of one user on one member. It does not apply to administrators or an open node.
+        /// Maximum size of the temporary tables of one user on one member. It does not apply to administrators or a node without users.
         temporary_bytes_per_user_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
-        /// Milliseconds of processor time that one thread may use for a cancelled statement or a dropped view. After that,
-        /// the SQL process is restarted.
+        /// A thread may continue to compute after its statement was cancelled or its view was dropped. If it uses this many
+        /// further milliseconds of processor time, the SQL process is restarted, which closes all SQL connections.
         cancelled_cpu_ms_max: u64 = "30000" in 100 ..= 86400000;
         /// Maximum message size; a larger message closes its connection.
         message_bytes_max: ByteSize = "16MiB" in 1024 ..= 1073741824;
         /// Milliseconds without a statement after which a connection is closed.
         idle_timeout_ms: u64 = "86400000" in 1000 ..= 2147483647;
-        /// Memory that all queries together may use for sorting, grouping and joining. A statement fails if all its
-        /// memory is more than about twice this amount. At most an eighth of sql.process_memory_bytes_max is used.
+        /// Memory that all queries together may use for sorting, grouping and joining. A statement also fails if its total
+        /// memory exceeds about twice this amount. A value above an eighth of sql.process_memory_bytes_max is reduced to that.
         memory_bytes_max: ByteSize = "1GiB" in 16777216 ..= 1099511627776;
-        /// Memory of the SQL process, for all sessions and views. Above it, the process is restarted. If empty, half of the
-        /// memory of the machine or container.
+        /// SQL sessions and views run in a separate process. If it uses more memory than this, it is restarted. If empty, the
+        /// limit is half of the memory of the machine or container.
         process_memory_bytes_max: Option<ByteSize> = "";
-        /// Memory for the state, history and buffers of all materialized views and tables with keys. A quarter of it caches
-        /// their files. Above it, the largest evict what is also on disk. At most a quarter of sql.process_memory_bytes_max is used.
+        /// Memory for all materialized views and tables with keys, of which a quarter caches their files. When they need more,
+        /// the largest remove data from memory that is also on disk. A value above a quarter of sql.process_memory_bytes_max is
+        /// reduced to that.
         view_memory_bytes_max: ByteSize = "512MiB" in 1048576 ..= 1099511627776;
-        /// A view that is more than this number of changes behind skips to the latest position in one step.
+        /// A materialized view normally processes each change as a separate step. If it is more than this number of changes
+        /// behind, it processes them together, and omits the results in between.
         view_steps_behind_max: u32 = "1000" in 1 ..= 100000;
         /// Milliseconds between checkpoints of a changed materialized view; roughly the work repeated at startup.
         view_checkpoint_interval_ms: u64 = "10000" in 10 ..= 86400000;
-        /// The changes of one table or view that stay on disk for views and sinks that are behind. Beyond it, they load their input again.
+        /// When a view or a sink is behind, the table or view that it reads keeps the unread changes on disk, up to this size.
+        /// If there are more, the reader must load its whole input again.
         held_changes_bytes_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
         /// Disk space for the column cache, which speeds up scans; 0 turns it off. See docs/reference/sql/column-cache.md.
         column_cache_bytes_max: ByteSize = "10GiB" in 0 ..= 1125899906842624;
@@ -315,7 +326,8 @@ settings! {
 
     /// A shard: one totally ordered log and the state derived from it.
     shard: ShardSettings {
-        /// Maximum bytes of commands per shard that wait to be applied; at this limit the listeners stop reading.
+        /// Maximum bytes of writes per shard that were received but are not applied yet. At this limit, the server stops
+        /// reading from clients until there is room.
         in_flight_bytes_max: ByteSize = "64MiB" in 1048576 ..= 8589934592;
     }
 
@@ -326,18 +338,16 @@ settings! {
         sync: WalSync = "always", for sql_process;
         /// Size to which a file of the log is preallocated.
         segment_bytes: ByteSize = "64MiB" in 1048576 ..= 1073741824;
-        /// An existing directory on another device, to which the next start moves the log. If empty, it is not moved.
+        /// To keep the write-ahead log on another device, name an existing directory there. The next start moves the log to it.
+        /// If empty, the log stays where it is.
         dir: Option<PathBuf> = "", for sql_process;
     }
 
     /// Checkpoints make the derived state durable, so that older log entries can be removed.
     checkpoint: CheckpointSettings {
-        /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup. At most a fifth of
-        /// memory.cache_bytes_max takes effect.
+        /// A checkpoint starts when the write-ahead log has grown by this size, so a restart replays about this much. A value
+        /// above a fifth of memory.cache_bytes_max is reduced to that.
         wal_bytes: ByteSize = "48MiB" in 1048576 ..= 68719476736;
-        /// A batch of at least this size is written to the disk only once: it stays in its file of the log, and its
-        /// partition refers to it. Smaller batches are copied. 0 copies all.
-        reference_bytes_min: ByteSize = "0" in 0 ..= 1073741824;
         /// Milliseconds after which a checkpoint is taken if anything was written.
         interval_ms: u64 = "60000" in 100 ..= 86400000;
     }
@@ -350,7 +360,8 @@ settings! {
         endpoint: Option<Endpoint> = "";
         /// Region of the bucket. If empty, AWS_REGION or us-east-1 is used.
         region: Option<SigningText> = "";
-        /// If empty, credentials come from AWS_ACCESS_KEY_ID and related variables, or from the role of the machine.
+        /// Access key for S3. If empty, credentials come from AWS_ACCESS_KEY_ID and related variables, or from the role of the
+        /// machine.
         access_key_id: Option<SigningText> = "";
         /// The secret that belongs to tier.access_key_id.
         secret_access_key: Option<SigningText> = "";
@@ -364,13 +375,16 @@ settings! {
         azure_account: Option<SigningText> = "";
         /// The key of tier.azure_account. If empty, AZURE_ variables or the identity of the machine are used.
         azure_account_key: Option<SigningText> = "";
-        /// Bytes of closed segments on the local disk, above which the oldest are kept only in the bucket.
+        /// Local disk space for closed segments, which are the files of records that no longer grow. When they need more, the
+        /// oldest are kept only in the bucket.
         local_bytes_max: ByteSize = "10GiB" in 0 ..= 1125899906842624;
         /// Disk space for data that was read from the bucket.
         cache_bytes_max: ByteSize = "1GiB" in 67108864 ..= 1099511627776;
-        /// Milliseconds between uploads; roughly the writes that a restore from the bucket can miss.
+        /// Milliseconds between uploads. If all disks are lost, a restore from the bucket can miss the writes of about this
+        /// time.
         interval_ms: u64 = "10000" in 50 ..= 3600000;
-        /// Milliseconds between restore points, and between deletions of unneeded objects.
+        /// Milliseconds between restore points, which are the copies of the state from which a restore begins. Unneeded objects
+        /// are deleted at the same interval.
         restore_point_interval_ms: u64 = "3600000" in 100 ..= 604800000;
         /// How many milliseconds into the past a restore can go. Deleted data stays in the bucket for this time.
         restore_window_ms: u64 = "86400000" in 0 ..= 3153600000000;
@@ -390,7 +404,8 @@ settings! {
         interval_ms: u64 = "5000" in 100 ..= 3600000;
         /// Milliseconds without progress after which a reader or a transaction counts as stuck.
         stall_ms: u64 = "300000" in 100 ..= 604800000;
-        /// A predicted loss gives a reader the status `at_risk` at most this many milliseconds in advance.
+        /// Daybook predicts when a slow reader will lose records that it has not read. A prediction gives the reader the status
+        /// `at_risk` only if the loss is at most this many milliseconds away.
         warning_ms: u64 = "86400000" in 1000 ..= 31536000000;
     }
 
@@ -489,7 +504,8 @@ settings! {
         jwt_scope: Option<String> = "";
         /// Claim that contains the user name.
         jwt_user_claim: String = "sub";
-        /// Claim that lists the groups of the user, if any. Each stands for the role with its name. It can be a path such as realm_access.roles.
+        /// Claim that lists the groups of the user, such as groups or realm_access.roles. For each group, the user gets the
+        /// rights of the role with the same name. If empty, groups are ignored.
         jwt_groups_claim: Option<String> = "";
     }
 
@@ -506,8 +522,9 @@ settings! {
     sinks: SinkSettings for sql_process {
         /// Directory of the local files of sinks, of COPY TO, and of functions such as read_parquet. Empty: no file is allowed.
         directory: Option<PathBuf> = "";
-        /// Whether a sink without credentials uses this server's identity at AWS, Google Cloud or Azure, and a source
-        /// does for RDS. Every user who may create a sink can then write to the buckets and databases of that identity.
+        /// Whether a sink without credentials uses this server's identity at AWS, Google Cloud or Azure. It also lets a source
+        /// sign in to Amazon RDS in that way. Every user who may create a sink can then write to the buckets and databases of
+        /// that identity.
         use_aws_role: bool = "false";
         /// Whether users other than administrators need a connection (CREATE CONNECTION) for a sink into another system.
         /// If not, every user who may create a sink can make the server send requests to any address.

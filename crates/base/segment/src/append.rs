@@ -11,7 +11,6 @@ use daybook_world::{DiskError, DiskFile, Verb};
 use crate::file_names::{FileKind, SegmentName};
 use crate::files::Segment;
 use crate::index::{ENTRY_BYTES, Entry};
-use crate::kept_wal::{KeptPosition, Reference, ReferenceList, cut_references, if_exists};
 use crate::{PartitionFiles, ReadError, SegmentEnds};
 
 /// Batches written by one call to the disk; each is two parts, and the kernel takes 1024.
@@ -68,10 +67,6 @@ pub struct Unsynced {
     has_new_names: bool,
 }
 
-/// A batch, and where a kept file has it.
-type PlacedBatch<'a> = (&'a StampedBatch, Option<KeptPosition>);
-type FindKept<'a> = &'a mut dyn FnMut(&StampedBatch) -> Option<KeptPosition>;
-
 /// The data that an append adds to one segment.
 struct SegmentAppend<'a> {
     batches: Vec<&'a StampedBatch>,
@@ -83,18 +78,15 @@ impl PartitionFiles {
     /// Appends `batches`, which must be in order and follow the existing data. Readers do not see them before
     /// [`Self::publish`]. After an error, [`Self::discard_unpublished`] rolls back all unpublished data.
     pub fn append(&self, batches: &[StampedBatch], roll: Roll) -> Result<(), DiskError> {
-        self.append_syncing(batches, roll, None, &mut |_| None)
+        self.append_syncing(batches, roll, None)
     }
 
     /// Like [`Self::append`], but sends the records to the disk whenever `bytes_per_sync` have accumulated.
-    /// A batch that `find_kept` locates is not copied. The caller must hold an [`crate::AppendGuard`] then, and make the
-    /// kept file durable before it commits the ends.
     pub fn append_syncing(
         &self,
         batches: &[StampedBatch],
         roll: Roll,
         bytes_per_sync: Option<u64>,
-        find_kept: FindKept<'_>,
     ) -> Result<(), DiskError> {
         if batches.is_empty() {
             return Ok(());
@@ -117,7 +109,7 @@ impl PartitionFiles {
                 self.begin_segment(pending, first.header.base_offset)?;
             }
             let gain = take(&mut left, pending, roll, write_bytes_max);
-            self.write(pending, gain, bytes_per_sync, find_kept)?;
+            self.write(pending, gain, bytes_per_sync)?;
         }
         Ok(())
     }
@@ -134,11 +126,7 @@ impl PartitionFiles {
 
     pub fn sync_taken(&self, unsynced: Unsynced) -> Result<(), DiskError> {
         for (segment, kind) in unsynced.files {
-            match self.file(segment, kind) {
-                // A repair has replaced the data file by a complete one.
-                Err(error) if error.is_missing() && kind == FileKind::References => {}
-                file => self.sync_file(&*file?)?,
-            }
+            self.sync_file(&*self.file(segment, kind)?)?;
         }
         if unsynced.has_new_names { self.shared.disk.sync_dir(&self.dir()) } else { Ok(()) }
     }
@@ -173,8 +161,6 @@ impl PartitionFiles {
     }
 
     fn cut(&self, to: &SegmentEnds, from: &SegmentEnds) -> Result<(), DiskError> {
-        cut_references(&*self.shared.disk, &self.path(to.name(), FileKind::Data), to.data_bytes)?;
-        self.close_files(to);
         if from.data_bytes > to.data_bytes {
             self.file(to.name(), FileKind::Data)?.set_len(to.data_bytes)?;
         }
@@ -254,19 +240,14 @@ impl PartitionFiles {
         pending: &mut UnpublishedAppends,
         gain: SegmentAppend<'_>,
         bytes_per_sync: Option<u64>,
-        find_kept: FindKept<'_>,
     ) -> Result<(), DiskError> {
         let Some(ends) = pending.segments.last().copied() else { return Ok(()) };
         let name = ends.name();
         let mut unsynced = self.unsynced.lock();
         unsynced.touch(name, FileKind::Data);
         let data = self.file(name, FileKind::Data)?;
-        let mut placed: Vec<_> = gain.batches.iter().map(|batch| (*batch, find_kept(batch))).collect();
-        if placed.iter().any(|(_, kept)| kept.is_some()) {
-            self.write_references(&ends, &mut placed, &mut unsynced)?;
-            data.set_len(gain.ends.data_bytes)?;
-        }
-        unsynced.bytes += write_batches(&data, &placed, ends.data_bytes)?;
+        write_batches(&data, &gain.batches, ends.data_bytes)?;
+        unsynced.bytes += gain.ends.data_bytes - ends.data_bytes;
         if bytes_per_sync.is_some_and(|limit| unsynced.bytes >= limit) {
             self.sync_file(&*data)?;
             unsynced.bytes = 0;
@@ -285,41 +266,6 @@ impl PartitionFiles {
             *last = gain.ends;
         }
         Ok(())
-    }
-
-    /// Adds the batches that are in kept files to the reference list of a segment. The files of a list must ascend, so
-    /// a batch that would break this order loses its position in `placed`.
-    fn write_references(
-        &self,
-        ends: &SegmentEnds,
-        placed: &mut [PlacedBatch<'_>],
-        unsynced: &mut Unsynced,
-    ) -> Result<(), DiskError> {
-        let name = ends.name();
-        let list = ReferenceList::new(match if_exists(self.file(name, FileKind::References))? {
-            Some(file) => file,
-            None => {
-                unsynced.has_new_names = true;
-                let file = self.create_file(name, FileKind::References)?;
-                // Readers must open the data file again, now with its list.
-                self.shared.handles.forget(|key| *key == self.key(name, FileKind::Data));
-                file
-            }
-        });
-        unsynced.touch(name, FileKind::References);
-
-        let mut last_file = list.files()?.map(|files| *files.end());
-        let mut position = ends.data_bytes;
-        let mut references = Vec::new();
-        for (batch, kept) in placed {
-            *kept = kept.filter(|kept| Some(kept.file) >= last_file);
-            if let Some(kept) = *kept {
-                last_file = Some(kept.file);
-                references.push(Reference::new(position, batch, kept));
-            }
-            position += batch.bytes.len() as u64;
-        }
-        list.append(&references)
     }
 }
 
@@ -403,19 +349,13 @@ impl SegmentEnds {
     }
 }
 
-/// Writes the batches that are not in kept files, and leaves holes for the others. Returns the bytes written.
-fn write_batches(file: &Arc<dyn DiskFile>, placed: &[PlacedBatch<'_>], mut at: u64) -> Result<u64, DiskError> {
-    let mut written = 0;
-    for run in placed.chunk_by(|first, second| first.1.is_none() && second.1.is_none()) {
-        let bytes: u64 = run.iter().map(|(batch, _)| batch.bytes.len() as u64).sum();
-        if run[0].1.is_none() {
-            let parts = run.iter().flat_map(|(batch, _)| [&batch.head[..], &batch.bytes[STAMP_BYTES..]]);
-            file.write_all_at(&parts.map(IoSlice::new).collect::<Vec<_>>(), at)?;
-            written += bytes;
-        }
-        at += bytes;
+fn write_batches(file: &Arc<dyn DiskFile>, batches: &[&StampedBatch], at: u64) -> Result<(), DiskError> {
+    let mut parts = Vec::with_capacity(2 * batches.len());
+    for batch in batches {
+        parts.push(IoSlice::new(&batch.head));
+        parts.push(IoSlice::new(&batch.bytes[STAMP_BYTES..]));
     }
-    Ok(written)
+    file.write_all_at(&parts, at)
 }
 
 fn bytes_max(roll: Roll) -> u64 {

@@ -7,13 +7,11 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
 /// The directory of all partitions, below that of their shard.
 pub const PARTITIONS_DIR: &str = "partitions";
 
-/// Which of a segment's files.
+/// Which of a segment's two files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum FileKind {
     Data,
     Index,
-    /// Only a segment with batches in kept files of the WAL has it.
-    References,
 }
 
 /// Which segment of a partition.
@@ -29,7 +27,6 @@ pub(crate) fn file(segment: SegmentName, kind: FileKind) -> PathBuf {
     let end = match kind {
         FileKind::Data => "seg",
         FileKind::Index => "idx",
-        FileKind::References => "seg.refs",
     };
     let SegmentName { base, generation } = segment;
     match generation {

@@ -12,7 +12,6 @@ use parking_lot::{Mutex, RwLock};
 use crate::append::{UnpublishedAppends, Unsynced};
 use crate::file_names::{self, FileKind, SegmentName};
 use crate::index::{Blocks, Heads};
-use crate::kept_wal::{KeptWal, if_exists};
 use crate::open_file_cache::{Handles, Key};
 use crate::rewrite::Rewrites;
 use crate::verified_ranges::ExpiringRanges;
@@ -24,7 +23,6 @@ pub(crate) struct Shared {
     pub disk: Arc<dyn Disk>,
     /// `<shard>/partitions`.
     pub root: PathBuf,
-    pub kept: Arc<KeptWal>,
     pub handles: Handles,
     pub index_blocks: Blocks,
     /// Partitions with rewritten segments that no checkpoint has adopted yet.
@@ -218,11 +216,15 @@ impl PartitionFiles {
     pub(crate) fn remove_segment(&self, ends: &SegmentEnds) -> Result<(), DiskError> {
         let name = ends.name();
         self.unsynced.lock().files.retain(|(segment, _)| *segment != name);
-        // A segment need not have all files, and a removal may be repeated after one that failed half way.
-        let remove = |kind| if_exists(self.shared.disk.remove(&self.path(name, kind))).map(drop);
-        let removed = [FileKind::Data, FileKind::References, FileKind::Index].into_iter().try_for_each(remove);
         self.close_files(ends);
-        removed
+        for kind in [FileKind::Data, FileKind::Index] {
+            match self.shared.disk.remove(&self.path(name, kind)) {
+                // A small segment has no index, and a removal may be repeated after one that failed half way.
+                Err(error) if !error.is_missing() => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn is_removed(&self) -> bool {
@@ -239,10 +241,7 @@ impl PartitionFiles {
 
     /// An existing file.
     pub(crate) fn file(&self, segment: SegmentName, kind: FileKind) -> Result<Arc<dyn DiskFile>, DiskError> {
-        self.shared.handles.get(self.key(segment, kind), || match kind {
-            FileKind::Data => self.shared.kept.open(&self.path(segment, kind)),
-            _ => self.shared.disk.open(&self.path(segment, kind)),
-        })
+        self.shared.handles.get(self.key(segment, kind), || self.shared.disk.open(&self.path(segment, kind)))
     }
 
     pub(crate) fn create_file(&self, segment: SegmentName, kind: FileKind) -> Result<Arc<dyn DiskFile>, DiskError> {

@@ -12,9 +12,6 @@
 //! version and `restore` removes the other. Offsets never change, so there are gaps between segments, between batches
 //! and within batches.
 //!
-//! A large batch can stay in a kept file of the WAL. Code outside this crate must therefore read a data file through
-//! [`open_segment`], and link or remove it together with its [`reference_list_path`].
-//!
 //! Damaged data is never served. Checksums and offset order are verified whenever bytes are copied, and shortly before
 //! sendfile. The index is only a hint: if it is missing or wrong, the segment is scanned from the start. Every reader
 //! reports damage to [`PartitionStore::damage`], and [`PartitionFiles::reconstruct`] repairs it from other copies.
@@ -27,7 +24,6 @@ mod error;
 mod file_names;
 mod files;
 mod index;
-mod kept_wal;
 mod open_file_cache;
 mod read;
 mod reconstruct;
@@ -44,10 +40,6 @@ pub use damage_reports::DamageReport;
 pub use error::{Damage, ReadError, RestoreError};
 pub use file_names::PARTITIONS_DIR;
 pub use files::PartitionFiles;
-pub use kept_wal::{
-    ACCEPTED_EXTENSION, AppendGuard, CollectError, Collector, Holder, INCOMING_EXTENSION, KEPT_WAL_DIR, KeptFileId,
-    KeptPosition, PINS_DIR, SEND_GRACE, WAL_DIR, cut_references, open_local, open_segment, reference_list_path,
-};
 pub use open_file_cache::FILES_OPEN_MAX;
 pub use reconstruct::{OtherCopies, ReconstructError};
 pub use rewrite::{BatchDecision, DamagedSegment, LastBatch, RewriteError, RewriteFilter, Rewritten};

@@ -9,8 +9,7 @@ use parking_lot::Mutex;
 
 use crate::file_names::{FileKind, SegmentName};
 
-/// Maximum cached open files per shard. Files being sent to a socket are open in addition. A data file with
-/// references takes up to three descriptors.
+/// Maximum cached open files per shard. Files being sent to a socket are open in addition.
 pub const FILES_OPEN_MAX: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -31,8 +30,6 @@ struct Open {
     files: HashMap<Key, Used>,
     /// Grows with each use.
     clock: u64,
-    /// How often files were forgotten.
-    forgotten: u64,
 }
 
 #[derive(Debug)]
@@ -48,23 +45,15 @@ impl Handles {
         key: Key,
         open: impl FnOnce() -> Result<Arc<dyn DiskFile>, DiskError>,
     ) -> Result<Arc<dyn DiskFile>, DiskError> {
-        let mut cache = self.open.lock();
-        if let Some(file) = cache.touch(key) {
+        if let Some(file) = self.open.lock().touch(key) {
             return Ok(file);
         }
-        let forgotten = cache.forgotten;
-        drop(cache);
-
         // Open outside the lock, because it may wait for the disk. A handle that was added meanwhile is kept, because a
         // repair may have replaced the file.
         let file = open()?;
         let mut cache = self.open.lock();
         if let Some(added) = cache.touch(key) {
             return Ok(added);
-        }
-        if cache.forgotten != forgotten {
-            // The file may have been removed meanwhile, or have gained a reference list.
-            return Ok(file);
         }
 
         let closed = cache.put(key, file.clone());
@@ -80,7 +69,6 @@ impl Handles {
 
     pub(crate) fn forget(&self, which: impl Fn(&Key) -> bool) {
         let mut open = self.open.lock();
-        open.forgotten += 1;
         let closed: Vec<_> = open.files.extract_if(|key, _| which(key)).collect();
         drop(open);
         drop(closed);

@@ -17,7 +17,6 @@ use thiserror::Error;
 use crate::batch_check::BatchCheck;
 use crate::file_names::FileKind;
 use crate::index::{ENTRY_BYTES, Entry};
-use crate::kept_wal::if_exists;
 use crate::read::LocatedBatch;
 use crate::rewrite::{FREE_BYTES_MIN, SYNC_BYTES};
 use crate::slice::CHUNK_BYTES;
@@ -99,7 +98,7 @@ impl Reconstruction<'_> {
                 .filter(|file| file.1 > 0)
             {
                 let (key, file) =
-                    (files.key(ends.name(), kind), files.shared.kept.open(&files.path(ends.name(), kind))?);
+                    (files.key(ends.name(), kind), files.shared.disk.open(&files.path(ends.name(), kind))?);
                 files.shared.handles.put(key, file);
                 files.shared.index_blocks.forget(key);
             }
@@ -119,7 +118,7 @@ impl Reconstruction<'_> {
 
     fn repair_data(&self) -> Result<u64, ReconstructError> {
         let disk = &self.files.shared.disk;
-        let old = unless_damaged(self.files.shared.kept.open(&self.path))?;
+        let old = unless_damaged(disk.open(&self.path))?;
         let damaged = old.as_deref().map_or(Ok(vec![Extent::of(self.ends)]), |old| self.damaged_extents(old))?;
         if damaged.is_empty() {
             return Ok(0);
@@ -231,7 +230,7 @@ impl Reconstruction<'_> {
 
     /// Checkpoints record the length of the index, so the number of entries stays the same even if the interval has changed.
     fn rebuild_index(&self, mut interval_bytes: u64) -> Result<(), ReconstructError> {
-        let (data, count) = (self.files.shared.kept.open(&self.path)?, self.ends.index_bytes as usize / ENTRY_BYTES);
+        let (data, count) = (self.files.shared.disk.open(&self.path)?, self.ends.index_bytes as usize / ENTRY_BYTES);
         let entries = loop {
             let (mut ends, mut entries) = (SegmentEnds::empty(self.ends.name()), Vec::<Entry>::new());
             self.verify(&Extent::of(self.ends), &*data, |placed| {
@@ -262,15 +261,7 @@ impl Reconstruction<'_> {
             // A checkpoint must not count on the new file before its name is durable.
             let mut has_failed_sync = files.has_failed_sync.lock();
             disk.rename(&self.temporary, &files.path(self.ends.name(), kind))?;
-            disk.sync_dir(&files.dir()).inspect_err(|_| *has_failed_sync = true)?;
-
-            // The new data file has all batches. If a crash leaves the list, the repair is repeated.
-            let list = files.path(self.ends.name(), FileKind::References);
-            if kind == FileKind::Data && if_exists(disk.remove(&list))?.is_some() {
-                files.close_files(&self.ends);
-                disk.sync_dir(&files.dir()).inspect_err(|_| *has_failed_sync = true)?;
-            }
-            Ok(())
+            disk.sync_dir(&files.dir()).inspect_err(|_| *has_failed_sync = true)
         })
     }
 

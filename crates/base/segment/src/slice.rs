@@ -4,13 +4,14 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use daybook_record::{BatchHeader, HEADER_BYTES};
 use daybook_types::{Offset, PartitionId};
-use daybook_world::{DiskError, DiskFile, FilePart};
+use daybook_world::DiskFile;
 use parking_lot::MutexGuard;
 
 use crate::batch_check::BatchCheck;
@@ -72,25 +73,9 @@ impl FileSlice {
         SliceReader { slice: self, check: BatchCheck::new(self.at..self.end(), self.first_offset) }
     }
 
-    /// Whether the batches are on a local disk, so that their parts have descriptors.
-    pub fn is_local(&self) -> bool {
-        self.segment.file.descriptor().is_some()
-    }
-
-    /// Where the bytes of the slice are stored, in order. Call [`Self::verify_for_sendfile`] before sending from them.
-    pub fn parts(&self) -> impl Iterator<Item = Result<FilePart, DiskError>> {
-        let file = &self.segment.file;
-        let mut left = self.at..self.end();
-        std::iter::from_fn(move || {
-            let found = (!left.is_empty()).then(|| file.first_part(left.clone()))?;
-            let whole = || FilePart { head: Vec::new(), file: Arc::clone(file), range: left.clone() };
-            let part = found.map(|part| part.unwrap_or_else(whole));
-            left.start = match &part {
-                Ok(part) => left.start + part.head.len() as u64 + (part.range.end - part.range.start),
-                Err(_) => left.end,
-            };
-            Some(part)
-        })
+    /// `None` unless the file is on a local disk. Call [`Self::verify_for_sendfile`] before sending from it.
+    pub fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.segment.file.descriptor()
     }
 
     /// Verifies the parts that have not been verified within [`crate::VERIFICATION_LIFETIME`] before `now`.

@@ -12,7 +12,6 @@ use parking_lot::{Mutex, RwLock};
 use crate::file_names::{self, FileKind};
 use crate::files::Shared;
 use crate::index::Blocks;
-use crate::kept_wal::{KeptWal, cut_references};
 use crate::open_file_cache::Handles;
 use crate::tiered::{check_reachable, chunk_list_path};
 use crate::{FileEnds, PartitionFiles, RestoreError, SegmentEnds};
@@ -28,13 +27,11 @@ impl PartitionStore {
     /// Opens the store of the shard in `root`, below which it owns `partitions/`. No partition is known yet: call
     /// [`Self::restore`] for each one that the last checkpoint names, then [`Self::sweep`].
     pub fn open(disk: Arc<dyn Disk>, root: &Path) -> Result<Self, DiskError> {
-        let kept = KeptWal::new(Arc::clone(&disk), root);
         let root = root.join(file_names::PARTITIONS_DIR);
         disk.create_dir_all(&root)?;
         let shared = Arc::new(Shared {
             disk,
             root,
-            kept,
             handles: Handles::default(),
             index_blocks: Blocks::default(),
             rewritten: Mutex::default(),
@@ -67,8 +64,6 @@ impl PartitionStore {
         let dir = files.dir();
         let mut present = self.shared.disk.list(&dir)?;
         for segment in &ends.segments {
-            let list = file_names::file(segment.name(), FileKind::References);
-            let has_list = present.extract_if(.., |name| Path::new(name) == list).count() > 0;
             for (kind, end) in [(FileKind::Data, segment.data_bytes), (FileKind::Index, segment.index_bytes)] {
                 let name = file_names::file(segment.name(), kind);
                 let found = present.iter().position(|present| Path::new(present) == name);
@@ -77,9 +72,6 @@ impl PartitionStore {
                 }
                 let file = dir.join(name);
                 let restored = match found.map(|index| present.swap_remove(index)) {
-                    Some(_) if has_list && kind == FileKind::Data => cut_references(&*self.shared.disk, &file, end)
-                        .map_err(RestoreError::from)
-                        .and_then(|()| self.cut(file.clone(), end)),
                     Some(_) => self.cut(file.clone(), end),
                     None => {
                         check_reachable(&*self.shared.disk, &file)?;
@@ -171,8 +163,6 @@ impl PartitionStore {
         // Wait for a running append, and clear the state that a later append would continue from.
         files.pending.lock().take();
         self.shared.handles.forget(|key| key.partition == id);
-        // This removes each reference list after its data file, which the removal of the directory does not.
-        files.segments().iter().try_for_each(|ends| files.remove_segment(ends))?;
         let dir = files.dir();
         if self.shared.disk.exists(&dir)? {
             self.shared.disk.remove_dir_all(&dir)?;

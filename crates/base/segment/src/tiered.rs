@@ -49,6 +49,5 @@ impl PartitionFiles {
     /// Closes the cached descriptors of a segment, so that its removed files release their space.
     pub fn close_files(&self, segment: &SegmentEnds) {
         self.shared.handles.forget(|key| key.partition == self.id && key.segment == segment.name());
-        self.shared.kept.note_removal();
     }
 }

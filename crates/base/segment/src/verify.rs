@@ -73,7 +73,7 @@ impl PartitionStore {
     /// Like [`PartitionFiles::scrub`], for the file of a segment. `path` can also be a link with the same last two components.
     pub fn scrub_file(&self, path: &Path, worked: Worked<'_>) -> Result<(), ReadError> {
         match self.find_file(path) {
-            Some((files, ends, FileKind::Data | FileKind::References)) => files.scrub(ends, worked),
+            Some((files, ends, FileKind::Data)) => files.scrub(ends, worked),
             Some((files, ends, FileKind::Index)) => {
                 self.shared.verify_index_checksums(files.id, ends).map_err(|error| files.report(ends, error))
             }
@@ -92,7 +92,7 @@ impl Shared {
         worked: Worked<'_>,
     ) -> Result<(), ReadError> {
         let path = self.path(id, ends.name(), FileKind::Data);
-        let (file, mut index) = (self.kept.open(&path)?, IndexWalk::open(self, id, ends)?);
+        let (file, mut index) = (self.disk.open(&path)?, IndexWalk::open(self, id, ends)?);
         let (mut latest, mut index_result) = (TimestampMs::NONE, Ok(()));
         let each = |placed: LocatedBatch| {
             if index_result.is_ok() {

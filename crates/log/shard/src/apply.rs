@@ -59,9 +59,6 @@ impl ApplyTarget for Applier {
     fn apply(&mut self, at: EntryId, entry: &Entry) -> io::Result<Vec<Outcome>> {
         self.log_time.advance_to(entry.time);
         self.new_bytes += entry.commands.iter().map(Command::bytes).sum::<usize>();
-        if let Some(large) = &self.flusher.large {
-            large.note(at.lsn, entry, &*self.machine);
-        }
 
         let applied = catch_panic(|| {
             let outcomes = self.machine.apply(at, entry)?;

@@ -76,9 +76,6 @@ fn write(
     for (partition, unsynced) in touched.values().zip(unsynced) {
         partition.sync_taken(unsynced).map_err(|error| fail(&error))?;
     }
-    if let Some(large) = &flusher.large {
-        large.sync().map_err(|error| fail(&error))?;
-    }
 
     ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value: meta.0.clone() });
     for deferred in deferred_ops {

@@ -15,8 +15,6 @@ use daybook_wal::SyncPolicy;
 use daybook_world::DiskError;
 use parking_lot::Mutex;
 
-use crate::large_batches::LargeBatches;
-
 /// Where writers wait for syncs of the WAL, a partition is synced after this many bytes, so that they do not wait behind a
 /// whole checkpoint. Shards that share a budget divide it, because they sync to one disk at the same time.
 const BYTES_PER_SYNC: u64 = 2 * 1024 * 1024;
@@ -28,8 +26,6 @@ pub(crate) type Partitions = BTreeMap<PartitionId, Arc<PartitionFiles>>;
 /// Appends to the partition files of a shard.
 pub(crate) struct Flusher {
     pub files: Arc<PartitionStore>,
-    /// `None` if all batches are copied.
-    pub large: Option<LargeBatches>,
     policy: SyncPolicy,
     share: BudgetShare,
     state: Mutex<State>,
@@ -45,13 +41,8 @@ struct State {
 }
 
 impl Flusher {
-    pub fn new(
-        files: Arc<PartitionStore>,
-        large: Option<LargeBatches>,
-        policy: SyncPolicy,
-        share: BudgetShare,
-    ) -> Arc<Self> {
-        Arc::new(Self { files, large, policy, share, state: Mutex::default() })
+    pub fn new(files: Arc<PartitionStore>, policy: SyncPolicy, share: BudgetShare) -> Arc<Self> {
+        Arc::new(Self { files, policy, share, state: Mutex::default() })
     }
 
     /// No flush may begin from the start of a checkpoint until it has noted the ends of the files.
@@ -82,21 +73,13 @@ impl Flusher {
 
     /// Writes batches, shows them to readers and releases their memory.
     pub fn append(&self, appends: Vec<PartitionAppend>) -> Result<(), DiskError> {
-        let mut guard = self.files.begin_references();
-        if let Some(large) = &self.large {
-            large.keep_files(&mut guard);
-        }
-
-        let mut buffer = Vec::new();
         for PartitionAppend { partition, batches, roll, on_written } in appends {
             let files = self.files.get_or_create(partition);
             // A checkpoint can begin during a flush, and then has the same batches.
             let next = files.next_offset();
             let batches = &batches[batches.partition_point(|batch| Some(batch.header.base_offset) < next)..];
 
-            files.append_syncing(batches, roll, self.bytes_per_sync(), &mut |batch| {
-                self.large.as_ref()?.find(&batch.bytes, &mut buffer)
-            })?;
+            files.append_syncing(batches, roll, self.bytes_per_sync())?;
             files.publish_appends();
             on_written();
 

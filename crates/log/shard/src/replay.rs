@@ -37,7 +37,7 @@ impl Replay {
         machine: Box<dyn StateMachine>,
     ) -> Result<Self, OpenStorageError> {
         let (files, log_time) = (Arc::new(Storage::open_partitions(disk, dir, &kv)?), LogTime::restore(&kv)?);
-        let flusher = Flusher::new(files, None, SyncPolicy::Os, BudgetShare::default());
+        let flusher = Flusher::new(files, SyncPolicy::Os, BudgetShare::default());
         let applier = Applier {
             machine,
             kv,

@@ -22,7 +22,6 @@ use crate::apply::{Applier, Crash};
 use crate::checkpoint_trigger::{CheckpointTrigger, is_log_full, threshold};
 use crate::control::{OPERATIONS_MAX, Operation, ShardControl};
 use crate::flush::Flusher;
-use crate::large_batches::LargeBatches;
 use crate::proposer::{Accepted, Proposer, Stop};
 use crate::publish::Publisher;
 use crate::repair_log::count_repair;
@@ -226,13 +225,10 @@ async fn begin(
     cluster: ClusterOptions,
 ) -> Result<(Proposer, Channels), StartShardError> {
     let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
-    let Storage { kv, files, wal, space, archived, references, witness, raft_meta, log_time } = storage;
+    let Storage { kv, files, wal, space, archived, witness, raft_meta, log_time } = storage;
     let clock = Arc::new(ShardClock::new(clock, log_time.get()));
     let checkpoint_bytes = options.checkpoint_wal_bytes;
-    // With `wal.sync=os`, a reference would force the whole WAL to the disk, which a checkpoint otherwise avoids.
-    let uses_references = references.bytes_min > 0 && wal.syncs_every_append();
-    let large = uses_references.then(|| LargeBatches::new(Arc::clone(&wal), references));
-    let flusher = Flusher::new(files, large, wal.sync_policy(), cluster.share.clone());
+    let flusher = Flusher::new(files, wal.sync_policy(), cluster.share.clone());
     // A repair takes partition files as proof that there was a checkpoint.
     flusher.set_paused(raft_meta.is_none());
 

@@ -16,7 +16,6 @@ use thiserror::Error;
 
 use crate::checkpoint_trigger::ArchivedLog;
 use crate::disk_space::DiskSpace;
-use crate::large_batches::ReferenceOptions;
 use crate::log_time::LogTime;
 
 /// Keys of the index store that belong to the shard itself. Disk format.
@@ -42,7 +41,6 @@ pub struct Storage {
     /// Does not measure, unless the caller replaces it.
     pub space: DiskSpace,
     pub archived: ArchivedLog,
-    pub references: ReferenceOptions,
     pub(crate) witness: Witness,
     pub(crate) raft_meta: Option<Bytes>,
     pub(crate) log_time: LogTime,
@@ -108,7 +106,6 @@ impl Storage {
             wal: Arc::new(wal),
             space: DiskSpace::default(),
             archived: ArchivedLog::default(),
-            references: ReferenceOptions::default(),
             witness,
             raft_meta,
             log_time,
@@ -234,7 +231,7 @@ impl Storage {
     }
 
     pub fn wal_dir(dir: &Path) -> PathBuf {
-        dir.join(daybook_segment::WAL_DIR)
+        dir.join("wal")
     }
 }
 

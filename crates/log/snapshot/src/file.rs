@@ -6,13 +6,12 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use daybook_codec::DecodeError;
 use daybook_kv::Space;
-use daybook_segment::{FileEnds, open_local, reference_list_path};
+use daybook_segment::FileEnds;
 use daybook_types::PartitionId;
-use daybook_world::{DiskError, DiskFile, Verb};
+use daybook_world::{DiskError, Verb};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::error::cannot;
@@ -54,22 +53,18 @@ impl Partitions {
 pub(crate) struct OpenFile {
     pub file: File,
     pub path: PathBuf,
-    /// Reads a segment that has batches in kept files of the WAL.
-    joined: Option<Arc<dyn DiskFile>>,
 }
 
 impl OpenFile {
     pub fn read_only(path: &Path) -> Result<Self, DiskError> {
-        let is_segment = path.extension().is_some_and(|extension| extension == "seg");
-        let joined = (is_segment && reference_list_path(path).exists()).then(|| open_local(path)).transpose()?;
-        Ok(Self { file: File::open(path).map_err(cannot(Verb::Open, path))?, path: path.to_owned(), joined })
+        Ok(Self { file: File::open(path).map_err(cannot(Verb::Open, path))?, path: path.to_owned() })
     }
 
     /// Creates the file and its directory if necessary, and sets its length to `bytes`.
     pub fn writable(path: &Path, bytes: u64) -> Result<Self, DiskError> {
         create_parent(path)?;
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
-        let file = Self { file: file.map_err(cannot(Verb::Create, path))?, path: path.to_owned(), joined: None };
+        let file = Self { file: file.map_err(cannot(Verb::Create, path))?, path: path.to_owned() };
         if file.bytes()? != bytes {
             file.file.set_len(bytes).map_err(cannot(Verb::Resize, path))?;
         }
@@ -82,12 +77,7 @@ impl OpenFile {
 
     pub fn read(&self, range: Range<u64>) -> Result<Vec<u8>, DiskError> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        let read = match &self.joined {
-            Some(joined) if joined.read_at(&mut bytes, range.start)? == bytes.len() => Ok(()),
-            Some(_) => Err(ErrorKind::UnexpectedEof.into()),
-            None => self.file.read_exact_at(&mut bytes, range.start),
-        };
-        read.map_err(cannot(Verb::Read, &self.path))?;
+        self.file.read_exact_at(&mut bytes, range.start).map_err(cannot(Verb::Read, &self.path))?;
         Ok(bytes)
     }
 
@@ -118,12 +108,6 @@ pub(crate) fn chunks(range: Range<u64>, bytes: u64) -> impl Iterator<Item = Rang
 
 pub(crate) fn create_parent(path: &Path) -> Result<(), DiskError> {
     path.parent().map_or(Ok(()), |parent| fs::create_dir_all(parent).map_err(cannot(Verb::CreateDir, parent)))
-}
-
-/// Links the reference list of `file`, if it has one. Call it before `file` itself is linked.
-pub(crate) fn link_references(file: &Path, link: &Path) -> io::Result<()> {
-    let linked = fs::hard_link(reference_list_path(file), reference_list_path(link));
-    ignoring(ErrorKind::NotFound, ignoring(ErrorKind::AlreadyExists, linked))
 }
 
 /// Removes a file or a directory, if it exists.

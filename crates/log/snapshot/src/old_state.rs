@@ -10,12 +10,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
-use daybook_segment::{KEPT_WAL_DIR, PARTITIONS_DIR, PartitionStore, reference_list_path};
-use daybook_world::{DiskError, RealDisk, Verb};
+use daybook_segment::PARTITIONS_DIR;
+use daybook_world::{DiskError, Verb};
 
 use crate::error::{SnapshotError, cannot};
 use crate::file::{OpenFile, list, remove};
@@ -129,11 +127,6 @@ impl OldState<'_> {
         remove(&self.dir.join(PINS_DIR))?;
         for (path, _) in self.obsolete_files(files)? {
             remove(&path)?;
-            remove(&reference_list_path(&path))?;
-        }
-        let segments = PartitionStore::open(Arc::new(RealDisk::open(Path::new("."))?), self.dir)?;
-        if let Err(error) = segments.collector().run(Instant::now(), &mut |_| true) {
-            tracing::warn!(%error, "can't free all space of the old segments");
         }
 
         let index = self.dir.join(INDEX_DIR);
@@ -146,13 +139,6 @@ impl OldState<'_> {
             remove(&discarded)?;
         }
         Ok(())
-    }
-
-    /// Makes the kept files durable that the WAL still has. It has synced the others.
-    pub(crate) fn sync_kept_files(&self) -> Result<(), DiskError> {
-        let mut files = list(&self.dir.join(KEPT_WAL_DIR))?;
-        files.retain(|path| path.metadata().is_ok_and(|file| file.nlink() > 1));
-        files.iter().try_for_each(|path| OpenFile::read_only(path)?.sync())
     }
 
     /// The length of each old file that can be linked, by its path below the shard's directory.

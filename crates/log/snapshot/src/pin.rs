@@ -16,7 +16,6 @@ use std::{fmt, fs};
 use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_kv::{KvError, Space, Store};
-pub use daybook_segment::PINS_DIR;
 use daybook_segment::{PartitionStore, chunk_list_path};
 use daybook_world::{Disk, DiskError, Verb};
 use parking_lot::Mutex;
@@ -24,9 +23,11 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::error::{SnapshotError, cannot};
-use crate::file::{OpenFile, Partitions, create_parent, ignoring, link_references, remove};
+use crate::file::{OpenFile, Partitions, create_parent, ignoring, remove};
 use crate::message::{CHUNK_BYTES, HASH_BYTES_MAX, IndexEntry, PinId, Request, encode_page, seal};
 
+/// The directory of all pins, below that of their shard.
+pub const PINS_DIR: &str = "pins";
 const PINS_MAX: usize = 8;
 const ATTEMPTS_MAX: usize = 20;
 /// A pin keeps deleted files on the disk, so it must not outlive its receiver for long.
@@ -253,7 +254,6 @@ impl Pins {
     /// Links the file, its chunk list, or both. In this order, because the list exists before the file is removed.
     fn link(&self, file: &Path, link: &Path) -> std::io::Result<()> {
         let link_one = |from: &Path, to: &Path| ignoring(ErrorKind::AlreadyExists, fs::hard_link(from, to));
-        link_references(file, link)?;
         let linked = link_one(file, link);
         if self.tier.is_some() { link_one(&chunk_list_path(file), &chunk_list_path(link)).or(linked) } else { linked }
     }

@@ -13,13 +13,13 @@ use std::{fs, thread};
 use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_kv::{Space, Store};
-use daybook_segment::{PartitionStore, SegmentEnds, cut_references, reference_list_path};
+use daybook_segment::{PartitionStore, SegmentEnds};
 use daybook_types::PartitionId;
 use daybook_world::{RealDisk, Verb};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use crate::error::{SnapshotError, cannot};
-use crate::file::{OpenFile, Partitions, chunks, create_parent, link_references, list, remove};
+use crate::file::{OpenFile, Partitions, chunks, create_parent, list, remove};
 use crate::message::{CHUNK_BYTES, HASH_BYTES_MAX, IndexEntry, PinId, Request, decode_page, to_ops, unseal};
 use crate::old_state::{Meta, OldState, WantedFile, file_bytes};
 
@@ -241,10 +241,7 @@ impl<'a> Receiver<'a> {
 
         let mut hashes = Vec::new();
         let growing = partitions.growing_files();
-        // The name of the directory leads to the kept files of the WAL, to which linked segments can refer.
-        let root = std::path::absolute(to).map_err(cannot(Verb::Open, to))?;
-        let copies = PartitionStore::open(Arc::new(RealDisk::open(to)?), &root)?;
-        let mut numbers = 0..;
+        let (copies, mut numbers) = (PartitionStore::open(Arc::new(RealDisk::open(to)?), Path::new(""))?, 0..);
         for (id, segment) in partitions.0.iter().flat_map(|(id, ends)| ends.segments.iter().map(|ends| (*id, *ends))) {
             let first = numbers.start;
             for ((path, bytes), number) in segment.files(id).zip(&mut numbers) {
@@ -265,8 +262,6 @@ impl<'a> Receiver<'a> {
             verify_copy(&copies, to, id, segment).inspect_err(|_| drop(self.ask(&Request::Damaged { file: first })))?;
         }
 
-        // A linked file can refer to batches that no checkpoint of the old state has made durable.
-        self.old.map_or(Ok(()), OldState::sync_kept_files)?;
         partitions.sync_names(to)?;
         Ok(hashes)
     }
@@ -316,11 +311,7 @@ impl<'a> Receiver<'a> {
     fn link(&mut self, number: u64, missing: Range<u64>, local: &OpenFile, path: &Path) -> Result<(), SnapshotError> {
         remove(path)?;
         create_parent(path)?;
-        link_references(&local.path, path).map_err(cannot(Verb::Create, path))?;
         fs::hard_link(&local.path, path).map_err(cannot(Verb::Create, path))?;
-        if reference_list_path(path).exists() {
-            OpenFile::read_only(&reference_list_path(path))?.sync()?;
-        }
 
         if missing.is_empty() {
             // The file can be longer. The open after the installation cuts it.
@@ -328,7 +319,6 @@ impl<'a> Receiver<'a> {
             return Ok(local.sync()?);
         }
         assert_eq!(local.bytes()?, missing.start, "a linked file is only extended");
-        cut_references(&RealDisk::open(Path::new("."))?, path, missing.start)?;
         self.receive(number, missing.clone(), &OpenFile::writable(path, missing.start)?, &mut Xxh3Default::new())
     }
 

@@ -25,10 +25,6 @@ pub trait StateMachine: Send + Sync + 'static {
     fn large_tails(&self, _bytes_min: usize) -> Vec<PartitionAppend> {
         Vec::new()
     }
-    /// Whether the rules in force keep release 0.1 from opening the next checkpoint. It cannot read references to the WAL.
-    fn allows_references(&self) -> bool {
-        true
-    }
 }
 
 /// Why this program cannot apply an entry. A refused command is not an error: the refusal is its outcome.

@@ -43,6 +43,6 @@ pub use options::{Options, SyncPolicy, UNSYNCED_BYTES_MAX, WAITING_APPENDS_MAX};
 pub use read_entries::Record;
 pub use recovery::{Cut, Recovered, recover_bytes};
 pub use salvage::{Loss, Salvage};
-pub use wal::{StoredPayload, Wal};
+pub use wal::Wal;
 pub use witness::{Witness, Witnessed};
 pub use writer::RecordRef;

@@ -283,8 +283,6 @@ impl Spares {
     }
 
     fn recycle(&self, segment: &SegmentFile, number: Option<u64>) -> Result<Option<Spare>, DiskError> {
-        // A file with another name has batches to which segments refer (decision 219).
-        let number = number.filter(|_| segment.file.usage().is_ok_and(|usage| usage.links == 1));
         let path = number.map(|number| spare_path(&self.dir, number));
         let gone = match &path {
             Some(path) => self.disk.rename(&segment.path, path),

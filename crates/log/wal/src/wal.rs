@@ -2,7 +2,6 @@
 //!
 //! Lock order: writer, index, then the syncer's or the spares' lock. Callbacks run without any lock.
 
-mod keep;
 mod verify;
 
 use std::path::{Path, PathBuf};
@@ -14,7 +13,6 @@ use daybook_types::{Lsn, Term};
 use daybook_world::{Disk, DiskError, Verb};
 use parking_lot::{Mutex, RwLock};
 
-pub use self::keep::StoredPayload;
 use crate::background::Background;
 use crate::directory::{HARD_STATE_NEW, Listing, find_segments};
 use crate::error::{Failure, FailureCause, OpenError, ReadError};

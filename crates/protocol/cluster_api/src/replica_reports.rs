@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -102,8 +101,7 @@ fn directory_bytes(directory: &Path, files: &mut u32) -> u64 {
         *files += 1;
         bytes += match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path(), files),
-            // Holes take no space, and a file with several names is counted once.
-            Ok(metadata) => metadata.len().min(metadata.blocks() * 512) / metadata.nlink().max(1),
+            Ok(metadata) => metadata.len(),
             // The file was deleted meanwhile.
             Err(_) => 0,
         };

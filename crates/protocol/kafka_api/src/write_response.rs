@@ -1,14 +1,13 @@
 //! Writes answers to a socket: memory with vectored writes, file ranges with sendfile unless TLS is in use.
 
 use std::io::{self, IoSlice};
-use std::ops::Range;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::task::Poll;
 use std::time::Duration;
 
 use daybook_listen::Stream;
 use daybook_shards::FileSlice;
-use rustix::net::sockopt::set_tcp_cork;
+use daybook_world::platform;
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
@@ -39,8 +38,8 @@ pub(crate) async fn transmit(stream: &mut Stream, pieces: &[AnswerPiece], stall_
                 left = rest;
             }
             AnswerPiece::File(range) => {
-                match &mut *stream {
-                    Stream::Plain(tcp) if range.is_local() => write_slice(tcp, range, stall_max).await?,
+                match (&*stream, range.descriptor()) {
+                    (Stream::Plain(tcp), Some(file)) => write_file(tcp, file, range, stall_max).await?,
                     _ => write_copy(stream, range, stall_max).await?,
                 }
                 left = &left[1..];
@@ -77,51 +76,23 @@ async fn write_parts(stream: &mut Stream, mut left: &mut [IoSlice<'_>], stall_ma
     Ok(())
 }
 
-/// Sends a slice with sendfile. It has one part for each batch that is in a kept file of the WAL.
-async fn write_slice(stream: &mut TcpStream, slice: &FileSlice, stall_max: Duration) -> io::Result<()> {
-    let mut is_corked = false;
-    let mut since_yield = 0;
-    for part in slice.parts() {
-        let part = part.map_err(io::Error::other)?;
-        if !part.head.is_empty() {
-            // Otherwise each head would be a packet of its own.
-            is_corked = is_corked || set_tcp_cork(&*stream, true).is_ok();
-            unless_stalled(stall_max, stream.write_all(&part.head)).await?;
-        }
-        let file = part.file.descriptor().ok_or(io::ErrorKind::Unsupported)?;
-        write_file(stream, file, part.range.clone(), &mut since_yield, stall_max).await?;
-    }
-
-    if is_corked {
-        set_tcp_cork(&*stream, false)?;
-    }
-    yield_now().await;
-    Ok(())
-}
-
-/// `since_yield` counts the bytes that were sent since other tasks could last run.
 async fn write_file(
     stream: &TcpStream,
     file: BorrowedFd<'_>,
-    range: Range<u64>,
-    since_yield: &mut usize,
+    range: &FileSlice,
     stall_max: Duration,
 ) -> io::Result<()> {
-    let Range { start: mut at, end } = range;
+    let end = range.at + range.bytes as u64;
+    let mut at = range.at;
 
     while at < end {
-        if *since_yield >= SENDFILE_BYTES_MAX {
-            // Otherwise a fast peer would occupy this thread until the whole response is sent.
-            yield_now().await;
-            *since_yield = 0;
-        }
-
         let bytes = usize::try_from(end - at).unwrap_or(usize::MAX).min(SENDFILE_BYTES_MAX);
-        match stream.try_io(Interest::WRITABLE, || sendfile(stream, file, at, bytes)) {
+        match stream.try_io(Interest::WRITABLE, || platform().send_file(stream.as_fd(), file, at, bytes)) {
             Ok(0) => return Err(file_ended()),
             Ok(sent) => {
                 at += sent as u64;
-                *since_yield += sent;
+                // Otherwise a fast peer would occupy this thread until the whole response is sent.
+                yield_now().await;
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 unless_stalled(stall_max, stream.writable()).await?
@@ -130,16 +101,6 @@ async fn write_file(
         }
     }
     Ok(())
-}
-
-fn sendfile(stream: &TcpStream, file: BorrowedFd<'_>, at: u64, bytes: usize) -> io::Result<usize> {
-    let mut at = at;
-    loop {
-        match rustix::fs::sendfile(stream, file, Some(&mut at), bytes) {
-            Err(rustix::io::Errno::INTR) => {}
-            other => return other.map_err(io::Error::from),
-        }
-    }
 }
 
 /// For TLS. Damage closes the connection before the response is complete, so the client uses none of it.

@@ -276,7 +276,7 @@ impl ShardHandle {
             }
 
             // A file in the bucket is read now, while a failure can still be reported to the client.
-            let piece = match delivery == Delivery::Sendfile && slice.is_local() {
+            let piece = match delivery == Delivery::Sendfile && slice.descriptor().is_some() {
                 true => slice.verify_for_sendfile(Instant::now()).map(|()| Piece::File(slice)),
                 false => slice.to_bytes().map(Piece::Memory),
             };

@@ -2,17 +2,16 @@
 //!
 //! Every step can be repeated. Progress is stored only after the last one, so a crash or a lost file causes another run.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_erasure_rule::Erasures;
-use daybook_segment::{Holder, RewriteError};
+use daybook_segment::RewriteError;
 use daybook_shards::{PlaceReport, ShardHandle, StopSignal, is_new_error};
 use daybook_types::{Lsn, TopicId};
-use daybook_upkeep::rewrite::{LocalStorage, Pace, Stop, Stopped, Takeover, TakeoverError, clear_kept_wal};
+use daybook_upkeep::rewrite::{LocalStorage, Pace, Stop, Stopped, Takeover, TakeoverError};
 use daybook_world::Backoff;
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -144,7 +143,6 @@ impl Eraser {
         let pinned = self.storage.pinned();
         let is_released = || !pinned.iter().any(|path| path.exists()) && self.storage.remove_old_index();
         self.wait(lsn, "a running backup or transfer still has the old files", is_released)?;
-        self.clear_kept_files(lsn)?;
 
         // The erasure is last, so that an incomplete file names none.
         let ids: Vec<_> =
@@ -225,21 +223,6 @@ impl Eraser {
         }
         // A copy that was stopped has replaced nothing.
         Ok(self.stop.look()?)
-    }
-
-    fn clear_kept_files(&self, lsn: Lsn) -> Result<(), RunError> {
-        self.report("clearing the kept files of the write-ahead log, once no reader has the old segments");
-        let is_superseded = Cell::new(false);
-        // An abandoned snapshot never ends, and is reported as out of reach.
-        let waits_for = |holder| {
-            is_superseded.set(self.main.erasures().last_lsn() > lsn);
-            holder > Holder::Snapshot && !is_superseded.get()
-        };
-        clear_kept_wal(self.shard.files(), &mut self.pace(), &self.stop, waits_for)
-            .map_err(|error| RunError::Files(error.to_string()))?;
-
-        self.stop.look()?;
-        if is_superseded.get() { Err(RunError::Superseded) } else { Ok(()) }
     }
 
     /// A wait can be long, and must not keep the records of a later erasure in the segments.

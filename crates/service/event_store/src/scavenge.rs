@@ -16,12 +16,10 @@ use std::time::{Duration, Instant};
 use daybook_catalog::Topic;
 use daybook_command::ProposeError;
 use daybook_kv::KvError;
-use daybook_segment::{Holder, PartitionFiles, RewriteError, Rewritten};
+use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
 use daybook_shards::{Scavenged, Service, ShardHandle, StopSignal};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
-use daybook_upkeep::rewrite::{
-    LocalStorage, Pace, Stop, Stopped, Takeover, TakeoverError, clear_kept_wal, rewrite_when_idle,
-};
+use daybook_upkeep::rewrite::{LocalStorage, Pace, Stop, Stopped, Takeover, TakeoverError, rewrite_when_idle};
 use daybook_upkeep::{NotOnVoters, Removal, RemovalGuard, VoterCopies};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -330,9 +328,6 @@ impl Run {
         let rewritten =
             storage.map_or(Ok(true), |storage| storage.rewrite_index(&mut |bytes| pace.worked(bytes).is_ok()));
         let has_new_index = rewritten.map_err(ScavengeError::Files)?;
-        // A scavenge reports a running backup or transfer instead of waiting for it.
-        clear_kept_wal(self.store.shard.files(), &mut pace, &scavenger.stop, |holder| holder > Holder::Pin)
-            .map_err(|error| ScavengeError::Files(error.to_string()))?;
         scavenger.stop.look()?;
 
         let has_skipped = self.store.scavenge_report().is_some_and(|report| report.segments_skipped > 0);

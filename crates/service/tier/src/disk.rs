@@ -131,10 +131,6 @@ impl Disk for TieredDisk {
         self.local.rename(from, to)
     }
 
-    fn link(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        self.local.link(from, to)
-    }
-
     fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {
         self.local.sync_dir(path)
     }

@@ -1,12 +1,10 @@
 //! The tier's own files in a shard's directory.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use daybook_segment::{CHUNK_LIST_SUFFIX, open_local};
-use daybook_world::DiskFile;
+use daybook_segment::CHUNK_LIST_SUFFIX;
 
 pub(crate) const TIER_DIR: &str = "tier";
 pub(crate) const CACHE_DIR: &str = "tier/cache";
@@ -18,31 +16,6 @@ pub(crate) const TAKE_OVER_FILE: &str = "tier/take-over";
 pub(crate) const POINT_FILE: &str = "tier/point.chunks";
 /// A file is written here and then renamed. Only the holder of the `Uploader` uses it.
 pub(crate) const TEMPORARY_FILE: &str = "tier/temporary";
-
-/// Reads a local file of a segment, including its batches in kept files of the WAL.
-pub(crate) struct SegmentReader {
-    file: Arc<dyn DiskFile>,
-    position: u64,
-}
-
-impl SegmentReader {
-    pub fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self { file: open_local(path).map_err(|error| error.source)?, position: 0 })
-    }
-
-    /// Another reader of the same file, which begins at `position`.
-    pub fn at(&self, position: u64) -> Self {
-        Self { file: Arc::clone(&self.file), position }
-    }
-}
-
-impl Read for SegmentReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read_at(buffer, self.position).map_err(|error| error.source)?;
-        self.position += count as u64;
-        Ok(count)
-    }
-}
 
 /// `None` if the file or directory does not exist.
 pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {

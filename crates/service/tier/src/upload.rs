@@ -8,8 +8,9 @@
 //! The caller must record the chunks that it receives, in a chunk list or a restore point, before the next publication.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::fs;
-use std::io::{BufReader, ErrorKind, Read};
+use std::fs::{self, File};
+use std::io::{BufReader, ErrorKind};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +23,7 @@ use daybook_upkeep::rewrite::Stop;
 
 use crate::chunk::{Chunk, Content, positioned, read_list};
 use crate::error::TierError;
-use crate::local_files::{POINT_FILE, SegmentReader, chunk_lists, if_exists, sync_parent};
+use crate::local_files::{POINT_FILE, chunk_lists, if_exists, sync_parent};
 use crate::ownership::Ownership;
 use crate::references::{ListId, Listing, ReferenceList};
 use crate::split::{CHUNK_BYTES_MIN, split_batches, split_evenly};
@@ -64,7 +65,7 @@ pub(crate) struct Upload<'a> {
 impl SplitFile {
     pub fn read(path: PathBuf, bytes: u64, stop: &Stop) -> Result<Self, TierError> {
         let split = || {
-            let file = &mut BufReader::new(SegmentReader::open(&path)?);
+            let file = &mut BufReader::new(File::open(&path)?);
             match path.extension().is_some_and(|extension| extension == "seg") {
                 true => split_batches(file, bytes, CHUNK_BYTES_MIN, stop),
                 false => split_evenly(file, bytes),
@@ -193,24 +194,20 @@ impl Uploader {
 impl Upload<'_> {
     /// Returns the chunks of the file; `None` if it was removed.
     pub fn file(&self, split: &SplitFile) -> Result<Option<Vec<Chunk>>, TierError> {
-        let Some(file) = if_exists(SegmentReader::open(&split.path))? else { return Ok(None) };
+        let Some(file) = if_exists(File::open(&split.path))? else { return Ok(None) };
         let chunks: Vec<Chunk> = split.contents.iter().map(|content| self.chunk_of(*content)).collect();
         let mut new = positioned(&chunks);
         new.retain(|(_, chunk)| !self.existing.contains_key(&chunk.content));
-        let uploaded = in_parallel(&new, |(at, chunk)| {
+        in_parallel(&new, |(at, chunk)| {
             let mut bytes = vec![0; chunk.bytes() as usize];
-            file.at(*at).read_exact(&mut bytes)?;
+            file.read_exact_at(&mut bytes, *at)?;
             if Content::of(&bytes) != chunk.content {
                 return Err(TierError::ChangedFile { path: split.path.clone(), at: *at });
             }
 
             Ok(self.uploader.bucket.put(&chunk.name(), bytes.into())?)
-        });
-        match uploaded {
-            // The batches that a removed segment had in kept files of the WAL are no longer readable.
-            Err(TierError::ChangedFile { .. }) if !split.path.exists() => Ok(None),
-            uploaded => uploaded.map(|_| Some(chunks)),
-        }
+        })?;
+        Ok(Some(chunks))
     }
 
     pub fn bytes(&self, bytes: Bytes) -> Result<Chunk, BucketError> {

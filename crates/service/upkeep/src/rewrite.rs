@@ -5,11 +5,9 @@ mod local_storage;
 mod pace;
 mod takeover;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use daybook_segment::{
-    CollectError, Holder, PartitionFiles, PartitionStore, ReadError, RewriteError, RewriteFilter, Rewritten,
-};
+use daybook_segment::{PartitionFiles, ReadError, RewriteError, RewriteFilter, Rewritten};
 use daybook_types::Offset;
 pub use local_storage::LocalStorage;
 pub use pace::{Pace, Stop, Stopped};
@@ -18,8 +16,6 @@ pub use takeover::{CHECKPOINT_WAIT_MAX, Takeover, TakeoverError};
 /// Number of retries, and the delay between them, for a segment that is being appended to.
 const BUSY_TRIES_MAX: usize = 50;
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-/// How often an erasure checks whether the kept files of the WAL are still held.
-const HELD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Like [`PartitionFiles::rewrite`], but waits some seconds for a busy segment. `None` also if the topic was deleted.
 pub fn rewrite_when_idle<F: RewriteFilter<Error: From<Stopped>>>(
@@ -40,23 +36,4 @@ pub fn rewrite_when_idle<F: RewriteFilter<Error: From<Stopped>>>(
         }
     }
     Err(RewriteError::Busy)
-}
-
-/// Zeroes everything in the kept files of the WAL that is not part of a segment. Call it after [`LocalStorage::erase_log`].
-///
-/// While a removed segment is still in use, this waits for as long as `waits_for` returns true. The remaining files are
-/// cleared in the background when their holders end. It also returns after a stop, so the caller must check for one.
-pub fn clear_kept_wal(
-    files: &PartitionStore,
-    pace: &mut Pace,
-    stop: &Stop,
-    waits_for: impl Fn(Holder) -> bool,
-) -> Result<(), CollectError> {
-    let mut collector = files.erasing_collector()?;
-    loop {
-        let holder = collector.run(Instant::now(), &mut |bytes| pace.worked(bytes).is_ok())?;
-        if !holder.is_some_and(&waits_for) || stop.sleep(HELD_INTERVAL).is_err() {
-            return Ok(());
-        }
-    }
 }

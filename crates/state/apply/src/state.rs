@@ -123,10 +123,6 @@ impl StateMachine for ShardState {
     fn large_tails(&self, bytes_min: usize) -> Vec<PartitionAppend> {
         crate::kinds::partitions::large_tails(self, bytes_min)
     }
-
-    fn allows_references(&self) -> bool {
-        self.rules() >= RulesVersion::CLUSTER_OPERATIONS
-    }
 }
 
 impl ShardState {

@@ -56,10 +56,7 @@ impl Machine {
             sync: self.sync,
         };
         let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
-        let mut storage =
-            Storage::open(&disk, self.index.path(), Path::new("shard-0"), options).expect("the shard opens");
-        // Some batches are copied, and others stay in the files of the WAL.
-        storage.references.bytes_min = 300;
+        let storage = Storage::open(&disk, self.index.path(), Path::new("shard-0"), options).expect("the shard opens");
         let state = ShardState::restore(&storage.kv).expect("the checkpoint is readable");
         let shard = ShardHandle::read_only(ShardId(0), state.derived(), Arc::clone(&storage.files));
         let derived = self.journal.over(state);
@@ -79,8 +76,6 @@ impl Machine {
 
     /// Simulates a power failure under a running shard, leaving the disk for the next start.
     pub async fn cut_power(&mut self, running: Running, seed: u64) {
-        // A test can have made the disk fail already.
-        let _ = running.shard.files().collector().run(std::time::Instant::now(), &mut |_| true);
         self.disk = self.disk.power_cut(seed);
         // The old threads must end before the index store is reopened, because it is not on the simulated disk.
         running.stop().await;

@@ -22,14 +22,12 @@
 mod content;
 mod names;
 
-use std::collections::HashMap;
 use std::io::{self, IoSlice};
-use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use daybook_world::{Disk, DiskError, DiskFile, FileUsage, Verb};
+use daybook_world::{Disk, DiskError, DiskFile, Verb};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -122,15 +120,13 @@ impl FaultDisk {
         let mut random = StdRng::seed_from_u64(seed);
         let mut state = self.machine.state.lock();
         state.alive = false;
-        // Hard links stay one file.
-        let mut survived: HashMap<_, FileCell> = HashMap::new();
         let files = state
             .names
             .survivors(&mut random)
             .into_iter()
             .map(|(path, cell)| {
-                let left = || Arc::new(Mutex::new(Content::durable(cell.lock().survivors(&mut random))));
-                (path, survived.entry(Arc::as_ptr(&cell)).or_insert_with(left).clone())
+                let left = cell.lock().survivors(&mut random);
+                (path, Arc::new(Mutex::new(Content::durable(left))))
             })
             .collect();
         let names = Names::from_survivors(files, state.names.directories().clone());
@@ -298,17 +294,6 @@ impl Disk for FaultDisk {
         if state.names.rename(from, to) { Ok(()) } else { Err(missing(Verb::Rename, from)) }
     }
 
-    fn link(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        let mut state = self.alive(Verb::Create, to)?;
-        state.name_change(Verb::Create, to)?;
-        let cell = state.names.get(from).cloned().ok_or_else(|| missing(Verb::Create, from))?;
-        if state.names.get(to).is_some() {
-            return Err(fail(Verb::Create, to, io::ErrorKind::AlreadyExists.into()));
-        }
-        state.names.link(to, cell);
-        Ok(())
-    }
-
     fn remove(&self, path: &Path) -> Result<(), DiskError> {
         let mut state = self.alive(Verb::Remove, path)?;
         state.name_change(Verb::Remove, path)?;
@@ -404,18 +389,6 @@ impl DiskFile for FaultFile {
         }
         self.cell.lock().resize(bytes);
         Ok(())
-    }
-
-    /// Writes zeros, and frees nothing.
-    fn punch_hole(&self, range: Range<u64>) -> Result<(), DiskError> {
-        let zeros = vec![0; range.end.min(self.len()?).saturating_sub(range.start) as usize];
-        if zeros.is_empty() { Ok(()) } else { self.write_all_at(&[IoSlice::new(&zeros)], range.start) }
-    }
-
-    fn usage(&self) -> Result<FileUsage, DiskError> {
-        let state = self.machine.alive(Verb::Inspect, &self.path)?;
-        let links = state.names.files().filter(|cell| Arc::ptr_eq(cell, &self.cell)).count() as u64;
-        Ok(FileUsage { links, stored_bytes: self.cell.lock().current().len() as u64 })
     }
 
     /// None: there is no kernel behind this file.

@@ -4,7 +4,6 @@
 
 mod damage;
 mod fixture;
-mod kept_wal;
 mod model;
 mod power_cut;
 mod reconstruct;

@@ -103,7 +103,7 @@ fn a_long_append_is_synced_in_parts() {
     let given: Vec<_> = (1..=40).map(|base| stamped(&stored(base, 1, 1_000, base))).collect();
 
     let before = disk.syncs();
-    files.append_syncing(&given, Roll { segment_bytes: 1_000_000, ..ROLL }, Some(4_000), &mut |_| None).unwrap();
+    files.append_syncing(&given, Roll { segment_bytes: 1_000_000, ..ROLL }, Some(4_000)).unwrap();
     assert_eq!(disk.syncs() - before, 10);
 }
 

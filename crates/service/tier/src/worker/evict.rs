@@ -1,12 +1,12 @@
 //! Finds the files of closed segments, and removes the local copies that exceed the limits.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use daybook_bucket::BucketError;
-use daybook_segment::{PartitionFiles, SegmentEnds, TieredOffsets, chunk_list_path, reference_list_path};
+use daybook_segment::{PartitionFiles, SegmentEnds, TieredOffsets, chunk_list_path};
 
 use super::Worker;
 use crate::chunk::read_list;
@@ -58,11 +58,6 @@ impl Worker {
                                 is_expired,
                             });
                         } else {
-                            // A crash can have interrupted the eviction.
-                            if is_uploaded && reference_list_path(&path).exists() {
-                                remove_references(&path)?;
-                                partition.close_files(&segment);
-                            }
                             offsets.local_from = segment.next_offset;
                             bucket_only_bytes += bytes;
                         }
@@ -107,22 +102,10 @@ impl Worker {
         if !chunks.iter().any(|chunk| uploader.damaged.contains(chunk)) {
             // The process that wrote the list may have been killed before its own fsync.
             if_exists(sync_parent(&list).and_then(|()| fs::remove_file(&file.path)))?;
-            let removed = remove_references(&file.path);
             file.partition.close_files(&file.segment);
-            removed?;
         }
         Ok(())
     }
-}
-
-/// Removes the reference list of an evicted file, so that its batches in kept files of the WAL are freed.
-fn remove_references(file: &Path) -> std::io::Result<()> {
-    let list = reference_list_path(file);
-    if list.try_exists()? {
-        // A power failure must not bring back the file without its list.
-        if_exists(sync_parent(file).and_then(|()| fs::remove_file(list)))?;
-    }
-    Ok(())
 }
 
 fn total_bytes<'a>(files: impl Iterator<Item = &'a ClosedFile>) -> u64 {

@@ -119,7 +119,6 @@ impl Campaign {
             .set("wal.segment_bytes", "1048576")
             .set("checkpoint.wal_bytes", "1048576")
             .set("checkpoint.interval_ms", "100")
-            .set("checkpoint.reference_bytes_min", "8KiB")
             .set("log.level", "info,daybook_shard=debug");
         let mut server = launch.start().map_err(|error| error.to_string())?;
         let shared = Arc::new(make_places(server.kafka()).await?);

@@ -5,7 +5,6 @@
 mod compaction;
 mod extreme_commands;
 mod flush;
-mod kept_wal;
 mod log_time;
 mod retention;
 mod scavenge;
