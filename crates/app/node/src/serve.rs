@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 
 use crate::node::{Node, catch_up, install_metrics, open_member};
 
-/// Names the running executable, even after an upgrade has replaced its file.
-const THIS_PROGRAM: &str = "/proc/self/exe";
+/// macOS reports no hard limit of open files, but refuses a soft limit above this one; see its setrlimit(2).
+const FILES_WITHOUT_HARD_LIMIT: u64 = 10_240;
 
 /// How the process was started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,7 +40,7 @@ pub enum AfterServe {
 pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<AfterServe> {
     // The usual soft limit of 1024 is too low for the connections. If this fails, the limit stays as it is.
     let files = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum.or(Some(FILES_WITHOUT_HARD_LIMIT)), ..files });
 
     // The rest of the page cache remains for recent records.
     daybook_world::set_scan_cache_bytes(crate::sql_process::memory_limit::available_bytes() / 8);
@@ -77,8 +77,9 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
     };
     let mut restarts_follower = false;
     let ending = if has_caught_up {
+        let program = daybook_world::platform().this_program()?;
         let node = tokio::select! {
-            node = Node::serve_clients(THIS_PROGRAM.as_ref(), settings, member, metrics) => node?,
+            node = Node::serve_clients(&program, settings, member, metrics) => node?,
             () = stop.clone() => return Ok(AfterServe::Exit),
         };
         tokio::select! {

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use daybook_world::platform;
 use parking_lot::Mutex;
-use rustix::io::retry_on_intr;
+use rustix::io::{FdFlags, fcntl_setfd, retry_on_intr};
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+    RecvAncillaryBuffer, RecvAncillaryMessage, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
     recvmsg, sendmsg,
 };
 use serde::Serialize;
@@ -124,7 +125,7 @@ impl Link {
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
 
-        retry_on_intr(|| sendmsg(&self.socket, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL))?;
+        retry_on_intr(|| sendmsg(&self.socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty()))?;
         Ok(())
     }
 
@@ -132,7 +133,8 @@ impl Link {
     pub fn receive_descriptor(&self) -> io::Result<OwnedFd> {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
-        let receive = || recvmsg(&self.socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC);
+        let flags = platform().close_on_exec_flags();
+        let receive = || recvmsg(&self.socket, &mut [IoSliceMut::new(&mut [0])], &mut control, flags);
         if retry_on_intr(receive)?.bytes == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -141,7 +143,11 @@ impl Link {
             RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
             _ => None,
         });
-        descriptor.ok_or_else(|| io::ErrorKind::QuotaExceeded.into())
+        let descriptor = descriptor.ok_or(io::ErrorKind::QuotaExceeded)?;
+        if flags.is_empty() {
+            fcntl_setfd(&descriptor, FdFlags::CLOEXEC)?;
+        }
+        Ok(descriptor)
     }
 
     fn open_channel(&self) -> io::Result<Channel> {

@@ -57,6 +57,5 @@ impl Clock for RealClock {
 }
 
 fn uptime_ms() -> Option<i64> {
-    let seconds: f64 = std::fs::read_to_string("/proc/uptime").ok()?.split(' ').next()?.parse().ok()?;
-    Some((seconds * 1000.0) as i64)
+    crate::platform().uptime().map(|uptime| uptime.as_millis() as i64)
 }

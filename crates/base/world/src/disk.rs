@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
-use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,10 +21,6 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     fn exists(&self, path: &Path) -> Result<bool, DiskError>;
     /// Replaces `to` if it is there.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError>;
-    /// Creates a hard link. Fails if `to` exists.
-    fn link(&self, _from: &Path, to: &Path) -> Result<(), DiskError> {
-        Err(DiskError { verb: Verb::Create, path: to.to_owned(), source: io::ErrorKind::Unsupported.into() })
-    }
     fn remove(&self, path: &Path) -> Result<(), DiskError>;
     /// Removes a directory and all in it.
     fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError>;
@@ -56,40 +51,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     fn allocate(&self, bytes: u64) -> Result<(), DiskError> {
         self.set_len(bytes)
     }
-    /// Replaces `range` by zeros and frees its whole blocks. The length does not change.
-    fn punch_hole(&self, _range: Range<u64>) -> Result<(), DiskError> {
-        Err(DiskError { verb: Verb::Write, path: PathBuf::new(), source: io::ErrorKind::Unsupported.into() })
-    }
-    fn usage(&self) -> Result<FileUsage, DiskError> {
-        Ok(FileUsage { links: 1, stored_bytes: self.len()? })
-    }
-    /// Starts to load `range` into the page cache.
-    fn read_ahead(&self, _range: Range<u64>) {}
-    /// Makes reads through this handle load only what they ask for.
-    fn disable_read_ahead(&self) {}
-    /// For a file that is composed of others: where `range` begins. sendfile must then use the descriptors of the parts.
-    fn first_part(&self, _range: Range<u64>) -> Result<Option<FilePart>, DiskError> {
-        Ok(None)
-    }
     /// The file descriptor, if there is one, for sendfile.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
-}
-
-/// What a file takes in its file system.
-#[derive(Clone, Copy, Debug)]
-pub struct FileUsage {
-    /// The number of its names.
-    pub links: u64,
-    /// Its disk space, which excludes holes.
-    pub stored_bytes: u64,
-}
-
-/// Consecutive bytes of a composed file: `head`, followed by `range` of `file`.
-#[derive(Debug)]
-pub struct FilePart {
-    pub head: Vec<u8>,
-    pub file: Arc<dyn DiskFile>,
-    pub range: Range<u64>,
 }
 
 /// The attempted operation.
@@ -149,7 +112,6 @@ impl DiskError {
 pub fn is_damage(error: &io::Error) -> bool {
     use rustix::io::Errno;
 
-    // File systems with checksums report a mismatch with one of these codes.
-    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
+    Errno::from_io_error(error).is_some_and(|code| code == Errno::IO || crate::platform().is_checksum_error(code))
         || matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }

@@ -1,6 +1,6 @@
 //! Traits for the disk and the clock. Only this crate accesses the real ones; tests supply a disk that loses data that
 //! was not fsynced. It also starts detached threads, computes the pauses between retries, and gives the log
-//! priority over scans.
+//! priority over scans. All calls that only Linux has are behind [`Platform`].
 //!
 //! Every path is relative to the disk's root, the data directory. Errors carry verb and path.
 
@@ -8,16 +8,16 @@ mod backoff;
 mod clock;
 mod disk;
 mod durable_file;
-mod linux;
 mod os_disk;
+mod platform;
 mod priority;
 mod thread;
 
 pub use backoff::Backoff;
 pub use clock::{Clock, RealClock};
-pub use disk::{Disk, DiskError, DiskFile, FilePart, FileUsage, Verb, is_damage};
+pub use disk::{Disk, DiskError, DiskFile, Verb, is_damage};
 pub use durable_file::{durable_copies, read_durable, repair_durable, write_durably};
-pub use linux::lower_thread_priority;
 pub use os_disk::RealDisk;
+pub use platform::{CpuClock, Platform, ThreadUsage, platform, process_has_name};
 pub use priority::{mark_log_thread, paced_scan, read_ahead, scan_step, set_scan_cache_bytes};
 pub use thread::{drop_in_background, spawn_detached};

@@ -2,23 +2,18 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
-use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::Errno;
 
 use crate::priority::{observe_read, observe_sync};
-use crate::{Disk, DiskError, DiskFile, FileUsage, Verb};
+use crate::{Disk, DiskError, DiskFile, Verb, platform};
 
 /// Linux takes at most this many parts in one pwritev (`UIO_MAXIOV`).
 const PARTS_PER_WRITE_MAX: usize = 1024;
-/// Linux shortens a request to read ahead to a limit of the device. Few devices have a lower limit than this.
-const READ_AHEAD_BYTES_MAX: u64 = 256 * 1024;
 
 /// Files below one directory of the real file system.
 #[derive(Debug)]
@@ -115,11 +110,6 @@ impl Disk for RealDisk {
         fs::rename(&from, self.at(to)).map_err(fail(Verb::Rename, &from))
     }
 
-    fn link(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        let to = self.at(to);
-        fs::hard_link(self.at(from), &to).map_err(fail(Verb::Create, &to))
-    }
-
     fn remove(&self, path: &Path) -> Result<(), DiskError> {
         let path = self.at(path);
         fs::remove_file(&path).map_err(fail(Verb::Remove, &path))
@@ -197,32 +187,7 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, bytes: u64) -> Result<(), DiskError> {
-        rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, bytes)
-            .map_err(|errno| fail(Verb::Resize, &self.path)(errno.into()))
-    }
-
-    fn punch_hole(&self, range: Range<u64>) -> Result<(), DiskError> {
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        rustix::fs::fallocate(&self.file, flags, range.start, range.end - range.start)
-            .map_err(|errno| fail(Verb::Write, &self.path)(errno.into()))
-    }
-
-    fn usage(&self) -> Result<FileUsage, DiskError> {
-        let metadata = self.file.metadata().map_err(fail(Verb::Inspect, &self.path))?;
-        Ok(FileUsage { links: metadata.nlink(), stored_bytes: metadata.blocks() * 512 })
-    }
-
-    fn read_ahead(&self, range: Range<u64>) {
-        observe_read(&self.path, range.clone(), || {
-            for at in range.clone().step_by(READ_AHEAD_BYTES_MAX as usize) {
-                let bytes = NonZeroU64::new(READ_AHEAD_BYTES_MAX.min(range.end - at));
-                let _ = rustix::fs::fadvise(&self.file, at, bytes, Advice::WillNeed);
-            }
-        });
-    }
-
-    fn disable_read_ahead(&self) {
-        let _ = rustix::fs::fadvise(&self.file, 0, None, Advice::Random);
+        platform().allocate(&self.file, bytes).map_err(fail(Verb::Resize, &self.path))
     }
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::linux;
+use crate::platform;
 
 /// When a thread wakes, it can interrupt one with a longer slice. The default is 0.7 to 3 ms, depending on the number of
 /// cores. A much shorter slice would end in the middle of the work for one entry.
@@ -44,7 +44,7 @@ thread_local! {
 /// Declares that writers wait for the calling thread. It gets a processor sooner, and scans yield to its fsyncs.
 pub fn mark_log_thread() {
     IS_LOG.set(true);
-    linux::set_slice(LOG_SLICE);
+    platform().set_slice(LOG_SLICE);
 }
 
 /// Sets how much of what scans have loaded stays in the page cache. The default is 1 GiB.
@@ -96,9 +96,9 @@ pub(crate) fn observe_sync<T>(sync: impl FnOnce() -> T) -> T {
 pub(crate) fn observe_read<T>(path: &Path, range: Range<u64>, read: impl FnOnce() -> T) -> T {
     let Some(contended) = CONTENDED.get() else { return read() };
     let began = Instant::now();
-    let before = linux::thread_usage();
+    let before = platform().thread_usage();
     let result = read();
-    let after = linux::thread_usage();
+    let after = platform().thread_usage();
 
     // One sample is enough: the more time the log spends in fsyncs, the more reads are counted.
     if after.waits > before.waits && RUNNING_LOG_SYNCS.load(Relaxed) > 0 {
@@ -181,7 +181,7 @@ impl Loads {
 impl Load {
     fn evict(self) {
         if let Ok(file) = File::open(&self.path) {
-            linux::evict(&file, self.range);
+            platform().evict(&file, self.range);
         }
     }
 }

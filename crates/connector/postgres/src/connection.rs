@@ -5,7 +5,7 @@
 mod relay;
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::os::fd::AsRawFd;
 
 use base64::Engine;
@@ -15,7 +15,7 @@ use daybook_net::{Pem, system_certificates};
 use daybook_options::PostgresConnection;
 use daybook_source::{ChosenServer, ConnectorOptions, DatabaseSource};
 use pg_walstream::{PgReplicationConnection, PgResult};
-use rustix::fs::{MemfdFlags, memfd_create};
+use daybook_world::platform;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
@@ -116,12 +116,12 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Rows are numbered from 0, as are their columns.
+    /// Runs a statement, and blocks until it has the result. Rows are numbered from 0, as are their columns.
     pub fn query(&mut self, sql: &str) -> Result<PgResult, CaptureError> {
         self.inner.exec(sql).map_err(from_server)
     }
 
-    /// Each row as texts.
+    /// Runs a query, and returns its rows as text, with `None` for NULL.
     pub fn rows(&mut self, sql: &str) -> Result<Vec<Vec<Option<String>>>, CaptureError> {
         let result = self.query(sql)?;
         let row = |row| (0..result.nfields()).map(|column| result.get_value(row, column)).collect();
@@ -161,7 +161,7 @@ fn connect(
     let verifies = matches!(connection.get("sslmode"), Some("verify-ca" | "verify-full"));
     let roots = verifies.then(|| file_of_roots(options)).transpose()?;
     if let Some(roots) = &roots {
-        connection.set("sslrootcert", &format!("/proc/self/fd/{}", roots.as_raw_fd()));
+        connection.set("sslrootcert", &format!("/dev/fd/{}", roots.as_raw_fd()));
     }
     match PgReplicationConnection::connect(&connection.text(|value| value.replace('\'', "''"))) {
         Ok(inner) => Ok((inner, relay)),
@@ -239,11 +239,13 @@ fn file_of_roots(options: &ConnectorOptions) -> Result<File, CaptureError> {
     let given = given.map_err(|error| CaptureError::new(error.to_string()))?;
 
     let write = || -> io::Result<File> {
-        let mut file = File::from(memfd_create("roots", MemfdFlags::CLOEXEC)?);
+        let mut file = platform().anonymous_file()?;
         for certificate in given.as_deref().unwrap_or_else(|| system_certificates()) {
             let encoded = BASE64_STANDARD.encode(certificate);
             writeln!(file, "-----BEGIN CERTIFICATE-----\n{encoded}\n-----END CERTIFICATE-----")?;
         }
+        // On macOS, the library reads from the position of this descriptor.
+        file.rewind()?;
         Ok(file)
     };
     write().map_err(|error| CaptureError::new(format!("cannot prepare the trusted certificates: {error}")))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::io;
 
 use daybook_world::{read_durable, write_durably};
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ impl Remembered {
 }
 
 impl MemberFile {
-    /// A missing file is read as an empty one.
+    /// Reads the file `name` in `directory`. A missing file counts as empty, but a damaged one is an error.
     pub fn read(directory: &Path, name: &str) -> Result<Self, MemberFileError> {
         let path = directory.join(name);
         let text = match read_durable(&path) {
@@ -129,8 +129,7 @@ impl MemberFile {
 
 /// Identifies this boot of the machine. Where the system has no such id, every start counts as a new boot.
 pub fn boot_id() -> String {
-    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id");
-    id.map_or_else(|_| rand::random::<u64>().to_string(), |id| id.trim().to_owned())
+    daybook_world::platform().boot_id().unwrap_or_else(|| rand::random::<u64>().to_string())
 }
 
 #[cfg(test)]

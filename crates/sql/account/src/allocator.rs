@@ -20,7 +20,8 @@ const COUNTING: u8 = 2;
 
 static MODE: AtomicU8 = AtomicU8::new(UNDECIDED);
 
-/// Counts only in one kind of process. In others, it adds one comparison to each call.
+/// The allocator that charges memory to accounts. It counts only in a process named `process_name`. In others, it adds
+/// one comparison to each call.
 #[derive(Debug)]
 pub struct CountingAllocator {
     /// The `argv[0]` of a process that counts.
@@ -70,7 +71,7 @@ impl CountingAllocator {
 
     #[cold]
     fn decide(&self) -> u8 {
-        let mode = if crate::system::has_name(self.process_name) { COUNTING } else { PLAIN };
+        let mode = if daybook_world::process_has_name(self.process_name) { COUNTING } else { PLAIN };
         MODE.compare_exchange(UNDECIDED, mode, Relaxed, Relaxed).err().unwrap_or(mode)
     }
 }

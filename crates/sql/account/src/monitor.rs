@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use daybook_world::{CpuClock, platform};
+
 use crate::fatal::{self, Cause, Fault};
-use crate::system::{self, CpuClock};
 use crate::threads::{self, Call};
 use crate::{Interruption, Owner, ProcessLimits, counters};
 
@@ -58,7 +59,7 @@ fn check_client(call: &mut Call) {
 
     if call.timeout.is_some_and(|timeout| first_seen.elapsed() > timeout) {
         call.account.interrupt(Interruption::Timeout);
-    } else if call.account.interruption().is_none() && socket.is_some_and(system::is_disconnected) {
+    } else if call.account.interruption().is_none() && socket.is_some_and(|fd| platform().is_disconnected(fd)) {
         call.account.interrupt(Interruption::Cancelled);
     }
 }

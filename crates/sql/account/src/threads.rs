@@ -5,10 +5,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use daybook_world::{CpuClock, platform};
 use parking_lot::Mutex;
 
 use crate::counters::{self, AccountId};
-use crate::system::CpuClock;
 use crate::{Account, Interruption, LIMITS, Owner};
 
 static THREADS: Mutex<Vec<Arc<ThreadWork>>> = Mutex::new(Vec::new());
@@ -92,7 +92,7 @@ impl Drop for BusyWorker {
 
 impl Registration {
     fn new() -> Self {
-        let thread = Arc::new(ThreadWork { clock: CpuClock::of_this_thread(), calls: Mutex::default() });
+        let thread = Arc::new(ThreadWork { clock: platform().thread_clock(), calls: Mutex::default() });
         THREADS.lock().push(Arc::clone(&thread));
         Self(thread)
     }

@@ -4,13 +4,13 @@
 
 use std::time::{Duration, Instant};
 
+use daybook_world::platform;
+
 /// On a busy machine, the pause is this many times as long as the work before it, but not longer than `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 7;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The shortest time that the kernel's counters can measure well.
 const MEASURED_MIN: Duration = Duration::from_millis(50);
-/// The unit of `/proc/stat`.
-const TICK: Duration = Duration::from_millis(10);
 
 /// Measures the idle time of the machine.
 pub(crate) struct Pacing {
@@ -20,7 +20,7 @@ pub(crate) struct Pacing {
 
 impl Pacing {
     pub fn begin() -> Self {
-        Self { began: Instant::now(), idle: idle_time() }
+        Self { began: Instant::now(), idle: platform().idle_time() }
     }
 
     pub fn is_measurable(&self) -> bool {
@@ -46,21 +46,11 @@ impl Pacing {
 
     /// The average since the beginning. If it is unknown, the machine counts as idle.
     fn idle_processors(&self) -> f64 {
-        let idle = self.idle.zip(idle_time()).map(|(before, now)| now.saturating_sub(before));
+        let idle = self.idle.zip(platform().idle_time()).map(|(before, now)| now.saturating_sub(before));
         idle.map_or(f64::INFINITY, |idle| idle.div_duration_f64(self.began.elapsed()))
     }
 }
 
 fn usable_processors() -> f64 {
     std::thread::available_parallelism().map_or(1.0, |count| count.get() as f64)
-}
-
-/// The sum for all processors, including waits for the disk.
-fn idle_time() -> Option<Duration> {
-    let text = std::fs::read_to_string("/proc/stat").ok()?;
-    let mut columns = text.lines().next()?.split_whitespace().skip(4).map(|ticks| ticks.parse::<u64>().ok());
-    let ticks = columns.next()?? + columns.next()??;
-
-    // A sandbox can show only zeros.
-    (ticks > 0).then(|| Duration::from_millis(ticks * TICK.as_millis() as u64))
 }

@@ -90,7 +90,7 @@ impl Worker {
     }
 
     fn run(&self, cache: &Weak<CacheInner>) {
-        daybook_world::lower_thread_priority(NICE_INCREMENT);
+        daybook_world::platform().lower_thread_priority(NICE_INCREMENT);
 
         let mut checked_at = Instant::now();
         let mut pacing: Option<Pacing> = None;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use rustix::fs::{Advice, fadvise};
+use daybook_world::platform;
 
 /// Maximum depth of subdirectories to visit.
 const DEPTH_MAX: usize = 8;
@@ -32,7 +32,7 @@ fn drop_below(dir: &Path, depth: usize) -> anyhow::Result<()> {
         {
             // Only pages that are written out can be dropped.
             file.sync_data().with_context(|| format!("writing out {}", path.display()))?;
-            fadvise(&file, 0, None, Advice::DontNeed).with_context(|| format!("dropping {}", path.display()))?;
+            platform().evict(&file, 0..file.metadata()?.len());
         }
     }
     Ok(())

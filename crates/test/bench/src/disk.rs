@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use daybook_client::output::{Column, Table, print_json};
 use daybook_client::session::Session;
-use rustix::fs::{FallocateFlags, fallocate};
+use daybook_world::platform;
 use serde::Serialize;
 
 use crate::arguments::DiskBench;
@@ -60,7 +60,7 @@ pub fn run(session: &Session, bench: &DiskBench) -> anyhow::Result<()> {
 fn measure_both(bench: &DiskBench, path: &Path) -> anyhow::Result<DiskReport> {
     let creating = || format!("creating {}", path.display());
     let mut file = OpenOptions::new().write(true).create_new(true).open(path).with_context(creating)?;
-    fallocate(&file, FallocateFlags::empty(), 0, FILE_BYTES).with_context(creating)?;
+    platform().allocate(&file, FILE_BYTES).with_context(creating)?;
     file.sync_all().with_context(creating)?;
     let preallocated = measure(bench, &file, path)?;
     let zeros = vec![0; 1024 * 1024];

@@ -19,7 +19,7 @@ use daybook_shards::ShardClient;
 use daybook_sql_api::{Options, Server};
 use daybook_view::{ViewOptions, Views};
 use daybook_world::spawn_detached;
-use rustix::process::{Signal, set_parent_process_death_signal};
+use daybook_world::platform;
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -87,16 +87,12 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
 
 fn prepare_process() -> io::Result<()> {
     // If the node ended before this call, the next request to it fails.
-    set_parent_process_death_signal(Some(Signal::KILL))?;
+    platform().become_expendable_child("daybook-sql")?;
 
     // Many busy threads here must not outweigh the few that take writes. Linux schedules a session as one group, except
     // in a container, where the nice value applies instead; see "The autogroup feature" in sched(7).
     let _ = rustix::process::setsid();
-    daybook_world::lower_thread_priority(NICE_INCREMENT);
-
-    // If the machine runs out of memory, the kernel must choose this process and not the node. A sandbox can refuse these.
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    let _ = std::fs::write("/proc/self/comm", "daybook-sql");
+    platform().lower_thread_priority(NICE_INCREMENT);
     Ok(())
 }
 

@@ -8,10 +8,12 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use daybook_net::{ClientTls, Pem, TLS_READ_BYTES, provider};
 use daybook_options::{ConnectorOptions, PostgresConnection};
+use daybook_world::platform;
 use rustix::net::sockopt;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -118,7 +120,7 @@ fn keep_alive(tcp: &TcpStream, connection: &PostgresConnection) -> Result<(), Ca
         sockopt::set_tcp_keepidle(tcp, seconds("keepalives_idle", 120)?),
         sockopt::set_tcp_keepintvl(tcp, seconds("keepalives_interval", 10)?),
         sockopt::set_tcp_keepcnt(tcp, number(connection, "keepalives_count", 3)?),
-        sockopt::set_tcp_user_timeout(tcp, number(connection, "tcp_user_timeout", 0)?),
+        platform().set_tcp_user_timeout(tcp.as_fd(), number(connection, "tcp_user_timeout", 0)?),
     ];
     if let Some(error) = results.into_iter().find_map(Result::err) {
         tracing::warn!(%error, "cannot set the keepalive parameters of a connection to PostgreSQL");
