@@ -100,8 +100,8 @@ class Chain:
 
     def letters(self, name, parent):
         daybook(self.member, "topic", "create", name, "--config=errors.deadletterqueue.group.enable=true")
-        daybook(self.member, "group", "config", name, f"errors.deadletterqueue.topic.name={name}", "errors.deadletterqueue.copy.record.enable=true",
-                "share.auto.offset.reset=earliest")
+        daybook(self.member, "group", "alter", name, f"--config=errors.deadletterqueue.topic.name={name}",
+                "--config=errors.deadletterqueue.copy.record.enable=true", "--config=share.auto.offset.reset=earliest")
         link = self.table(name, parent._replace(is_keyed=False, keeps_others=parent.keeps_others and not parent.has_history))
 
         consumer = ck.ShareConsumer({"bootstrap.servers": self.member.addresses["kafka"], "log_level": 0, "group.id": name,

@@ -68,7 +68,7 @@ class Proof:
             values = [self.application.before[place].value for place in self.application.matching(erasure)]
             expected = sum(value is not None and "aborted" not in erased_in(value) for value in values)
             assert expected and answer["found"][0]["records"] == expected, f"{erasure.topic} has {expected} such records: {answer}"
-        assert self.daybook("erase", "--list") == []
+        assert self.daybook("erasure", "list") == []
 
     def erase(self):
         self.down = self.cluster.members[2:]
@@ -113,7 +113,7 @@ class Proof:
     def wait_for_the_members(self):
         for member in self.down:
             self.wait_for(lambda place: place["place"].startswith("shard") and place["node"] != member.node)
-            for erasure in self.daybook("erase", "--list"):
+            for erasure in self.daybook("erasure", "list"):
                 assert not erasure["complete"] and any(place["node"] == member.node and place["state"] == "waiting" for place in erasure["places"]), erasure
 
         self.down = []
@@ -131,7 +131,7 @@ class Proof:
         assert names == {"before", "after", "in committed", "in open", "later"}, names
         assert self.application.in_sink(self.member) == [(1, MARKERS["kept"]), (2, "bob")]
         assert not erased_in(consume(self.member, ["payer_changes"]))
-        self.daybook("erase", "--export", self.directory / "erasures")
+        self.daybook("erasure", "export", self.directory / "erasures")
 
     def restore_an_earlier_lsn(self):
         self.check_restored("earlier", self.bucket.url, f"--to-lsn={self.lsn_before}", *self.bucket.flags)
@@ -147,7 +147,7 @@ class Proof:
             lsn = self.daybook("erase", "--topic=archive", "--offset=0:1", "--now")["erasure"]["lsn"]
             if self.options.long:
                 self.kill_when(self.leader(), lambda: any(f"shard-0/erased/{lsn:020}-point" in name for name in self.bucket.names()), "a clean restore point")
-            assert self.daybook("erase", f"--show={lsn}", "--wait")["complete"]
+            assert self.daybook("erasure", "describe", str(lsn), "--wait")["complete"]
         self.wait_for(lambda place: True)
 
     def find_it_nowhere(self):
@@ -164,7 +164,7 @@ class Proof:
         member = Member(self.directory / "unerased", 1, SETTINGS | {"node.run_sources": "false", "node.run_sinks": "false"})
         assert "--erasures" in self.daybook("restore", backup, "--data", member.data)["warnings"][0]
         member.start()
-        assert "was not replaced" in self.run("erase", "--export", self.directory / "erasures", member=member, status=1).stderr
+        assert "was not replaced" in self.run("erasure", "export", self.directory / "erasures", member=member, status=1).stderr
         member.kill()
 
         self.check_restored("from-backup", backup, "--erasures", self.directory / "erasures")

@@ -25,6 +25,7 @@ pub const TASKS: &[Task] = &[
     ("ci-long", ".ci/long", "run the long forms of the suites with new seeds"),
     ("minimal-root", ".ci/minimal-root", "run the tests on a Debian system with only what the README lists"),
     ("book", "docs/build", "build the documents as a book, and check its links"),
+    ("reference", "docs/generate", "write the reference pages of settings, commands and routes"),
     ("example", "examples/run", "run an example against a temporary server"),
     ("fixture", "crates/test/server/fixtures/write.py", "write the data fixture of a new release"),
 
@@ -36,6 +37,7 @@ pub const TASKS: &[Task] = &[
     ("suite following", "tests/cluster/following", "a read-only server that follows a bucket, and its promotion"),
     ("suite forwarding", "tests/cluster/forwarding", "queries on members that lack their tables and views"),
     ("suite franz-go", "tests/suites/franz-go", "the published tests of franz-go"),
+    ("suite help-examples", "tests/docs/help-examples", "the examples of all help pages"),
     ("suite image", "packaging/check-image", "builds the container image, and runs it with Podman; needs root"),
     ("suite kurrentdb-go", "tests/suites/kurrentdb-go", "the published tests of KurrentDB's Go client"),
     ("suite large", "tests/large/run", "a captured table of 20 million rows with views and a sink, through kills"),
@@ -74,7 +76,6 @@ pub const TASKS: &[Task] = &[
     ("bench serving", "bench/serving", "the queries of three serving members and of one; needs root"),
     ("bench sinks", "bench/sinks", "the PostgreSQL and Redis sinks"),
     ("bench sources", "bench/sources", "the MySQL and Kafka sources"),
-    ("bench write-once", "bench/write-once", "large batches on a limited disk, with and without the second write"),
     ("bench stalls", "bench/stalls", "how long the largest requests delay other writers"),
     ("bench standby", "bench/standby", "whether a slow or cut link to the standbys delays writers"),
     ("bench stored", "bench/stored", "a large captured table, compared with PostgreSQL"),

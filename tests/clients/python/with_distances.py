@@ -118,7 +118,7 @@ def only_readable_records_are_lag_or_loss(server):
         node.produce("t", 10, producer=producer)
         end(PATIENCE_S)
 
-    node.shell("daybook group reset late --topic t --to-offset 3; daybook group reset done --topic t --to-offset 21")
+    node.shell("daybook group reset late --topic t --to 3; daybook group reset done --topic t --to 21")
     node.wait_for("readers", name="done", status="idle", lag_records=0)
     node.shell(node.wait_for("stuck", kind="open_transaction", name="the payer")["command"])
     equal(0, node.get("stuck")["total"], "stuck items")
@@ -140,7 +140,7 @@ def compaction_reduces_lag_and_endangers_tombstones(server):
     node = Node(server, {"checkpoint.interval_ms": 100, "cleaner.compaction_interval_ms": 50})
     node.shell("daybook topic create t --partitions 1 --config segment.ms=1 --config delete.retention.ms=5000")
     node.produce("t", 100, key="old")
-    node.shell("daybook group reset g --topic t --to-offset 1")
+    node.shell("daybook group reset g --topic t --to 1")
     node.produce("t", 1, key="new")
     node.wait_for("readers", name="g", lag_records=100)
 
@@ -247,7 +247,7 @@ def users_see_only_what_they_may_describe(server):
     for topic in (shown, hidden):
         server.json("admin", "POST", f"/streams/{topic}-1", [{"type": "t", "data": 1}], 201)
     for group in (shown, hidden):
-        daybook("admin", "group", "reset", group, "--topic", shown, "--topic", hidden, "--to-earliest")
+        daybook("admin", "group", "reset", group, "--topic", shown, "--topic", hidden, "--to", "start")
     eventually("both groups", lambda: server.json("admin", "GET", f"/distances/readers?topic={hidden}")["total"] == 2)
     user = server.user(f"describe --topic {shown}", f"describe --group {shown}")
 

@@ -169,7 +169,7 @@ def revoked_while_following(server):
     db.create_subscription_to_stream(name, stream)
     followers = [db.subscribe_to_stream(stream), db.subscribe_to_stream(f"$ce-{name}"), db.read_subscription_to_stream(name, stream)]
     response = server.request(user, "GET", f"/streams/{stream}?follow=true")
-    server.daybook("acl", "remove", user, "read", "--category", name)
+    server.daybook("acl", "delete", user, "read", "--category", name)
     for follower in followers:
         raises(AccessDeniedError, lambda: next(follower))
     that(response.status == 200 and b"access-denied" in response.read(), "the event stream ends with a problem")

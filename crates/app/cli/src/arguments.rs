@@ -11,10 +11,11 @@ use crate::commands::check::CheckArguments;
 use crate::commands::cluster::ClusterArguments;
 use crate::commands::completions::CompletionsArguments;
 use crate::commands::config::ConfigArguments;
+use crate::commands::connection::ConnectionArguments;
 use crate::commands::consume::ConsumeArguments;
 use crate::commands::demo::DemoArguments;
 use crate::commands::dump::DumpArguments;
-use crate::commands::erase::EraseArguments;
+use crate::commands::erase::{EraseArguments, ErasureArguments};
 use crate::commands::group::GroupArguments;
 use crate::commands::load::LoadArguments;
 use crate::commands::log::LogArguments;
@@ -36,6 +37,7 @@ use crate::commands::token::TokenArguments;
 use crate::commands::topic::TopicArguments;
 use crate::commands::transaction::TransactionArguments;
 use crate::commands::user::UserArguments;
+use crate::commands::view::ViewArguments;
 
 /// Path of the configuration file.
 pub const CONFIG_VARIABLE: &str = "DAYBOOK_CONFIG";
@@ -53,13 +55,13 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run the server.
+    /// Run the server. `daybook config --keys` describes all its settings.
     Serve(ServeArguments),
     /// Run a server with a small shop that keeps producing data.
     Demo(DemoArguments),
-    /// Show how far each reader is behind, what is stuck, and the busiest topics.
+    /// Show how far consumers, views and sinks are behind, what is stuck, and the busiest topics.
     Status(StatusArguments),
-    /// Compare the contracts of topics with measured rates. Exits with 1 if one is missed.
+    /// Check the contracts of topics, such as how long a reader may be down. Exits with 1 if one is missed.
     Check(CheckArguments),
     /// Show the effective configuration and where each value came from.
     Config(ConfigArguments),
@@ -69,29 +71,29 @@ pub enum Command {
     Cert(CertArguments),
     /// Show and change the members of a cluster.
     Cluster(ClusterArguments),
-    /// Create, list, alter and delete users.
+    /// Create, list, describe, alter and delete users.
     User(UserArguments),
-    /// Create, list and delete roles, and change their members.
+    /// Create, list, describe and delete roles, and change their members.
     Role(RoleArguments),
-    /// Create, list and revoke API tokens.
+    /// Create, list and delete API tokens.
     Token(TokenArguments),
-    /// Add, list and remove access rules.
+    /// Add, list and delete access rules.
     Acl(AclArguments),
     /// Create, list, describe, alter, trim and delete topics.
     Topic(TopicArguments),
-    /// Register, list, show, check and delete schemas.
+    /// Register, list, describe, check and delete schemas.
     Schema(SchemaArguments),
-    /// Write lines as records.
+    /// Write each line of the input to a topic, as one record.
     Produce(ProduceArguments),
-    /// Read records.
+    /// Print the records of a topic.
     Consume(ConsumeArguments),
-    /// List, describe, configure, reset and delete consumer groups.
+    /// List, describe, alter, reset and delete consumer groups.
     Group(GroupArguments),
     /// List and abort open transactions.
     Transaction(TransactionArguments),
-    /// Append to, read, follow, list and delete event streams.
+    /// Append to, read, follow, list, describe and delete event streams.
     Stream(StreamArguments),
-    /// List persistent subscriptions and replay their parked messages.
+    /// List and describe persistent subscriptions, and replay their parked messages.
     Subscription(SubscriptionArguments),
     /// List categories of streams.
     Category(CategoryArguments),
@@ -99,14 +101,20 @@ pub enum Command {
     Sql(SqlArguments),
     /// Load CSV, JSON or Parquet files into a table.
     Load(LoadArguments),
-    /// List sources, pause and resume them, and promote a mirror.
-    Source(SourceArguments),
-    /// List sinks, handle their parked rows, verify their targets and wait for them.
-    Sink(SinkArguments),
-    /// Print the definition of a table, also for Apache Flink and Apache Spark.
+    /// List, describe and delete tables.
     Table(TableArguments),
+    /// List, describe and delete plain and materialized views.
+    View(ViewArguments),
+    /// Inspect and control sources, which copy data from other systems into Daybook.
+    Source(SourceArguments),
+    /// Inspect and control sinks, which write tables and views to other systems.
+    Sink(SinkArguments),
+    /// List, describe and delete connections: the saved addresses and credentials for sources and sinks.
+    Connection(ConnectionArguments),
     /// Remove the data of people from topics, views, sinks and the bucket.
     Erase(EraseArguments),
+    /// List, describe and export the erasures that `daybook erase` has started.
+    Erasure(ErasureArguments),
     /// Print all definitions, users and rights as SQL that recreates them on an empty server.
     Dump(DumpArguments),
     /// Back up a running server to a directory, or update that backup.
@@ -122,4 +130,7 @@ pub enum Command {
     /// Run the SQL process of a server. Only `serve` uses this.
     #[command(hide = true)]
     SqlProcess,
+    /// Print all help pages as JSON. Only `docs/generate` uses this.
+    #[command(hide = true)]
+    HelpJson,
 }

@@ -5,6 +5,7 @@
 
 mod arguments;
 mod commands;
+mod help;
 mod standard_error;
 #[cfg(test)]
 mod tests;
@@ -46,7 +47,7 @@ fn main() -> ExitCode {
 }
 
 fn parse_arguments() -> anyhow::Result<Arguments> {
-    let mut arguments = Arguments::parse();
+    let mut arguments = Arguments::try_parse().unwrap_or_else(|error| help::exit(error));
     // These commands are not clients of a running server.
     if matches!(arguments.command, Command::Serve(_) | Command::SqlProcess | Command::Demo(_) | Command::Profile(_)) {
         arguments.flags.profile = None;
@@ -75,6 +76,10 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Config(arguments) => commands::config::run(&session, &arguments),
         Command::Erase(arguments) => commands::erase::run(&session, arguments),
         Command::Table(arguments) => commands::table::run(&session, &arguments),
+        Command::Erasure(arguments) => commands::erase::run_erasure(&session, arguments),
+        Command::View(arguments) => commands::view::run(&session, arguments),
+        Command::Connection(arguments) => commands::connection::run(&session, arguments),
+        Command::HelpJson => help::print_as_json(),
         Command::Dump(arguments) => commands::dump::run(&session, &arguments),
         Command::Backup(arguments) => commands::backup::backup(&session, &arguments),
         Command::Restore(arguments) => commands::restore::run(&session, &arguments),

@@ -18,6 +18,15 @@ pub fn print_line(line: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Prints each field of a JSON object on its own line.
+pub fn print_fields(object: &serde_json::Value) -> anyhow::Result<()> {
+    let mut table = Table::new(&["FIELD", "VALUE"].map(Column::Text));
+    for (name, value) in object.as_object().into_iter().flatten() {
+        table.row([name.clone(), cell(value)]);
+    }
+    table.print()
+}
+
 /// A number and a noun in the matching form: `1 batch`, `2 batches`.
 pub fn counted(count: u64, noun: &str) -> String {
     match noun.strip_suffix("ry") {

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use chrono::DateTime;
 use daybook_kafka_client::Acks;
 use daybook_record::Compression;
-use daybook_types::{PartitionIndex, TimestampMs};
+use daybook_types::{Offset, PartitionIndex, TimestampMs};
+
+use crate::positions::Start;
 
 /// `KEY=VALUE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +43,17 @@ pub fn timestamp(text: &str) -> anyhow::Result<TimestampMs> {
         bail!("times before 1970 are not supported");
     }
     Ok(TimestampMs(time.timestamp_millis()))
+}
+
+/// `start`, `end`, an offset, or a negative number that counts from the end.
+pub fn position(text: &str) -> anyhow::Result<Start> {
+    match (text, text.parse::<i64>()) {
+        ("start", _) => Ok(Start::Beginning),
+        ("end", _) => Ok(Start::End),
+        (_, Ok(offset)) if offset < 0 => Ok(Start::BeforeEnd(offset.unsigned_abs())),
+        (_, Ok(offset)) => Ok(Start::At(Offset(offset))),
+        (_, Err(_)) => bail!("start, end or an offset is expected"),
+    }
 }
 
 pub fn compression(text: &str) -> anyhow::Result<Compression> {

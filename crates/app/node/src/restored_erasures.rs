@@ -22,7 +22,7 @@ const PENDING_FILE: &str = "pending-erasures";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The file that `daybook erase --export` writes.
+/// The file that `daybook erasure export` writes.
 #[derive(Debug, Default)]
 pub struct ExportedErasures {
     pub cluster_id: String,
@@ -71,7 +71,7 @@ impl ExportedErasures {
         let decoded = unseal(bytes).and_then(|mut from| {
             Ok(Self { cluster_id: from.text()?, erasures: from.list_to_end(|from| Erasure::decode(from.slice()?))? })
         });
-        decoded.context("it is damaged, or was not written by `daybook erase --export`")
+        decoded.context("it is damaged, or was not written by `daybook erasure export`")
     }
 
     pub(crate) fn encode(&self) -> Bytes {

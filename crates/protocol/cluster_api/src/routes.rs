@@ -101,7 +101,7 @@ pub fn routes(cluster: Arc<Cluster>) -> Routes {
             |cluster: Shared, Path(job): Path<u64>| change(cluster, change::Kind::Cancel(job)),
         )
         .add(
-            Route::post("/cluster/upgrade", "Use the newest apply rules", Administrator).audited("upgrade_cluster"),
+            Route::post("/cluster/upgrade", "Complete a rolling upgrade", Administrator).audited("upgrade_cluster"),
             |cluster: Shared| change(cluster, change::Kind::Upgrade(Empty {})),
         )
         .add(

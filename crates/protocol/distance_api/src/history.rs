@@ -18,6 +18,7 @@ const SECONDS_DEFAULT: u32 = 600;
 pub(crate) struct HistoryRequest {
     /// How far to look back. The default is 600.
     seconds: Option<u32>,
+    /// Return the measurements of this topic.
     topic: Option<String>,
     /// The kind of a reader.
     #[param(inline)]

@@ -17,19 +17,22 @@ pub fn routes(sampler: Sampler) -> Routes {
     let plotted = Permission::ByHandler("DESCRIBE on the cluster, on the topic, or on the reader and all its topics");
 
     Routes::group("Distances", sampler)
-        .add(Route::get("/distances/readers", "List readers, worst first", each()), readers::list)
-        .add(Route::get("/distances/positions", "List the partitions of a reader", each()), readers::positions)
-        .add(Route::get("/distances/stuck", "List what is stuck", each()), readers::stuck)
-        .add(Route::get("/distances/contracts", "Check contracts, missed first", configs), contracts::list)
+        .add(Route::get("/distances/readers", "List readers and their lag, worst first", each()), readers::list)
+        .add(
+            Route::get("/distances/positions", "List the lag of a reader in each partition", each()),
+            readers::positions,
+        )
+        .add(Route::get("/distances/stuck", "List what is stuck, with a remedy for each", each()), readers::stuck)
+        .add(Route::get("/distances/contracts", "Check the contracts of topics", configs), contracts::list)
         .add(Route::get("/distances/topics", "List topics, busiest first", topic()), topics::list)
         .add(
             Route::get("/distances/topics/{topic}/partitions", "List partitions, busiest first", topic()),
             topics::partitions,
         )
         .add(Route::get("/distances/topics/{topic}/keys", "List the most frequent keys", records), topics::keys)
-        .add(Route::get("/distances/graph", "Show the flow of data", each()), graph::show)
+        .add(Route::get("/distances/graph", "Get the graph of topics and their readers", each()), graph::show)
         .add(
-            Route::get("/distances/history", "Show the history of this member, a topic or a reader", plotted),
+            Route::get("/distances/history", "Get recent measurements of this member, a topic or a reader", plotted),
             history::show,
         )
         .finish()

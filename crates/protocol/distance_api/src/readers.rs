@@ -11,6 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 
 #[derive(Deserialize, IntoParams)]
 pub(crate) struct ReaderFilter {
+    /// Only readers of this kind.
     #[param(inline)]
     kind: Option<ReaderKind>,
     /// The exact name.
@@ -23,8 +24,10 @@ pub(crate) struct ReaderFilter {
 
 #[derive(Deserialize, IntoParams)]
 pub(crate) struct ReaderName {
+    /// The kind of the reader.
     #[param(inline)]
     kind: ReaderKind,
+    /// The name of the reader.
     name: String,
 }
 

@@ -66,7 +66,9 @@ fn of_subjects(group: Group) -> Group {
     let normalize = Parameter::query::<bool>("normalize", "Store the canonical text.");
     let permanent = Parameter::query::<bool>("permanent", "Remove what is already soft-deleted.");
     let verbose = Parameter::query::<bool>("verbose", "Include the reasons.");
-    let properties = ["key", "value"].map(|name| Parameter::query::<Vec<String>>(name, "Of each wanted property."));
+    let properties = ["key", "value"].map(|name| {
+        Parameter::query::<Vec<String>>(name, "Repeat this for each property that the metadata must have.")
+    });
 
     let get = |path: &str, summary| Route::get(path, summary, READ).parameters(&[DELETED, FORMAT]);
     let post = |path: &str, summary, rights| Route::post(path, summary, rights).accepts::<SchemaDocument>(MEDIA_TYPE);
@@ -105,10 +107,13 @@ fn of_settings(group: Group, suffix: &str, read: Permission, alter: Permission) 
         &[Parameter::query::<bool>("defaultToGlobal", "Return the registry's value if the subject has none.")];
 
     group
-        .add(Route::get(config, "Get the config", read).parameters(inherit), settings::config)
-        .add(Route::put(config, "Change the config", alter).accepts::<ConfigDocument>(MEDIA_TYPE), settings::set_config)
-        .add(Route::delete(config, "Reset the config", alter), settings::delete_config)
-        .add(Route::get(mode, "Get the mode", read).parameters(inherit), settings::mode)
+        .add(Route::get(config, "Get the compatibility config", read).parameters(inherit), settings::config)
+        .add(
+            Route::put(config, "Change the compatibility config", alter).accepts::<ConfigDocument>(MEDIA_TYPE),
+            settings::set_config,
+        )
+        .add(Route::delete(config, "Reset the compatibility config", alter), settings::delete_config)
+        .add(Route::get(mode, "Get the mode, such as READONLY", read).parameters(inherit), settings::mode)
         .add(
             Route::put(mode, "Set the mode", alter).accepts::<ModeDocument>(MEDIA_TYPE).parameters(&[FORCE]),
             settings::set_mode,

@@ -62,15 +62,15 @@ fn poison_record(reader: &Observation, blocked: &Blocked, catalog: &Catalog) -> 
 
     let (problem, command) = match reader.kind {
         ReaderKind::Group => {
-            let reset = format!("group reset --topic={topic}:{} --to-offset={}", id.index, offset.0.saturating_add(1));
+            let reset = format!("group reset --topic={topic}:{} --to={}", id.index, offset.0.saturating_add(1));
             let problem =
                 "the group does not commit this record; correct its consumers, or stop them and skip the record";
             (problem, command(&reset, &[&reader.name]))
         }
         ReaderKind::ShareGroup => {
             let create = format!("daybook topic create --config errors.deadletterqueue.group.enable=true dead.{topic}");
-            let set =
-                command("group config", &[&reader.name, &format!("errors.deadletterqueue.topic.name=dead.{topic}")]);
+            let alter = format!("group alter --config errors.deadletterqueue.topic.name=dead.{topic}");
+            let set = command(&alter, &[&reader.name]);
             let problem =
                 "this record is not acknowledged; restart the members, or give the group a valid dead-letter topic";
             (problem, format!("{create}; {set}"))

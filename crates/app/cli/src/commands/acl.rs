@@ -1,13 +1,14 @@
 //! `daybook acl`.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daybook_admin_api::access::{AclDocument, GrantDocument, RoleDocument};
 use daybook_auth::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 use daybook_client::http::Client;
 use daybook_client::output::Column::Text;
-use daybook_client::output::{Table, print_json};
+use daybook_client::output::{Table, print_fields, print_json, print_line};
 use daybook_client::session::Session;
+use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
 pub struct AclArguments {
@@ -21,11 +22,11 @@ enum AclCommand {
     Allow(RuleArguments),
     /// Deny a user operations on resources, whatever other rules allow.
     Deny(RuleArguments),
-    /// Remove rules that were added with the same arguments.
-    Remove {
+    /// Delete rules that were added with the same arguments.
+    Delete {
         #[command(flatten)]
         rules: RuleArguments,
-        /// Remove rules that deny, instead of rules that allow.
+        /// Delete rules that deny, instead of rules that allow.
         #[arg(long)]
         deny: bool,
     },
@@ -90,7 +91,7 @@ pub fn run(session: &Session, arguments: AclArguments) -> anyhow::Result<()> {
     let acls = match arguments.command {
         AclCommand::Allow(rules) => rules.send(&client, "/acls", Permission::Allow)?,
         AclCommand::Deny(rules) => rules.send(&client, "/acls", Permission::Deny)?,
-        AclCommand::Remove { rules, deny } => {
+        AclCommand::Delete { rules, deny } => {
             let removed =
                 rules.send(&client, "/acls/delete", if deny { Permission::Deny } else { Permission::Allow })?;
             ensure!(!removed.is_empty(), "no rule has exactly these arguments; `daybook acl list` shows the rules");
@@ -102,6 +103,27 @@ pub fn run(session: &Session, arguments: AclArguments) -> anyhow::Result<()> {
     if session.is_json {
         return print_json(&acls);
     }
+    print_rules(acls)
+}
+
+/// Prints a user or a role, followed by all that it may do.
+pub(super) fn describe_principal(session: &Session, client: &Client, kind: &str, name: &str) -> anyhow::Result<()> {
+    let all: Vec<Value> = client.get(&format!("/{kind}s"))?;
+    let found = all.into_iter().find(|each| each["name"] == name);
+    let mut found =
+        found.with_context(|| format!("{kind} {name} does not exist; `daybook {kind} list` shows the {kind}s"))?;
+    let rights = rights_of(client, name)?;
+
+    if session.is_json {
+        found["rights"] = json!(rights);
+        return print_json(&found);
+    }
+    print_fields(&found)?;
+    print_line("")?;
+    print_rules(rights)
+}
+
+fn print_rules(acls: Vec<AclDocument>) -> anyhow::Result<()> {
     let mut table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "TYPE", "PATTERN", "NAME", "HOST"].map(Text));
     for acl in acls {
         table.row([acl.principal, acl.permission, acl.operation, acl.resource_type, acl.pattern, acl.name, acl.host]);

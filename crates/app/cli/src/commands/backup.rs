@@ -22,8 +22,8 @@ pub struct BackupArguments {
     /// Only compare the backup in the directory with its checksums. This needs no server.
     #[arg(long)]
     verify: bool,
-    /// Accept that the latest writes may be missing, for a server that cannot write or has no quorum. Omit the data
-    /// shards of which no replica can be read.
+    /// Back up a server that cannot write or has no majority. The latest writes can then be missing, and a data shard is
+    /// omitted if none of its replicas can be read.
     #[arg(long, conflicts_with = "verify")]
     allow_stale: bool,
 }

@@ -35,7 +35,7 @@ pub struct ClusterArguments {
 enum ClusterCommand {
     /// Show each member's role, position, free disk space and version, and the data shards with their moves.
     Status,
-    /// Check that every shard keeps a majority, with all its data, without a member. Fails if not.
+    /// Check whether a member can be stopped now. Fails if a shard would then lack a majority of replicas that have all its data.
     CanStop {
         /// Node id of the member. By default, the member that answers.
         node: Option<u32>,
@@ -49,7 +49,7 @@ enum ClusterCommand {
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         count: u32,
     },
-    /// Remove a member permanently, after its replicas of data shards have moved. A learner takes over its vote.
+    /// Remove a member permanently. Its replicas of data shards first move to other members.
     Remove {
         /// Node id of the member.
         node: u32,
@@ -61,10 +61,11 @@ enum ClusterCommand {
     Jobs,
     /// Stop a move or a removal. The replicas stay where they were, and the member stays in the cluster.
     Cancel {
-        /// Id of the job.
+        /// Id of the job, as `daybook cluster jobs` shows it.
         job: u64,
     },
-    /// Continue without the records of a data shard whose majority is lost permanently.
+    /// Give up the records of a data shard that has permanently lost most of its replicas, so that its partitions accept
+    /// writes again. If one replica remains, use recover-shard instead.
     Abandon {
         /// Id of the data shard.
         shard: u32,
@@ -72,7 +73,7 @@ enum ClusterCommand {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Continue a data shard whose majority is lost permanently from its remaining replica.
+    /// Restart a data shard from its remaining replica, after its other replicas were lost permanently.
     RecoverShard {
         /// Id of the data shard.
         shard: u32,
@@ -85,7 +86,8 @@ enum ClusterCommand {
         /// Node id of the member.
         node: u32,
     },
-    /// Make the standbys the voters, and the voters standbys, without losing a write. Both regions must run.
+    /// Move the cluster to the region of its standbys without losing a write: the standbys and the voters exchange their
+    /// roles. Both regions must be running.
     Switchover(switchover::SwitchoverArguments),
     /// Resume the sources and sinks that a promotion has paused. Those that a user has paused stay paused.
     Resume,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use daybook_client::addresses::{BOOTSTRAP_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE};
 use daybook_client::credentials::CREDENTIAL_VARIABLES;
-use daybook_client::output::{Column, Table, print_json};
+use daybook_client::output::{Column, Table, print_json, print_line};
 use daybook_client::profiles::PROFILE_VARIABLE;
 use daybook_client::session::Session;
 use daybook_client::values::Pair;
@@ -46,27 +46,27 @@ pub struct SettingFlags {
     #[arg(long, value_name = "ADDR")]
     cluster: Option<String>,
 
-    /// Joins a cluster: the address of a member on loopback, or the output of `daybook cluster token` [key: cluster.join].
+    /// Join a cluster: the address of a member on loopback, or the output of `daybook cluster token` [key: cluster.join].
     #[arg(long, value_name = "TOKEN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     join: Option<String>,
 
-    /// Enables TLS on all ports with node.crt, node.key and ca.crt in this directory; see `daybook cert dev` [keys: tls.*].
+    /// Enable TLS on all ports with node.crt, node.key and ca.crt in this directory; see `daybook cert dev` [keys: tls.*].
     #[arg(long, value_name = "DIR")]
     certs: Option<String>,
 
-    /// Does not connect to the databases of sources; for a restored copy [key: node.run_sources].
+    /// Do not connect to the databases of sources; for a restored copy [key: node.run_sources].
     #[arg(long)]
     without_sources: bool,
 
-    /// Does not connect to the targets of sinks; for a restored copy [key: node.run_sinks].
+    /// Do not connect to the targets of sinks; for a restored copy [key: node.run_sinks].
     #[arg(long)]
     without_sinks: bool,
 
-    /// Does not run materialized views, so that a harmful one can be dropped [key: node.run_views].
+    /// Do not run materialized views, so that a harmful one can be dropped [key: node.run_views].
     #[arg(long)]
     without_views: bool,
 
-    /// Sets any key; may be repeated.
+    /// Set any setting. Flags override variables, which override the file. May be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     sets: Vec<Pair>,
 }
@@ -78,7 +78,7 @@ pub struct TierFlags {
     #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
     config: Option<PathBuf>,
 
-    /// Sets a key of the section [tier]; may be repeated.
+    /// Set a key of the section [tier]; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     sets: Vec<Pair>,
 }
@@ -158,7 +158,6 @@ impl SettingFlags {
 }
 
 #[derive(Debug, Args)]
-#[command(after_long_help = key_help())]
 pub struct ConfigArguments {
     #[command(flatten)]
     settings: SettingFlags,
@@ -225,26 +224,14 @@ fn print_keys(session: &Session) -> anyhow::Result<()> {
     if session.is_json {
         return print_json(&rows.collect::<Vec<_>>());
     }
-    let columns = ["KEY", "ENVIRONMENT", "DEFAULT", "ACCEPTED", "MEANING"].map(Column::Text);
-    let mut table = Table::new(&columns);
-    for row in rows {
-        table.row([row.key.to_owned(), row.environment, row.default.to_owned(), row.accepted, row.meaning]);
+
+    for KeyRow { key, environment, default, accepted, meaning } in rows {
+        let default = if default.is_empty() { "(none)" } else { default };
+        print_line(&format!("{key} ({environment})\n  {meaning}\n  default: {default}\n  accepted: {accepted}\n"))?;
     }
-    table.print()
+    Ok(())
 }
 
 fn sentences(meaning: &str) -> String {
     meaning.lines().map(str::trim).collect::<Vec<_>>().join(" ").trim().to_owned()
-}
-
-/// The part of `--help` that lists the keys.
-pub fn key_help() -> String {
-    let mut text = "Settings, from lowest to highest priority: defaults, the TOML file, the environment \
-                    (DAYBOOK_KAFKA_LISTEN for kafka.listen), flags.\nKeys and their defaults:\n"
-        .to_owned();
-    for key in Settings::keys() {
-        let default = if key.default.is_empty() { "none" } else { key.default };
-        text.push_str(&format!("\n  {} [{default}]\n      {}", key.name, sentences(key.meaning)));
-    }
-    text
 }

@@ -21,28 +21,24 @@ pub(crate) use self::format::Format;
 
 #[derive(Debug, Args)]
 pub struct ConsumeArguments {
+    /// Name of the topic.
     topic: String,
-    /// Start with the oldest record; the default without --follow.
-    #[arg(long, group = "start")]
-    from_beginning: bool,
-    /// Start after the newest record; the default with --follow.
-    #[arg(long, group = "start")]
-    from_end: bool,
-    /// Start at this offset; a negative one counts from the end.
-    #[arg(long, group = "start", allow_negative_numbers = true)]
-    offset: Option<i64>,
-    /// Start with the first record at or after this time: RFC 3339, or milliseconds since 1970.
+    /// Where to begin in each partition: start, end, an offset, or -N for N offsets before the end. The default is
+    /// start, or end with --follow.
+    #[arg(long, group = "start", value_name = "POSITION", allow_negative_numbers = true, value_parser = values::position)]
+    from: Option<Start>,
+    /// Begin with the first record at or after this time: RFC 3339, or milliseconds since 1970.
     #[arg(long, group = "start", value_name = "TIME", value_parser = values::timestamp)]
-    timestamp: Option<TimestampMs>,
+    from_time: Option<TimestampMs>,
     /// Start at this group's committed offsets, and commit the records read. The group must have no members.
     #[arg(long, group = "start", value_name = "GROUP")]
     group: Option<String>,
     /// Read only this partition; may be repeated.
-    #[arg(long = "partition", value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(long = "partition", value_name = "PARTITION", value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
     /// Stop after this many records.
-    #[arg(long)]
-    count: Option<u64>,
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<u64>,
     /// Wait for more records at the end instead of stopping there.
     #[arg(long, short)]
     follow: bool,
@@ -76,13 +72,13 @@ pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Resu
     };
     let total = ends.as_ref().map(|ends| {
         let ahead = positions.iter().map(|(partition, from)| ends[partition].0.saturating_sub(from.0).max(0));
-        ahead.sum::<i64>().unsigned_abs().min(arguments.count.unwrap_or(u64::MAX))
+        ahead.sum::<i64>().unsigned_abs().min(arguments.limit.unwrap_or(u64::MAX))
     });
     let printer = Printer {
         out: BufWriter::with_capacity(256 * 1024, io::stdout()),
         format: arguments.format,
         is_json: session.is_json,
-        rest: arguments.count.unwrap_or(u64::MAX),
+        rest: arguments.limit.unwrap_or(u64::MAX),
         progress: ProgressDisplay::new(Unit::Records, total),
     };
     let decoder = RecordDecoder::new(session, &arguments.topic, &arguments.decoding);
@@ -101,12 +97,11 @@ pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Resu
 }
 
 fn start(arguments: &ConsumeArguments) -> Start {
-    match (&arguments.group, arguments.offset, arguments.timestamp) {
+    match (&arguments.group, &arguments.from, arguments.from_time) {
         (Some(group), ..) => Start::Committed(group.clone()),
-        (_, Some(offset), _) if offset < 0 => Start::BeforeEnd(offset.unsigned_abs()),
-        (_, Some(offset), _) => Start::At(Offset(offset)),
+        (_, Some(position), _) => position.clone(),
         (_, _, Some(time)) => Start::Time(time),
-        _ if arguments.from_end || (arguments.follow && !arguments.from_beginning) => Start::End,
+        _ if arguments.follow => Start::End,
         _ => Start::Beginning,
     }
 }

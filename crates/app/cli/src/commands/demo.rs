@@ -57,7 +57,7 @@ pub struct DemoArguments {
     /// Address for other members.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]
     cluster: Option<String>,
-    /// Sets any key of the server; may be repeated.
+    /// Set any setting of the server; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     sets: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! `daybook erase`: removes the data of people, shows how far that is, and exports the erasures for a restore.
+//! `daybook erase` removes the data of people. `daybook erasure` shows how far that is, and exports the erasures for a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use clap::{ArgGroup, Args};
+use clap::{Args, Subcommand};
 use daybook_client::http::{Client, Target};
 use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{Table, counted, print_json, print_line, printable, time_text};
@@ -23,22 +23,12 @@ const OUTAGE_MAX: Duration = Duration::from_secs(120);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("action").required(true).args(["topic", "show", "list", "export"])))]
 pub struct EraseArguments {
     /// Erase in this topic, and in everything that is derived from it. This cannot be undone.
-    #[arg(long, requires = "selectors")]
-    topic: Option<String>,
-    /// Show the state of this erasure in each place.
-    #[arg(long, value_name = "LSN")]
-    show: Option<u64>,
-    /// List all erasures.
     #[arg(long)]
-    list: bool,
-    /// Write all erasures to a file, for `daybook restore --erasures`.
-    #[arg(long, value_name = "FILE")]
-    export: Option<PathBuf>,
-    /// Return only when no place is waiting. The report then says whether data remains.
-    #[arg(long, conflicts_with_all = ["list", "export", "dry_run"])]
+    topic: String,
+    /// Return only when the erasure has finished everywhere. The report then says whether data remains.
+    #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
     #[command(flatten)]
     selectors: Selectors,
@@ -48,12 +38,12 @@ pub struct EraseArguments {
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Which records (repeat and combine these to erase many people)")]
-#[group(id = "selectors", multiple = true, conflicts_with_all = ["show", "list", "export"])]
+#[group(required = true, multiple = true)]
 struct Selectors {
     /// The records with this key, or the stream with this name.
     #[arg(long)]
     key: Vec<String>,
-    /// The same for a key that is not text.
+    /// The records with this key, for a key that is not text.
     #[arg(long, value_name = "BASE64")]
     key_base64: Vec<String>,
     /// A file with one key in each line; - is standard input.
@@ -72,7 +62,6 @@ struct Selectors {
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "How")]
-#[group(multiple = true, conflicts_with_all = ["show", "list", "export"])]
 struct Choices {
     /// Keep the records, and set these JSON fields to null: '$.name,$.address.street'.
     #[arg(long, value_name = "PATHS", value_delimiter = ',')]
@@ -91,19 +80,49 @@ struct Choices {
     dry_run: bool,
 }
 
+#[derive(Debug, Args)]
+pub struct ErasureArguments {
+    #[command(subcommand)]
+    command: ErasureCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ErasureCommand {
+    /// List all erasures.
+    List,
+    /// Show the state of an erasure in each place that can hold the data, such as a view, a sink or the bucket.
+    Describe {
+        /// The number of the erasure, as `daybook erase` and `daybook erasure list` print it.
+        lsn: u64,
+        /// Return only when the erasure has finished everywhere. The report then says whether data remains.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Write all erasures to a file, so that `daybook restore --erasures` can repeat them in an older backup.
+    Export {
+        /// The file to write. An earlier export in it is replaced.
+        file: PathBuf,
+    },
+}
+
 pub fn run(session: &Session, arguments: EraseArguments) -> anyhow::Result<()> {
     let client = Client::new(session)?;
-    if let Some(topic) = arguments.topic {
-        return erase(session, &client, &request(topic, arguments.selectors, arguments.choices)?, arguments.wait);
-    }
-    if let Some(file) = &arguments.export {
-        return export(session, &client, file);
-    }
-    let Some(lsn) = arguments.show else { return list(session, &client) };
+    erase(session, &client, &request(arguments.topic, arguments.selectors, arguments.choices)?, arguments.wait)
+}
 
+pub fn run_erasure(session: &Session, arguments: ErasureArguments) -> anyhow::Result<()> {
+    let client = Client::new(session)?;
+    match arguments.command {
+        ErasureCommand::List => list(session, &client),
+        ErasureCommand::Describe { lsn, wait } => describe(session, &client, lsn, wait),
+        ErasureCommand::Export { file } => export(session, &client, &file),
+    }
+}
+
+fn describe(session: &Session, client: &Client, lsn: u64, waits: bool) -> anyhow::Result<()> {
     let mut report = client.get(&format!("{PATH}/{lsn}"))?;
-    if arguments.wait {
-        wait(&client, &mut report)?;
+    if waits {
+        wait(client, &mut report)?;
     }
     if session.is_json { print_json(&report) } else { print_report(&report) }
 }
@@ -191,7 +210,9 @@ fn print_report(report: &ErasureReport) -> anyhow::Result<()> {
             "erasure {lsn} has finished, but data can remain: {}",
             report.remains.join(", ")
         ))),
-        false => print_line(&format!("erasure {lsn} continues; follow it with `daybook erase --show {lsn} --wait`")),
+        false => {
+            print_line(&format!("erasure {lsn} continues; follow it with `daybook erasure describe {lsn} --wait`"))
+        }
     }
 }
 

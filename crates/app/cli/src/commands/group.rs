@@ -26,13 +26,8 @@ enum GroupCommand {
     List,
     /// Show a group's members, offsets and lag.
     Describe(DescribeArguments),
-    /// Show or change the configs of a group, which need not exist yet.
-    Config {
-        group: String,
-        /// An empty value resets its config to the default.
-        #[arg(value_name = "KEY=VALUE")]
-        changes: Vec<Pair>,
-    },
+    /// Change the configs of a group, which need not exist yet.
+    Alter(AlterArguments),
     /// Reset the offsets of a group that has no members.
     Reset(ResetArguments),
     /// Delete groups that have no members, with their offsets.
@@ -41,11 +36,28 @@ enum GroupCommand {
 
 #[derive(Debug, Args)]
 struct DescribeArguments {
+    /// Name of the group.
     group: String,
+    /// Show the configs of the group instead. This works for every type of group, even before the group exists.
+    #[arg(long)]
+    configs: bool,
+}
+
+#[derive(Debug, Args)]
+struct AlterArguments {
+    /// Name of the group.
+    group: String,
+    /// Set a config; may be repeated.
+    #[arg(long = "config", value_name = "KEY=VALUE", required_unless_present = "deletions")]
+    configs: Vec<Pair>,
+    /// Reset a config to its default; may be repeated.
+    #[arg(long = "delete-config", value_name = "KEY")]
+    deletions: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 struct DeleteArguments {
+    /// Names of the groups.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
 }
@@ -54,8 +66,11 @@ pub async fn run(session: &Session, arguments: GroupArguments) -> anyhow::Result
     let mut cluster = session.connect().await?;
     match arguments.command {
         GroupCommand::List => list(session, &mut cluster).await,
+        GroupCommand::Describe(arguments) if arguments.configs => {
+            print_configs(session, &mut cluster, &arguments.group).await
+        }
         GroupCommand::Describe(arguments) => describe(session, &mut cluster, &arguments.group).await,
-        GroupCommand::Config { group, changes } => configure(session, &mut cluster, &group, changes).await,
+        GroupCommand::Alter(arguments) => alter(session, &mut cluster, arguments).await,
         GroupCommand::Reset(arguments) => reset::run(session, &mut cluster, &arguments).await,
         GroupCommand::Delete(arguments) => delete(session, &mut cluster, arguments.groups).await,
     }
@@ -228,14 +243,16 @@ fn print_description(description: &Description) -> anyhow::Result<()> {
     table.print()
 }
 
-async fn configure(session: &Session, cluster: &mut Cluster, group: &str, changes: Vec<Pair>) -> anyhow::Result<()> {
-    let change = |Pair { key: name, value }| {
-        if value.is_empty() { ConfigChange::Delete { name } } else { ConfigChange::Set { name, value } }
-    };
-    if !changes.is_empty() {
-        cluster.alter_group_configs(group, &Vec::from_iter(changes.into_iter().map(change))).await?;
-    }
+async fn alter(session: &Session, cluster: &mut Cluster, arguments: AlterArguments) -> anyhow::Result<()> {
+    let AlterArguments { group, configs, deletions } = arguments;
+    let sets = configs.into_iter().map(|pair| ConfigChange::Set { name: pair.key, value: pair.value });
+    let changes: Vec<_> = sets.chain(deletions.into_iter().map(|name| ConfigChange::Delete { name })).collect();
 
+    cluster.alter_group_configs(&group, &changes).await?;
+    print_configs(session, cluster, &group).await
+}
+
+async fn print_configs(session: &Session, cluster: &mut Cluster, group: &str) -> anyhow::Result<()> {
     let configs = cluster.group_configs(group).await?.into_iter().map(|config| (config.name, config.value));
     if session.is_json {
         return print_json(&configs.collect::<BTreeMap<_, _>>());

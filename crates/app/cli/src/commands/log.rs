@@ -59,12 +59,12 @@ struct DumpArguments {
     /// The shard whose log is printed.
     #[arg(long, value_name = "ID", default_value_t = 0)]
     shard: u32,
-    /// First LSN.
+    /// Begin with the entry that has this log sequence number.
     #[arg(long, value_name = "LSN", default_value_t = 0)]
-    from: u64,
-    /// LSN to stop before.
+    from_lsn: u64,
+    /// Stop before the entry that has this log sequence number.
     #[arg(long, value_name = "LSN")]
-    to: Option<u64>,
+    before_lsn: Option<u64>,
 }
 
 pub fn run(session: &Session, arguments: &LogArguments) -> anyhow::Result<()> {
@@ -160,7 +160,8 @@ fn list(counts: &[(u64, &str)]) -> String {
 }
 
 fn dump(session: &Session, arguments: &DumpArguments) -> anyhow::Result<()> {
-    inspect::dump(&arguments.data.data, ShardId(arguments.shard), Lsn(arguments.from), arguments.to.map(Lsn), |entry| {
+    let DumpArguments { data, shard, from_lsn, before_lsn } = arguments;
+    inspect::dump(&data.data, ShardId(*shard), Lsn(*from_lsn), before_lsn.map(Lsn), |entry| {
         if session.is_json {
             print_line(&to_json(&entry).to_string())
         } else {

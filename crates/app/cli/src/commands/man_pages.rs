@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
-use clap::{Args, CommandFactory};
+use clap::Args;
 
-use crate::arguments::Arguments;
+use crate::help;
 
 #[derive(Debug, Args)]
 pub struct ManPagesArguments {
@@ -17,6 +17,6 @@ pub struct ManPagesArguments {
 pub fn run(arguments: &ManPagesArguments) -> anyhow::Result<()> {
     let directory = &arguments.directory;
     std::fs::create_dir_all(directory)
-        .and_then(|()| clap_mangen::generate_to(Arguments::command(), directory))
+        .and_then(|()| clap_mangen::generate_to(help::command(), directory))
         .with_context(|| format!("could not write man pages to {}", directory.display()))
 }

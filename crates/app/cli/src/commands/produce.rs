@@ -14,7 +14,7 @@ use daybook_client::output::{counted, print_json, print_line};
 use daybook_client::progress::{ProgressDisplay, Unit};
 use daybook_client::session::Session;
 use daybook_client::values::{self, Pair};
-use daybook_kafka_client::Acks;
+use daybook_kafka_client::{Acks, ClientError, Cluster, KafkaCode, TopicView};
 use daybook_record::Compression;
 use daybook_types::PartitionIndex;
 use serde::Serialize;
@@ -27,6 +27,7 @@ const NOTHING_WRITTEN: &str = "stopped with 0 lines written";
 
 #[derive(Debug, Args)]
 pub struct ProduceArguments {
+    /// Name of the topic. If it does not exist, the server creates it, unless kafka.auto_create_topics is false.
     topic: String,
     /// Read this file instead of standard input.
     #[arg(long, value_name = "FILE")]
@@ -37,7 +38,7 @@ pub struct ProduceArguments {
     /// Header of every record; may be repeated.
     #[arg(long = "header", value_name = "KEY=VALUE")]
     headers: Vec<Pair>,
-    /// none, gzip, snappy, lz4 or zstd.
+    /// How batches are compressed: none, gzip, snappy, lz4 or zstd.
     #[arg(long, default_value = "none", value_parser = values::compression)]
     compression: Compression,
     /// Acknowledgements to wait for: 0, 1 or all.
@@ -69,7 +70,7 @@ pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Resu
     let started = Instant::now();
     let mut encoder = LineEncoder::new(session, &arguments.topic, &arguments.encoding).context(NOTHING_WRITTEN)?;
     let mut cluster = session.connect_with_retries().await?;
-    let topic = cluster.topic(&arguments.topic, true).await.context(NOTHING_WRITTEN)?;
+    let topic = find_or_create(&mut cluster, &arguments.topic).await.context(NOTHING_WRITTEN)?;
     let options = WriterOptions {
         acks: arguments.acks,
         compression: arguments.compression,
@@ -121,6 +122,19 @@ pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Resu
         counted(records, "record"),
         counted(bytes, "byte")
     ))
+}
+
+/// Reports a new topic, because its name may be a typing error.
+async fn find_or_create(cluster: &mut Cluster, name: &str) -> Result<TopicView, ClientError> {
+    match cluster.topic(name, false).await {
+        Err(error) if error.code() == Some(KafkaCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
+        found => return found,
+    }
+
+    let topic = cluster.topic(name, true).await?;
+    let partitions = counted(topic.partitions.len() as u64, "partition");
+    crate::standard_error::write(format!("note: topic {name} did not exist, and was created with {partitions}\n"));
+    Ok(topic)
 }
 
 /// Key and value of a line.

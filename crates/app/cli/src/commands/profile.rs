@@ -17,6 +17,7 @@ pub struct ProfileArguments {
 enum ProfileCommand {
     /// Create or change a profile. Select it with --profile or DAYBOOK_PROFILE.
     Set {
+        /// Name of the profile.
         name: String,
         /// The keys are bootstrap, http, sql, tls, ca, client-cert, client-key, user, password-file, api-token-file and
         /// sasl-mechanism. An empty value removes its key.
@@ -26,7 +27,10 @@ enum ProfileCommand {
     /// List profiles.
     List,
     /// Delete a profile.
-    Delete { name: String },
+    Delete {
+        /// Name of the profile.
+        name: String,
+    },
 }
 
 pub fn run(session: &Session, arguments: ProfileArguments) -> anyhow::Result<()> {

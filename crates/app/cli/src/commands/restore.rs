@@ -33,7 +33,7 @@ pub struct RestoreArguments {
     /// The node.id with which the server will be started.
     #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(u32).range(..=i64::from(i32::MAX)))]
     node_id: u32,
-    /// The newest file of `daybook erase --export`. Without it, a backup brings back what was erased after it was taken.
+    /// The newest file of `daybook erasure export`. Without it, a backup brings back what was erased after it was taken.
     #[arg(long, value_name = "FILE")]
     erasures: Option<PathBuf>,
     /// Continue although an erasure removes a field that a restored table declares NOT NULL. That table omits those rows.

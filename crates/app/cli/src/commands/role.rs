@@ -32,6 +32,11 @@ enum RoleCommand {
     },
     /// List the roles and their members.
     List,
+    /// Show a role with its access rules and SQL privileges, including those that it has as a member of roles.
+    Describe {
+        /// Name of the role.
+        name: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -47,6 +52,7 @@ pub fn run(session: &Session, arguments: RoleArguments) -> anyhow::Result<()> {
     let client = Client::new(session)?;
     let (verb, path, name, mut body) = match arguments.command {
         RoleCommand::List => return list(session, &client),
+        RoleCommand::Describe { name } => return super::acl::describe_principal(session, &client, "role", &name),
         RoleCommand::Create { name } => ("created", "/roles", name, json!({})),
         RoleCommand::Grant(Members { name, members }) => ("granted", "/roles/members", name, json!({ "add": members })),
         RoleCommand::Revoke(Members { name, members }) => {

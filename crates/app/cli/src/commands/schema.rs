@@ -31,7 +31,7 @@ enum SchemaCommand {
         deleted: bool,
     },
     /// Print a schema.
-    Show {
+    Describe {
         /// Name of the subject.
         #[arg(required_unless_present = "id")]
         subject: Option<String>,
@@ -90,7 +90,7 @@ pub fn run(session: &Session, arguments: SchemaArguments) -> anyhow::Result<()> 
             }
         }
         SchemaCommand::List { subject, deleted } => list(session, &client, subject, deleted),
-        SchemaCommand::Show { subject, number, id } => {
+        SchemaCommand::Describe { subject, number, id } => {
             let key = match (id, subject.unwrap_or_default(), number) {
                 (Some(id), ..) => SchemaKey::Id(SchemaId(id)),
                 (None, subject, Some(number)) => SchemaKey::Version(subject, SchemaVersion(number)),

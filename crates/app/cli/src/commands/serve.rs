@@ -13,16 +13,15 @@ use tracing::Level;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
 
-use crate::commands::config::{SettingFlags, key_help};
+use crate::commands::config::SettingFlags;
 use crate::standard_error::{self, LogWriter};
 
 #[derive(Debug, Args)]
-#[command(after_long_help = key_help())]
 pub struct ServeArguments {
     #[command(flatten)]
     settings: SettingFlags,
 
-    /// Runs a cluster of this many processes on this machine, in DIR/member-1 and so on.
+    /// Run a cluster of this many processes on this machine, in DIR/member-1 and so on.
     #[arg(long, value_name = "COUNT", conflicts_with = "join", value_parser = clap::value_parser!(u8).range(1..=9))]
     members: Option<u8>,
 

@@ -7,6 +7,7 @@ use daybook_client::session::Session;
 use daybook_source::quote_identifier;
 use serde_json::{Value, json};
 
+use super::definitions::{self, print_outcome};
 use super::sql::Client;
 use super::system_rows::{literal, number, print, query, select};
 
@@ -20,7 +21,27 @@ pub struct SinkArguments {
 enum SinkCommand {
     /// List the sinks with their state, position, lag and last error.
     List,
-    /// List the rows that the target has refused.
+    /// Show the definition and the state of a sink.
+    Describe {
+        /// Name of the sink.
+        name: String,
+    },
+    /// Delete a sink. The rows that it has written stay in its target.
+    Delete {
+        /// Name of the sink.
+        name: String,
+    },
+    /// Stop writing to the target, and keep the position.
+    Pause {
+        /// Name of the sink.
+        name: String,
+    },
+    /// Continue a paused sink.
+    Resume {
+        /// Name of the sink.
+        name: String,
+    },
+    /// List the parked rows: those that the target has refused, and that the sink has set aside.
     Parked {
         /// Name of the sink.
         name: String,
@@ -55,7 +76,8 @@ enum SinkCommand {
     Wait {
         /// Name of the sink.
         name: String,
-        /// Token of the write, or `sources` for all that captured databases have committed. The default is the last write so far.
+        /// The token that Daybook returned for the write. `sources` waits for all that the databases of sources have
+        /// committed. By default, the command waits for all writes that Daybook has accepted so far.
         #[arg(long)]
         token: Option<String>,
         /// Fail after this time.
@@ -76,6 +98,10 @@ pub fn run(session: &Session, arguments: SinkArguments) -> anyhow::Result<()> {
     let client = &mut Client::new(session)?;
     match arguments.command {
         SinkCommand::List => list(session, client),
+        SinkCommand::Describe { name } => describe(session, client, &name),
+        SinkCommand::Delete { name } => definitions::delete(session, client, "sink", &name),
+        SinkCommand::Pause { name } => alter(session, client, &name, "PAUSE", "paused"),
+        SinkCommand::Resume { name } => alter(session, client, &name, "RESUME", "resumed"),
         SinkCommand::Parked { name } => parked(session, client, &name),
         SinkCommand::Retry { name, id } => resolve(session, client, &name, ("RETRY", "retrying"), id),
         SinkCommand::Skip { name, id, all: _ } => resolve(session, client, &name, ("SKIP", "skipped"), id),
@@ -86,11 +112,25 @@ pub fn run(session: &Session, arguments: SinkArguments) -> anyhow::Result<()> {
 }
 
 fn list(session: &Session, client: &mut Client) -> anyhow::Result<()> {
+    let columns = status_columns();
+    print(session, &columns, &select(client, &columns, "daybook.sinks ORDER BY name")?)
+}
+
+fn describe(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<()> {
+    definitions::describe(session, client, "sink", &quote_identifier(name), "daybook.sinks", &status_columns())
+}
+
+fn status_columns() -> Vec<Column> {
     let mut columns = Vec::from(["NAME", "INPUT", "TARGET", "STATE"].map(Column::Text));
     columns.extend(["LSN", "LAG_MS", "ROWS_WRITTEN", "PARKED_ROWS"].map(Column::Number));
     columns.extend(["OWNER", "LAST_ERROR"].map(Column::Text));
 
-    print(session, &columns, &select(client, &columns, "daybook.sinks ORDER BY name")?)
+    columns
+}
+
+fn alter(session: &Session, client: &mut Client, name: &str, keyword: &str, verb: &str) -> anyhow::Result<()> {
+    client.rows(&format!("ALTER SINK {} {keyword}", quote_identifier(name)))?;
+    print_outcome(session, verb, "sink", name)
 }
 
 fn parked(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<()> {
@@ -148,10 +188,7 @@ fn verify(session: &Session, client: &mut Client, name: &str, repair: bool) -> a
 fn finish(session: &Session, client: &mut Client, name: &str, timeout_ms: u32) -> anyhow::Result<()> {
     // Unlike `execute`, this prints the notices.
     client.rows(&format!("ALTER SINK {} FINISH TIMEOUT {timeout_ms}", quote_identifier(name)))?;
-    match session.is_json {
-        true => print_json(&json!({ "finished": name })),
-        false => print_line(&format!("finished sink {name}")),
-    }
+    print_outcome(session, "finished", "sink", name)
 }
 
 fn wait(

@@ -5,8 +5,9 @@ use clap::{Args, Subcommand};
 use daybook_client::output::{Column, counted, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_source::{TableName, quote_identifier};
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::definitions::{self, print_outcome};
 use super::sql::Client;
 use super::system_rows::{Row, literal, number, print, query, select};
 
@@ -20,6 +21,16 @@ pub struct SourceArguments {
 enum SourceCommand {
     /// List the sources with their state, lag and error.
     List,
+    /// Show the definition and the state of a source.
+    Describe {
+        /// Name of the source.
+        name: String,
+    },
+    /// Delete a source, with the replication slot that it has created in PostgreSQL. Its topics and tables stay.
+    Delete {
+        /// Name of the source.
+        name: String,
+    },
     /// List the tables or topics of a source, with the progress of their copy.
     Tables {
         /// Name of the source.
@@ -35,7 +46,8 @@ enum SourceCommand {
         /// Name of the source.
         name: String,
     },
-    /// Read Kafka or KurrentDB to its end, then let clients write here. Stop the writers there first.
+    /// Complete a move from Kafka or KurrentDB: copy the remaining records, then let clients write to the copies in
+    /// Daybook. Stop the writers of the old system first.
     Promote {
         /// Name of the source.
         name: String,
@@ -68,6 +80,8 @@ pub fn run(session: &Session, arguments: SourceArguments) -> anyhow::Result<()> 
     let client = &mut Client::new(session)?;
     let (name, words, verb) = match arguments.command {
         SourceCommand::List => return list(session, client),
+        SourceCommand::Describe { name } => return describe(session, client, &name),
+        SourceCommand::Delete { name } => return definitions::delete(session, client, "source", &name),
         SourceCommand::Tables { name } => return tables(session, client, &name),
         SourceCommand::Verify { name, table, repair } => return verify(session, client, &name, &table, repair),
         SourceCommand::Wait { name, timeout_ms } => return wait(session, client, &name, timeout_ms),
@@ -77,18 +91,24 @@ pub fn run(session: &Session, arguments: SourceArguments) -> anyhow::Result<()> 
     };
 
     client.execute(&format!("ALTER SOURCE {} {words}", quote_identifier(&name)), None)?;
-    match session.is_json {
-        true => print_json(&json!({ verb: name })),
-        false => print_line(&format!("{verb} source {name}")),
-    }
+    print_outcome(session, verb, "source", &name)
 }
 
 fn list(session: &Session, client: &mut Client) -> anyhow::Result<()> {
+    let columns = status_columns();
+    print(session, &columns, &select(client, &columns, "daybook.sources ORDER BY name")?)
+}
+
+fn describe(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<()> {
+    definitions::describe(session, client, "source", &quote_identifier(name), "daybook.sources", &status_columns())
+}
+
+fn status_columns() -> Vec<Column> {
     let mut columns = Vec::from(["NAME", "KIND", "STATE"].map(Column::Text));
     columns.extend(["BEHIND_BYTES", "BEHIND_RECORDS", "BEHIND_MS"].map(Column::Number));
     columns.extend(["OWNER", "REASON", "REMEDY", "WARNINGS"].map(Column::Text));
 
-    print(session, &columns, &select(client, &columns, "daybook.sources ORDER BY name")?)
+    columns
 }
 
 fn tables(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<()> {

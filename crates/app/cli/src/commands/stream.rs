@@ -13,7 +13,8 @@ mod tests;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use daybook_client::http::Client;
+use daybook_client::http::{Client, Target};
+use daybook_client::output::{print_fields, print_json};
 use daybook_client::session::{Session, block_on};
 
 #[derive(Debug, Args)]
@@ -34,6 +35,11 @@ enum StreamCommand {
     Delete(delete::DeleteArguments),
     /// List streams.
     List(list::ListArguments),
+    /// Show whether a stream exists, and the versions of its events.
+    Describe {
+        /// Name of the stream.
+        name: String,
+    },
     /// Free the disk space of events that their streams no longer retain.
     Scavenge(scavenge::ScavengeArguments),
 }
@@ -56,6 +62,10 @@ pub fn run(session: &Session, arguments: StreamArguments) -> anyhow::Result<()> 
         }
         StreamCommand::Delete(arguments) => delete::run(session, &client, &arguments),
         StreamCommand::List(arguments) => list::run(session, &client, &arguments),
+        StreamCommand::Describe { name } => {
+            let state: serde_json::Value = client.get(&format!("{}/info", Target::stream(&name).text()))?;
+            if session.is_json { print_json(&state) } else { print_fields(&state) }
+        }
         StreamCommand::Scavenge(arguments) => scavenge::run(session, &client, &arguments),
     }
 }

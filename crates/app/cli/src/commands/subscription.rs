@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use daybook_client::http::{Client, Target, encoded};
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, cell, print_json, print_line};
+use daybook_client::output::{Table, cell, print_fields, print_json, print_line};
 use daybook_client::session::Session;
 use serde_json::{Value, json};
 
@@ -17,18 +17,37 @@ pub struct SubscriptionArguments {
 enum SubscriptionCommand {
     /// List persistent subscriptions.
     List,
-    /// Deliver the parked messages of a subscription again.
-    Replay {
-        /// A stream, '$all' or '$ce-CATEGORY'.
-        stream: String,
-        group: String,
-    },
+    /// Show the position and the consumers of a subscription.
+    Describe(SubscriptionName),
+    /// Deliver the parked messages of a subscription again. These are the messages that its consumers could not process.
+    Replay(SubscriptionName),
+}
+
+#[derive(Debug, Args)]
+struct SubscriptionName {
+    /// What the subscription reads: a stream, '$all' or '$ce-CATEGORY'.
+    stream: String,
+    /// Name of the subscription's group.
+    group: String,
 }
 
 pub fn run(session: &Session, arguments: SubscriptionArguments) -> anyhow::Result<()> {
     let client = Client::new(session)?;
-    let SubscriptionCommand::Replay { stream, group } = arguments.command else { return list(session, &client) };
+    match arguments.command {
+        SubscriptionCommand::List => list(session, &client),
+        SubscriptionCommand::Describe(SubscriptionName { stream, group }) => {
+            let state: Value = client.get(&format!("/subscriptions/{}/{}", encoded(&stream), encoded(&group)))?;
+            if session.is_json { print_json(&state) } else { print_fields(&state) }
+        }
+        SubscriptionCommand::Replay(name) => replay(session, &client, name),
+    }
+}
 
+fn replay(
+    session: &Session,
+    client: &Client,
+    SubscriptionName { stream, group }: SubscriptionName,
+) -> anyhow::Result<()> {
     client.post::<Value>(&format!("/subscriptions/{}/{}/replay", encoded(&stream), encoded(&group)), "{}")?;
     if session.is_json {
         return print_json(&json!({ "stream": stream, "group": group, "outcome": "replaying" }));

@@ -1,20 +1,23 @@
-//! `daybook table describe`: prints the definition of a table for Daybook, for Apache Flink or for Apache Spark.
+//! `daybook table`. `describe` prints the definition of a table for Daybook, for Apache Flink or for Apache Spark.
 //!
 //! Flink and Spark read the topic of the table through their Kafka connectors.
 
 mod flink;
 mod spark;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use arrow::datatypes::DataType;
 use clap::{Args, Subcommand};
 use daybook_client::addresses::Protocol;
+use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{print_json, print_line};
 use daybook_client::session::Session;
 use daybook_relation::{Column, Envelope, Format, JsonPath, Step, TableDefinition};
 use serde::Serialize;
 
+use super::definitions::{self, DeleteRelationArguments};
 use super::sql::Client;
+use super::system_rows::{print, select};
 
 /// The column that has the key of each record, if the table has no such column.
 const KEY_COLUMN: &str = "record_key";
@@ -27,7 +30,9 @@ pub struct TableArguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Print the definition of a table.
+    /// List the tables. Only a table that stores its rows has a number of rows and a lag.
+    List,
+    /// Print the definition of a table, also for Apache Flink or Apache Spark.
     Describe {
         /// The name as in SQL, such as orders or shop.orders.
         name: String,
@@ -38,6 +43,8 @@ enum Action {
         #[arg(long)]
         spark: bool,
     },
+    /// Delete a table. If the table has created its own topic, this also deletes that topic and its records.
+    Delete(DeleteRelationArguments),
 }
 
 #[derive(Serialize)]
@@ -48,11 +55,32 @@ struct Description {
 }
 
 pub fn run(session: &Session, arguments: &TableArguments) -> anyhow::Result<()> {
-    let Action::Describe { name, flink, spark } = &arguments.action;
-    let statement = statement_of(session, name)?;
-    let description = if *flink || *spark {
+    let client = &mut Client::new(session)?;
+    match &arguments.action {
+        Action::List => list(session, client),
+        Action::Describe { name, flink, spark } => describe(session, client, name, *flink, *spark),
+        Action::Delete(arguments) => definitions::delete_relation(session, client, "table", arguments),
+    }
+}
+
+fn list(session: &Session, client: &mut Client) -> anyhow::Result<()> {
+    let columns = [
+        Text("NAME"),
+        Text("TOPIC"),
+        Text("STATE"),
+        Number("ROWS"),
+        Number("LAG_RECORDS"),
+        Text("OWNER"),
+        Text("REASON"),
+    ];
+    print(session, &columns, &select(client, &columns, "daybook.tables ORDER BY name")?)
+}
+
+fn describe(session: &Session, client: &mut Client, name: &str, flink: bool, spark: bool) -> anyhow::Result<()> {
+    let statement = definitions::find(client, "table", name)?.statement;
+    let description = if flink || spark {
         let table = readable_table(name, &statement)?;
-        let describe = if *flink { flink::describe } else { spark::describe };
+        let describe = if flink { flink::describe } else { spark::describe };
         describe(&table, session.address(Protocol::Kafka)?)
     } else {
         Description { definition: statement, notes: Vec::new() }
@@ -63,16 +91,6 @@ pub fn run(session: &Session, arguments: &TableArguments) -> anyhow::Result<()> 
     }
     description.notes.iter().for_each(|note| eprintln!("note: {note}"));
     print_line(&description.definition)
-}
-
-fn statement_of(session: &Session, name: &str) -> anyhow::Result<String> {
-    // The server parses the name, which must not begin a second statement.
-    if name.contains(';') {
-        bail!("{name:?} contains a semicolon; give only the name of a table");
-    }
-
-    let rows = Client::new(session)?.rows(&format!("SHOW CREATE TABLE {name}"))?;
-    rows.into_iter().flatten().nth(1).flatten().context("the server has returned no definition")
 }
 
 /// Parses the statement. Fails if the connectors of the other engines cannot decode the records of its table.

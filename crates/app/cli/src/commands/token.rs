@@ -27,8 +27,8 @@ enum TokenCommand {
     },
     /// List tokens, without their secret parts.
     List,
-    /// Revoke a token, also for the connections that use it.
-    Revoke {
+    /// Delete a token. It stops working, also for the connections that have already signed in with it.
+    Delete {
         /// Id of the token, as listed.
         id: String,
     },
@@ -50,9 +50,9 @@ pub fn run(session: &Session, arguments: TokenArguments) -> anyhow::Result<()> {
             }
             table.print()
         }
-        TokenCommand::Revoke { id } => {
+        TokenCommand::Delete { id } => {
             let answer: Value = client.delete(&format!("/tokens/{}", encoded(&id)))?;
-            if session.is_json { print_json(&answer) } else { print_line("revoked the token") }
+            if session.is_json { print_json(&answer) } else { print_line("deleted the token") }
         }
     }
 }

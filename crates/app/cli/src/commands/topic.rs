@@ -41,6 +41,7 @@ enum TopicCommand {
 
 #[derive(Debug, Args)]
 struct CreateArguments {
+    /// Names of the topics.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Number of partitions; the server's default unless given.
@@ -49,7 +50,7 @@ struct CreateArguments {
     /// Number of replicas; the server's default unless given.
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
     replication: Option<i16>,
-    /// Sets a config of the topic; may be repeated.
+    /// Set a config of the topic; may be repeated.
     #[arg(long = "config", value_name = "KEY=VALUE")]
     configs: Vec<Pair>,
     /// Do nothing if the topic already exists.
@@ -66,6 +67,7 @@ struct ListArguments {
 
 #[derive(Debug, Args)]
 struct DescribeArguments {
+    /// Name of the topic.
     topic: String,
     /// Also show configs that have their default value.
     #[arg(long)]
@@ -74,11 +76,12 @@ struct DescribeArguments {
 
 #[derive(Debug, Args)]
 struct AlterArguments {
+    /// Name of the topic.
     topic: String,
     /// New total number of partitions; it can only grow.
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..), required_unless_present_any = ["configs", "deletions"])]
     partitions: Option<i32>,
-    /// Sets a config; may be repeated.
+    /// Set a config; may be repeated.
     #[arg(long = "config", value_name = "KEY=VALUE")]
     configs: Vec<Pair>,
     /// Reset a config to its default; may be repeated.
@@ -88,6 +91,7 @@ struct AlterArguments {
 
 #[derive(Debug, Args)]
 struct DeleteArguments {
+    /// Names of the topics.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Do not fail if a topic does not exist.
@@ -148,6 +152,7 @@ async fn create(session: &Session, cluster: &mut Cluster, arguments: CreateArgum
         if outcome == "created"
             && let Err(error) = wait_for_leaders(cluster, &name).await
         {
+            let error = daybook_client::advice::causes(&error);
             crate::standard_error::write(format!("warning: some partitions of {name} take no writes yet: {error}\n"));
         }
         outcomes.push(Outcome { topic: name, outcome });

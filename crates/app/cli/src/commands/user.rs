@@ -50,6 +50,11 @@ enum UserCommand {
     },
     /// List the users.
     List,
+    /// Show a user with its access rules and SQL privileges, including those that it has as a member of roles.
+    Describe {
+        /// Name of the user.
+        name: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -74,6 +79,7 @@ pub fn run(session: &Session, arguments: UserArguments) -> anyhow::Result<()> {
     let client = Client::new(session)?;
     let (verb, name) = match arguments.command {
         UserCommand::List => return list(session, &client),
+        UserCommand::Describe { name } => return super::acl::describe_principal(session, &client, "user", &name),
         UserCommand::Create { change, no_password } => {
             let password = (!no_password).then(|| change.read_password()).transpose()?;
             change.send(&client, false, password, Some(change.admin))?;

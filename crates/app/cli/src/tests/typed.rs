@@ -28,13 +28,13 @@ fn common_command_lines_are_accepted() {
         "daybook topic alter a --config k=v --delete-config w",
         "daybook topic delete a b --if-exists",
         r"daybook produce a --file f --key-separator \t --header a=b --header a=c --compression zstd --acks 1 --partition 0",
-        "daybook consume a --from-beginning --count 3 --json",
-        "daybook consume a --offset -5 --partition 0 --partition 1 -f",
-        "daybook consume a --timestamp 2026-01-31T12:00:00+01:00 --format %t:%p:%o",
+        "daybook consume a --from start --limit 3 --json",
+        "daybook consume a --from -5 --partition 0 --partition 1 -f",
+        "daybook consume a --from-time 2026-01-31T12:00:00+01:00 --format %t:%p:%o",
         "daybook group list",
         "daybook group describe g --json",
-        "daybook group reset g --to-earliest --dry-run",
-        "daybook group reset g --topic a --topic b:1 --to-timestamp 1700000000000",
+        "daybook group reset g --to start --dry-run",
+        "daybook group reset g --topic a --topic b:1 --to-time 1700000000000",
         "daybook group delete g h",
     ] {
         assert!(parse(line).is_ok(), "{line}: {:?}", parse(line).err());
@@ -50,8 +50,8 @@ fn lines_that_contradict_themselves_are_wrong_usage() {
         assert_eq!(kind, ErrorKind::MissingRequiredArgument, "{line}");
     }
     for line in [
-        "daybook group reset g --to-earliest --to-latest",
-        "daybook consume a --from-beginning --offset 1",
+        "daybook group reset g --to start --to-time 0",
+        "daybook consume a --from start --from-time 1",
         "daybook consume a --format %s --json",
     ] {
         assert_eq!(parse(line).expect_err(line), ErrorKind::ArgumentConflict, "{line}");
@@ -61,22 +61,12 @@ fn lines_that_contradict_themselves_are_wrong_usage() {
         "daybook topic create a --config x",
         "daybook produce a --compression brotli",
         "daybook produce a --acks 2",
-        "daybook consume a --timestamp yesterday",
+        "daybook consume a --from-time yesterday",
         "daybook consume a --format %q",
-        "daybook group reset g --to-offset -1",
-        "daybook group reset g --topic a:-1 --to-latest",
+        "daybook group reset g --to earliest",
+        "daybook group reset g --topic a:-1 --to end",
     ] {
         let kind = parse(line).expect_err(line);
         assert!(matches!(kind, ErrorKind::ValueValidation | ErrorKind::InvalidValue), "{line}: {kind:?}");
-    }
-}
-
-#[test]
-fn help_of_serve_lists_every_key() {
-    let mut command = Arguments::command();
-    let serve = command.find_subcommand_mut("serve").expect("there is such a command");
-    let help = serve.render_long_help().to_string();
-    for key in daybook_settings::Settings::keys() {
-        assert!(help.contains(key.name), "{}", key.name);
     }
 }

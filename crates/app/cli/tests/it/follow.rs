@@ -14,7 +14,7 @@ fn a_follower_sees_what_is_written_and_can_be_interrupted() {
     let data = dir();
     let server = Server::start(data.path());
     server.run_with(&["produce", "t"], b"old\n");
-    let mut follower = follow(&server, &["--from-beginning"]);
+    let mut follower = follow(&server, &["--from", "start"]);
     assert_eq!(follower.line(), "old");
     for word in ["one", "two", "three"] {
         server.run_with(&["produce", "t"], format!("{word}\n").as_bytes());
@@ -41,7 +41,7 @@ fn a_follower_stops_after_the_count() {
     let data = dir();
     let server = Server::start(data.path());
     server.run_with(&["produce", "t"], b"a\n");
-    let mut follower = follow(&server, &["--from-beginning", "--count", "2"]);
+    let mut follower = follow(&server, &["--from", "start", "--limit", "2"]);
     assert_eq!(follower.line(), "a");
     server.run_with(&["produce", "t"], b"b\nc\n");
     assert_eq!(follower.line(), "b");

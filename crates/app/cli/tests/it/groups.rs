@@ -9,7 +9,7 @@ fn a_group_is_read_for_described_moved_and_deleted() {
     let input: String = (0..10).map(|n| format!("{n}\n")).collect();
     server.run_with(&["produce", "t"], input.as_bytes());
     let read = |args: &[&str]| server.run(&[&["consume", "t", "--format", "%s", "--group", "g"], args].concat());
-    assert_eq!(read(&["--count", "4"]), "0123");
+    assert_eq!(read(&["--limit", "4"]), "0123");
     let described = server.json(&["group", "describe", "g"]);
     assert_eq!((&described["state"], &described["lag"]), (&"Empty".into(), &6.into()));
     assert_eq!(described["offsets"][0]["committed"], 4);
@@ -17,19 +17,19 @@ fn a_group_is_read_for_described_moved_and_deleted() {
     assert_eq!(read(&[]), "");
     assert_eq!(server.json(&["group", "list"])[0]["group"], "g");
 
-    let dry = server.json(&["group", "reset", "g", "--to-earliest", "--dry-run"]);
+    let dry = server.json(&["group", "reset", "g", "--to", "start", "--dry-run"]);
     assert_eq!((&dry["committed"], &dry["partitions"][0]["to"]), (&false.into(), &0.into()));
     assert_eq!(read(&[]), "");
-    server.run(&["group", "reset", "g", "--to-offset", "8"]);
+    server.run(&["group", "reset", "g", "--to", "8"]);
     assert_eq!(read(&[]), "89");
-    server.run(&["group", "reset", "g", "--topic", "t:0", "--to-timestamp", "0"]);
+    server.run(&["group", "reset", "g", "--topic", "t:0", "--to-time", "0"]);
     assert_eq!(server.json(&["group", "describe", "g"])["lag"], 10);
-    server.run(&["group", "reset", "g", "--to-latest"]);
+    server.run(&["group", "reset", "g", "--to", "end"]);
     assert_eq!(server.json(&["group", "describe", "g"])["lag"], 0);
 
     assert_eq!(server.run(&["group", "delete", "g"]), "g: deleted\n");
-    assert!(server.fail(&["group", "delete", "g"]).contains("GROUP_ID_NOT_FOUND"));
-    assert!(server.fail(&["group", "reset", "g", "--to-latest"]).contains("--topic"));
+    assert!(server.fail(&["group", "delete", "g"]).contains("group g was not found"));
+    assert!(server.fail(&["group", "reset", "g", "--to", "end"]).contains("--topic"));
     assert_eq!(server.json(&["group", "list"]), serde_json::json!([]));
 }
 

@@ -21,7 +21,7 @@ fn man_pages_are_written_for_commands_at_every_level() {
     let pages = temporary.path().join("man/man1");
     assert!(daybook().arg("man-pages").arg(&pages).status().expect("the binary starts").success());
     for (page, part) in
-        [("daybook.1", "serve"), ("daybook-serve.1", "wal.sync"), ("daybook-topic-create.1", "partitions")]
+        [("daybook.1", "serve"), ("daybook-serve.1", "Examples:"), ("daybook-topic-create.1", "partitions")]
     {
         let text = std::fs::read_to_string(pages.join(page)).expect(page);
         assert!(text.contains(".TH") && text.contains(part), "{text}");

@@ -1,6 +1,7 @@
 //! End-to-end tests of the binary: a server on a fresh directory, and commands against it.
 
 mod addresses;
+mod definitions;
 mod demo;
 mod dump;
 mod follow;

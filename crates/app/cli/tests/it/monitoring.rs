@@ -10,7 +10,7 @@ fn metrics_have_help_texts_and_end_with_their_objects() {
     let server = Server::start(data.path());
     let sql = |text| server.run(&["sql", "--sql", &server.sql, "-c", text]);
     server.run_with(&["produce", "brief"], b"{}\n{}\n{}\n");
-    server.run(&["group", "reset", "brief", "--topic", "brief", "--to-offset", "1"]);
+    server.run(&["group", "reset", "brief", "--topic", "brief", "--to", "1"]);
     sql(
         "CREATE TABLE t (n INT) FROM TOPIC brief; CREATE MATERIALIZED VIEW brief AS SELECT n FROM t; SELECT * FROM brief",
     );

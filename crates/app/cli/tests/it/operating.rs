@@ -55,13 +55,15 @@ fn trimming_deletes_only_what_was_asked() {
 fn a_dead_letter_topic_must_permit_that_use() {
     let data = dir();
     let server = Server::start(data.path());
-    let (name, set) = ("errors.deadletterqueue.topic.name", "group config g errors.deadletterqueue.topic.name=dlq");
+    let name = "errors.deadletterqueue.topic.name";
+    let set = "group alter g --config errors.deadletterqueue.topic.name=dlq";
     server.run(&words("topic create dlq"));
     assert!(server.fail(&words(set)).contains("dlq is not a dead-letter topic"));
 
     server.run(&words("topic alter dlq --config errors.deadletterqueue.group.enable=true"));
     assert_eq!(server.json(&words(set))[name], "dlq");
-    assert_eq!(server.json(&words(set.trim_end_matches("dlq")))[name], "");
+    assert_eq!(server.json(&words("group describe g --configs"))[name], "dlq");
+    assert_eq!(server.json(&["group", "alter", "g", "--delete-config", name])[name], "");
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ fn lines_come_back_with_keys_headers_and_places() {
         lines,
         "t/0/0 k(1)=v=w(3) a=1,a=2\nt/0/1 (-1)=plain(5) a=1,a=2\nt/0/2 (0)=empty key(9) a=1,a=2\nt/0/3 k(1)=(0) a=1,a=2\n"
     );
-    let json = server.run(&["consume", "t", "--json", "--count", "2"]);
+    let json = server.run(&["consume", "t", "--json", "--limit", "2"]);
     let lines: Vec<serde_json::Value> =
         json.lines().map(|line| serde_json::from_str(line).expect("one document per line")).collect();
     assert_eq!(lines.len(), 2);
@@ -33,19 +33,19 @@ fn reading_starts_at_the_requested_position() {
     server.run_with(&["produce", "t"], input.as_bytes());
     let read = |args: &[&str]| server.run(&[&["consume", "t", "--format", "%s"], args].concat());
     assert_eq!(read(&[]), "0123456789");
-    assert_eq!(read(&["--from-beginning", "--count", "3"]), "012");
-    assert_eq!(read(&["--offset", "7"]), "789");
-    assert_eq!(read(&["--offset", "-2"]), "89");
-    assert_eq!(read(&["--offset", "-200"]), "0123456789");
-    assert_eq!(read(&["--offset", "1000"]), "");
-    assert_eq!(read(&["--from-end"]), "");
-    assert_eq!(read(&["--timestamp", "0"]), "0123456789");
-    assert_eq!(read(&["--timestamp", "2200-01-01T00:00:00Z"]), "");
-    assert_eq!(read(&["--partition", "0", "--count", "0"]), "");
+    assert_eq!(read(&["--from", "start", "--limit", "3"]), "012");
+    assert_eq!(read(&["--from", "7"]), "789");
+    assert_eq!(read(&["--from", "-2"]), "89");
+    assert_eq!(read(&["--from", "-200"]), "0123456789");
+    assert_eq!(read(&["--from", "1000"]), "");
+    assert_eq!(read(&["--from", "end"]), "");
+    assert_eq!(read(&["--from-time", "0"]), "0123456789");
+    assert_eq!(read(&["--from-time", "2200-01-01T00:00:00Z"]), "");
+    assert_eq!(read(&["--partition", "0", "--limit", "0"]), "");
     assert!(
         server.fail(&["consume", "t", "--partition", "1"]).contains("has no partition 1; its partition count is 1")
     );
-    assert!(server.fail(&["consume", "nope"]).contains("UNKNOWN_TOPIC_OR_PARTITION"));
+    assert!(server.fail(&["consume", "nope"]).contains("topic nope does not exist"));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn keys_keep_their_partition_and_others_are_spread() {
     assert_eq!(lines.lines().count(), 400);
     assert!(places.values().collect::<std::collections::BTreeSet<_>>().len() > 1);
     server.run_with(&["produce", "t", "--partition", "2"], b"here\n");
-    assert!(server.run(&["consume", "t", "--partition", "2", "--offset", "-1"]).contains("here"));
+    assert!(server.run(&["consume", "t", "--partition", "2", "--from", "-1"]).contains("here"));
 }
 
 #[test]
@@ -105,4 +105,13 @@ fn an_empty_value_is_a_deletion_only_when_asked() {
     assert_eq!(server.run(&["consume", "t", "--format", r"%S\n"]), "0\n-1\n");
     server.run_with(&["produce", "none"], b"");
     assert_eq!(server.run(&["consume", "none"]), "");
+}
+
+#[test]
+fn produce_reports_only_a_topic_that_it_creates() {
+    let data = dir();
+    let server = Server::start(data.path());
+    let notes = || String::from_utf8(server.output(&["produce", "t"], b"a\n").stderr).unwrap();
+    assert_eq!(notes(), "note: topic t did not exist, and was created with 1 partition\n");
+    assert_eq!(notes(), "");
 }

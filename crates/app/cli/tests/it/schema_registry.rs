@@ -21,7 +21,7 @@ fn a_schema_is_registered_checked_and_kept_while_records_need_it() {
     );
     assert_eq!(server.json(&["schema", "register", "orders-value", &second])["id"], 2);
     assert!(server.run(&["schema", "list"]).contains("orders-value        2   2  PROTOBUF"));
-    assert!(server.run(&["schema", "show", "orders-value", "1"]).contains("optional int32 price = 1;"));
+    assert!(server.run(&["schema", "describe", "orders-value", "1"]).contains("optional int32 price = 1;"));
 
     server.run(&["topic", "create", "orders"]);
     server.run_with(&["produce", "orders"], b"\0\0\0\0\x01\0\x08\x28\n");
@@ -29,9 +29,9 @@ fn a_schema_is_registered_checked_and_kept_while_records_need_it() {
     server.run(&["schema", "delete", "orders-value", "2", "--permanent"]);
     assert!(server.fail(&["schema", "delete", "orders-value", "--permanent"]).contains("records in topic orders"));
 
-    server.run(&["schema", "show", "--id", "1"]);
+    server.run(&["schema", "describe", "--id", "1"]);
     server.run(&["schema", "delete", "orders-value", "--permanent", "--force"]);
-    assert!(server.fail(&["schema", "show", "--id", "1"]).contains("Schema not found"));
+    assert!(server.fail(&["schema", "describe", "--id", "1"]).contains("Schema not found"));
 }
 
 #[test]

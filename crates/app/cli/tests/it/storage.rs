@@ -73,7 +73,7 @@ fn a_backup_of_a_running_server_is_incremental_and_can_be_restored() {
     produce(&server, 0..10);
     assert_eq!(back_up()["bytes_unchanged"], 0);
     produce(&server, 10..20);
-    server.run(&["consume", "lines", "--group", "readers", "--count", "15"]);
+    server.run(&["consume", "lines", "--group", "readers", "--limit", "15"]);
     server.run(&["stream", "append", "order-1", "--type", "placed", "--data", "1", "--http", &server.http]);
     assert!(back_up()["bytes_unchanged"].as_u64() > Some(700));
 
@@ -155,7 +155,7 @@ fn a_damaged_index_store_is_rebuilt_from_a_complete_log() {
     let data = data.path();
     let server = start(data);
     produce(&server, 0..3);
-    server.run(&["consume", "lines", "--group", "readers", "--count", "2"]);
+    server.run(&["consume", "lines", "--group", "readers", "--limit", "2"]);
     stop(server);
     produce(&start(data), 3..4);
     damage(&data.join("shard-0/index"), "readers");
@@ -230,7 +230,10 @@ fn a_damaged_segment_is_reported_once_and_repaired() {
     }
     let server = Server::start_by(daybook().stderr(fs::File::create(&log).unwrap()), data, SMALL_LOG);
     assert_eq!(server.output(&["consume", "lines"], b"").stdout, lines(0..7).as_bytes());
-    assert_contains(&server.fail(&["consume", "lines"]), "partition 0 of topic lines: CORRUPT_MESSAGE (at offset 7)");
+    assert_contains(
+        &server.fail(&["consume", "lines"]),
+        "partition 0 of topic lines: a batch of records is damaged (at offset 7)",
+    );
     stop(server);
     assert_eq!(fs::read_to_string(log).unwrap().matches("is damaged").count(), 1);
 
@@ -241,7 +244,7 @@ fn a_damaged_segment_is_reported_once_and_repaired() {
     let server = start(data);
     assert_eq!(server.run(&["consume", "lines"]), lines(0..7) + &lines(8..19));
     produce(&server, 20..21);
-    assert_eq!(server.run(&["consume", "lines", "--offset", "19", "--format", "%o"]), "20");
+    assert_eq!(server.run(&["consume", "lines", "--from", "19", "--format", "%o"]), "20");
 }
 
 #[test]

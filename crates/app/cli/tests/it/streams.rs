@@ -51,7 +51,7 @@ fn lines_become_events_and_are_read_back() {
     );
     assert_eq!(lines.len(), 4);
 
-    let events = json_lines(&server.stream_ok(&["read", "order-1", "--json", "--backwards", "--max", "2"], b""));
+    let events = json_lines(&server.stream_ok(&["read", "order-1", "--json", "--backwards", "--limit", "2"], b""));
     assert_eq!((events.len(), &events[0]["data"], &events[1]["data"]), (2, &"three".into(), &serde_json::json!([2])));
 
     let conflict = server.stream_fails(&args, b"1\n");
@@ -90,11 +90,11 @@ fn many_lines_are_appended_in_parts_or_at_once() {
     server.stream_ok(&["append", "n-1", "--type", "n", "--expected", "none"], input.as_bytes());
     server.stream_ok(&["append", "n-2", "--type", "n", "--expected", "none", "--atomic"], input.as_bytes());
     for stream in ["n-1", "n-2"] {
-        let events = json_lines(&server.stream_ok(&["read", stream, "--json", "--max", "100000"], b""));
+        let events = json_lines(&server.stream_ok(&["read", stream, "--json", "--limit", "100000"], b""));
         let numbers: Vec<_> = events.iter().map(|event| event["data"].as_u64().expect("a number")).collect();
         assert_eq!(numbers, (0..2500).collect::<Vec<_>>(), "{stream}");
     }
-    let output = server.stream(&["read", "n-1", "--max", "2"], b"");
+    let output = server.stream(&["read", "n-1", "--limit", "2"], b"");
     assert!(String::from_utf8_lossy(&output.stderr).contains("there are more events: continue with --from 2"));
 }
 
@@ -156,7 +156,7 @@ fn a_subscriber_sees_old_and_live_events_and_can_be_interrupted() {
     follower.signal(Signal::INT);
     assert_eq!(follower.wait(), Some(0));
 
-    let mut follower = server.subscribe(&["--all", "--json", "--max", "2", "--from", "2"]);
+    let mut follower = server.subscribe(&["--all", "--json", "--limit", "2", "--from", "2"]);
     let event: Value = serde_json::from_str(&follower.line()).expect("JSON");
     assert_eq!((&event["position"], &event["stream"]), (&2.into(), &"s-1".into()));
     assert!(!follower.line().is_empty());
@@ -207,7 +207,7 @@ fn an_unreachable_server_is_reported_with_a_hint() {
 fn the_space_of_a_deleted_stream_is_reclaimed() {
     let data = dir();
     let server = Server::start(data.path());
-    assert_eq!(server.stream_ok(&["scavenge", "--show"], b""), "no scavenge since the server started\n");
+    assert_eq!(server.stream_ok(&["scavenge", "--describe"], b""), "no scavenge since the server started\n");
     let lines = format!("\"{}\"\n", "x".repeat(2_000)).repeat(50);
     server.stream_ok(&["append", "order-1", "--type", "placed"], lines.as_bytes());
     server.stream_ok(&["append", "order-2", "--type", "placed", "--data", "1"], b"");
@@ -219,7 +219,7 @@ fn the_space_of_a_deleted_stream_is_reclaimed() {
     let report: Value = serde_json::from_str(&server.stream_ok(&["scavenge", "--json"], b"")).expect("JSON");
     assert_eq!(report["state"], "finished", "{report}");
     assert!(report["bytes_freed"].as_u64() > Some(50_000), "{report}");
-    let shown = server.stream_ok(&["scavenge", "--show"], b"");
+    let shown = server.stream_ok(&["scavenge", "--describe"], b"");
     assert!(shown.contains("finished, 49 events removed"), "{shown}");
     assert_eq!(json_lines(&server.stream_ok(&["read", "order-2", "--json"], b"")).len(), 1);
     // A Kafka consumer skips the gap and finds the remaining records at their original offsets.

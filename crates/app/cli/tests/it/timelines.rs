@@ -115,7 +115,7 @@ fn a_restore_refuses_to_erase_a_field_that_a_restored_table_requires() {
     let erasures = exports.path().join("erasures");
     sql(&server, "DROP TABLE people");
     server.run(&["erase", "--topic", "people", "--key", "ann", "--fields", "$.name"]);
-    server.run(&["erase", "--export", text(&erasures)]);
+    server.run(&["erasure", "export", text(&erasures)]);
 
     let restore = ["restore", text(backup.path()), "--erasures", text(&erasures), "--data", text(restored.path())];
     let refusal = String::from_utf8(alone(&restore).stderr).unwrap();

@@ -10,7 +10,7 @@ fn topics_are_made_described_changed_and_deleted() {
         server.run(&["topic", "create", "orders", "--partitions", "3", "--config", "retention.ms=1000"]),
         "orders: created\n"
     );
-    assert!(server.fail(&["topic", "create", "orders"]).contains("TOPIC_ALREADY_EXISTS"));
+    assert!(server.fail(&["topic", "create", "orders"]).contains("topic orders already exists"));
     assert_eq!(server.run(&["topic", "create", "orders", "--if-not-exists"]), "orders: exists\n");
 
     let list = server.json(&["topic", "list"]);
@@ -32,7 +32,7 @@ fn topics_are_made_described_changed_and_deleted() {
         server.run(&["topic", "delete", "orders", "gone", "--if-exists"]),
         "orders: deleted\ngone: does not exist\n"
     );
-    assert!(server.fail(&["topic", "describe", "orders"]).contains("UNKNOWN_TOPIC_OR_PARTITION"));
+    assert!(server.fail(&["topic", "describe", "orders"]).contains("topic orders does not exist"));
     assert_eq!(server.json(&["topic", "list"]), serde_json::json!([]));
 }
 
@@ -40,8 +40,8 @@ fn topics_are_made_described_changed_and_deleted() {
 fn illegal_topics_are_refused_with_the_servers_reason() {
     let data = dir();
     let server = Server::start(data.path());
-    assert!(server.fail(&["topic", "create", "a b"]).contains("INVALID_TOPIC_EXCEPTION"));
-    assert!(server.fail(&["topic", "create", "a", "--config", "no.such=1"]).contains("INVALID_CONFIG"));
+    assert!(server.fail(&["topic", "create", "a b"]).contains("the name is invalid"));
+    assert!(server.fail(&["topic", "create", "a", "--config", "no.such=1"]).contains("a config is invalid"));
     assert!(server.fail(&["topic", "delete", "a"]).contains("daybook topic list"));
 }
 

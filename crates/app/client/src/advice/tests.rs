@@ -15,3 +15,17 @@ fn errors_come_with_a_next_step() {
     assert!(next_step(&unknown.into()).is_some_and(|step| step.contains("topic list")));
     assert_eq!(next_step(&anyhow::anyhow!("something else")), None);
 }
+
+#[test]
+fn kafka_codes_become_sentences() {
+    let text = |code, message: Option<&str>| {
+        let error =
+            ClientError::Topic { topic: "a".to_owned(), code: KafkaCode(code), message: message.map(str::to_owned) };
+        causes(&anyhow::Error::from(error).context("stopped"))
+    };
+    assert_eq!(text(3, None), "stopped: topic a does not exist");
+    assert_eq!(text(40, Some("unknown name x")), "stopped: topic a: a config is invalid (unknown name x)");
+    for code in -1..200 {
+        assert!(!text(code, None).contains('_'), "{code}");
+    }
+}

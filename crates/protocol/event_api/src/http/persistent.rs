@@ -54,7 +54,7 @@ struct SubscriptionConsumer {
 struct ParkedRange {
     /// The `next` of the previous page.
     from: Option<u64>,
-    /// At most 1000 are returned.
+    /// The maximum number of messages. At most 1000 are returned.
     limit: Option<usize>,
 }
 

@@ -43,6 +43,7 @@ pub(super) struct OneSubscription {
     from: Option<String>,
     /// Wait until the write that returned this token is applied. `sources` waits for the captured databases.
     token: Option<String>,
+    /// The time zone of the session that runs the query.
     time_zone: Option<String>,
 }
 

@@ -13,11 +13,13 @@ use super::{Api, literal};
 pub(super) struct SinkParameters {
     /// The token of the write, or `sources` for all that their databases have committed. By default, all acknowledged writes.
     token: Option<String>,
+    /// The request fails after it has waited for this many milliseconds.
     timeout_ms: Option<String>,
 }
 
 #[derive(Deserialize, IntoParams)]
 pub(super) struct SourceParameters {
+    /// The request fails after it has waited for this many milliseconds.
     timeout_ms: Option<String>,
 }
 

@@ -50,6 +50,7 @@ pub struct Selection {
     time_ms: Option<i64>,
     /// Continue an earlier request that had the same parameters.
     cursor: Option<String>,
+    /// Read only this partition.
     partition: Option<i32>,
     /// The maximum number of records: 50 by default, and unlimited with `follow`.
     #[param(minimum = 1, maximum = 10_000)]

@@ -91,7 +91,7 @@ pub(super) fn still_stored(shard: &ShardHandle) -> Vec<String> {
             Lsn(0) => "you run another scavenge",
             requested if done.finished >= requested => return None,
             requested if done.ended >= requested => {
-                "a scavenge succeeds there; see `daybook stream scavenge --show` on that node"
+                "a scavenge succeeds there; see `daybook stream scavenge --describe` on that node"
             }
             _ => "it has caught up and completed this scavenge, which it does by itself",
         };

@@ -71,7 +71,7 @@ fn users_survive_a_crash_and_no_output_contains_their_secrets() {
         "token create carol",
         "acl deny carol read,write --topic a --group b --prefix",
         "acl list",
-        "acl remove carol read --topic a --prefix --deny",
+        "acl delete carol read --topic a --prefix --deny",
         "user delete carol",
     ] {
         assert_fails(ask("", line), "sign in");
@@ -104,7 +104,7 @@ fn users_survive_a_crash_and_no_output_contains_their_secrets() {
     let ask = |who: &str, line: &str| run(Some(&server), &format!("{line} {who}"), "");
     assert_fails(ask(ADMIN, "user list"), "not valid");
     ask(&holder, "token list").unwrap();
-    ask("--user admin --password recovered", &format!("token revoke {}", token.split('_').nth(1).unwrap())).unwrap();
+    ask("--user admin --password recovered", &format!("token delete {}", token.split('_').nth(1).unwrap())).unwrap();
     assert_fails(ask(&holder, "token list"), "not valid");
 }
 

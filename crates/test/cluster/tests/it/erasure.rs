@@ -30,14 +30,14 @@ fn a_scavenge_reaches_a_member_that_was_down_and_names_it_until_then() {
     // The command waits only for members that are in sync. A slow node 1 is not, and is then named like node 3.
     if report.contains("on node 1") {
         eventually("the scavenge on node 1", WAIT_MAX, || {
-            let report = run_at(cluster.member(2), "stream scavenge --show")?;
+            let report = run_at(cluster.member(2), "stream scavenge --describe")?;
             if report.contains("on node 1") { Err(report) } else { Ok(()) }
         });
     }
     assert_eq!(stored(), [false, false, true]);
     cluster.restart(&[3]);
     eventually("the scavenge on node 3", WAIT_MAX, || {
-        let report = run_at(cluster.member(2), "stream scavenge --show")?;
+        let report = run_at(cluster.member(2), "stream scavenge --describe")?;
         if report.contains("on node") { Err(report) } else { Ok(()) }
     });
     assert_eq!(stored(), [false; 3]);

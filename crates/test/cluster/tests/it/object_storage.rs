@@ -169,7 +169,7 @@ fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage()
     server.kill();
     let server = launch.start().unwrap();
     site.produce(&server, "lines", count..count + 11);
-    assert_eq!(consume(&server, &format!("lines --offset {count}")), Ok((count..count + 11).collect()));
+    assert_eq!(consume(&server, &format!("lines --from {count}")), Ok((count..count + 11).collect()));
     count += 11;
     assert_fails(sql(&server, "SELECT sum(n) FROM lines"), S3Server::URL);
     until("a report", || metric(&server, "tier_failing{task=\"segments\"}") == 1);
@@ -179,7 +179,7 @@ fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage()
     expect_rows(&server, "lines", count);
     sql(&server, "CREATE MATERIALIZED VIEW numbers AS SELECT n FROM lines").unwrap();
     expect_rows(&server, "numbers", count);
-    assert_eq!(consume(&server, "lines --timestamp 1"), Ok((0..count).collect()));
+    assert_eq!(consume(&server, "lines --from-time 1"), Ok((0..count).collect()));
     run(&format!("backup {} --http {}", site.path("backup"), server.http())).unwrap();
     let [.., (_, secret)] = site.s3.settings();
     assert!(!(server.terminate().stderr + &site.offline("config", "node").unwrap()).contains(&secret));
@@ -381,7 +381,7 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     assert_fails(site.offline("log verify", "node"), &first);
     let server = site.launch("node").start().unwrap();
     assert!(consume(&server, "lines").is_err());
-    assert_eq!(consume(&server, "lines --offset 10"), Ok((10..21).collect()));
+    assert_eq!(consume(&server, "lines --from 10"), Ok((10..21).collect()));
     assert!(server.terminate().stderr.contains(&first));
     assert_fails(site.offline("log repair", "node"), "--accept-loss");
     site.offline("log repair --accept-loss", "node").unwrap();

@@ -69,7 +69,7 @@ fn text(path: &Path) -> &str {
 /// Waits for all erasures, and stops the server.
 fn assert_erased(server: Server, data: &Path) {
     let lsn = number(&server, "SELECT min(lsn) FROM daybook.erasures");
-    erase(&server, &format!("--show {lsn} --wait")).unwrap();
+    daybook(&["erasure", "describe", &lsn.to_string(), "--wait", "--http", server.http()]).unwrap();
     assert!(!has_secret(&data.join("shard-0/views")));
 
     assert_eq!(number(&server, "SELECT sum(id) FROM people"), 2);
@@ -136,7 +136,7 @@ fn an_erasure_removes_stored_rows_also_from_an_older_backup() {
     assert!(!plan.contains("no selected record"), "{plan}");
 
     erase(&server, "--topic people --key 1").unwrap();
-    erase(&server, &format!("--export {}", text(&erasures))).unwrap();
+    daybook(&["erasure", "export", text(&erasures), "--http", server.http()]).unwrap();
     assert_erased(server, &data);
 
     daybook(&["restore", text(&backup), "--erasures", text(&erasures), "--data", text(&restored)]).unwrap();

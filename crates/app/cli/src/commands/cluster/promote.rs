@@ -21,7 +21,7 @@ pub struct PromoteArguments {
     /// Confirm that these standbys are stopped too.
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     without: Vec<u32>,
-    /// Continue even if no standby has all data shards at one LSN. Transactions can then be incomplete.
+    /// Continue even if no standby has received all data shards up to the same point in the log. Transactions can then be incomplete.
     #[arg(long)]
     accept_gaps: bool,
 }

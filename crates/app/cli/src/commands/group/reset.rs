@@ -7,11 +7,12 @@ use daybook_client::positions::{self, Start};
 use daybook_client::session::Session;
 use daybook_client::values::{self, TopicSelection};
 use daybook_kafka_client::{Cluster, KafkaCode, TopicPartition};
-use daybook_types::{Offset, PartitionIndex, TimestampMs};
+use daybook_types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
 
 #[derive(Debug, Args)]
 pub struct ResetArguments {
+    /// Name of the group.
     group: String,
     /// Topic or partition to reset; may be repeated. By default, all for which the group has offsets.
     #[arg(long = "topic", value_name = "TOPIC[:PARTITION]")]
@@ -26,28 +27,18 @@ pub struct ResetArguments {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Target {
-    /// To the oldest record.
-    #[arg(long)]
-    to_earliest: bool,
-    /// After the newest record.
-    #[arg(long)]
-    to_latest: bool,
-    /// To this offset, or the nearest valid one.
-    #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(0..))]
-    to_offset: Option<i64>,
-    /// To the first record at or after this time: RFC 3339, or milliseconds since 1970.
+    /// Where the group continues in each partition: start, end, an offset, or -N for N offsets before the end. An offset
+    /// that the partition does not have is replaced by the nearest one.
+    #[arg(long, value_name = "POSITION", allow_negative_numbers = true, value_parser = values::position)]
+    to: Option<Start>,
+    /// Continue with the first record at or after this time: RFC 3339, or milliseconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = values::timestamp)]
-    to_timestamp: Option<TimestampMs>,
+    to_time: Option<TimestampMs>,
 }
 
 impl Target {
     fn start(&self) -> Start {
-        match (self.to_offset, self.to_timestamp) {
-            (Some(offset), _) => Start::At(Offset(offset)),
-            (_, Some(time)) => Start::Time(time),
-            _ if self.to_latest => Start::End,
-            _ => Start::Beginning,
-        }
+        self.to.clone().or(self.to_time.map(Start::Time)).expect("the parser requires one of the two flags")
     }
 }
 

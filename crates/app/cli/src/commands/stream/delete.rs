@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Args)]
 pub struct DeleteArguments {
+    /// Name of the stream.
     stream: String,
     /// Expected state of the stream: any, exists, or the version of its last event.
     #[arg(long, default_value = "any", allow_hyphen_values = true)]

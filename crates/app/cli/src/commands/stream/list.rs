@@ -19,7 +19,7 @@ pub struct ListArguments {
     after: Option<String>,
     /// Stop after this many streams.
     #[arg(long, default_value_t = 1000, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
-    max: u64,
+    limit: u64,
 }
 
 #[derive(Deserialize)]
@@ -42,7 +42,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ListArguments) -> any
     let mut streams = Vec::new();
     let mut after = arguments.after.clone();
     loop {
-        let rest = arguments.max - streams.len() as u64;
+        let rest = arguments.limit - streams.len() as u64;
         let target = Target::new("/streams")
             .with_any("category", arguments.category.as_ref())
             .with_any("after", after.as_ref())
@@ -50,7 +50,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ListArguments) -> any
         let mut page: Page = client.get(&target.text())?;
         streams.append(&mut page.streams);
         after = page.next;
-        if after.is_none() || streams.len() as u64 >= arguments.max {
+        if after.is_none() || streams.len() as u64 >= arguments.limit {
             break;
         }
     }
@@ -60,7 +60,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ListArguments) -> any
         print_table(&streams)?;
     }
     if let Some(after) = after {
-        eprintln!("there may be more streams: continue with --after {after}, or raise --max");
+        eprintln!("there may be more streams: continue with --after {after}, or raise --limit");
     }
     Ok(())
 }

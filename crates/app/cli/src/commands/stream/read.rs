@@ -24,14 +24,14 @@ pub struct ReadArguments {
     source: SourceArguments,
     /// Where to begin: start, end, or an event's version (its position when reading several streams). The default is
     /// start, or end with --backwards.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "POSITION")]
     from: Option<String>,
     /// Newest first.
     #[arg(long)]
     backwards: bool,
     /// Stop after this many events.
     #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
-    max: u64,
+    limit: u64,
     /// Wait until the server has applied the write with this token, as printed by `stream append`.
     #[arg(long)]
     token: Option<String>,
@@ -46,7 +46,7 @@ struct Page {
 
 pub fn run(session: &Session, client: &Client, arguments: &ReadArguments) -> anyhow::Result<()> {
     let mut from = arguments.from.clone();
-    let mut rest = arguments.max;
+    let mut rest = arguments.limit;
     let mut shown = Shown::new(session.is_json, arguments.source.stream.is_some());
     loop {
         let target = target(arguments, from.as_deref(), rest.min(PAGE_MAX))?;
@@ -60,7 +60,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ReadArguments) -> any
         if page.at_end || rest == 0 {
             shown.finish()?;
             if !page.at_end {
-                eprintln!("there are more events: continue with --from {next}, or raise --max");
+                eprintln!("there are more events: continue with --from {next}, or raise --limit");
             }
             return Ok(());
         }

@@ -20,9 +20,9 @@ pub struct ScavengeArguments {
     no_wait: bool,
     /// Only show the progress of the running scavenge, or the result of the last one.
     #[arg(long, conflicts_with = "no_wait")]
-    show: bool,
+    describe: bool,
     /// Stop the running scavenge. Completed work is kept.
-    #[arg(long, conflicts_with_all = ["no_wait", "show"])]
+    #[arg(long, conflicts_with_all = ["no_wait", "describe"])]
     stop: bool,
 }
 
@@ -52,14 +52,14 @@ struct Run {
 }
 
 pub fn run(session: &Session, client: &Client, arguments: &ScavengeArguments) -> anyhow::Result<()> {
-    let mut report: Report = if arguments.show {
+    let mut report: Report = if arguments.describe {
         client.get(PATH)?
     } else if arguments.stop {
         client.delete(PATH)?
     } else {
         client.post(PATH, "")?
     };
-    while report.state == "running" && !arguments.no_wait && !arguments.show {
+    while report.state == "running" && !arguments.no_wait && !arguments.describe {
         sleep(POLL_INTERVAL);
         report = client.get(PATH)?;
     }
@@ -69,7 +69,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ScavengeArguments) ->
         print_line(&text(&report))?;
     }
     match report.run.and_then(|run| run.cause) {
-        Some(cause) if !arguments.show => bail!("the scavenge failed: {cause}. Completed work is kept"),
+        Some(cause) if !arguments.describe => bail!("the scavenge failed: {cause}. Completed work is kept"),
         _ => Ok(()),
     }
 }

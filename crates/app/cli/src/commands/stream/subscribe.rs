@@ -23,11 +23,11 @@ pub struct SubscribeArguments {
     #[command(flatten)]
     source: SourceArguments,
     /// Where to begin: start, end, or an event's version (its position when following several streams).
-    #[arg(long, default_value = "start", value_name = "PLACE")]
+    #[arg(long, default_value = "start", value_name = "POSITION")]
     from: String,
     /// Stop after this many events.
     #[arg(long, value_name = "COUNT")]
-    max: Option<u64>,
+    limit: Option<u64>,
 }
 
 /// A message of an event stream.
@@ -50,7 +50,7 @@ pub fn run(is_json: bool, client: &Client, arguments: &SubscribeArguments) -> an
     let mut follower = Follower {
         is_json,
         is_one_stream: arguments.source.stream.is_some(),
-        rest: arguments.max.unwrap_or(u64::MAX),
+        rest: arguments.limit.unwrap_or(u64::MAX),
         last_id: None,
         last_message_at: Instant::now(),
     };

@@ -14,6 +14,7 @@ const POLICY_VIOLATION: KafkaCode = KafkaCode(44);
 
 #[derive(Debug, Args)]
 pub struct TrimArguments {
+    /// Name of the topic.
     topic: String,
     /// Only this partition; may be repeated.
     #[arg(long = "partition", value_name = "PARTITION")]
@@ -28,13 +29,13 @@ pub struct TrimArguments {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Limit {
-    /// The records before this offset.
+    /// Delete the records before this offset.
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     before: Option<i64>,
-    /// The records before the first one at or after this time: RFC 3339, or milliseconds since 1970.
+    /// Delete the records before the first one at or after this time: RFC 3339, or milliseconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = values::timestamp)]
-    before_timestamp: Option<TimestampMs>,
-    /// All records.
+    before_time: Option<TimestampMs>,
+    /// Delete all records.
     #[arg(long)]
     all: bool,
 }
@@ -44,7 +45,7 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
     let wanted: Vec<_> = partitions.iter().copied().map(PartitionIndex).collect();
     let partitions = positions::select(cluster, topic, &wanted).await?;
 
-    let start = limit.before.map(|offset| Start::At(Offset(offset))).or(limit.before_timestamp.map(Start::Time));
+    let start = limit.before.map(|offset| Start::At(Offset(offset))).or(limit.before_time.map(Start::Time));
     let from = positions::find(cluster, &partitions, &Start::Beginning).await?;
     let to = positions::find(cluster, &partitions, &start.unwrap_or(Start::End)).await?;
     for (place, offset) in &to {
