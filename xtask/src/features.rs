@@ -36,7 +36,8 @@ fn cargo_tree(selection: &[&str]) -> Result<String, String> {
 }
 
 fn differences(program: &str, tests: &str) -> Vec<String> {
-    let (program, tests) = (builds(program), builds(tests));
+    let program = builds(program);
+    let tests = builds(tests);
     let describe = |(package, features): &Build<'_>| {
         let in_tests = tests.difference(&program).filter(|(other, _)| other == package);
         let added: BTreeSet<_> = in_tests.flat_map(|(_, more)| more.difference(features)).collect();

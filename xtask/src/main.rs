@@ -17,6 +17,7 @@ mod rebuild;
 mod rust_text;
 mod sources;
 mod sql_text;
+mod statements;
 mod tasks;
 mod test_targets;
 #[cfg(test)]
@@ -105,7 +106,8 @@ fn tidy(tree: &Tree) -> ExitCode {
         println!("{finding}");
     }
 
-    let (crates, files) = (tree.crates.len(), tree.files.len());
+    let crates = tree.crates.len();
+    let files = tree.files.len();
     if findings.is_empty() {
         println!("tidy: {crates} crates, {files} files, no findings");
         ExitCode::SUCCESS
@@ -120,6 +122,7 @@ fn check(tree: &Tree) -> Vec<Finding> {
         layers::check,
         purity::check,
         sources::check,
+        statements::check,
         sql_text::check,
         map::check,
         links::check,

@@ -12,7 +12,8 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     let rows = tree.files.get(PAGE).map_or("", String::as_str).lines().zip(1..);
     let documented: BTreeMap<&str, usize> =
         rows.filter_map(|(row, line)| Some((row.strip_prefix("| `")?.split(['`', '{']).next()?, line))).collect();
-    let (mut findings, mut used) = (Vec::new(), BTreeSet::new());
+    let mut findings = Vec::new();
+    let mut used = BTreeSet::new();
     for (path, text) in tree.sources().filter(|(path, _)| path.starts_with("crates/") && !crate::sources::is_test(path))
     {
         for (at, call) in MACROS.iter().flat_map(|call| text.match_indices(call)) {

@@ -85,7 +85,8 @@ impl fmt::Display for TreeError {
 
 impl Tree {
     pub fn read(root: &Path) -> Result<Self, TreeError> {
-        let (mut files, mut paths) = (BTreeMap::new(), BTreeSet::new());
+        let mut files = BTreeMap::new();
+        let mut paths = BTreeSet::new();
         collect(root, "", &mut files, &mut paths)?;
         Ok(Self { paths, ..Self::of(files)? })
     }

@@ -48,7 +48,9 @@ fn main() -> anyhow::Result<()> {
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
     let took = timely::execute_directly(move |worker| {
-        let (mut people, mut auctions, mut bids) = (InputSession::new(), InputSession::new(), InputSession::new());
+        let mut people = InputSession::new();
+        let mut auctions = InputSession::new();
+        let mut bids = InputSession::new();
         let mut probe = Handle::new();
         worker.dataflow::<u64, _, _>(|scope| {
             let people: VecCollection<_, People, isize> = people.to_collection(scope);

@@ -3,7 +3,8 @@ use crate::tests::{expect, manifest, tree};
 
 #[test]
 fn a_test_that_the_manifest_turns_off_is_found() {
-    let (path, text) = ("crates/test/x/Cargo.toml", manifest("daybook-x", "[lib]\ntest = false\ndoctest = false\n"));
+    let path = "crates/test/x/Cargo.toml";
+    let text = manifest("daybook-x", "[lib]\ntest = false\ndoctest = false\n");
     let findings = |file, source| check(&tree(&[(path, &text), (&format!("crates/test/x/{file}"), source)]));
 
     expect(&findings("src/a/tests.rs", "#[test]\nfn f() {}\n"), &[(path, 6, "src/a/tests.rs")]);

@@ -83,7 +83,8 @@ impl HttpError {
     /// The schema registry has Confluent's form of errors.
     fn of_registry(status: StatusCode, document: &[u8]) -> Option<Self> {
         let document: serde_json::Value = serde_json::from_slice(document).ok()?;
-        let (kind, title) = (document.get("error_code")?.to_string(), document["message"].as_str()?.to_owned());
+        let kind = document.get("error_code")?.to_string();
+        let title = document["message"].as_str()?.to_owned();
         Some(Self::Problem { status: status.as_u16(), kind, title, detail: String::new() })
     }
 

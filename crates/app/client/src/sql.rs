@@ -83,7 +83,8 @@ impl Canceller {
 
 impl Connection {
     pub fn connect(address: &str, credentials: &Credentials) -> anyhow::Result<Self> {
-        let (tls, user) = (credentials.tls()?, credentials.user.as_deref().unwrap_or(DEFAULT_USER));
+        let tls = credentials.tls()?;
+        let user = credentials.user.as_deref().unwrap_or(DEFAULT_USER);
         let user = if credentials.api_token.is_some() { TOKEN_USER } else { user };
         let tcp = open(address).map_err(|source| Unreachable { address: address.to_owned(), source })?;
         // Queries are written whole.
@@ -172,7 +173,8 @@ impl Connection {
             Some(_) => (SCRAM_SHA_256, ChannelBinding::unrequested()),
             None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
         };
-        let (mut scram, mut request) = (ScramSha256::new(password.as_bytes(), binding), BytesMut::new());
+        let mut scram = ScramSha256::new(password.as_bytes(), binding);
+        let mut request = BytesMut::new();
         frontend::sasl_initial_response(mechanism, scram.message(), &mut request)?;
         loop {
             self.socket.write_all(&request.split())?;
@@ -193,7 +195,8 @@ type BoundSocket = (Box<dyn Socket>, Option<Vec<u8>>);
 /// Starts TLS if it is configured. Also returns the data for channel binding.
 fn encrypt(mut tcp: TcpStream, address: &str, tls: Option<ClientTls>) -> anyhow::Result<BoundSocket> {
     let Some(tls) = tls else { return Ok((Box::new(tcp), None)) };
-    let (mut request, mut answer) = (BytesMut::new(), [0]);
+    let mut request = BytesMut::new();
+    let mut answer = [0];
     frontend::ssl_request(&mut request);
     tcp.write_all(&request)?;
     tcp.read_exact(&mut answer)?;

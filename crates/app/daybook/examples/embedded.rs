@@ -40,7 +40,8 @@ async fn main() -> anyhow::Result<()> {
     // Ten concurrent tasks add three pieces each; only three tasks can succeed.
     let order = StreamName::new(&format!("order-{}", daybook.end()))?;
     let attempts = (0..10).map(|_| {
-        let (store, order) = (daybook.store().clone(), order.clone());
+        let store = daybook.store().clone();
+        let order = order.clone();
         tokio::spawn(async move { add(&store, &order, 3).await })
     });
     let mut added = 0;

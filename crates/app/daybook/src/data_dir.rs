@@ -172,7 +172,8 @@ impl DataDirLock {
     }
 
     fn into_data_dir(self, Identity { node_id, incarnation, cluster_id }: Identity) -> Result<DataDir, DataDirError> {
-        let (path, pending) = (self.path.clone(), PendingBytes::default());
+        let path = self.path.clone();
+        let pending = PendingBytes::default();
         let data = DataDir { path, node_id, cluster_id, incarnation, pending, lock: self };
 
         for shard in std::iter::once(SHARD).chain(data.shards().map_err(io_error("list", &data.path))?) {

@@ -129,7 +129,8 @@ impl Daybook {
         let budget = ShardBudget::new(options.clone());
         let OpenShard { shard, handle, pins, stores } =
             OpenShard::open(&data, SHARD, &budget, cluster, tier.as_ref()).await?;
-        let (wal, index) = (stores.wal(), stores.index());
+        let wal = stores.wal();
+        let index = stores.index();
         drop(stores);
         handle.set_cluster_id(followed.as_ref().map_or(&data.cluster_id, |file| &file.cluster_id));
 

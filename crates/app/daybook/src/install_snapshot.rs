@@ -75,7 +75,8 @@ impl DataDir {
 
 /// Completes the installation of an accepted snapshot, if there is one.
 fn complete(data: &Path, shard: ShardId) -> io::Result<()> {
-    let (accepted, shard) = (accepted_dir(data, shard), data.join(Storage::shard_dir(shard)));
+    let accepted = accepted_dir(data, shard);
+    let shard = data.join(Storage::shard_dir(shard));
     if !accepted.try_exists()? {
         return Ok(());
     }

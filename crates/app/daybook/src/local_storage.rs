@@ -94,7 +94,8 @@ impl LocalStorage for EngineStorage {
     }
 
     fn left_over(&self) -> Vec<String> {
-        let (incoming, is_main) = (incoming_snapshot_dir(&self.data, self.shard.id()), !self.shard.is_data_shard());
+        let incoming = incoming_snapshot_dir(&self.data, self.shard.id());
+        let is_main = !self.shard.is_data_shard();
         self.names().filter(|name| incoming.ends_with(name) || (is_main && name.starts_with(DAMAGED_PREFIX))).collect()
     }
 

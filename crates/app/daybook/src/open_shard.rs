@@ -67,7 +67,9 @@ impl OpenShard {
     ) -> Result<Self, OpenError> {
         let tiered_disk = tier.map(|tier| Arc::clone(&tier.disk));
         let opening = {
-            let (data, budget, disk) = (Arc::clone(data), budget.clone(), tiered_disk.clone());
+            let data = Arc::clone(data);
+            let budget = budget.clone();
+            let disk = tiered_disk.clone();
             let span = tracing::Span::current();
             spawn_blocking(move || span.in_scope(|| open_storage(&data, id, &budget, disk)))
         };
@@ -124,7 +126,8 @@ pub(crate) fn open_storage(
     budget: &ShardBudget,
     tiered_disk: Option<Arc<dyn Disk>>,
 ) -> Result<(Storage, ShardState), OpenError> {
-    let (dir, options) = (Storage::shard_dir(id), budget.options.storage(id, budget.blocks.clone()));
+    let dir = Storage::shard_dir(id);
+    let options = budget.options.storage(id, budget.blocks.clone());
     let path = || data.path.join(&dir);
     let cannot_open = |source| OpenError::Storage { path: path(), source };
     let disk: Arc<dyn Disk> = match tiered_disk {

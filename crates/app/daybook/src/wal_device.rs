@@ -70,7 +70,8 @@ impl DataDir {
             return Err(DataDirError::WalMissing { wal });
         }
 
-        let (own, file) = (fs::canonicalize(&self.path).map_err(io_error("inspect", &self.path))?, owner_file(&wal));
+        let own = fs::canonicalize(&self.path).map_err(io_error("inspect", &self.path))?;
+        let file = owner_file(&wal);
         match fs::read(&file) {
             Ok(owner) if owner == own.as_os_str().as_bytes() => Ok(()),
             Ok(owner) if !owner.is_empty() => {

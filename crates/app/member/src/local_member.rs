@@ -83,7 +83,8 @@ impl LocalMember {
         let stored = data.shards().with_context(|| format!("can't list {}", data.path.display()))?;
         require_fsync(settings, !stored.is_empty())?;
 
-        let (data, remembered) = (Arc::new(data), file.get());
+        let data = Arc::new(data);
+        let remembered = file.get();
         let id = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
         let member = Member { id, address: remembered.address.into() };
         let credentials = credentials_of(&data, &file.get(), &members);
@@ -181,7 +182,8 @@ impl LocalMember {
             tokio::spawn(port.run(network, cluster.clone(), requires_secret, async { closed.await.unwrap_or(()) })),
         );
         let (ending_sender, ending) = watch::channel(None);
-        let (shard, addresses) = (local.main.shard.clone(), join_addresses(settings));
+        let shard = local.main.shard.clone();
+        let addresses = join_addresses(settings);
         let files = ShardFiles { data: Arc::downgrade(&data), shard, index: engine.index(), wal: engine.wal() };
         tasks.spawn(async move { local.watch_leader(&addresses, election_timeout).await });
         tasks.spawn(files.scrub_repeatedly(settings.scrub.clone()));
@@ -321,7 +323,8 @@ impl LocalMember {
         let listeners = Listeners { kafka, http, sql, extra_kafka };
         local.main.shard.describe_node(&listeners);
         local.info.send_modify(|info| info.listeners = Some(listeners));
-        let (info, mut applied) = (local.info(), local.main.shard.watch_applied());
+        let info = local.info();
+        let mut applied = local.main.shard.watch_applied();
         let is_registered = |_: &Lsn| local.main.shard.member_infos().get(info.node).is_none_or(|known| *known == info);
         let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, applied.wait_for(is_registered)).await;
         Ok(())
@@ -352,7 +355,8 @@ impl LocalMember {
         self.engine.close().await;
         drop(self.port.0);
         self.port.1.await?;
-        let (local, ending) = (&self.cluster.local, self.ending.borrow().clone());
+        let local = &self.cluster.local;
+        let ending = self.ending.borrow().clone();
         let is_synced = local.main.shard.status().borrow().failure.is_none();
         local.file.update(|file| {
             file.unsynced_boot.take_if(|_| is_synced);
@@ -461,10 +465,12 @@ async fn open_directory(
     transport: &Transport,
     expects_members: bool,
 ) -> anyhow::Result<(DataDir, MemberFile, PeerPort)> {
-    let (path, token) = (settings.data.clone(), settings.cluster.join.as_ref());
+    let path = settings.data.clone();
+    let token = settings.cluster.join.as_ref();
     let lock = spawn_blocking(move || DataDirLock::acquire(&path)).await??;
     let file = MemberFile::read(&settings.data, MEMBER_FILE)?;
-    let (before, shown) = (file.get(), settings.data.display());
+    let before = file.get();
+    let shown = settings.data.display();
     let secret = settings.cluster.secret.as_ref().map(|secret| secret.0.clone());
     if before.recovering {
         bail!("the recovery of {shown} has not ended; repeat `daybook cluster recover --accept-loss`");
@@ -538,7 +544,8 @@ async fn first_start(
     }
 
     let port = Port::Cluster.bind(settings, remembered, |address| PeerPort::bind(address, transport.clone())).await?;
-    let (secret, tls) = (remembered.secret.clone().map(Secret), transport.tls.clone());
+    let secret = remembered.secret.clone().map(Secret);
+    let tls = transport.tls.clone();
     let credentials = Credentials { secret, tls, process: rand::random(), ..Credentials::default() };
     Ok(bootstrap(port, Network::new(credentials, SHARD, Handle::current()), join_addresses(settings)).await)
 }

@@ -58,8 +58,10 @@ impl Replica<'_> {
             return Ok(());
         }
 
-        let (all, id) = (self.all, self.shard);
-        let (snapshots, network) = (self.open_tier().await?, all.local.main.network.for_data_shard(id));
+        let all = self.all;
+        let id = self.shard;
+        let snapshots = self.open_tier().await?;
+        let network = all.local.main.network.for_data_shard(id);
         let Some(OpenShard { shard, handle, pins, stores }) = self.open(&snapshots, &network).await? else {
             return Ok(());
         };
@@ -88,7 +90,8 @@ impl Replica<'_> {
 
         shard.stop().await;
         local.pins.release_all();
-        let (applied, is_repair) = (local.shard.applied(), local.has_pulled_for_repair());
+        let applied = local.shard.applied();
+        let is_repair = local.has_pulled_for_repair();
         let must_recover = self.must_recover(&local);
         drop(local);
         tokio::select! {
@@ -127,7 +130,9 @@ impl Replica<'_> {
     }
 
     async fn open_tier(&self) -> anyhow::Result<SnapshotTarget> {
-        let (all, shard, node_id) = (self.all, self.shard, self.id.incarnation);
+        let all = self.all;
+        let shard = self.shard;
+        let node_id = self.id.incarnation;
         let options = TierOptions { share: all.budget.share.clone(), ..tier_options(&all.settings.tier) };
         let tier =
             all.on_disk(move |data| Tier::open(&options, &TierDirectory { node_id, ..tier_directory(data, shard) }));
@@ -182,7 +187,8 @@ impl Replica<'_> {
         preferred: Vec<String>,
         lsn_min: Lsn,
     ) -> anyhow::Result<bool> {
-        let (id, credentials) = (self.shard, self.all.local.main.network.credentials());
+        let id = self.shard;
+        let credentials = self.all.local.main.network.credentials();
         self.all.publish(id, Some(StoredReplica::Closed("replacing its state".to_owned())));
         self.all.prefix.set_stored(id, false);
 
@@ -209,7 +215,9 @@ impl Replica<'_> {
 
     /// Makes the open replica available, until it must be closed.
     async fn serve(&self, local: &Arc<LocalShard>, stores: &ShardStores) -> Option<Ending> {
-        let (all, id, mut needed) = (self.all, self.shard, self.needed.clone());
+        let all = self.all;
+        let id = self.shard;
+        let mut needed = self.needed.clone();
         let services = self.start_services(local, stores);
         all.publish(id, Some(StoredReplica::Open(Arc::clone(local))));
 
@@ -270,7 +278,8 @@ impl Replica<'_> {
     }
 
     fn start_services(&self, local: &LocalShard, stores: &ShardStores) -> Services {
-        let (main, control) = (&self.all.local.main.shard, &local.control);
+        let main = &self.all.local.main.shard;
+        let control = &local.control;
         let mut services = Services::new(local.shard.clone());
         let relay = services.add(Relay { main: main.clone() });
         main.set_replica(self.shard, Some(daybook_shards::Replica { handle: local.shard.clone(), relay }));
@@ -313,7 +322,8 @@ impl Replica<'_> {
 
     /// Their member ports, as far as shard 0 knows them.
     fn other_voters(&self) -> Vec<String> {
-        let (local, map) = (&self.all.local, self.all.local.main.shard.shard_map().borrow().clone());
+        let local = &self.all.local;
+        let map = self.all.local.main.shard.shard_map().borrow().clone();
         let report = map.shards.get(&self.shard).and_then(|info| info.report.as_ref());
         let others = report.into_iter().flat_map(|report| &report.voters).filter(|node| **node != self.id.node);
         others.filter_map(|node| local.address_of_node(*node)).collect()

@@ -45,7 +45,9 @@ impl Replicas {
     /// Runs one task for each data shard that is `stored` here or planned, which keeps its replica in line with the
     /// plan. Returns after `stop`, when all replicas have stopped.
     pub async fn supervise(self: Arc<Self>, stored: Vec<ShardId>, stop: StopSignal) {
-        let (mut map, mut known, mut tasks) = (self.local.main.shard.shard_map(), BTreeSet::new(), JoinSet::new());
+        let mut map = self.local.main.shard.shard_map();
+        let mut known = BTreeSet::new();
+        let mut tasks = JoinSet::new();
         let mut staged = self.data.pending.new_part();
 
         loop {
@@ -112,7 +114,8 @@ impl Replicas {
         &self,
         change: impl FnOnce(&DataDir) -> Result<T, E> + Send + 'static,
     ) -> anyhow::Result<T> {
-        let (data, span) = (Arc::clone(&self.data), tracing::Span::current());
+        let data = Arc::clone(&self.data);
+        let span = tracing::Span::current();
         spawn_blocking(move || span.in_scope(|| change(&data))).await?.map_err(Into::into)
     }
 
@@ -205,7 +208,8 @@ impl Replicas {
         stored: Option<MemberId>,
         stop: &StopSignal,
     ) -> Option<ReplicaAction> {
-        let (main, node) = (&self.local.main.shard, self.local.main.member.id.node);
+        let main = &self.local.main.shard;
+        let node = self.local.main.member.id.node;
         let planned = || {
             if main.follows_bucket() {
                 // The plan is that of the followed cluster. This server has all shards that are in use.

@@ -36,7 +36,8 @@ pub(crate) struct ShardFiles {
 /// one at a time, so the rate does not grow with the number of shards.
 pub async fn repeat_scrub(settings: ScrubSettings, mut pass: impl Fn(Worked<'_>) + Send + 'static) {
     static TURN: Mutex<()> = Mutex::const_new(());
-    let (stop, interval) = (Stop::default(), Duration::from_millis(settings.interval_ms));
+    let stop = Stop::default();
+    let interval = Duration::from_millis(settings.interval_ms);
     let _running = stop.on_drop();
 
     let mut pause = interval.min(FIRST_PAUSE_MAX);
@@ -71,7 +72,8 @@ pub(crate) fn repair_text_files(data: &Path) {
 impl ShardFiles {
     pub async fn scrub_repeatedly(self, settings: ScrubSettings) {
         // Damage that the index store finds while it merges tables shows only as a failed checkpoint.
-        let (mut status, index) = (self.shard.status(), self.index.clone());
+        let mut status = self.shard.status();
+        let index = self.index.clone();
         let after_failure = async move {
             let stop = Stop::default();
             let _running = stop.on_drop();
@@ -107,7 +109,8 @@ impl ShardFiles {
 
     /// Ends at the entry that is applied now, because the log can grow faster than it is read.
     fn scrub_wal(&self, worked: Worked<'_>) {
-        let (mut from, last) = (Lsn(0), self.shard.applied());
+        let mut from = Lsn(0);
+        let last = self.shard.applied();
         while let Some((next, bytes)) = self.wal.upgrade().and_then(|wal| wal.verify(from, WAL_READ_BYTES))
             && worked(bytes)
         {

@@ -52,6 +52,7 @@ pub(crate) fn tier_connection(tier: &Tier) -> TierConnection {
 }
 
 pub(crate) fn snapshot_target(data: &DataDir, shard: ShardId, tier: Option<Arc<Tier>>) -> SnapshotTarget {
-    let (data_dir, incoming_dir) = (data.path.clone(), incoming_snapshot_dir(&data.path, shard));
+    let data_dir = data.path.clone();
+    let incoming_dir = incoming_snapshot_dir(&data.path, shard);
     SnapshotTarget { shard, data_dir, incoming_dir, tier, received_bytes: Default::default(), shortage: Arc::default() }
 }

@@ -18,7 +18,8 @@ pub(crate) struct Transports {
 impl Transports {
     /// Reads the certificates, and adds the tasks that reload them to `tasks`. Fails for a setting that would have no effect.
     pub fn load(settings: &Settings, tasks: &mut JoinSet<()>) -> anyhow::Result<Self> {
-        let (clients, members) = (client_options(settings)?, member_options(settings)?);
+        let clients = client_options(settings)?;
+        let members = member_options(settings)?;
         Ok(Self {
             clients: transport(settings, clients, "clients", tasks)?,
             members: transport(settings, members, "cluster", tasks)?,
@@ -74,7 +75,8 @@ fn client_options(settings: &Settings) -> anyhow::Result<Option<TlsOptions>> {
 }
 
 fn member_options(settings: &Settings) -> anyhow::Result<Option<TlsOptions>> {
-    let (tls, cluster) = (&settings.tls, &settings.cluster);
+    let tls = &settings.tls;
+    let cluster = &settings.cluster;
     let separate = pair("tls.cluster_", &tls.cluster_certificate, &tls.cluster_key)?;
     if tls.cluster_ca.is_none() {
         ensure!(separate.is_none(), "tls.cluster_certificate has no effect without tls.cluster_ca; set both");

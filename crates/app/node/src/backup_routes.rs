@@ -53,7 +53,8 @@ struct PinnedCheckpoint {
 }
 
 pub fn routes(engine: &Daybook, local: Arc<Local>, views: Option<Arc<dyn ViewStates>>) -> Routes {
-    let (shard, cluster_id) = (engine.store().shard().clone(), engine.directory().cluster_id.clone());
+    let shard = engine.store().shard().clone();
+    let cluster_id = engine.directory().cluster_id.clone();
     // A backup contains all data and the verifiers of all passwords.
     let post = |path, summary| Route::post(path, summary, Permission::Administrator);
 
@@ -102,7 +103,8 @@ fn start_of(sender: &Sender, partition: PartitionId) -> Offset {
 /// For a member without a quorum, or a node that cannot write.
 async fn pin_stale(State(sender): State<Sender>) -> Result<Json<PinnedCheckpoint>, Problem> {
     let shards = data_shards::pin_all(&sender.local, &sender.shard, true).await.map_err(unreadable)?;
-    let (views, applied) = (dump_views(&sender).await, sender.shard.applied());
+    let views = dump_views(&sender).await;
+    let applied = sender.shard.applied();
     let lsn = sender.control.checkpoint().await.unwrap_or_else(|_| sender.shard.status().borrow().checkpoint);
     let views =
         views.map(|views| if lsn >= applied { views } else { Err("they may be ahead of the checkpoint".to_owned()) });

@@ -228,7 +228,8 @@ async fn erase(
     Json(request): Json<EraseRequest>,
 ) -> Result<Json<EraseAnswer>, Problem> {
     let audited = async move {
-        let (action, topic) = (if request.dry_run { "plan_erasure" } else { "erase" }, request.topic.clone());
+        let action = if request.dry_run { "plan_erasure" } else { "erase" };
+        let topic = request.topic.clone();
         let answer = api.erase(client.name(), request).await;
 
         let error = answer.as_ref().err().map(Problem::detail);

@@ -53,7 +53,8 @@ pub fn export(path: &Path, tier: &TierSettings, each: Output<'_>) -> anyhow::Res
 fn export_shard(data: &DataDir, tier: &TierSettings, id: ShardId, each: Output<'_>) -> anyhow::Result<()> {
     let disk = offline_disk(&tier_options(tier), &tier_directory(data, id), DamagedChunks::ReadAsZeros)?;
     let shard = Storage::shard_dir(id);
-    let (partitions, wal) = (shard.join(PARTITIONS_DIR), Storage::wal_dir(&shard));
+    let partitions = shard.join(PARTITIONS_DIR);
+    let wal = Storage::wal_dir(&shard);
     if disk.exists(&partitions)? {
         for name in disk.list(&partitions)? {
             export_partition(&*disk, &partitions.join(&name), &name, each)?;
@@ -110,7 +111,8 @@ fn intact_batches(disk: &dyn Disk, path: &Path) -> anyhow::Result<impl Iterator<
     let file = disk.open(path)?;
     let mut bytes = vec![0; usize::try_from(file.len()?)?];
     file.read_at(&mut bytes, 0)?;
-    let (bytes, mut at) = (Bytes::from(bytes), 0);
+    let bytes = Bytes::from(bytes);
+    let mut at = 0;
     Ok(std::iter::from_fn(move || {
         let intact = |at: usize| verify(bytes[at..].get(..BatchHeader::read(&bytes[at..]).ok()?.batch_bytes)?).ok();
         let start = at;

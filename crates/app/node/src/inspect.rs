@@ -96,7 +96,8 @@ fn verify_shard(
     StoppedShard { id, disk, kv, .. }: StoppedShard,
     mut progress: impl FnMut(u64),
 ) -> anyhow::Result<(Verified, ShardState)> {
-    let (mut verified, shard) = (Verified::default(), Storage::shard_dir(id));
+    let mut verified = Verified::default();
+    let shard = Storage::shard_dir(id);
     let mut state = read_index(&kv)?;
     let checkpoint = Storage::checkpoint_id(&kv)?;
     let entries = match read_log(&*disk, id, checkpoint, &mut verified, &mut progress) {
@@ -138,7 +139,8 @@ pub fn dump(
             continue;
         }
         let bytes = record.payload.len();
-        let (lsn, term) = (record.lsn, record.term);
+        let lsn = record.lsn;
+        let term = record.term;
         let what = decode(record).with_context(|| format!("{} byte {}", scanned.file.display(), scanned.byte))?;
         each(Dumped { lsn, term, bytes, what })?;
     }
@@ -168,7 +170,8 @@ pub(crate) fn read_log(
     }
 
     let mut scan = scan(disk, &dir);
-    let (mut entries, mut purged) = (Vec::<Record>::new(), lsn(scan.last_entry()));
+    let mut entries = Vec::<Record>::new();
+    let mut purged = lsn(scan.last_entry());
     for scanned in scan.by_ref() {
         match scanned?.content {
             Content::Entry(record) => {
@@ -305,7 +308,8 @@ fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Re
                 // Earlier versions of an imported stream can be missing.
                 let places = index.places(topic, &name, stream.created_version, stream.next)?;
                 let name = String::from_utf8_lossy(&name);
-                let (found, versions) = (places.len() as u64, stream.next.0.saturating_sub(stream.created_version.0));
+                let found = places.len() as u64;
+                let versions = stream.next.0.saturating_sub(stream.created_version.0);
                 ensure!(
                     found == versions,
                     "stream {name} has {versions} versions, but the index has locations for {found}"

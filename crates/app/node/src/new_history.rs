@@ -44,8 +44,10 @@ pub(crate) fn begin(
     main: &StoppedShard,
     replicas: ReplicaSource<'_>,
 ) -> anyhow::Result<Vec<Mismatch>> {
-    let (node, mut state) = (NodeId(data.node_id), ShardState::restore(&main.kv)?);
-    let (positions, mut mismatches) = (state.data_shard_positions(), Vec::new());
+    let node = NodeId(data.node_id);
+    let mut state = ShardState::restore(&main.kv)?;
+    let positions = state.data_shard_positions();
+    let mut mismatches = Vec::new();
 
     for (&id, &at) in &positions {
         let mut adopt = || {
@@ -114,7 +116,8 @@ pub(crate) fn make_sole_voter(
 
 /// Leaves a log without entries. It begins after the checkpoint, so that a start notices if the index store loses that.
 pub(crate) fn empty_log(data: &DataDir, shard: &StoppedShard) -> anyhow::Result<()> {
-    let (disk, wal) = (RealDisk::open(&data.path)?, Storage::wal_dir(&Storage::shard_dir(shard.id)));
+    let disk = RealDisk::open(&data.path)?;
+    let wal = Storage::wal_dir(&Storage::shard_dir(shard.id));
     disk.create_dir_all(&wal)?;
     Ok(Salvage::plan(&disk, &wal, Storage::checkpoint_id(&shard.kv)?)?.without_entries().rewrite(&disk)?)
 }

@@ -109,11 +109,13 @@ impl Node {
         }
         let temporary_files = daybook_account::TemporaryFiles::new(settings.data.clone());
         let parts = NodeParts { subscriptions: subscriptions.clone(), temporary_files };
-        let (policy, owner_loss) = (connector_policy(settings), Box::new(daybook_session::source_loss(access.clone())));
+        let policy = connector_policy(settings);
+        let owner_loss = Box::new(daybook_session::source_loss(access.clone()));
         let sources =
             Sources::start(store.clone(), settings.node.run_sources, policy, UPSTREAM_KINDS, parts, owner_loss)
                 .context("can't start the sources")?;
-        let (sampler, source_control) = (Arc::new(OnceLock::new()), Arc::new(sources.clone()));
+        let sampler = Arc::new(OnceLock::new());
+        let source_control = Arc::new(sources.clone());
         let sql_process = SqlProcess::start(
             program,
             settings,
@@ -195,7 +197,9 @@ impl Node {
         services.add_local(|shard, stop| cleaner.run(shard, stop));
         let id_expiration_ms = settings.transaction.id_expiration_ms as i64;
         services.add(TransactionTimeout { clock, id_expiration_ms });
-        let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_process.address);
+        let kafka_addr = kafka.local_addr();
+        let http_addr = http.local_addr();
+        let sql_addr = sql_process.address;
         let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
             // An error means that the node was dropped, which also stops its listeners.
             let _ = stopped.wait_for(|stopped| *stopped).await;

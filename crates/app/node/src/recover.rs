@@ -99,7 +99,8 @@ fn examine(
     mut main: StoppedShard,
     remembered: &Remembered,
 ) -> anyhow::Result<Recovery> {
-    let (mut last, mut time) = (Storage::checkpoint_id(&main.kv)?, Storage::checkpoint_time(&main.kv)?);
+    let mut last = Storage::checkpoint_id(&main.kv)?;
+    let mut time = Storage::checkpoint_time(&main.kv)?;
     let entries = main.read_log(WHOLE_LOG)?;
     for record in &entries {
         last = Some((record.term, record.lsn));
@@ -132,7 +133,9 @@ fn examine_data_shards(
     tier: &TierOptions,
     mut main: ShardState,
 ) -> anyhow::Result<(Vec<ShardId>, Vec<Mismatch>)> {
-    let (stored, mut missing, mut mismatches) = (stored_data_shards(data)?, Vec::new(), Vec::new());
+    let stored = stored_data_shards(data)?;
+    let mut missing = Vec::new();
+    let mut mismatches = Vec::new();
     for (id, at) in main.data_shard_positions() {
         let (mut replica, uncommitted_term) = if stored.contains(&id) {
             let mut shard = StoppedShard::open(data, tier, id)?;
@@ -156,8 +159,8 @@ fn state_after(kv: &Arc<Store>, entries: Vec<Record>) -> anyhow::Result<ShardSta
 
 /// Removes the incoming snapshot and the witness of a shard, which belong to the history that ends.
 pub(crate) fn remove_replication_files(path: &Path, shard: ShardId) -> std::io::Result<()> {
-    let (incoming, witness) =
-        (incoming_snapshot_dir(path, shard), path.join(Storage::witness_path(&Storage::shard_dir(shard))));
+    let incoming = incoming_snapshot_dir(path, shard);
+    let witness = path.join(Storage::witness_path(&Storage::shard_dir(shard)));
     if incoming.try_exists()? {
         fs::remove_dir_all(incoming)?;
     }

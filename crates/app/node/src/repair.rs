@@ -124,7 +124,8 @@ pub fn repair(
 ) -> anyhow::Result<Report> {
     crate::follow::refuse_follower(path)?;
     let data = DataDir::open_existing(path)?;
-    let (tier, mut report) = (tier_options(tier), Report::default());
+    let tier = tier_options(tier);
+    let mut report = Report::default();
     let plans = examine_all(&data, &tier, &mut report, &mut progress)?;
 
     let loses_vote = plans.iter().any(|plan| plan.salvage.as_ref().is_some_and(|salvage| salvage.loses_hard_state));
@@ -156,7 +157,8 @@ fn examine_all(
     progress: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Vec<Plan>> {
     let (plan, mut main, found) = examine(data, tier, SHARD, WHOLE_LOG, None, progress)?;
-    let (mut plans, mut positions) = (vec![plan], main.data_shard_positions());
+    let mut plans = vec![plan];
+    let mut positions = main.data_shard_positions();
     report.shards.push(found);
     report.is_in_cluster = main.derived().members().iter().count() > 1 && !is_recovering(&data.path);
     positions.retain(|_, _| !report.is_in_cluster);
@@ -200,7 +202,8 @@ fn examine(
     let derived = state.derived();
     let names = main.unwrap_or(&derived);
 
-    let (catalog, checkpoint) = (names.catalog(), *derived.applied().borrow());
+    let catalog = names.catalog();
+    let checkpoint = *derived.applied().borrow();
     let salvage = examine_log(&*disk, &kv, &mut state, last, names, &mut report)?;
     if let Some(index) = &mut report.index {
         // An incomplete log was not applied. An empty one does not show what the checkpoint contained.
@@ -335,7 +338,8 @@ fn examine_log(
     for entry in salvage.entries() {
         kept_until_ms = apply(entry?)?.map_or(kept_until_ms, |time| time.0);
     }
-    let (catalog, mut lost_commands) = (names.catalog(), BTreeMap::new());
+    let catalog = names.catalog();
+    let mut lost_commands = BTreeMap::new();
     for entry in salvage.lost_entries() {
         let Said::Commands(entry) = decode(entry?)? else { continue };
         for command in &entry.commands {
@@ -377,7 +381,8 @@ struct Saved<'a> {
 impl Saved<'_> {
     /// Links a file or moves a directory, if it exists. `path` is relative to the data directory.
     fn keep(&self, path: &Path) -> anyhow::Result<()> {
-        let (from, to) = (self.data.join(path), self.dir.join(path));
+        let from = self.data.join(path);
+        let to = self.dir.join(path);
         let parent = to.parent().unwrap_or(&self.dir);
         let keep = || {
             fs::create_dir_all(parent)?;

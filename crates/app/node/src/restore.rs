@@ -110,7 +110,8 @@ fn restore_with<T>(
     let directory = File::open(path).with_context(cannot_write)?;
     ensure!(directory.try_lock().is_ok(), "{} is in use by another restore; wait until it ends", path.display());
     let staging = path.join(STAGING_DIR);
-    let (staged_node, node) = (staging.join(NODE_FILE), path.join(NODE_FILE));
+    let staged_node = staging.join(NODE_FILE);
+    let node = path.join(NODE_FILE);
     if staged_node.exists() && !node.exists() {
         // An earlier restore may have been interrupted between its renames.
         move_shards(path, &staging).with_context(cannot_write)?;

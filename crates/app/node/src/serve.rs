@@ -187,7 +187,8 @@ async fn announce(node: &Node, settings: &Settings, options: ServeOptions) -> an
         return Ok(());
     }
 
-    let (Node { kafka, http, sql, .. }, cluster) = (node, node.member.address());
+    let Node { kafka, http, sql, .. } = node;
+    let cluster = node.member.address();
     let line =
         format!("daybook ready kafka={kafka} http={http} sql={sql} cluster={cluster} data={}", settings.data.display());
 

@@ -74,7 +74,8 @@ impl Layers {
     /// The effective settings.
     pub fn resolve_settings(&self) -> Result<Settings, SettingsError> {
         let mut entries: Vec<Entry> = KEYS.iter().map(default_entry).collect();
-        let (mut sources, mut sinks) = (BTreeMap::new(), BTreeMap::new());
+        let mut sources = BTreeMap::new();
+        let mut sinks = BTreeMap::new();
         if let Some((path, text)) = &self.file {
             for found in file::read(path, text)? {
                 let source = Source::File { path: path.clone(), line: found.line };
@@ -162,7 +163,8 @@ fn closeness(asked: &str, known: &str) -> f64 {
 fn check_together(settings: &Settings) -> Result<(), SettingsError> {
     let conflict = |key: &str, problem: String| {
         let entry = settings.entry(key).expect("the key is in the table");
-        let (value, from) = (entry.value.clone(), entry.source.clone());
+        let value = entry.value.clone();
+        let from = entry.source.clone();
         Err(SettingsError::Conflict { key: entry.key, value, from, problem })
     };
     if settings.cluster.advertised.is_none() && settings.cluster.listen.is_wildcard() {
@@ -177,7 +179,8 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
         let problem = "needs cluster.secret, and the addresses of all initial members (at least two) in cluster.join";
         return conflict("cluster.bootstrap", problem.to_owned());
     }
-    let (min, max) = (settings.group.session_timeout_min_ms, settings.group.session_timeout_max_ms);
+    let min = settings.group.session_timeout_min_ms;
+    let max = settings.group.session_timeout_max_ms;
     if min > max {
         return conflict("group.session_timeout_min_ms", format!("is above group.session_timeout_max_ms = {max}"));
     }
@@ -196,7 +199,8 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
         );
     }
     let group = &settings.group;
-    let (min, max) = (group.share_record_lock_duration_min_ms, group.share_record_lock_duration_max_ms);
+    let min = group.share_record_lock_duration_min_ms;
+    let max = group.share_record_lock_duration_max_ms;
     if !(min..=max).contains(&group.share_record_lock_duration_ms) {
         let problem = format!("is not between group.share_record_lock_duration_min_ms = {min} and _max_ms = {max}");
         return conflict("group.share_record_lock_duration_ms", problem);

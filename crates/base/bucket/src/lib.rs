@@ -153,7 +153,8 @@ impl Bucket {
         name: &str,
         send: impl FnOnce(ObjectClient, ObjectPath) -> F,
     ) -> Result<T, BucketError> {
-        let (request, (sender, answer)) = (send(self.client.clone(), self.path(name)), mpsc::sync_channel(1));
+        let request = send(self.client.clone(), self.path(name));
+        let (sender, answer) = mpsc::sync_channel(1);
         self.runtime.spawn(async move { sender.send(request.await).is_ok() });
         metrics::counter!("daybook_tier_requests_total", "operation" => operation).increment(1);
         let url = || self.below(name).to_string();

@@ -108,7 +108,8 @@ async fn credentials_of_server(region: &str) -> Result<Arc<AwsCredential>, RdsEr
 fn sign(key: &AwsCredential, region: &str, address: &str, user: &str, now: DateTime<Utc>) -> String {
     let escaped = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
     let sha256 = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
-    let (day, time) = (now.format("%Y%m%d").to_string(), now.format("%Y%m%dT%H%M%SZ").to_string());
+    let day = now.format("%Y%m%d").to_string();
+    let time = now.format("%Y%m%dT%H%M%SZ").to_string();
     let scope = [day.as_str(), region, "rds-db", "aws4_request"];
 
     let query = format!(

@@ -81,13 +81,15 @@ impl Erasure {
 impl ErasureRule {
     /// Removes the records that any of `selectors` names.
     pub fn new(topic: TopicId, topic_name: &str, selectors: &[Selector]) -> Self {
-        let (mut kinds, mut hashes) = (BTreeSet::new(), BTreeSet::new());
+        let mut kinds = BTreeSet::new();
+        let mut hashes = BTreeSet::new();
         for (kind, value) in selectors.iter().map(Selector::kind_and_value) {
             hashes.insert(kind.hash(topic, &value));
             kinds.insert(kind);
         }
 
-        let (kinds, hashes) = (Vec::from_iter(kinds), Vec::from_iter(hashes));
+        let kinds = Vec::from_iter(kinds);
+        let hashes = Vec::from_iter(hashes);
         Self { topic, salt: topic, topic_name: topic_name.to_owned(), kinds, hashes, ..Self::default() }
     }
 

@@ -103,7 +103,8 @@ impl Erasures {
 
     /// The rules that name `record`, once for each of their selectors that does.
     pub fn rules_for(&self, partition: PartitionId, record: &Record) -> Vec<&ErasureRule> {
-        let (mut rules, is_below) = (Vec::new(), |ends: &[Offset]| record.offset < end_in(ends, partition));
+        let mut rules = Vec::new();
+        let is_below = |ends: &[Offset]| record.offset < end_in(ends, partition);
         let Some(topic) = self.topics.get(&partition.topic).filter(|topic| is_below(&topic.ends)) else { return rules };
 
         for (salt, letters_of, kind) in &topic.kinds {

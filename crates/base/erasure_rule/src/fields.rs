@@ -34,7 +34,8 @@ pub fn with_null_fields(value: &[u8], paths: &[&[String]]) -> Result<Option<Byte
         return Ok(None);
     }
 
-    let (mut changed, mut copied) = (Vec::with_capacity(value.len()), 0);
+    let mut changed = Vec::with_capacity(value.len());
+    let mut copied = 0;
     for range in scan.found {
         changed.extend_from_slice(&value[copied..range.start]);
         changed.extend_from_slice(NULL);

@@ -82,7 +82,8 @@ impl SelectorKind {
 
     /// The topic is the salt. With one for each rule, a reader would have to hash each record once for each rule.
     pub(crate) fn hash(&self, topic: TopicId, value: &[u8]) -> SelectorHash {
-        let ((tag, name), mut hasher) = (self.tag_and_name(), Sha256::new());
+        let (tag, name) = self.tag_and_name();
+        let mut hasher = Sha256::new();
         hasher.update(topic.as_bytes());
         hasher.update([tag]);
         hasher.update((name.len() as u32).to_be_bytes());

@@ -76,7 +76,8 @@ impl Facts {
 
     /// Like [`Self::of_batch`], for a batch that is already decompressed.
     pub fn of_records(mut records: Records) -> Result<Vec<(i64, Self)>, BatchFactsFault> {
-        let (base, body) = (records.header().base_offset, records.body().clone());
+        let base = records.header().base_offset;
+        let body = records.body().clone();
         // The count is untrusted input.
         let count = usize::try_from(records.header().record_count).unwrap_or_default();
         let mut facts = Vec::with_capacity(count.min(PREALLOCATED_RECORDS_MAX));

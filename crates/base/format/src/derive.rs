@@ -60,7 +60,8 @@ pub(crate) fn column_name(scope: &str, field: &str) -> String {
         Some((char::from_u32(u32::from_str_radix(digits, 16).ok()?)?, digits.len() + 3))
     };
 
-    let (mut name, mut rest) = (String::new(), field);
+    let mut name = String::new();
+    let mut rest = field;
     while let Some(first) = rest.chars().next() {
         let (character, bytes) =
             escape(rest).filter(|_| scope.starts_with(NAMESPACE)).unwrap_or((first, first.len_utf8()));
@@ -86,7 +87,8 @@ fn identifier(name: &str) -> String {
 
 fn avro_record(full_name: &str, fields: &[NamedShape]) -> String {
     let field = |(name, shape): &NamedShape| {
-        let (name, mut item) = (identifier(name), shape);
+        let name = identifier(name);
+        let mut item = shape;
         while let Shape::List(inner) = item {
             item = inner;
         }
@@ -132,7 +134,8 @@ fn protobuf_message(name: &str, fields: &[NamedShape], previous: Option<&Message
             .map(|field| field.number())
             .chain(message.reserved_ranges().map(|range| range.end.saturating_sub(1)))
     });
-    let (mut last, mut is_last_used) = (used.max().unwrap_or(0), false);
+    let mut last = used.max().unwrap_or(0);
+    let mut is_last_used = false;
 
     let mut lines = Vec::new();
     for (name, shape) in fields {

@@ -65,7 +65,8 @@ impl<'t> Input<'t> {
             return Err(self.is_not("an array"));
         }
 
-        let (text, mut elements) = (self.json(), Vec::new());
+        let text = self.json();
+        let mut elements = Vec::new();
         json::for_each_element::<Mismatch>(text, |slot| {
             elements.push(Self { text, slot });
             Ok(())

@@ -122,7 +122,9 @@ impl JsonSchema {
     }
 
     fn object(&self, input: Input<'_>, out: &mut String) -> Result<(), Mismatch> {
-        let (entries, any, mut written) = (input.entries()?, Self::default(), Vec::new());
+        let entries = input.entries()?;
+        let any = Self::default();
+        let mut written = Vec::new();
 
         out.push('{');
         for (at, (name, item)) in entries.iter().enumerate() {

@@ -31,7 +31,8 @@ pub fn date_text(days: i64) -> String {
 
 /// Microseconds of the day as `13:30:00.500000`.
 pub fn time_text(micros: i64) -> String {
-    let (seconds, micros) = (micros / SECOND_MICROS, micros % SECOND_MICROS);
+    let seconds = micros / SECOND_MICROS;
+    let micros = micros % SECOND_MICROS;
     format!("{:02}:{:02}:{:02}.{micros:06}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 

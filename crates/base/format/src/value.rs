@@ -129,7 +129,9 @@ pub fn decimal128(text: &str, precision: u8, scale: i8) -> Option<i128> {
 fn short_decimal(text: &str, precision: u8, scale: i8) -> Option<i128> {
     const DIGITS_MAX: usize = 18;
     let unsigned = text.strip_prefix('-').unwrap_or(text);
-    let (mut value, mut digits, mut fraction) = (0_u64, 0, None);
+    let mut value = 0_u64;
+    let mut digits = 0;
+    let mut fraction = None;
     if unsigned.len() > DIGITS_MAX + 1 {
         return None;
     }
@@ -213,7 +215,8 @@ pub fn timestamp(text: &str) -> Option<(i64, Option<i64>)> {
     }
     let mut reader = TimeReader::new(text);
     let days = reader.date()?;
-    let (mut micros, mut zone) = (0, None);
+    let mut micros = 0;
+    let mut zone = None;
     if !reader.is_at_end() {
         reader.separator()?;
         micros = reader.time()?;
@@ -230,7 +233,10 @@ pub fn iso_interval(text: &str) -> Option<(i32, i32, i64)> {
     const SECOND_NANOS: i64 = 1_000_000_000;
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
     let mut rest = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
-    let (mut months, mut days, mut nanos, mut is_time) = (0_i64, 0_i64, 0_i64, false);
+    let mut months = 0_i64;
+    let mut days = 0_i64;
+    let mut nanos = 0_i64;
+    let mut is_time = false;
     while !rest.is_empty() {
         if let Some(after) = rest.strip_prefix('T').filter(|_| !is_time) {
             (rest, is_time) = (after, true);
@@ -264,7 +270,10 @@ pub(crate) fn duration(text: &str) -> Option<(i64, i64, i64)> {
     }
 
     let micros_of = |seconds: &str| decimal128(seconds, 18, 6);
-    let (mut words, mut months, mut days, mut micros) = (text.split(' '), 0_i128, 0_i128, 0_i128);
+    let mut words = text.split(' ');
+    let mut months = 0_i128;
+    let mut days = 0_i128;
+    let mut micros = 0_i128;
     while let Some(number) = words.next() {
         let whole = || number.parse::<i64>().ok().map(i128::from);
         match words.next().map(|unit| unit.trim_end_matches('s')) {

@@ -27,7 +27,8 @@ impl EngineKey {
 
     /// The ordered keys in `from..to`. `None` if there cannot be any.
     pub fn range(space: Space, from: &[u8], to: &[u8]) -> Option<KeyRange> {
-        let (first, last) = (Self::truncated(space, from), Self::truncated(space, to));
+        let first = Self::truncated(space, from);
+        let last = Self::truncated(space, to);
         let [is_from_cut, is_to_cut] = [from, to].map(|bound| bound.len() > ORDERED_KEY_BYTES_MAX);
         if from >= to || (is_from_cut && first == last) {
             return None;

@@ -145,10 +145,12 @@ impl Generations {
 
     /// Copies the entries that follow `after`, and advances it. Returns their size.
     fn copy_chunk(&self, keyspace: usize, after: &mut Bound<Slice>) -> fjall::Result<usize> {
-        let (writing, current) = (self.writing(), self.current());
+        let writing = self.writing();
+        let current = self.current();
         let Some(Ok(next)) = &writing.next else { return Ok(0) };
 
-        let (mut batch, mut bytes) = (next.batch(), 0);
+        let mut batch = next.batch();
+        let mut bytes = 0;
         for entry in current.keyspaces()[keyspace].range((after.clone(), Bound::Unbounded)) {
             let (key, value) = entry.into_inner().map_err(|error| current.integrity.noted(error))?;
             if !key.starts_with(MARKER_PREFIX) {

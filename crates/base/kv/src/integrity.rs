@@ -125,7 +125,9 @@ fn has_manifest(keyspace: &Path, current: &[u8]) -> bool {
 
 /// Returns false if it was stopped.
 fn verify_table((path, checksum): &(PathBuf, u128), worked: &mut dyn FnMut(u64) -> bool) -> io::Result<bool> {
-    let (mut file, mut hash, mut buffer) = (File::open(path)?, Xxh3Default::new(), vec![0; READ_BYTES]);
+    let mut file = File::open(path)?;
+    let mut hash = Xxh3Default::new();
+    let mut buffer = vec![0; READ_BYTES];
     while let count @ 1.. = file.read(&mut buffer)? {
         hash.update(&buffer[..count]);
         if !worked(count as u64) {

@@ -161,7 +161,8 @@ impl Store {
         if let Engine::Files(generations) = &self.engine {
             let files = generations.current();
             // A slow scrub must not keep the files that a rewrite has replaced.
-            let (integrity, dir) = (Arc::clone(&files.integrity), files.dir.clone());
+            let integrity = Arc::clone(&files.integrity);
+            let dir = files.dir.clone();
             drop(files);
             integrity.scrub(&dir, || generations.current().keyspaces().map(table_files).concat(), worked);
         }

@@ -176,7 +176,8 @@ impl Tables {
     /// All entries as of this moment, for [`TablesBatch::put_exported`] in an empty directory. That directory must be
     /// reopened before its tables are used. The iterator does not keep these tables open, and fails once they are closed.
     pub fn export(&self) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
-        let (open, dir) = (Arc::downgrade(&self.shared), self.shared.dir.clone());
+        let open = Arc::downgrade(&self.shared);
+        let dir = self.shared.dir.clone();
         let entries = self.shared.scan(&(Bound::Unbounded, Bound::Unbounded)).map(move |entry| {
             let (key, value) = entry?.map_err(|source| TablesError::Read { source })?;
             if open.strong_count() == 0 {
@@ -189,7 +190,8 @@ impl Tables {
 
     /// Like [`crate::Store::scrub`]. It does not keep the tables open.
     pub fn scrub(self, worked: &mut dyn FnMut(u64) -> bool) {
-        let (integrity, dir) = (Arc::clone(&self.shared.integrity), self.shared.dir.clone());
+        let integrity = Arc::clone(&self.shared.integrity);
+        let dir = self.shared.dir.clone();
         let open = Arc::downgrade(&self.shared);
         drop(self);
 

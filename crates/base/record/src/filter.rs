@@ -52,7 +52,8 @@ pub fn change_batch<E: From<BatchError>>(
     let mut records = records(batch)?;
     records.check()?;
 
-    let (header, body) = (*records.header(), records.body().clone());
+    let header = *records.header();
+    let body = records.body().clone();
     let mut filtered = FilteredBatch {
         header,
         body,
@@ -97,7 +98,8 @@ pub fn empty_batch(offset: Offset, leader_epoch: LeaderEpoch) -> (BatchHeader, [
 impl FilteredBatch {
     fn take_with_value(&mut self, record: &Record, value: &[u8]) {
         let timestamp_delta = record.timestamp.0.wrapping_sub(self.header.base_timestamp.0);
-        let (from, offset_delta) = (self.changed.len(), record.offset.0 - self.header.base_offset.0);
+        let from = self.changed.len();
+        let offset_delta = record.offset.0 - self.header.base_offset.0;
         put_record(
             &mut self.changed,
             timestamp_delta,

@@ -148,7 +148,8 @@ impl BatchHeader {
             record_count: i32::from_be_bytes(at(bytes, 57)),
         };
         if header.last_offset_delta < 0 || header.record_count < 0 {
-            let (count, last_offset_delta) = (header.record_count, header.last_offset_delta);
+            let count = header.record_count;
+            let last_offset_delta = header.last_offset_delta;
             return Err(BatchError::RecordCount { count, last_offset_delta });
         }
         Ok(header)

@@ -25,12 +25,14 @@ pub fn copy_without_producer(header: &BatchHeader, batch: &[u8], out: &mut Vec<u
 /// A batch that covers offsets at which this log never had a record: a commit marker without a producer, whose record
 /// has the last offset. Some clients never get past a batch without any record.
 pub fn filler(base_offset: Offset, last_offset_delta: i32, time: TimestampMs) -> (BatchHeader, Bytes) {
-    let (producer_id, producer_epoch) = (ProducerId::NONE, ProducerEpoch(-1));
+    let producer_id = ProducerId::NONE;
+    let producer_epoch = ProducerEpoch(-1);
     let marker = Marker { kind: MarkerKind::Commit, producer_id, producer_epoch, coordinator_epoch: 0 }.to_batch(time);
     let header = BatchHeader::read(&marker).expect("a marker is a batch");
 
     // Its record begins with one byte each for the length, the attributes, the timestamp delta and the offset delta.
-    let (mut batch, rest) = (BytesMut::zeroed(HEADER_BYTES), &marker[HEADER_BYTES + 4..]);
+    let mut batch = BytesMut::zeroed(HEADER_BYTES);
+    let rest = &marker[HEADER_BYTES + 4..];
     varint::put(&mut batch, (2 + varint::bytes_of(last_offset_delta.into()) + rest.len()) as i64);
     batch.extend_from_slice(&[0, 0]);
     varint::put(&mut batch, last_offset_delta.into());

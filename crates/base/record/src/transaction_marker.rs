@@ -71,7 +71,8 @@ impl Marker {
             Some([_, _, a, b, c, d, ..]) => i32::from_be_bytes([*a, *b, *c, *d]),
             _ => -1,
         };
-        let (producer_id, producer_epoch) = (header.producer_id, header.producer_epoch);
+        let producer_id = header.producer_id;
+        let producer_epoch = header.producer_epoch;
         Ok(Some(Self { kind, producer_id, producer_epoch, coordinator_epoch }))
     }
 }

@@ -76,7 +76,8 @@ struct Typed {
 
 /// `text` must be valid JSON.
 pub(crate) fn without_spaces(text: &str) -> String {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     let is_kept = |character: &char| {
         is_in_string ^= *character == '"' && !is_escaped;
         is_escaped = *character == '\\' && !is_escaped;

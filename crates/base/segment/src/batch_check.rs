@@ -91,7 +91,8 @@ impl BatchCheck {
             return Err(Damage::Overlong { batch_bytes: header.batch_bytes });
         }
 
-        let (found, expected) = (header.base_offset, self.next_offset);
+        let found = header.base_offset;
+        let expected = self.next_offset;
         if found < expected || (self.is_exact && found > expected) {
             return Err(Damage::Order { found, expected });
         }

@@ -124,7 +124,8 @@ impl Index<'_> {
     /// The last entry for which `below` holds. `below` must hold for a prefix of the entries.
     pub(crate) fn last_where(&self, below: impl Fn(&Entry) -> bool) -> Result<IndexSearchResult, DiskError> {
         // Find the last block whose first entry satisfies `below`, or else the first block.
-        let (mut low, mut high) = (1, (self.bytes / ENTRY_BYTES as u64).div_ceil(BLOCK_ENTRIES));
+        let mut low = 1;
+        let mut high = (self.bytes / ENTRY_BYTES as u64).div_ceil(BLOCK_ENTRIES);
         while low < high {
             let middle = low + (high - low) / 2;
             match self.heads.of_block(self.file, middle)? {
@@ -137,7 +138,8 @@ impl Index<'_> {
         // Ignore newer entries that another read has cached.
         let entries = &block[..self.entries_of(low - 1)];
         // Only the entries looked at are checked: a checksum costs more than the comparison.
-        let (mut low, mut high) = (0, entries.len());
+        let mut low = 0;
+        let mut high = entries.len();
         let mut found = None;
         while low < high {
             let middle = low + (high - low) / 2;

@@ -161,7 +161,8 @@ impl View<'_> {
     }
 
     fn slice(&self, first: LocatedBatch, end: u64, next_offset: Offset) -> FileSlice {
-        let (at, first_offset) = (first.at, first.header.base_offset);
+        let at = first.at;
+        let first_offset = first.header.base_offset;
         FileSlice { segment: self.data.clone(), at, bytes: (end - at) as usize, first_offset, next_offset }
     }
 
@@ -274,7 +275,8 @@ impl View<'_> {
     /// As [`Self::latest_record`], of those at or after `from`.
     fn latest_record_from(&self, from: Offset) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
         // The headers select among whole batches, so that at most two batches are decoded.
-        let (mut partial, mut whole) = (None, None::<LocatedBatch>);
+        let mut partial = None;
+        let mut whole = None::<LocatedBatch>;
         let mut scan = self.scan_from(|entry| entry.offset <= from)?;
         while let Some(placed) = scan.next()? {
             if placed.header.next_offset() <= from || placed.header.record_count == 0 {
@@ -328,8 +330,10 @@ impl View<'_> {
             return Ok(IndexSearchResult::Before);
         }
 
-        let (key, blocks) = (self.files.key(self.ends.name(), FileKind::Index), &self.files.shared.index_blocks);
-        let (file, heads) = (self.files.file(self.ends.name(), FileKind::Index), &self.data.seen.index_heads);
+        let key = self.files.key(self.ends.name(), FileKind::Index);
+        let blocks = &self.files.shared.index_blocks;
+        let file = self.files.file(self.ends.name(), FileKind::Index);
+        let heads = &self.data.seen.index_heads;
         match file.and_then(|file| Index { key, file: &*file, bytes, heads, blocks }.last_where(below)) {
             Ok(found) => Ok(found),
             // Trimmed or rewritten since this read began; the data is still open.
@@ -386,7 +390,8 @@ impl Scan<'_> {
     }
 
     fn peek(&mut self) -> Result<Option<LocatedBatch>, ReadError> {
-        let (view, end) = (self.view, self.view.ends);
+        let view = self.view;
+        let end = self.view.ends;
         if self.at >= end.data_bytes {
             if self.expected != end.next_offset {
                 let damage = Damage::End { found: self.expected, expected: end.next_offset };

@@ -72,7 +72,8 @@ impl PartitionFiles {
         index_interval_bytes: u64,
         copies: &OtherCopies<'_>,
     ) -> Result<u64, ReconstructError> {
-        let (path, temporary) = (self.path(ends.name(), FileKind::Data), self.dir().join(TEMPORARY_FILE));
+        let path = self.path(ends.name(), FileKind::Data);
+        let temporary = self.dir().join(TEMPORARY_FILE);
         let work = Reconstruction { files: self, ends, copies, path, temporary };
 
         let result = work.run(index_interval_bytes);
@@ -83,7 +84,8 @@ impl PartitionFiles {
 
 impl Reconstruction<'_> {
     fn run(&self, index_interval_bytes: u64) -> Result<u64, ReconstructError> {
-        let (Self { files, ends, .. }, mut replaced) = (self, 0);
+        let Self { files, ends, .. } = self;
+        let mut replaced = 0;
         if !self.is_intact()? {
             self.if_unchanged(|| files.shared.disk.create_dir_all(&files.dir()))?;
             replaced = self.repair_data()?;
@@ -97,8 +99,8 @@ impl Reconstruction<'_> {
                 .into_iter()
                 .filter(|file| file.1 > 0)
             {
-                let (key, file) =
-                    (files.key(ends.name(), kind), files.shared.disk.open(&files.path(ends.name(), kind))?);
+                let key = files.key(ends.name(), kind);
+                let file = files.shared.disk.open(&files.path(ends.name(), kind))?;
                 files.shared.handles.put(key, file);
                 files.shared.index_blocks.forget(key);
             }
@@ -111,7 +113,8 @@ impl Reconstruction<'_> {
     }
 
     fn is_intact(&self) -> Result<bool, ReconstructError> {
-        let (files, continues) = (self.files, &mut |_| !(self.copies.is_cancelled)());
+        let files = self.files;
+        let continues = &mut |_| !(self.copies.is_cancelled)();
         Ok(unless_damaged(files.shared.verify_segment(files.id, self.ends, &mut Verified::default(), continues))?
             .is_some())
     }
@@ -124,7 +127,8 @@ impl Reconstruction<'_> {
             return Ok(0);
         }
 
-        let (need, free) = (self.ends.data_bytes + FREE_BYTES_MIN, disk.bytes_free()?);
+        let need = self.ends.data_bytes + FREE_BYTES_MIN;
+        let free = disk.bytes_free()?;
         if free < need {
             return Err(ReconstructError::NoRoom { need, free });
         }
@@ -145,7 +149,8 @@ impl Reconstruction<'_> {
 
     /// Adjacent ones are joined.
     fn damaged_extents(&self, file: &dyn DiskFile) -> Result<Vec<Extent>, ReconstructError> {
-        let (mut damaged, mut unreadable_to) = (Vec::<Extent>::new(), 0);
+        let mut damaged = Vec::<Extent>::new();
+        let mut unreadable_to = 0;
         for extent in self.extents() {
             if extent.bytes.start >= unreadable_to {
                 match self.verify(&extent, file, drop) {
@@ -174,11 +179,13 @@ impl Reconstruction<'_> {
         let mut index = vec![0; self.ends.index_bytes as usize];
         let _ = self.files.file(self.ends.name(), FileKind::Index).and_then(|file| file.read_at(&mut index, 0));
 
-        let (mut extents, mut rest) = (Vec::new(), Extent::of(self.ends));
+        let mut extents = Vec::new();
+        let mut rest = Extent::of(self.ends);
         for entry in index.as_chunks().0.iter().filter_map(Entry::from_bytes) {
             let at = u64::from(entry.at);
             if rest.bytes.start < at && at < rest.bytes.end {
-                let (bytes, offsets) = (rest.bytes.start..at, rest.offsets.start..entry.offset);
+                let bytes = rest.bytes.start..at;
+                let offsets = rest.offsets.start..entry.offset;
                 extents.push(Extent { bytes, offsets, is_last: false });
                 (rest.bytes.start, rest.offsets.start) = (at, entry.offset);
             }
@@ -208,7 +215,8 @@ impl Reconstruction<'_> {
     /// Returns whether the batches of the members fit. Where one member fails, the next continues.
     fn fetch(&self, extent: &Extent, new: &dyn DiskFile, mut member: usize) -> Result<bool, ReconstructError> {
         let mut check = BatchCheck::new(extent.bytes.clone(), extent.offsets.start);
-        let (mut failures, mut cause) = (0, "this node has no other members".to_owned());
+        let mut failures = 0;
+        let mut cause = "this node has no other members".to_owned();
         while check.next_offset < extent.offsets.end {
             if failures == self.copies.members {
                 return Err(ReconstructError::Unavailable { offset: check.next_offset, cause });
@@ -230,9 +238,11 @@ impl Reconstruction<'_> {
 
     /// Checkpoints record the length of the index, so the number of entries stays the same even if the interval has changed.
     fn rebuild_index(&self, mut interval_bytes: u64) -> Result<(), ReconstructError> {
-        let (data, count) = (self.files.shared.disk.open(&self.path)?, self.ends.index_bytes as usize / ENTRY_BYTES);
+        let data = self.files.shared.disk.open(&self.path)?;
+        let count = self.ends.index_bytes as usize / ENTRY_BYTES;
         let entries = loop {
-            let (mut ends, mut entries) = (SegmentEnds::empty(self.ends.name()), Vec::<Entry>::new());
+            let mut ends = SegmentEnds::empty(self.ends.name());
+            let mut entries = Vec::<Entry>::new();
             self.verify(&Extent::of(self.ends), &*data, |placed| {
                 let indexed_at = entries.last().map_or(0, |entry| entry.at.into());
                 entries.extend(ends.add(&placed.header, indexed_at, interval_bytes));
@@ -254,7 +264,8 @@ impl Reconstruction<'_> {
     }
 
     fn install(&self, new: &dyn DiskFile, kind: FileKind) -> Result<(), ReconstructError> {
-        let (files, disk) = (self.files, &self.files.shared.disk);
+        let files = self.files;
+        let disk = &self.files.shared.disk;
         new.sync_data()?;
 
         self.if_unchanged(|| {
@@ -267,7 +278,8 @@ impl Reconstruction<'_> {
 
     /// Excludes appends, trims and removals during `change`. An append can have begun before the report.
     fn if_unchanged<T>(&self, change: impl FnOnce() -> Result<T, DiskError>) -> Result<T, ReconstructError> {
-        let (pending, name) = (self.files.pending.lock(), self.ends.name());
+        let pending = self.files.pending.lock();
+        let name = self.ends.name();
         let is_growing = pending.iter().flat_map(|pending| &pending.segments).any(|ends| ends.name() == name);
         let is_changed = self.files.is_removed() || self.files.segment(name) != Some(self.ends);
 

@@ -377,7 +377,8 @@ fn each_batch<S: RewriteFilter>(
 ) -> Result<(), RewriteError<S::Error>> {
     let mut scan = view.scan(0, view.ends.base_offset);
     while let Some(placed) = scan.next()? {
-        let (header, bytes) = (placed.header, view.batch(placed)?);
+        let header = placed.header;
+        let bytes = view.batch(placed)?;
         let is_last = keeps_last && placed.end() == view.ends.data_bytes;
         let left = remainder(header, bytes, is_last, record_filter).map_err(RewriteError::RewriteFilter)?;
         let step = each(left)?;

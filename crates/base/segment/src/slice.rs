@@ -100,7 +100,8 @@ impl FileSlice {
 impl SliceReader<'_> {
     /// Returns the number of bytes read, which is 0 at the end. Earlier parts are valid only if the last one succeeds.
     pub fn read(&mut self, buffer: &mut [u8]) -> Result<usize, ReadError> {
-        let (segment, end) = (&self.slice.segment, self.slice.end());
+        let segment = &self.slice.segment;
+        let end = self.slice.end();
         let count = buffer.len().min((end - self.check.received_to) as usize);
         segment.read_next(&mut self.check, &mut buffer[..count])?;
 
@@ -130,7 +131,8 @@ impl OpenSegment {
     /// No checksum covers a base offset, so the batch before `at` is compared with the next one.
     pub fn check_following(&self, at: u64, next_offset: Offset) -> Result<(), ReadError> {
         if at == self.ends.data_bytes {
-            let (found, expected) = (next_offset, self.ends.next_offset);
+            let found = next_offset;
+            let expected = self.ends.next_offset;
             return if found == expected {
                 Ok(())
             } else {

@@ -92,8 +92,10 @@ impl Shared {
         worked: Worked<'_>,
     ) -> Result<(), ReadError> {
         let path = self.path(id, ends.name(), FileKind::Data);
-        let (file, mut index) = (self.disk.open(&path)?, IndexWalk::open(self, id, ends)?);
-        let (mut latest, mut index_result) = (TimestampMs::NONE, Ok(()));
+        let file = self.disk.open(&path)?;
+        let mut index = IndexWalk::open(self, id, ends)?;
+        let mut latest = TimestampMs::NONE;
+        let mut index_result = Ok(());
         let each = |placed: LocatedBatch| {
             if index_result.is_ok() {
                 index_result = index.pass(placed, latest);
@@ -147,7 +149,8 @@ impl Extent {
         worked: Worked<'_>,
     ) -> Result<bool, ReadError> {
         let damaged = |at, offset, damage| ReadError::Damaged { file: path.to_owned(), at, offset, damage };
-        let (mut check, end) = (BatchCheck::new(self.bytes.clone(), self.offsets.start), self.bytes.end);
+        let mut check = BatchCheck::new(self.bytes.clone(), self.offsets.start);
+        let end = self.bytes.end;
         let mut buffer = Vec::new();
         while check.received_to < end {
             buffer.resize(CHUNK_BYTES.min(end - check.received_to) as usize, 0);
@@ -161,7 +164,8 @@ impl Extent {
             }
         }
 
-        let (found, expected) = (check.next_offset, self.offsets.end);
+        let found = check.next_offset;
+        let expected = self.offsets.end;
         if self.ends_with(&check) { Ok(true) } else { Err(damaged(end, found, Damage::End { found, expected })) }
     }
 
@@ -182,7 +186,8 @@ struct IndexWalk {
 
 impl IndexWalk {
     fn open(shared: &Shared, id: PartitionId, ends: SegmentEnds) -> Result<Self, ReadError> {
-        let (path, end) = (shared.path(id, ends.name(), FileKind::Index), ends.index_bytes);
+        let path = shared.path(id, ends.name(), FileKind::Index);
+        let end = ends.index_bytes;
         let mut index = Self { path, base_offset: ends.base_offset, bytes: vec![0; end as usize], next: 0 };
         let read = if end > 0 { shared.disk.open(&index.path)?.read_at(&mut index.bytes, 0)? } else { 0 };
 

@@ -33,7 +33,8 @@ pub fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
 pub fn civil(days: i64) -> (i64, i64, i64) {
     const CYCLE: i64 = 146_097;
     let days = days.saturating_add(DAYS_TO_1970);
-    let (cycle, of_cycle) = (days.div_euclid(CYCLE), days.rem_euclid(CYCLE));
+    let cycle = days.div_euclid(CYCLE);
+    let of_cycle = days.rem_euclid(CYCLE);
     let year = (of_cycle - of_cycle / 1460 + of_cycle / 36_524 - of_cycle / 146_096) / 365;
     let of_year = of_cycle - (365 * year + year / 4 - year / 100);
     let month = (5 * of_year + 2) / 153;

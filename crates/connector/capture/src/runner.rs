@@ -149,7 +149,8 @@ impl Runner {
     /// Waits until what the owner lacks differs from `known`.
     async fn next_loss(&self, known: Option<&(String, String)>) -> Option<(String, String)> {
         let shard = self.environment.store.shard();
-        let (mut access, mut changes) = (shard.watch_access(), shard.watch_definitions());
+        let mut access = shard.watch_access();
+        let mut changes = shard.watch_definitions();
         loop {
             // A dropped source stays as it is until the supervisor ends it.
             let definitions = shard.definitions();
@@ -168,12 +169,14 @@ impl Runner {
 
     /// Returns when a phase of the promotion is complete, or with an error that stops the source.
     async fn retry(&self) -> Result<(), CaptureError> {
-        let (source, mut attempts) = (&self.context.source.name, Attempts::new(PAUSE_MIN, PAUSE_MAX));
+        let source = &self.context.source.name;
+        let mut attempts = Attempts::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let Err(error) = attempts.run(self.attempt(), CaptureError::new).await else { return Ok(()) };
 
             let error = self.context.redact(error);
-            let (reason, remedy) = (error.what.clone(), error.remedy.clone());
+            let reason = error.what.clone();
+            let remedy = error.remedy.clone();
             let logged =
                 if error.quotes_data { "it can quote a row, so only daybook.sources shows it" } else { &reason };
             if error.stops {
@@ -189,7 +192,8 @@ impl Runner {
     }
 
     async fn attempt(&self) -> Result<(), CaptureError> {
-        let (source, shard) = (&self.context.source, self.context.shard());
+        let source = &self.context.source;
+        let shard = self.context.shard();
         // The definition changes first, so that no run can write to a topic that clients write to.
         if source.promotion == Promotion::Done {
             shard.propose(ReleaseTopics { source: source.name.clone() }).await?;

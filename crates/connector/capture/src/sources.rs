@@ -82,7 +82,8 @@ impl Sources {
     ) -> Result<(), SqlError> {
         for source in sources {
             // The file can have the name from before a rename.
-            let (kind, definitions) = (DefinitionKind::Source, shard.definitions());
+            let kind = DefinitionKind::Source;
+            let definitions = shard.definitions();
             let is_meant = |stored: &&Arc<Definition>| {
                 SourceDefinition::read_first_name(&stored.text).is_ok_and(|first| first == source.first_name())
             };
@@ -121,7 +122,8 @@ impl Sources {
     }
 
     async fn keep_reporting(&self) {
-        let (mut watched, mut has_reported) = (self.shard().watch_definitions(), false);
+        let mut watched = self.shard().watch_definitions();
+        let mut has_reported = false;
         loop {
             let definitions = Arc::clone(&watched.borrow_and_update());
             if self.shard().is_replicated() {
@@ -220,7 +222,8 @@ impl SourceControl for Sources {
     }
 
     fn status(&self, name: &str) -> Option<SourceStatus> {
-        let (shard, definitions) = (self.shard(), self.shard().definitions());
+        let shard = self.shard();
+        let definitions = self.shard().definitions();
         let stored = definitions.get(name).filter(|stored| stored.kind == DefinitionKind::Source)?;
         let Some(source) = self.supervisor.environment.parse(stored) else {
             let reason = "this version of Daybook cannot read the definition".to_owned();

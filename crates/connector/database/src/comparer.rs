@@ -214,7 +214,9 @@ impl Comparer {
             return;
         }
 
-        let (source, name, reason) = (&writer.source.name, table.name.to_string(), table.reason);
+        let source = &writer.source.name;
+        let name = table.name.to_string();
+        let reason = table.reason;
         info!(source, table = name, "comparing the table with the database, because {}", reason.text());
         let passed = self.passed.iter().flat_map(|topics| topics.iter()).find(|(name, _)| name == topic);
         let is_complete = passed.map(|(_, is_complete)| *is_complete).unwrap_or_else(|| {
@@ -335,7 +337,8 @@ impl Comparer {
             return Ok(());
         };
 
-        let (source, name) = (writer.source.name.clone(), table.name.to_string());
+        let source = writer.source.name.clone();
+        let name = table.name.to_string();
         let Merged { difference, replaces, mut output } =
             match self.merge(writer, topic, &table, template, comparison).await {
                 Ok(merged) => merged,
@@ -377,9 +380,12 @@ impl Comparer {
             return Err(failure.unwrap_or_else(|| CaptureError::new(format!("the copy of {} is unusable", table.name))));
         };
 
-        let (shard, encoder) = (writer.context.shard(), encoder(writer, topic, template.fields()).await?);
-        let (topic, erasures) = (shard.catalog().topic(topic).cloned(), shard.erasures());
-        let (skip, decoder) = (writer.source.skip, &mut self.decoder);
+        let shard = writer.context.shard();
+        let encoder = encoder(writer, topic, template.fields()).await?;
+        let topic = shard.catalog().topic(topic).cloned();
+        let erasures = shard.erasures();
+        let skip = writer.source.skip;
+        let decoder = &mut self.decoder;
         let rules = TableRules { template, topic, reason, skip, erasures, encoder, decoder };
         let merge =
             Merge { table: &table.name, stored: &mut stored.rows, copied: &mut copied, rules, space: &mut self.space };
@@ -396,7 +402,8 @@ impl Comparer {
         output: &mut Sorter,
     ) -> Result<(), CaptureError> {
         let size = |record: &Record| record.key.iter().chain(&record.value).map(|bytes| bytes.len()).sum::<usize>();
-        let (mut bytes, mut has_parts) = (step.records.iter().map(size).sum::<usize>(), false);
+        let mut bytes = step.records.iter().map(size).sum::<usize>();
+        let mut has_parts = false;
         for entry in output.sorted(&mut self.space).map_err(file_failed)? {
             for record in records_of(&entry.map_err(file_failed)?, template, writer.source.tombstones) {
                 bytes += size(&record);
@@ -437,7 +444,8 @@ impl Comparison {
         })?;
         self.encoder = Some((Arc::clone(fields), current));
 
-        let (key, omitted) = (record.key.as_deref(), record.omitted.as_deref());
+        let key = record.key.as_deref();
+        let omitted = record.omitted.as_deref();
         match decoder.json(&encoded) {
             Some(json) => copied.add(Change { partition: 0, key, value: Some(&json), omitted }),
             None => copied.add_doubt(0, UNREADABLE),

@@ -108,7 +108,8 @@ impl Envelope {
         out.push(b',');
         self.source(table, operation == Operation::Read, place, out);
         let us = place.committed_us();
-        let (ms, ns) = (us.div_euclid(1000), us.saturating_mul(1000));
+        let ms = us.div_euclid(1000);
+        let ns = us.saturating_mul(1000);
         match place.transaction() {
             Some((id, order, table_order)) => put(
                 out,

@@ -50,7 +50,8 @@ impl Writer {
             comparer.filter(&mut self, &mut step).await?;
             follower.set_held(comparer.lagging_topics()).await?;
             self.context.count(step.records.len() as u64, step.events.len() as u64);
-            let (mark, position) = (step.mark, std::mem::take(&mut step.position));
+            let mark = step.mark;
+            let position = std::mem::take(&mut step.position);
             if let Some(pending) = self.write(step).await? {
                 // Otherwise the capture would take the table as recovered when this step is confirmed.
                 self.report_refusals(&mut changes);

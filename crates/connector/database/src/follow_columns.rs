@@ -57,7 +57,9 @@ type Alteration = (Arc<CatalogItem>, CapturedTable);
 
 impl<'a> ColumnFollower<'a> {
     pub fn new(upstream: &'a dyn Upstream, writer: &Writer) -> Self {
-        let (context, source, progress) = (writer.context.clone(), Arc::clone(&writer.source), writer.progress());
+        let context = writer.context.clone();
+        let source = Arc::clone(&writer.source);
+        let progress = writer.progress();
         let mut definitions = context.shard().watch_definitions();
         definitions.mark_changed();
         let catalog = CatalogReader::new(context.shard().clone().into());

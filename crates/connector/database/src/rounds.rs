@@ -43,7 +43,8 @@ impl<P: Ord> Rounds<P> {
 
     /// Waits until [`Self::is_due`]. Cancel-safe.
     pub async fn due(&mut self) {
-        let (last_began, has_room) = (self.last_began, self.open.len() < OPEN_MAX);
+        let last_began = self.last_began;
+        let has_room = self.open.len() < OPEN_MAX;
         // This cannot fail, because `self` holds a sender.
         let _ = self.asked.wait_for(|asked| has_room && *asked > last_began).await;
         if Instant::now() < self.not_before {

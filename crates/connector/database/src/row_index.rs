@@ -184,7 +184,8 @@ impl RowIndex {
     fn apply(&mut self, key: Option<&[u8]>, event: &Event<'_>) -> io::Result<()> {
         let [before, after] = [event.before, event.after].map(|row| row.map(|row| row.get().as_bytes()));
         if let Some(key) = key {
-            let (row, cells) = (hash_of(0, [key]), after.map(|json| self.cells(json)).transpose()?);
+            let row = hash_of(0, [key]);
+            let cells = after.map(|json| self.cells(json)).transpose()?;
             return self.push(row, u64::from(after.is_some()), after.unwrap_or_default(), &cells.unwrap_or_default());
         }
 

@@ -60,7 +60,8 @@ impl StoredEvents {
 }
 
 async fn read_ids(store: &EventStore, stream: &StreamName) -> Result<HashSet<u128>, ReadError> {
-    let (mut ids, mut next) = (HashSet::new(), Some(StreamFrom::Start));
+    let mut ids = HashSet::new();
+    let mut next = Some(StreamFrom::Start);
     while let Some(from) = next {
         let page = match store.read_stream(stream, from, Direction::Forwards, PAGE_EVENTS).await {
             Err(ReadError::NoStream { .. } | ReadError::SoftDeleted { .. } | ReadError::Tombstoned { .. }) => break,

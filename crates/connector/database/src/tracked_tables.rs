@@ -160,7 +160,8 @@ pub fn read_progress<P: DeserializeOwned + Default, K: Ord, V>(
     stored: &[u8],
     tables: fn(&mut P) -> &mut TrackedTables<K, V>,
 ) -> Result<P, CaptureError> {
-    let (mut last, mut all) = (P::default(), BTreeMap::new());
+    let mut last = P::default();
+    let mut all = BTreeMap::new();
     for progress in serde_json::Deserializer::from_slice(stored).into_iter() {
         last = progress.map_err(|error| {
             CaptureError::lost(

@@ -208,7 +208,8 @@ impl Writer {
         match &self.topics {
             Some(topics) if !is_proposed(topics) || self.proposed_refusals != self.refused.version() => {
                 (self.proposed_topics, self.proposed_refusals) = (Some(Arc::clone(topics)), self.refused.version());
-                let (mut complete, mut copying) = (Vec::new(), Vec::new());
+                let mut complete = Vec::new();
+                let mut copying = Vec::new();
                 // The log would refuse the whole step for a topic of another source.
                 for (name, is_complete) in topics.iter().filter(|(name, _)| self.other_source(name).is_none()) {
                     let list = if *is_complete && !self.refused.contains(name) { &mut complete } else { &mut copying };
@@ -256,7 +257,8 @@ impl Writer {
 
     /// The topic of a record, if this source may write to it.
     async fn topic_of(&self, record: &Record) -> Result<Arc<Topic>, CaptureError> {
-        let (shard, name) = (self.context.shard(), &*record.topic);
+        let shard = self.context.shard();
+        let name = &*record.topic;
         let topic = ensure_table_topic(shard, &self.source, name, record.is_keyed).await?;
         refuse_validating_topic(&topic).map_err(|error| CaptureError::from(error).of_table())?;
 
@@ -318,7 +320,8 @@ impl Writer {
                     ),
                     None => BatchBuilder::new(Compression::None),
                 });
-                let (key, value) = (record.key.as_deref(), value.as_deref());
+                let key = record.key.as_deref();
+                let value = value.as_deref();
                 batch.push(TimestampMs(record.time_ms), key, value, header.as_slice());
                 if producer.is_some() {
                     let next = self.sequences.entry(id).or_default();

@@ -242,7 +242,8 @@ impl Cluster {
             let sent = self.wire_to(*leader).await?.send_fetch(limits, &asked).await;
             self.keep_or_drop(*leader, sent)?;
         }
-        let (mut fetched, mut failed) = (Vec::new(), None);
+        let mut fetched = Vec::new();
+        let mut failed = None;
         for (leader, of_leader) in &by_leader {
             let wire = self.wires.get_mut(leader).expect("a request has just been sent on it");
             let answer = receive_fetch(wire).await;

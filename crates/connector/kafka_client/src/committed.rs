@@ -62,7 +62,8 @@ impl Wire {
         let version = self.fetch_version(&plain)?;
         let mut request = fetch_request(version, limits, &plain).with_isolation_level(READ_COMMITTED);
 
-        let (mut indexes, mut numbered) = (HashMap::new(), positions.iter().enumerate());
+        let mut indexes = HashMap::new();
+        let mut numbered = positions.iter().enumerate();
         for topic in &mut request.topics {
             for (asked, (index, position)) in topic.partitions.iter_mut().zip(&mut numbered) {
                 asked.current_leader_epoch = if version >= LEADER_EPOCH_VERSION { position.leader_epoch.0 } else { -1 };
@@ -111,7 +112,8 @@ impl Cluster {
         from: &TopicPartition,
         next: &mut Offset,
     ) -> Result<Vec<Record>, ClientError> {
-        let (TopicPartition { topic, partition }, offset) = (from.clone(), *next);
+        let TopicPartition { topic, partition } = from.clone();
+        let offset = *next;
         let position = FetchPosition { topic: &topic, topic_id: TopicId::default(), partition, offset };
         let request =
             fetch_request(FETCH_VERSION_MAX, FetchLimits::default(), &[position]).with_isolation_level(READ_COMMITTED);
@@ -140,7 +142,8 @@ impl Cluster {
 }
 
 fn committed_records(data: PartitionData, next: &mut Offset) -> Result<Vec<Record>, BatchError> {
-    let (mut committed, mut expanded_bytes) = (Vec::new(), 0);
+    let mut committed = Vec::new();
+    let mut expanded_bytes = 0;
 
     for batch in CommittedBatches::new(data) {
         let (header, batch) = batch?;

@@ -98,7 +98,8 @@ impl TransactionalProducer {
             unsent.insert(partition, (built, next_sequence));
         }
 
-        let (mut refused, mut retry) = (BTreeMap::new(), Retry::new(cluster.options.retry_timeout_ms));
+        let mut refused = BTreeMap::new();
+        let mut retry = Retry::new(cluster.options.retry_timeout_ms);
         loop {
             let mut temporary = None;
             for (partition, outcome) in self.produce(cluster, topic, &unsent).await? {

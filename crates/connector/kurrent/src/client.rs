@@ -172,7 +172,8 @@ async fn dial(host: &str, port: u16, tls: Option<ClientTls>) -> Result<Channel, 
     let origin = Endpoint::from_shared(format!("https://{host}:{port}"))?.uri().clone();
     let host = host.trim_matches(['[', ']']).to_owned();
     let connector = tower::service_fn(move |_| {
-        let (tls, host) = (tls.clone(), host.clone());
+        let tls = tls.clone();
+        let host = host.clone();
         async move {
             let socket = TcpStream::connect((host.as_str(), port)).await?;
             socket.set_nodelay(true)?;

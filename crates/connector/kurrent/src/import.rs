@@ -72,7 +72,8 @@ impl<'a> Import<'a> {
     pub async fn copy(&mut self, mut events: Events) -> Result<usize, CaptureError> {
         let mut written = 0;
         while let Some(first) = self.wait_for(&mut events).await? {
-            let (mut bytes, until) = (first.bytes(), Instant::now() + GATHERING);
+            let mut bytes = first.bytes();
+            let until = Instant::now() + GATHERING;
             let mut gathered = vec![first];
             while gathered.len() < STEP_EVENTS_MAX
                 && bytes < STEP_BYTES
@@ -145,7 +146,8 @@ impl<'a> Import<'a> {
 
     /// `run` has consecutive events of one stream.
     async fn append_of(&mut self, run: &[UpstreamEvent]) -> Result<AppendEvents, CaptureError> {
-        let (first, last) = (&run[0], &run[run.len() - 1]);
+        let first = &run[0];
+        let last = &run[run.len() - 1];
         let stream = StreamName::new(&first.stream).map_err(|error| cannot_import(first, error))?;
         let topic = self.topic_of(&stream).await?;
 

@@ -38,7 +38,8 @@ pub(crate) async fn map_checkpoint(context: &SourceContext, text: &str) -> Resul
 
 /// The position after the last imported event that was before `from` upstream. Both stores have one order.
 pub(crate) async fn first_from(context: &SourceContext, from: Bound<AllPosition>) -> Result<Position, CaptureError> {
-    let (mut low, mut high) = (Position(0), context.store.end());
+    let mut low = Position(0);
+    let mut high = context.store.end();
     while low < high {
         let middle = Position(low.0.midpoint(high.0));
         match first_imported(context, middle, high).await? {
@@ -54,7 +55,8 @@ async fn first_imported(
     mut from: Position,
     until: Position,
 ) -> Result<Option<(Position, AllPosition)>, CaptureError> {
-    let (header, filter) = (position_header(context), Filter::default());
+    let header = position_header(context);
+    let filter = Filter::default();
     let positions = |event: &Recorded| {
         let (_, value) = event.headers.iter().find(|(name, _)| *name == header)?;
         Some((event.position, AllPosition::parse(std::str::from_utf8(value.as_ref()?).ok()?)?))

@@ -76,7 +76,8 @@ async fn start_of(
     source: &Source,
     info: &SubscriptionInfo,
 ) -> Result<StartFrom, CaptureError> {
-    let (checkpoint, start) = (&info.last_checkpointed_event_position, &info.start_from);
+    let checkpoint = &info.last_checkpointed_event_position;
+    let start = &info.start_from;
     // A start that is not a position is -1, which means the end.
     if let Source::All(_) = source {
         return match AllPosition::parse(checkpoint)
@@ -103,7 +104,8 @@ async fn after_link(
     stream: &str,
     version: u64,
 ) -> Result<StartFrom, CaptureError> {
-    let (mut links, catalog) = (client.read_backwards(stream, version).await?, context.shard().catalog());
+    let mut links = client.read_backwards(stream, version).await?;
+    let catalog = context.shard().catalog();
     while let Some(link) = links.next().await? {
         let Some((stream, version)) = target_of(&link.content.data) else { continue };
         let topic = catalog.topic(stream.topic().as_str());

@@ -218,7 +218,8 @@ impl<C: Connectors> Supervisor<C> {
     ) -> Option<Run<C::Api>> {
         let versions = self.environment.versions_of(&stored.name, definitions);
         let (api, runner) = self.environment.prepare(stored, lease, &versions)?;
-        let ((stop, stopped), (running, ended)) = (oneshot::channel(), watch::channel(()));
+        let (stop, stopped) = oneshot::channel();
+        let (running, ended) = watch::channel(());
 
         self.runtime.spawn_blocking(move || {
             crate::block_on(async {

@@ -43,8 +43,10 @@ impl Mirror<'_> {
 
     /// Returns the groups that have upstream members and records left to read.
     pub async fn copy_groups(&self, cluster: &mut Cluster) -> Result<Vec<String>, CaptureError> {
-        let (mut step, mut offsets) = (AdvanceMirror::default(), 0);
-        let (mut reading, mut split) = (Vec::new(), Vec::new());
+        let mut step = AdvanceMirror::default();
+        let mut offsets = 0;
+        let mut reading = Vec::new();
+        let mut split = Vec::new();
 
         for GroupListing { group, protocol_type, state, group_type, .. } in
             cluster.list_groups().await.map_err(kafka_failed)?
@@ -83,7 +85,8 @@ impl Mirror<'_> {
 
     fn compare(&self, group: &GroupId, upstream: BTreeMap<TopicPartition, CommittedOffset>) -> Comparison {
         let shard = self.context.shard();
-        let (catalog, local) = (shard.catalog(), shard.group_offsets(group).unwrap_or_default());
+        let catalog = shard.catalog();
+        let local = shard.group_offsets(group).unwrap_or_default();
         let renewed_before_ms = shard.clock().now_ms() - RENEWAL_MS;
 
         let mut found = Comparison::default();

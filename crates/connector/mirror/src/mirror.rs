@@ -64,7 +64,8 @@ impl Upstream for KafkaUpstream {
 
     async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
         let (options, schemas) = configure(context)?;
-        let (cluster, writer) = (Mutex::new(options.connect().await?), Writer::open(context).await?);
+        let cluster = Mutex::new(options.connect().await?);
+        let writer = Writer::open(context).await?;
         let mirror = Mirror {
             context,
             options,

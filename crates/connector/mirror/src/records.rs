@@ -95,7 +95,9 @@ impl Mirror<'_> {
         cursors: &mut [Cursor<'_>],
         fetched: Vec<(usize, CommittedFetch)>,
     ) -> Result<Option<PendingStep>, CaptureError> {
-        let (mut step, mut epochs, mut served) = (AdvanceMirror::default(), Vec::new(), 0);
+        let mut step = AdvanceMirror::default();
+        let mut epochs = Vec::new();
+        let mut served = 0;
         for (at, row) in fetched {
             let cursor = &mut cursors[at];
             let epoch = cursor.epoch;
@@ -146,7 +148,8 @@ impl Mirror<'_> {
     }
 
     fn copy_batches(&self, cursor: &mut Cursor<'_>, batches: CommittedBatches) -> Result<Vec<u8>, CaptureError> {
-        let (mut copy, mut records) = (Vec::with_capacity(batches.bytes()), 0);
+        let mut copy = Vec::with_capacity(batches.bytes());
+        let mut records = 0;
         for batch in batches {
             let (header, committed) = batch.map_err(|error| cursor.unreadable(error))?;
             if header.next_offset() <= cursor.offset {
@@ -226,7 +229,8 @@ impl<'a> Cursor<'a> {
     }
 
     fn refused(&self, code: KafkaCode) -> CaptureError {
-        let (topic, partition) = (self.of.topic.to_string(), self.of.local.index);
+        let topic = self.of.topic.to_string();
+        let partition = self.of.local.index;
         kafka_failed(ClientError::Partition { topic, partition, code, message: None })
     }
 

@@ -104,7 +104,8 @@ impl Mirror<'_> {
         let observations = self.observed.lock();
         let offsets = |from: Offset, to: Offset| to.max(from).0.abs_diff(from.0);
 
-        let (mut topics, mut behind_records) = (BTreeMap::new(), Some(0_u64));
+        let mut topics = BTreeMap::new();
+        let mut behind_records = Some(0_u64);
         for (id, observed) in &observations.partitions {
             let Some(local) = self.context.shard().partition(*id) else { continue };
             let behind = observed.end.and_then(Result::ok).map(|end| offsets(local.end_offset, end));

@@ -76,11 +76,14 @@ impl Mirror<'_> {
     }
 
     async fn copy_definitions(&self, cluster: &mut Cluster, topics: &[TopicView]) -> Result<(), CaptureError> {
-        let (mut all_configs, origins) = (upstream_configs(cluster, topics).await?, self.writer.origins().await);
-        let (mut step, mut changed) = (AdvanceMirror::default(), Vec::new());
+        let mut all_configs = upstream_configs(cluster, topics).await?;
+        let origins = self.writer.origins().await;
+        let mut step = AdvanceMirror::default();
+        let mut changed = Vec::new();
 
         for upstream in topics {
-            let (name, partitions) = (&upstream.name, upstream.partitions.len() as i32);
+            let name = &upstream.name;
+            let partitions = upstream.partitions.len() as i32;
             let local = local_copy(self.context, name)?;
             let (id, known) = local.map_or_else(|| (TopicId(Uuid::new_v4()), 0), |topic| (topic.id, topic.partitions));
             let origin = origins.0.get(&id).cloned().unwrap_or_default();
@@ -103,7 +106,8 @@ impl Mirror<'_> {
         }
 
         let update = |origins: &mut Arc<Origins>| {
-            let (origins, catalog) = (&mut Arc::make_mut(origins).0, self.context.shard().catalog());
+            let origins = &mut Arc::make_mut(origins).0;
+            let catalog = self.context.shard().catalog();
             origins.retain(|id, _| catalog.topic_by_id(*id).is_some());
             for (id, upstream_id, configs) in changed {
                 let origin = origins.entry(id).or_default();
@@ -141,7 +145,8 @@ pub(crate) async fn selected(
     options: &MirrorOptions,
     cluster: &mut Cluster,
 ) -> Result<Vec<TopicView>, CaptureError> {
-    let (all, catalog) = (cluster.all_topics().await.map_err(kafka_failed)?, context.shard().catalog());
+    let all = cluster.all_topics().await.map_err(kafka_failed)?;
+    let catalog = context.shard().catalog();
     let usable = all.iter().filter(|topic| !topic.is_internal && !catalog.is_reserved(&topic.name));
 
     let checked = usable.filter(|topic| options.topics.takes(&topic.name)).map(|topic| match topic.code {
@@ -216,7 +221,8 @@ async fn starts(
 ) -> Result<Vec<MirrorAppend>, CaptureError> {
     let found = cluster.list_offsets(&queries(name, indexes, OffsetQuery::Earliest)).await.map_err(kafka_failed)?;
     let appends = found.into_iter().map(|(upstream, found)| {
-        let (partition, start) = (PartitionId { topic, index: upstream.partition }, found.offset.unwrap_or_default());
+        let partition = PartitionId { topic, index: upstream.partition };
+        let start = found.offset.unwrap_or_default();
         MirrorAppend { partition, start, end: start, ..MirrorAppend::default() }
     });
     Ok(appends.collect())

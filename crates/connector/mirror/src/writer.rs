@@ -36,7 +36,8 @@ impl<'a> Writer<'a> {
         update: impl FnOnce(&mut Arc<Origins>),
     ) -> Result<PendingStep, CaptureError> {
         let mut last = self.last.lock().await;
-        let (number, mut origins) = (last.0 + 1, Arc::clone(&last.1));
+        let number = last.0 + 1;
+        let mut origins = Arc::clone(&last.1);
         update(&mut origins);
 
         let progress = (!Arc::ptr_eq(&origins, &last.1)).then(|| origins.encode());

@@ -114,7 +114,8 @@ impl Capture {
         let mut copier = Copier::new(end);
         copier.outbox_end = can_repeat.then_some(end);
 
-        let (reread, now) = (progress.reread_after.clone(), Instant::now());
+        let reread = progress.reread_after.clone();
+        let now = Instant::now();
         Ok(Self {
             binlog,
             copier,

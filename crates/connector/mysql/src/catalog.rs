@@ -156,8 +156,9 @@ impl Catalog {
 
 impl CatalogColumn {
     pub fn new(name: String, declared: String, charset: String) -> Self {
-        let (column_type, collation, attributes) =
-            (selected_type(&declared, &charset), String::new(), Default::default());
+        let column_type = selected_type(&declared, &charset);
+        let collation = String::new();
+        let attributes = Default::default();
         Self { name, is_key: false, column_type, charset, collation, declared, attributes }
     }
 

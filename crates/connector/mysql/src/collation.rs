@@ -62,7 +62,8 @@ impl Catalog {
                 true => format!("convert it to one of {}", Vec::from_iter(Collation::names()).join(", ")),
                 false => "run `daybook cluster upgrade`".to_owned(),
             };
-            let (column, collation) = (&column.name, &column.collation);
+            let collation = &column.collation;
+let column = &column.name;
             Some((name, format!("queries do not compare {name}.{column} by its collation {collation}: {remedy}")))
         })
     }

@@ -93,7 +93,8 @@ impl CatalogColumn {
 
     /// Whether each value that `old` can have is the same in a record after the server has converted it.
     fn keeps_values_of(&self, old: &Self) -> bool {
-        let (before, after) = (&old.attributes, &self.attributes);
+        let before = &old.attributes;
+        let after = &self.attributes;
         // Outside strict mode, NULL becomes 0 or an empty text. A new counter also replaces 0.
         let replaces_values = (before.is_nullable && !after.is_nullable)
             || (after.is_counted() && !before.is_counted())
@@ -134,7 +135,8 @@ impl CatalogColumn {
         /// The most that a character has in any character set.
         const CHARACTER_BYTES_MAX: u64 = 4;
 
-        let ((kind, length), (new_kind, new_length)) = (old.kind_and_length(), self.kind_and_length());
+        let (kind, length) = old.kind_and_length();
+        let (new_kind, new_length) = self.kind_and_length();
         match (kind, new_kind) {
             ("enum", "enum") => {
                 let labels = self.labels().unwrap_or_default();

@@ -58,7 +58,8 @@ impl Connection {
             return Self::open_host(source, 0).await;
         }
 
-        let (mut writable, mut problems) = (Vec::new(), Vec::new());
+        let mut writable = Vec::new();
+        let mut problems = Vec::new();
         for host in 0..hosts {
             let ranked = async {
                 let mut connection = Self::open_host(source, host).await?;

@@ -197,7 +197,8 @@ impl Cascades {
         }
 
         for first in 0..self.keys.len() {
-            let (mut found, mut open) = (BTreeSet::new(), vec![first]);
+            let mut found = BTreeSet::new();
+            let mut open = vec![first];
             while let Some(at) = open.pop() {
                 let key = &self.keys[at].key;
                 let referring = by_parent.get(&key.child).into_iter().flatten().copied();

@@ -72,7 +72,8 @@ pub(crate) async fn resume(
     progress: &mut Progress,
 ) -> Result<(Binlog, bool), CaptureError> {
     progress.history.recovery.take_if(|recovery| recovery.warning().is_none());
-    let (mut lost, mut fork) = (None, None);
+    let mut lost = None;
+    let mut fork = None;
     if let Some((found, server)) = find_loss(connection, source, progress).await? {
         // A source without an outbox has no use for the changes that it has missed.
         fork = Some(server.common).filter(|_| found.loss == Loss::Transactions && source.outbox.is_some());

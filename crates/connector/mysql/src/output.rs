@@ -24,7 +24,8 @@ const GATHERING: Duration = Duration::from_millis(5);
 
 /// For `may_append`, see [`daybook_database::Writer::may_append`].
 pub(crate) fn channel(may_append: bool) -> (Output, Steps) {
-    let ((sender, receiver), (keeper, stored)) = (mpsc::channel(1), watch::channel(Mark::default()));
+    let (sender, receiver) = mpsc::channel(1);
+    let (keeper, stored) = watch::channel(Mark::default());
     // The writer refuses each topic at most once until that is handled.
     let (refuser, refusals) = mpsc::unbounded_channel();
     let (proposer, proposed) = watch::channel(0);
@@ -133,12 +134,13 @@ impl Output {
 
     /// Sends what is ready. This ends a transaction of which parts were sent.
     pub async fn flush(&mut self, progress: &Progress) {
-        let (Batch { records, events, may_repeat, .. }, topics) = (std::mem::take(&mut self.ready), self.topics.take());
+        let Batch { records, events, may_repeat, .. } = std::mem::take(&mut self.ready);
+        let topics = self.topics.take();
         let mut comparisons = self.comparisons(progress);
         comparisons.append(&mut self.finished);
         // After a change of columns, the writer reads the progress of this step.
-        let (progress, position) =
-            (progress.write(self.may_append && !self.has_column_change), progress.captured.to_string());
+        let position = progress.captured.to_string();
+let progress = progress.write(self.may_append && !self.has_column_change);
         let first_topics = std::mem::take(&mut self.first_topics);
         let step = Step { records, events, may_repeat, progress, position, topics, ..Step::default() };
         self.send(Step { first_topics, comparisons, ..step }).await;

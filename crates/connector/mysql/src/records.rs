@@ -102,7 +102,8 @@ impl RowBuffer {
 
         self.text.clear();
         for (at, column_type) in types.iter().enumerate() {
-            let (start, is_present) = (self.text.len(), nulls[at / 8] >> (at % 8) & 1 == 0);
+            let start = self.text.len();
+            let is_present = nulls[at / 8] >> (at % 8) & 1 == 0;
             if is_present {
                 column_type.write_logged(input, &mut self.text)?;
             }
@@ -114,7 +115,8 @@ impl RowBuffer {
     pub fn read_selected(&mut self, types: &[ColumnType], row: &mysql_async::Row) -> Vec<Value<'_>> {
         self.text.clear();
         for (at, column_type) in types.iter().enumerate() {
-            let (start, value) = (self.text.len(), row.as_ref(at).filter(|value| **value != mysql_async::Value::NULL));
+            let start = self.text.len();
+            let value = row.as_ref(at).filter(|value| **value != mysql_async::Value::NULL);
             if let Some(value) = value {
                 column_type.write_selected(value, &mut self.text);
             }

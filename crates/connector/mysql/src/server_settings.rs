@@ -41,7 +41,8 @@ pub(crate) async fn check(connection: &mut Connection, catalog: &Catalog) -> Res
             .remedy("Restart it with the option log_slave_updates, or connect to the primary."));
     }
 
-    let (mut warnings, set) = (Vec::new(), set(connection.flavor));
+    let mut warnings = Vec::new();
+    let set = set(connection.flavor);
     if value("sync_binlog") != "1" {
         warnings.push(format!(
             "a power failure of the server can lose transactions that were already captured: {set} sync_binlog = 1"
@@ -56,7 +57,8 @@ pub(crate) async fn check(connection: &mut Connection, catalog: &Catalog) -> Res
 }
 
 pub(crate) fn check_required(variables: &HashMap<String, String>, flavor: Flavor) -> Result<(), CaptureError> {
-    let (mut problems, mut statements) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut statements = Vec::new();
     for (name, required) in REQUIRED {
         let Some(value) = variables.get(name).filter(|value| *value != required) else { continue };
         let steps = match name {

@@ -161,7 +161,8 @@ pub(crate) fn chunk_query(table: &CatalogTable, after: &[String], rows_max: u32)
 /// The key of a selected row, for the next [`chunk_query`].
 pub(crate) fn key_literals(table: &CatalogTable, row: &Row) -> Vec<String> {
     let literal = |at: &usize| {
-        let (column, mut text) = (&table.columns[*at], Vec::new());
+        let column = &table.columns[*at];
+        let mut text = Vec::new();
         column.column_type.write_selected(row.as_ref(*at).unwrap_or(&mysql_async::Value::NULL), &mut text);
         // Only characters of numbers, times and addresses reach the query.
         text.retain(|byte| byte.is_ascii_hexdigit() || b"-.:T".contains(byte));

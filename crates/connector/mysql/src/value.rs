@@ -152,7 +152,8 @@ impl ColumnType {
                 }
             }
             Self::Set { bytes, ref labels, ref charset } => {
-                let (members, start) = (input.little_endian(bytes)?, out.len());
+                let members = input.little_endian(bytes)?;
+                let start = out.len();
                 for (_, label) in (0..64).zip(labels).filter(|(bit, _)| members >> bit & 1 == 1) {
                     out.extend((out.len() > start).then_some(b','));
                     charset.decode(label, out);
@@ -181,7 +182,8 @@ impl ColumnType {
                 Moment { is_negative, date: [0; 3], time, microseconds: microseconds.into() }.write_time(out);
             }
             Selected::Date(year, month, day, hours, minutes, seconds, microseconds) => {
-                let (date, time) = ([year.into(), month.into(), day.into()], [hours, minutes, seconds].map(u64::from));
+                let date = [year.into(), month.into(), day.into()];
+                let time = [hours, minutes, seconds].map(u64::from);
                 let moment = Moment { is_negative: false, date, time, microseconds: microseconds.into() };
                 match self {
                     Self::Date => moment.write_date(out),
@@ -223,7 +225,8 @@ fn write_bits(bits: usize, bytes: &[u8], out: &mut Vec<u8>) {
 
 /// The binlog omits the zero bytes at the end of a binary value of fixed size.
 fn fixed<const BYTES: usize>(input: &mut Input<'_>) -> Result<[u8; BYTES], Malformed> {
-    let (stored, mut value) = (input.string(1)?, [0; BYTES]);
+    let stored = input.string(1)?;
+    let mut value = [0; BYTES];
     value.get_mut(..stored.len()).ok_or(Malformed("a value is longer than its column"))?.copy_from_slice(stored);
     Ok(value)
 }

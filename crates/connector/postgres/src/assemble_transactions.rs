@@ -491,7 +491,8 @@ impl Assembly {
             Ok(event) => self.part.push_event(event),
             // The row can never become a valid event, so it is stored as a plain record.
             Err(error) => {
-                let (source, topic) = (&self.source.name, self.source.description_topic());
+                let source = &self.source.name;
+                let topic = self.source.description_topic();
                 error!(source, topic, %error, remedy = error.remedy.as_deref(), "a message is not a valid event");
                 let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
                 let value = Some(Bytes::copy_from_slice(content));

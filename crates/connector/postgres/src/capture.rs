@@ -296,8 +296,8 @@ impl Capture {
     /// Periodic work: checks the tables, emits the whole transactions, checks the slot, and emits a heartbeat.
     fn upkeep(&mut self) -> Result<(), CaptureError> {
         let heartbeat = Duration::from_millis(self.source.heartbeat_interval_ms);
-        let (is_stored, refusals_handled) =
-            (self.kept.borrow().number >= self.last_copied, self.assembly.refusals_handled);
+        let is_stored = self.kept.borrow().number >= self.last_copied;
+        let refusals_handled = self.assembly.refusals_handled;
         if is_stored && self.assembly.refusals.is_empty() {
             self.assembly.forget_recovered();
         }
@@ -373,7 +373,8 @@ impl Capture {
                 }
                 known => {
                     if known.is_some() {
-                        let (source, table) = (&self.source.name, table.name.to_string());
+                        let source = &self.source.name;
+                        let table = table.name.to_string();
                         warn!(source, table, "the publication of the table has changed; copying its rows again");
                     }
                     let begun = assembly.begin(table)?;
@@ -412,7 +413,8 @@ impl Capture {
             let Some(reason) = before.outdated(table).max(has_lost_rows.then_some(ComparisonReason::Partitions)) else {
                 continue;
             };
-            let (source, name) = (&self.source.name, table.name.to_string());
+            let source = &self.source.name;
+            let name = table.name.to_string();
             if self.source.snapshot == SnapshotMode::Never {
                 warn!(source, table = name, "the table was altered, but snapshot = 'never' prevents copying its rows");
                 continue;

@@ -81,7 +81,8 @@ impl Connection {
             return Self::open_host(source, 0, purpose);
         }
 
-        let (mut fallback, mut problems) = (None, Vec::new());
+        let mut fallback = None;
+        let mut problems = Vec::new();
         for host in 0..hosts {
             match Self::open_host(source, host, purpose) {
                 Ok(connection) if connection.is_standby => problems.push(format!("host {} is a standby", host + 1)),

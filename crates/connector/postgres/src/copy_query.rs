@@ -171,7 +171,8 @@ pub(crate) fn omitted_values(
         });
         conditions.collect::<Vec<_>>().join(" AND ")
     };
-    let (absent, new) = (absent.join(", "), has_key(new));
+    let absent = absent.join(", ");
+    let new = has_key(new);
     let from = format!("{}.{}", quote_identifier(&table.name.schema), quote_identifier(&table.name.table));
     match connection.rows(&format!("SELECT {absent} FROM {from} WHERE {new} LIMIT 1")) {
         Ok(mut rows) => Ok(rows.pop().unwrap_or_default()),

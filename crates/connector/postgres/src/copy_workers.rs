@@ -171,7 +171,9 @@ impl Copier {
             .collect();
         let place =
             ChangePosition { commit_lsn: rows.seen.lsn, lsn: rows.seen.lsn, committed_us: now_us(), transaction: None };
-        let (mut steps, mut records, mut events) = (Vec::new(), Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut records = Vec::new();
+        let mut events = Vec::new();
         let is_compared = assembly.progress.comparisons.reason(&of_catalog.oid).is_some() && outbox.is_none();
         let (beginning, destination) = if is_compared {
             (Destination::NewCopy, Destination::Copy)
@@ -187,7 +189,8 @@ impl Copier {
             }
         }
         let count = rows.result.ntuples();
-        let (mut bytes, mut first) = (0, 0);
+        let mut bytes = 0;
+        let mut first = 0;
         for row in 0..count {
             let value = |column: i32| rows.result.get_bytes(row, column).map_or(Value::Null, Value::Text);
             let values: Vec<_> = (0..rows.result.nfields()).map(value).collect();

@@ -61,7 +61,8 @@ impl ChangeOrigin for ChangePosition {
     }
 
     fn write_source(&self, table: &Table, out: &mut Vec<u8>) {
-        let (us, ns) = (self.committed_us, self.committed_us.saturating_mul(1000));
+        let us = self.committed_us;
+        let ns = self.committed_us.saturating_mul(1000);
         let ChangePosition { commit_lsn, lsn, .. } = self;
         put(
             out,

@@ -28,7 +28,8 @@ impl Extent {
 pub(crate) fn numeric(modifier: i32) -> String {
     if modifier >= 4 {
         // After an offset of 4, the upper half is the precision, and the lowest 11 bits are the signed scale.
-        let (precision, scale) = ((modifier - 4) >> 16, (((modifier - 4) & 0x7ff) ^ 0x400) - 0x400);
+        let precision = (modifier - 4) >> 16;
+        let scale = (((modifier - 4) & 0x7ff) ^ 0x400) - 0x400;
         let digits = (precision - scale).max(0) + scale.max(0);
         if digits as usize <= DIGITS_MAX {
             return format!("NUMERIC({digits},{})", scale.max(0));

@@ -87,7 +87,8 @@ pub(crate) fn resume(
     replication: &mut Connection,
 ) -> Result<(), CaptureError> {
     let server = Server::of(replication)?;
-    let (history, publication) = (&mut progress.history, fingerprint(&source.publication));
+    let history = &mut progress.history;
+    let publication = fingerprint(&source.publication);
     if progress.has_slot && !history.slot.is_empty() && history.slot != source.slot {
         return Err(CaptureError::lost(
             format!("the option slot has changed from {} to {}", history.slot, source.slot),
@@ -224,7 +225,9 @@ fn find_loss(
     replication: &mut Connection,
 ) -> Result<Option<LostPosition>, CaptureError> {
     let (slot, server_lsn) = slot::look(queries, &source.slot)?;
-    let (history, name, stored) = (&progress.history, &source.slot, format_lsn(progress.lsn));
+    let history = &progress.history;
+    let name = &source.slot;
+    let stored = format_lsn(progress.lsn);
     let may_catch_up = queries.is_standby && (server_lsn < progress.lsn || history.timeline != 0);
     let lost = |loss, cause: String| Ok(Some(LostPosition { cause, loss, may_catch_up }));
 
@@ -232,7 +235,8 @@ fn find_loss(
     let lsn = fork.map_or(progress.lsn, |fork| fork.min(progress.lsn));
     let is_before = |fork: u64| (fork >= progress.lsn || history.ends_before(fork)) && copied_upto(progress) <= fork;
     let other_history = if fork.is_some_and(|fork| !is_before(fork)) {
-        let (old, new) = (history.timeline, server.timeline);
+        let old = history.timeline;
+        let new = server.timeline;
         Some(format!("its timeline {new} lacks transactions that the source has captured from timeline {old}"))
     } else {
         (server_lsn < lsn).then(|| format!("its WAL ends at {}, before {stored}", format_lsn(server_lsn)))

@@ -106,7 +106,8 @@ impl Family {
         entries: &BTreeMap<u32, u32>,
     ) -> Self {
         let mut members = BTreeMap::from([(parent.oid, parent.own_columns())]);
-        let (mut state, mut problems) = (String::new(), Vec::new());
+        let mut state = String::new();
+        let mut problems = Vec::new();
         for CatalogChild { oid, name, file } in &parent.children {
             let child = tables.get(oid).filter(|_| entries.contains_key(oid));
             let problem = match child {
@@ -124,7 +125,8 @@ impl Family {
                 }
             };
 
-            let (entry, file) = (entries.get(oid).copied(), (!source.skip.truncate).then_some(*file));
+            let entry = entries.get(oid).copied();
+            let file = (!source.skip.truncate).then_some(*file);
             let [entry, file] = [entry, file].map(Option::unwrap_or_default);
             state.push_str(&format!("{oid} {entry} {file} {}|", problem.is_some()));
             problems.extend(problem.map(|problem| format!("its child {name} {problem}")));

@@ -116,7 +116,8 @@ impl Hashes {
         widened_by: Option<u32>,
     ) -> Self {
         // A renamed table has another topic.
-        let (mut names, mut versions) = (table.name.to_string(), String::new());
+        let mut names = table.name.to_string();
+        let mut versions = String::new();
         for CatalogColumn { number, name, type_oid, type_parts, altered_by, .. } in columns {
             let type_oid = if *type_oid == TEXT && widened_by == Some(*altered_by) { VARCHAR } else { *type_oid };
             names.push_str(&format!("|{number}|{name}|{type_oid}"));

@@ -82,7 +82,8 @@ pub(crate) fn keep_up(
 ) -> Result<CapturedTables, CaptureError> {
     let wanted = |table: &CatalogTable| source.takes(&table.name) || is_outbox(source, table);
     let mut tables = with_children(catalog, wanted);
-    let (mut warnings, mut omits_changes) = (Vec::new(), false);
+    let mut warnings = Vec::new();
+    let mut omits_changes = false;
     let mut obstacles;
     let entries: BTreeMap<u32, u32> = if source.owns_publication {
         obstacles = Own { connection, source, progress }.keep_up(&tables)?;
@@ -109,7 +110,8 @@ pub(crate) fn keep_up(
         tables.retain(|oid, _| published.contains_key(oid));
         obstacles = read_restrictions(connection, source, &mut tables)?;
 
-        let (skip, name) = (source.skip, literal(&source.publication));
+        let skip = source.skip;
+        let name = literal(&source.publication);
         let sends_all = format!(
             "SELECT (pubupdate OR {}) AND (pubdelete OR {}) FROM pg_publication WHERE pubname = {name}",
             skip.update, skip.delete
@@ -262,7 +264,10 @@ fn entries(connection: &mut Connection, publications: &[String]) -> Result<Vec<E
     let entry = |row: Vec<Option<String>>| {
         let mut cells = row.into_iter().map(Option::unwrap_or_default);
         let mut cell = || cells.next().unwrap_or_default();
-        let (oid, publication, table, name) = (cell(), cell(), cell(), cell());
+        let oid = cell();
+        let publication = cell();
+        let table = cell();
+        let name = cell();
         Some(Entry { oid: oid.parse().ok()?, publication, table: table.parse().ok()?, name })
     };
     Ok(rows.into_iter().filter_map(entry).collect())
@@ -421,7 +426,8 @@ impl Own<'_> {
             return Ok(());
         }
 
-        let (name, columns) = (&table.name, unlogged.join(", "));
+        let name = &table.name;
+        let columns = unlogged.join(", ");
         Err(CaptureError::new(format!(
 "{name}: the filter uses {columns}, whose old values PostgreSQL does not log; it would refuse every UPDATE and DELETE there"
 )).remedy(format!("{}, or filter by the key.", table.full_identity_remedy())).of_table())

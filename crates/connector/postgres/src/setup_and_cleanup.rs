@@ -146,7 +146,8 @@ pub(crate) fn check_slot(connection: &mut Connection, source: &DatabaseSource) -
 pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
     let connection = &mut Connection::open(source, Purpose::Queries)?;
     let mut progress = Progress::read(progress)?;
-    let (mut types, mut tables) = (Types::default(), Vec::new());
+    let mut types = Types::default();
+    let mut tables = Vec::new();
     let mut catalog = catalog::tables(connection)?;
     let source = &table_facts::observed(connection, source, &progress)?;
     if !source.owns_publication {
@@ -186,7 +187,8 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
                 upstream_type: (!captured.is_masked).then(|| column.type_name.clone()),
             }
         });
-        let (columns, warning) = (columns.collect(), table.identity_warning(source));
+        let columns = columns.collect();
+        let warning = table.identity_warning(source);
         tables.push(UpstreamTable {
             oid: table.oid,
             name: table.name,

@@ -90,7 +90,8 @@ pub(crate) fn has_same_names(connection: &mut Connection, table: &CatalogTable) 
     let columns = table.columns.iter().filter(|column| column.name != TABLE_OID);
     let numbers = Vec::from_iter(columns.clone().map(|column| column.number.to_string())).join(", ");
     let names = Vec::from_iter(columns.map(|column| literal(&column.name))).join(", ");
-    let (oid, name) = (table.oid, literal(&sql_name(table)));
+    let oid = table.oid;
+    let name = literal(&sql_name(table));
     let is_same = connection.value(&format!(
         "SELECT pg_catalog.to_regclass({name})::oid = {oid} AND NOT EXISTS (
            SELECT FROM unnest(ARRAY[{numbers}]::int[], ARRAY[{names}]::text[]) wanted(number, name)
@@ -118,7 +119,8 @@ impl GrantedTable {
         } else {
             return None;
         };
-        let (user, schema) = (&self.user, quote_identifier(&name.schema));
+        let user = &self.user;
+        let schema = quote_identifier(&name.schema);
         let usage = if self.has_usage { String::new() } else { format!("GRANT USAGE ON SCHEMA {schema} TO {user}; ") };
         let remedy =
             format!("{usage}GRANT {grant} ON {name} TO {user}; or add the table to the option exclude_tables.");

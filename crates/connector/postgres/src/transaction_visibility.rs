@@ -32,7 +32,8 @@ impl FromStr for Snapshot {
         let malformed = || format!("{text:?} is not a valid snapshot");
         let mut parts = text.split(':');
         let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(malformed);
-        let (xmin, xmax) = (number()?, number()?);
+        let xmin = number()?;
+        let xmax = number()?;
         let listed = parts.next().ok_or_else(malformed)?;
         let ids = listed.split(',').filter(|id| !id.is_empty());
         let in_progress = ids.map(|id| id.parse().map_err(|_| malformed())).collect::<Result<_, _>>()?;

@@ -88,10 +88,14 @@ impl Appends {
         let ends = self.stable_ends(cut)?;
         let rows_max = self.writer.batch_rows_max();
 
-        let (mut parts, mut origins, mut bytes, mut passed) = (Vec::new(), Vec::new(), 0, 0);
+        let mut parts = Vec::new();
+        let mut origins = Vec::new();
+        let mut bytes = 0;
+        let mut passed = 0;
         while passed < ends.len() && bytes < ROUND_BYTES && origins.len() < rows_max {
             let index = self.next_partition % ends.len();
-            let ((partition, end), next) = (ends[index], Offset(self.writer.position.offsets[index]));
+            let (partition, end) = ends[index];
+            let next = Offset(self.writer.position.offsets[index]);
             (self.next_partition, passed) = (index + 1, passed + 1);
             if next >= end {
                 continue;
@@ -235,7 +239,8 @@ impl Appends {
     }
 
     fn park(&mut self, origin: Origin, lsn: Lsn, shown: String, reason: String) -> Result<(), Fault> {
-        let (row, time) = (RowId::Append(origin), self.shard.now());
+        let row = RowId::Append(origin);
+        let time = self.shard.now();
         let parked = Parked { row, order_key: None, is_waiting: false, is_delete: false, lsn, time, shown, reason };
         self.writer.parking.park(parked, &mut self.writer.progress.last_parked_id)
     }

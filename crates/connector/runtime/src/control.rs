@@ -84,8 +84,10 @@ impl Sinks {
     }
 
     fn status(&self, definition: &CatalogItem) -> Result<SinkStatus, SqlError> {
-        let (sink, stored) = (definition.sink()?, self.shard().sink(definition.name.clone()));
-        let (progress, report): (Progress, Report) = (from_json(&stored.progress)?, from_json(&stored.report)?);
+        let sink = definition.sink()?;
+        let stored = self.shard().sink(definition.name.clone());
+        let progress: Progress = from_json(&stored.progress)?;
+        let report: Report = from_json(&stored.report)?;
 
         let holder = self.shard().lease_holder(definition.id);
         let is_placed = self.is_placed(definition);
@@ -213,7 +215,8 @@ impl Sinks {
 
     /// A writer of upserts deletes the keys that it does not have.
     fn refuse_second_writer(&self, sink: &SinkDefinition, mode: SinkMode) -> Result<(), SqlError> {
-        let (views, definitions) = (&self.0.environment.views, self.0.environment.views.definitions());
+        let views = &self.0.environment.views;
+        let definitions = self.0.environment.views.definitions();
         let mut others = definitions
             .sinks()
             .filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
@@ -293,7 +296,8 @@ impl SinkControl for Sinks {
             )
             .with_hint("try again when daybook.sinks shows it as running")
         };
-        let (requests, (answer, answered)) = (self.0.api_of(name).ok_or_else(stopped)?, oneshot::channel());
+        let requests = self.0.api_of(name).ok_or_else(stopped)?;
+        let (answer, answered) = oneshot::channel();
         requests.send(VerifyRequest { repairs, answer }).await.map_err(|_| stopped())?;
         answered.await.map_err(|_| stopped())?
     }
@@ -303,7 +307,8 @@ impl SinkControl for Sinks {
         let started = Instant::now();
 
         loop {
-            let (log, applied) = (self.log(name)?, self.shard().applied());
+            let log = self.log(name)?;
+            let applied = self.shard().applied();
             let stored = log.stored();
             let progress: Progress = from_json(&stored.progress)?;
             if stored.restored_ends.is_none() && progress.committed.is_some_and(|committed| committed.lsn >= lsn) {

@@ -276,7 +276,8 @@ impl Parking {
 
     /// The rows to send now, oldest first. Those behind a refused row follow only after it was accepted or skipped.
     pub fn due(&self) -> Vec<RowId> {
-        let (mut due, mut blocked) = (Vec::new(), HashSet::new());
+        let mut due = Vec::new();
+        let mut blocked = HashSet::new();
         for (id, parked) in &self.rows {
             if (parked.is_waiting || self.retried.contains(id))
                 && parked.order_key.is_none_or(|key| !blocked.contains(&key))

@@ -119,7 +119,8 @@ pub(crate) fn of_row(rows: &RecordBatch, row: usize) -> NewRecord {
     let bytes =
         |array: &ArrayRef, at| array.is_valid(at).then(|| Bytes::copy_from_slice(array.as_binary::<i32>().value(at)));
     let headers = rows["headers"].as_list::<i32>().value(row);
-    let (names, values) = (headers.as_struct().column(0).as_string::<i32>(), headers.as_struct().column(1));
+    let names = headers.as_struct().column(0).as_string::<i32>();
+    let values = headers.as_struct().column(1);
 
     let times = rows["timestamp"].as_primitive::<TimestampMicrosecondType>();
     NewRecord {

@@ -128,7 +128,8 @@ impl Connectors for Environment {
 
 impl Runner {
     async fn run(mut self) {
-        let (mut attempts, mut fenced_by) = (Attempts::new(PAUSE_MIN, PAUSE_MAX), Epoch(0));
+        let mut attempts = Attempts::new(PAUSE_MIN, PAUSE_MAX);
+        let mut fenced_by = Epoch(0);
         if self.sink.paused {
             self.requests.close();
             while self.hold_records().await.is_err() {
@@ -139,14 +140,17 @@ impl Runner {
 
         let mut failed_claims = 0;
         loop {
-            let (started, epoch, mut options) = (Instant::now(), self.log.stored().epoch, None);
+            let started = Instant::now();
+            let epoch = self.log.stored().epoch;
+            let mut options = None;
             let attempt = Box::pin(self.connect_and_write(fenced_by, &mut options));
             let Err(fault) = attempts.run(attempt, |cause| TargetError::invalid(cause).into()).await;
             if matches!(fault, Fault::Incomplete) || self.log.shard.has_lost_lease() || self.waits_for_own_view() {
                 attempts.pause(Duration::ZERO).await;
                 continue;
             }
-            let (error, has_claimed) = (TargetError::from(fault), self.log.stored().epoch != epoch);
+            let error = TargetError::from(fault);
+            let has_claimed = self.log.stored().epoch != epoch;
 
             if started.elapsed() > FAILED_PAUSE_MAX {
                 failed_claims = 0;
@@ -203,7 +207,8 @@ impl Runner {
         fenced_by: Epoch,
         resolved: &mut Option<SinkOptions>,
     ) -> Result<Infallible, Fault> {
-        let (environment, log) = (Arc::clone(&self.environment), self.log.clone());
+        let environment = Arc::clone(&self.environment);
+        let log = self.log.clone();
         if let Some((changelog, view)) =
             log.of_view.as_ref().and_then(|own| Some((own, environment.views.view(&log.name)?)))
         {

@@ -170,7 +170,8 @@ impl TopicTarget {
         let topic = catalog.topic(name_of(&spec)).ok_or_else(deleted)?;
 
         // For the changelog of a view, this entry is also a barrier: it follows the appends of all earlier connections.
-        let (from, mut barrier) = (derived_from(&log.shard, plan), Lsn(0));
+        let from = derived_from(&log.shard, plan);
+        let mut barrier = Lsn(0);
         if log.of_view.is_some() || !topic.derived_from.includes(&from) {
             barrier = log.shard.propose(NoteDerivation { topic: topic.id, from }).await?.lsn;
             log.shard.wait_applied(barrier).await;
@@ -207,7 +208,8 @@ impl TopicTarget {
         let has_schema = self.spec.options.get("format").is_some_and(|format| !format.eq_ignore_ascii_case("json"));
         let values =
             if has_schema { batch.json()? } else { self.json(batch, &Vec::from_iter(0..batch.rows.num_columns()))? };
-        let (keys, time) = (self.json(batch, &self.spec.key)?, self.log.shard.now());
+        let keys = self.json(batch, &self.spec.key)?;
+        let time = self.log.shard.now();
         let has_key = self.spec.mode == SinkMode::Upsert || !self.spec.key.is_empty();
         let record = |row: usize| {
             let key = has_key.then(|| keys.object(row)).transpose().map_err(|error| error.to_string())?;
@@ -308,7 +310,8 @@ impl TopicTarget {
         self.end_offsets += self.pending.len() as i64;
         self.pending_bytes = 0;
 
-        let (mut full, mut open) = (Vec::new(), BTreeMap::<PartitionIndex, BatchBuilder>::new());
+        let mut full = Vec::new();
+        let mut open = BTreeMap::<PartitionIndex, BatchBuilder>::new();
         for (index, record) in std::mem::take(&mut self.pending) {
             if open.get(&index).is_some_and(|batch| batch.bytes() + bytes_of(&record) > bytes_max) {
                 full.extend(open.remove_entry(&index));
@@ -345,7 +348,8 @@ impl Target for TopicTarget {
         let settings = &catalog.topic_by_id(self.stored.topic).ok_or_else(deleted)?.settings;
         self.record_bytes_max = settings.max_message_bytes;
 
-        let (mut refused, bytes_max) = (Vec::new(), self.record_bytes_max);
+        let mut refused = Vec::new();
+        let bytes_max = self.record_bytes_max;
         for (row, record) in self.records(batch)?.into_iter().enumerate() {
             let checked = record.and_then(|record| match bytes_of(&record) {
                 _ if record.key.is_none() && settings.is_compacted() => {
@@ -415,7 +419,8 @@ impl Contents for TopicTarget {
             .map_err(TargetError::unavailable)?;
         offsets.start = chunk.next;
 
-        let (index, mut rows) = (partition.index, Vec::new());
+        let index = partition.index;
+        let mut rows = Vec::new();
         for record in chunk.records.records {
             if is_changelog_record(&record) {
                 self.scan.with_changelog.insert(index);

@@ -43,7 +43,8 @@ struct TopicPosition {
 
 impl ViewChangelog {
     pub fn new(view: &Definition) -> Self {
-        let (created, altered) = (view.created, view.altered);
+        let created = view.created;
+        let altered = view.altered;
         Self { shared_with_view: Arc::default(), stored: Mutex::default(), created, altered }
     }
 

@@ -446,7 +446,8 @@ impl Writer {
             return Ok(());
         }
 
-        let (epoch, progress) = (self.connection.epoch.0, to_json(&self.progress));
+        let epoch = self.connection.epoch.0;
+        let progress = to_json(&self.progress);
         self.connection.log.update(SinkChange::Advance { epoch, progress, needed: self.needed(), parked }).await?;
         self.saved = self.progress.clone();
         self.tables.settle(&self.connection.log).await

@@ -73,7 +73,9 @@ impl Target for ClickHouse {
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
-        let (cells, mut refused, mut starts) = (batch.cells()?, Vec::new(), Vec::new());
+        let cells = batch.cells()?;
+        let mut refused = Vec::new();
+        let mut starts = Vec::new();
         for row in 0..batch.rows.num_rows() {
             let start = self.buffer.len();
             match self.encode(batch, &cells, row) {
@@ -106,7 +108,8 @@ impl Target for ClickHouse {
         self.keep_rows(parked, version).await?;
 
         // These deletes are older than the load, so they cannot hide its rows. Of equal versions, the last insert counts.
-        let (table, before) = (&self.table.name, version.0.saturating_sub(1));
+        let table = &self.table.name;
+        let before = version.0.saturating_sub(1);
         let key: String = self.table.key.iter().map(|name| format!("{name}, ")).collect();
         let statement = format!(
             "INSERT INTO {table} ({key}{VERSION}, {DELETED}) SELECT {key}{before}, 1 FROM {table} FINAL WHERE {VERSION} <= {before}"
@@ -211,7 +214,8 @@ impl ClickHouse {
     /// Halves each refused insert until it finds the rows that violate a constraint.
     async fn flush_valid_rows(&mut self, starts: &[(usize, usize)]) -> Result<Vec<RefusedRow>, TargetError> {
         let buffer = std::mem::take(&mut self.buffer);
-        let (mut waiting, mut refused) = (vec![(starts, buffer.len())], Vec::new());
+        let mut waiting = vec![(starts, buffer.len())];
+        let mut refused = Vec::new();
 
         while let Some((rows @ &[(row, start), ..], end)) = waiting.pop() {
             self.check_claim().await?;

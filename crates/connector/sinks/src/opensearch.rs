@@ -139,8 +139,10 @@ impl Target for OpenSearchTarget {
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
-        let (mut text, json) = (RowText::of(batch)?, batch.json()?);
-        let (mut bulk, mut refused) = (Bulk::default(), Vec::new());
+        let mut text = RowText::of(batch)?;
+        let json = batch.json()?;
+        let mut bulk = Bulk::default();
+        let mut refused = Vec::new();
         let action = if self.spec.mode == SinkMode::Upsert { Action::Index(batch.version) } else { Action::Create };
 
         for (row, is_delete) in batch.deletes.iter().enumerate() {
@@ -216,9 +218,11 @@ impl Contents for OpenSearchTarget {
     }
 
     async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
-        let (mut text, json) = (RowText::of(batch)?, batch.json()?);
+        let mut text = RowText::of(batch)?;
+        let json = batch.json()?;
         let rows = (0..batch.rows.num_rows()).map(|row| {
-            let (id, source) = (self.id(batch, &mut text, row).ok()?, source(&json, row).ok()?);
+            let id = self.id(batch, &mut text, row).ok()?;
+            let source = source(&json, row).ok()?;
             Some(StoredRow { id: id.into(), value: Some(source.into()) })
         });
         Ok(rows.collect())

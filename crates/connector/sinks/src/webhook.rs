@@ -124,7 +124,8 @@ impl Webhook {
     ///
     /// Their order is random. Rows that fail often have adjacent keys, and many failures in succession count as an outage.
     fn sequences(&self, batch: &SinkBatch) -> Result<HashMap<SequenceId, Sequence>, TargetError> {
-        let (keys, rows) = (batch.json_of(&self.spec.key)?, batch.json()?);
+        let keys = batch.json_of(&self.spec.key)?;
+        let rows = batch.json()?;
 
         let mut sequences = HashMap::<_, Sequence>::new();
         for row in 0..batch.rows.num_rows() {

@@ -131,7 +131,8 @@ impl<M: ApplyTarget> Consensus<M> {
         let ready = || self.members(required).iter().filter(|one| one.in_sync && voters.contains(&one.id)).count();
         let has_majority = self.until(|now| !now.is_leader || 2 * ready() > voters.len());
         if timeout(self.options().leader_wait / 2, has_majority).await.is_err() {
-            let (ready, all) = (ready(), voters.len());
+            let ready = ready();
+            let all = voters.len();
             return refuse(format!("only {ready} of the {all} future voters are up to date; start the others first"));
         }
         self.commit_change(ChangeMembers::ReplaceAllVoters(voters.iter().map(|id| id.to_u64()).collect())).await

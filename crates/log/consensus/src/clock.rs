@@ -159,7 +159,8 @@ impl ShardClock {
     /// The system time, the time of this clock, and its basis.
     fn read(&self) -> (i64, i64, Basis) {
         let state = *self.state.lock();
-        let (system_ms, agreed_ms) = (self.system.now_ms(), state.offset_ms.saturating_add(self.elapsed_ms()));
+        let system_ms = self.system.now_ms();
+        let agreed_ms = state.offset_ms.saturating_add(self.elapsed_ms());
         (system_ms, if agree(system_ms, agreed_ms) { system_ms } else { agreed_ms }, state.basis)
     }
 }

@@ -162,7 +162,8 @@ impl<M: ApplyTarget> Consensus<M> {
             return false;
         }
 
-        let (is_starting, local) = (self.is_starting(), self.local.lock());
+        let is_starting = self.is_starting();
+        let local = self.local.lock();
         if local.may_have_lost_writes {
             local.longest_log.is_some() && last >= local.longest_log
         } else {
@@ -192,8 +193,8 @@ impl<M: ApplyTarget> Consensus<M> {
 
     pub(crate) fn has_lost_leader(&self) -> bool {
         let Some(leader) = self.metrics(|metrics| metrics.current_leader) else { return false };
-        let (contact, silence) =
-            (self.peers.contact(leader), self.options().heartbeat_interval * MISSED_HEARTBEATS_MIN);
+        let contact = self.peers.contact(leader);
+        let silence = self.options().heartbeat_interval * MISSED_HEARTBEATS_MIN;
         contact.is_lost && contact.led_at.is_some_and(|at| at.elapsed() >= silence)
     }
 

@@ -202,7 +202,9 @@ impl<M: ApplyTarget> Consensus<M> {
 
     fn status_from(&self, metrics: &RaftMetrics<Types>) -> Status {
         let lsn = |log_id: &Option<LogId>| log_id.as_ref().map_or(Lsn(0), lsn_of);
-        let (local, term, membership) = (self.local.lock(), Term(metrics.current_term), &metrics.membership_config);
+        let local = self.local.lock();
+        let term = Term(metrics.current_term);
+        let membership = &metrics.membership_config;
         let is_leader = metrics.state == ServerState::Leader
             && metrics.last_applied.as_ref().map(term_of) == Some(term)
             && local.resigned < term;

@@ -38,7 +38,8 @@ impl<M: ApplyTarget> Consensus<M> {
 
     /// Whether this member is unfit, and could vote for one that is fit.
     pub(crate) fn has_fitter_candidate(&self) -> bool {
-        let (own, local) = (self.last_entry(), self.local.lock());
+        let own = self.last_entry();
+        let local = self.local.lock();
         self.fitness.problem().is_some() && local.probes.values().any(|probed| probed.is_fit && probed.last >= own)
     }
 }

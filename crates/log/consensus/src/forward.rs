@@ -64,7 +64,8 @@ impl<M: ApplyTarget> Consensus<M> {
     }
 
     async fn ask_leader(&self, leader: MemberId, forward: Forward) -> Result<(Lsn, usize), ProposeError> {
-        let (options, term) = (self.options(), forward.term);
+        let options = self.options();
+        let term = forward.term;
         // A barrier can be repeated, so it does not wait long for a message that may be lost.
         let is_barrier = forward.entry.commands.is_empty();
         let mut deadline = Instant::now() + if is_barrier { options.lease() } else { options.leader_wait };

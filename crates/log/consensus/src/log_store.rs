@@ -82,7 +82,8 @@ impl LogStore {
 
     /// Makes the WAL agree with a checkpoint, which may come from another member. It can be repeated after a crash.
     pub fn continue_from(&self, checkpoint: LogId) -> io::Result<()> {
-        let (term, lsn) = (term_of(&checkpoint), lsn_of(&checkpoint));
+        let term = term_of(&checkpoint);
+        let lsn = lsn_of(&checkpoint);
         // Otherwise this member would acknowledge the entries of a leader that was replaced before the checkpoint.
         self.raise_term(term)?;
         if self.id_at(lsn)? != Some(checkpoint) {
@@ -200,7 +201,8 @@ impl LogStore {
         if !self.state.lock().is_replicated {
             return work(&self.wal, &self.witness);
         }
-        let (wal, witness) = (Arc::clone(&self.wal), Arc::clone(&self.witness));
+        let wal = Arc::clone(&self.wal);
+        let witness = Arc::clone(&self.witness);
         runtime::blocking(move || work(&wal, &witness)).await
     }
 
@@ -404,7 +406,8 @@ impl RaftLogStorage<Types> for LogStore {
             })
             .collect();
 
-        let (unsynced, witness) = (Arc::clone(&self.unsynced), Arc::clone(&self.witness));
+        let unsynced = Arc::clone(&self.unsynced);
+        let witness = Arc::clone(&self.witness);
         let last = records.last().map(|record| (record.term, record.lsn));
         unsynced.began.lock().push_back(Instant::now());
         let on_durable = move |result: Result<(), Failure>| {

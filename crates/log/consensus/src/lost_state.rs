@@ -54,7 +54,8 @@ impl<M: ApplyTarget> Consensus<M> {
 
     /// Compares the `last` stored entry with the witness, and stores the result. Must precede any message and any election.
     pub(crate) fn check_witness(&self, last: Option<(Term, Lsn)>) -> io::Result<()> {
-        let (witness, witnessed) = (&self.log.witness, self.log.witness.get());
+        let witness = &self.log.witness;
+        let witnessed = self.log.witness.get();
         let has_other_voter = self.voters().iter().any(|voter| voter.id != self.id());
         let is_log_incomplete = match &witnessed {
             Some(known) => {
@@ -120,7 +121,8 @@ impl<M: ApplyTarget> Consensus<M> {
 
             let Some(known) = self.log.witness.get() else { continue };
             let is_repaired = known.is_log_incomplete && !self.is_log_incomplete();
-            let (wal, witness) = (Arc::clone(&self.wal), Arc::clone(&self.log.witness));
+            let wal = Arc::clone(&self.wal);
+            let witness = Arc::clone(&self.log.witness);
             let synced = runtime::blocking(move || {
                 if is_repaired {
                     // A follower can apply entries before they are durable.
@@ -139,6 +141,7 @@ impl<M: ApplyTarget> Consensus<M> {
 
 /// The witness of a log that is synced.
 pub(crate) fn describe(wal: &Wal) -> Witnessed {
-    let (hard_state, last) = (wal.hard_state().unwrap_or_default(), wal.last());
+    let hard_state = wal.hard_state().unwrap_or_default();
+    let last = wal.last();
     Witnessed { hard_state, acknowledged: last, synced: last, ..Witnessed::default() }
 }

@@ -130,7 +130,10 @@ impl Message {
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         require(bytes.len() <= MESSAGE_BYTES_MAX)?;
         daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let (sender, address, to, call) = (from.u64()?, from.text()?, from.u64()?, from.u64()?);
+            let sender = from.u64()?;
+            let address = from.text()?;
+            let to = from.u64()?;
+            let call = from.u64()?;
             require(sender != to && address.len() <= ADDRESS_BYTES_MAX)?;
             let body = read_body(from, sender)?;
             Ok(Self { from: Member { id: MemberId::from_u64(sender), address: address.into() }, to, call, body })
@@ -209,8 +212,11 @@ fn read_body(from: &mut Reader, sender: u64) -> Result<Body, DecodeError> {
 }
 
 fn read_append(from: &mut Reader, sender: u64, purpose: Purpose) -> Result<Body, DecodeError> {
-    let (number, leader_term) = (from.u64()?, Term(read_position(from)?));
-    let (prev_log_id, leader_commit, count) = (read_log_id(from)?, read_log_id(from)?, from.u32()?);
+    let number = from.u64()?;
+    let leader_term = Term(read_position(from)?);
+    let prev_log_id = read_log_id(from)?;
+    let leader_commit = read_log_id(from)?;
+    let count = from.u32()?;
     require(count <= if purpose == Purpose::Replicate { APPEND_ENTRIES_MAX } else { 0 })?;
     require(prev_log_id.iter().chain(&leader_commit).all(|id| term_of(id) <= leader_term))?;
     let (mut least_term, mut next) = prev_log_id.map_or((Term(0), Lsn(0)), |id| (term_of(&id), lsn_of(&id).next()));

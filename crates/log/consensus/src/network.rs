@@ -92,7 +92,8 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Link {
-        let (peers, log) = (Arc::clone(&self.peers), self.log.clone());
+        let peers = Arc::clone(&self.peers);
+        let log = self.log.clone();
         Link { peers, log, to: member(target, node), purpose: Purpose::Replicate, is_down: false }
     }
 
@@ -122,7 +123,8 @@ impl NetStreamAppend<Types> for Link {
             let answer_timeout =
                 if self.purpose == Purpose::Heartbeat { option.hard_ttl() } else { self.peers.options.lease() };
             let call = self.peers.call(&self.to);
-            let (window, progress_at) = (VecDeque::new(), Instant::now());
+            let window = VecDeque::new();
+            let progress_at = Instant::now();
             let pipeline = Pipeline {
                 link: self,
                 input: input.fuse(),
@@ -235,7 +237,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
             self.progress_at = Instant::now();
         }
         self.sent += 1;
-        let (purpose, number, prev) = (self.link.purpose, self.sent, request.prev_log_id);
+        let purpose = self.link.purpose;
+        let number = self.sent;
+        let prev = request.prev_log_id;
         let last = request.last_log_id();
         let lane = if purpose == Purpose::Replicate { Lane::Log } else { Lane::Control };
         let bytes = self.call.send(lane, Body::Append { purpose, number, request });

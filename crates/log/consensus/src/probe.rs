@@ -62,7 +62,8 @@ impl<M: ApplyTarget> Consensus<M> {
     async fn probe_with_clocks(&self, members: &[Member]) -> (Probes, Vec<Sample>) {
         let answers = join_all(members.iter().map(|member| self.probe_one(member))).await;
 
-        let (mut probes, mut samples) = (Probes::new(), Vec::new());
+        let mut probes = Probes::new();
+        let mut samples = Vec::new();
         for (id, probed, sample) in answers.into_iter().flatten() {
             probes.insert(id, probed);
             samples.extend(sample);
@@ -71,7 +72,8 @@ impl<M: ApplyTarget> Consensus<M> {
     }
 
     async fn probe_one(&self, member: &Member) -> Option<(u64, Probed, Option<Sample>)> {
-        let (asked_ms, limit) = (self.clock.elapsed_ms(), self.options().election_timeout / 2);
+        let asked_ms = self.clock.elapsed_ms();
+        let limit = self.options().election_timeout / 2;
         let probed = if member.id == self.id() {
             self.probed()
         } else {

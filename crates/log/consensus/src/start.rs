@@ -83,7 +83,8 @@ impl<M: ApplyTarget> Consensus<M> {
             log.continue_from(checkpoint).map_err(StartError::Storage)?;
         }
 
-        let (recent, term_at_start) = (Arc::clone(&machine.recent), log.term());
+        let recent = Arc::clone(&machine.recent);
+        let term_at_start = log.term();
         let local = Local {
             may_have_lost_writes: options.may_have_lost_writes,
             started_at: Some(Instant::now()),
@@ -164,7 +165,8 @@ fn engine_config(options: &ClusterOptions) -> Result<Config, String> {
     if address.len() > ADDRESS_BYTES_MAX {
         return Err(format!("the member address has {} bytes; use at most {ADDRESS_BYTES_MAX}", address.len()));
     }
-    let (election_ms, lease_ms) = (election_timeout.as_millis() as u64, options.lease().as_millis() as u64);
+    let election_ms = election_timeout.as_millis() as u64;
+    let lease_ms = options.lease().as_millis() as u64;
     let config = Config {
         cluster_name: "daybook".to_owned(),
         // openraft also uses this interval as the timeout of a heartbeat, so `watch_leadership` triggers them instead.

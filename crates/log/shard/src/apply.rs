@@ -105,7 +105,8 @@ impl ApplyTarget for Applier {
             return None;
         }
 
-        let (flusher, crash) = (Arc::clone(&self.flusher), self.crash.clone());
+        let flusher = Arc::clone(&self.flusher);
+        let crash = self.crash.clone();
         Some(Box::new(move || match tails.and_then(|tails| catch_panic(|| flusher.flush(at, tails))) {
             Ok(flushed) => flushed.map_err(io::Error::other),
             Err(error) => Err(crash.report(&format!("store the records up to LSN {at}"), &error)),

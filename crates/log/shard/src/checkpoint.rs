@@ -62,7 +62,8 @@ fn write(
     }
 
     let starts: HashMap<PartitionId, Offset> = trims.into_iter().collect();
-    let (mut unsynced, mut recorded) = (Vec::new(), Vec::new());
+    let mut unsynced = Vec::new();
+    let mut recorded = Vec::new();
     for (id, partition) in &touched {
         let ends = partition.ends().trimmed(starts.get(id).copied().unwrap_or_default());
         ops.push(Op::Put { space: Space::Partitions, key: FileEnds::key(*id), value: ends.encode().into() });

@@ -152,7 +152,9 @@ impl CheckpointTrigger {
 
     /// The last entry that has at least `bytes` of log after it.
     fn last_followed_by(&self, bytes: u64) -> Option<Lsn> {
-        let (mut low, mut high, mut found) = (self.wal.first()?.0, self.wal.last()?.1.next().0, None);
+        let mut low = self.wal.first()?.0;
+        let mut high = self.wal.last()?.1.next().0;
+        let mut found = None;
         while low < high {
             let middle = low.midpoint(high);
             if self.wal.bytes_after(Lsn(middle)) >= bytes {

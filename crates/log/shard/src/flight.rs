@@ -93,7 +93,8 @@ impl InFlightEntries {
         match result {
             Ok((lsn, all)) => {
                 self.latency.record(entry.since.elapsed());
-                let (mut all, mut first) = (all.into_iter(), 0);
+                let mut all = all.into_iter();
+                let mut first = 0;
                 for waiter in entry.waiters {
                     let count = waiter.count;
                     let outcomes = all.by_ref().take(count).collect();

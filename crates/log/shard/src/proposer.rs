@@ -134,7 +134,8 @@ impl Proposer {
             }
 
             let Accepted { queue, flight, forwarding, closed_at, .. } = &mut self.work;
-            let (is_open, seen) = (closed_at.is_none(), self.status);
+            let is_open = closed_at.is_none();
+            let seen = self.status;
             if !is_open && queue.first().is_none() && flight.is_empty() && forwarding.is_none() {
                 return Ok(());
             }
@@ -155,7 +156,8 @@ impl Proposer {
                                 let _ = Completion::send(completion, result);
                             }
                             Some((operation, completion)) = self.requests.recv(), if operations.len() < OPERATIONS_MAX => {
-                                let (consensus, wal) = (Arc::clone(&consensus), Arc::clone(&self.checkpoints.wal));
+                                let consensus = Arc::clone(&consensus);
+                                let wal = Arc::clone(&self.checkpoints.wal);
                                 self.checkpoints.measure_space(consensus.status()?.checkpoint);
                                 let fits = self.checkpoints.space.fits_checkpoint();
             let archived = self.checkpoints.archived.clone();
@@ -184,7 +186,8 @@ impl Proposer {
             self.consensus.resign(self.status.term, "a majority of the voters does not answer");
         }
 
-        let (before, led) = (self.status, self.leading_term());
+        let before = self.status;
+        let led = self.leading_term();
         self.status = self.consensus.status()?;
         if self.status != (Status { applied: self.status.applied, ..before }) {
             self.publisher.publish(&self.consensus, &self.status);
@@ -274,7 +277,10 @@ impl Proposer {
     }
 
     async fn propose(&mut self) -> Result<(), Stopped> {
-        let (mut commands, mut waiters, mut written, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        let mut commands = Vec::new();
+        let mut waiters = Vec::new();
+        let mut written = Vec::new();
+        let mut bytes = 0;
         for Queued { mut proposal, .. } in self.work.queue.take_batch(|_| true) {
             bytes += proposal.bytes;
             written.extend(proposal.written.take());

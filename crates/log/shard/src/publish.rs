@@ -71,7 +71,8 @@ impl Publisher {
     }
 
     fn members(&mut self, consensus: &Engine, status: &Status) -> Vec<MemberStatus> {
-        let (age, interval) = (self.sampled_at.elapsed(), consensus.options().election_timeout);
+        let age = self.sampled_at.elapsed();
+        let interval = consensus.options().election_timeout;
         if age >= interval || self.samples[0] == Lsn(0) {
             let older = if (interval..2 * interval).contains(&age) { self.samples[1] } else { status.applied };
             (self.samples, self.sampled_at) = ([older, status.applied], Instant::now());

@@ -49,7 +49,8 @@ impl ProposalQueue {
 
     /// Takes proposals while they match and fit one entry. A larger proposal gets its own entry.
     pub fn take_batch(&mut self, matches: impl Fn(&Proposal) -> bool) -> impl Iterator<Item = Queued> {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for Queued { proposal, .. } in &self.waiting {
             if count > 0 && (bytes + proposal.bytes > ENTRY_BYTES_MAX || !matches(proposal)) {
                 break;

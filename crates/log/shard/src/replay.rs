@@ -36,7 +36,8 @@ impl Replay {
         kv: Arc<Store>,
         machine: Box<dyn StateMachine>,
     ) -> Result<Self, OpenStorageError> {
-        let (files, log_time) = (Arc::new(Storage::open_partitions(disk, dir, &kv)?), LogTime::restore(&kv)?);
+        let files = Arc::new(Storage::open_partitions(disk, dir, &kv)?);
+        let log_time = LogTime::restore(&kv)?;
         let flusher = Flusher::new(files, SyncPolicy::Os, BudgetShare::default());
         let applier = Applier {
             machine,

@@ -255,7 +255,9 @@ async fn begin(
             Box::new(move |commands| admission.admits(commands))
         },
         is_log_full: {
-            let (wal, flusher, share) = (Arc::clone(&wal), Arc::clone(&flusher), cluster.share.clone());
+            let wal = Arc::clone(&wal);
+            let flusher = Arc::clone(&flusher);
+            let share = cluster.share.clone();
             Box::new(move |checkpoint| is_log_full(&wal, &flusher, checkpoint, threshold(checkpoint_bytes, &share)))
         },
     };
@@ -277,7 +279,8 @@ async fn begin(
         admission: Arc::clone(&space.admission),
         holds: Arc::default(),
     };
-    let (holds, last) = (Arc::clone(&control.holds), (Lsn(0), Instant::now()));
+    let holds = Arc::clone(&control.holds);
+    let last = (Lsn(0), Instant::now());
     let checkpoints = CheckpointTrigger {
         wal,
         flusher,
@@ -298,6 +301,7 @@ async fn begin(
         runtime: Handle::current(),
         clock: Arc::clone(&clock),
     };
-    let (stop, work) = (Stop(stop), Accepted::default());
+    let stop = Stop(stop);
+    let work = Accepted::default();
     Ok((Proposer { consensus, inbox, requests, stop, clock, log_time, checkpoints, publisher, status, work }, channels))
 }

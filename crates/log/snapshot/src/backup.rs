@@ -105,7 +105,8 @@ impl Backup {
         let views = pins.has_views.then(|| receiver.attachment(&OpenFile::writable(&incoming.join(VIEWS_FILE), 0)?));
         let manifest = Manifest::receive(&mut receiver, origin, &incoming, previous, views.transpose()?)?;
         for ((shard, pin), log) in pins.data_shards.iter().zip(logs) {
-            let (to, previous) = (shard_dir(&incoming, *shard), previous.map(|dir| shard_dir(dir, *shard)));
+            let to = shard_dir(&incoming, *shard);
+            let previous = previous.map(|dir| shard_dir(dir, *shard));
             receiver
                 .with_pin(*pin, |receiver| Manifest::receive(receiver, origin, &to, previous.as_deref(), Some(log)))?
                 .write(&to)?;
@@ -170,7 +171,8 @@ impl Backup {
     pub fn attached_pages(&self) -> Result<impl Iterator<Item = Result<Bytes, SnapshotError>>, SnapshotError> {
         let path = self.dir.join(self.attachment);
         let file = path.exists().then(|| OpenFile::read_only(&path)).transpose()?;
-        let (mut at, end) = (0, file.as_ref().map_or(Ok(0), OpenFile::bytes)?);
+        let mut at = 0;
+        let end = file.as_ref().map_or(Ok(0), OpenFile::bytes)?;
         let mut next = move || -> Result<_, SnapshotError> {
             let Some(file) = file.as_ref().filter(|_| at < end) else { return Ok(None) };
             let start = at + 4;
@@ -209,7 +211,8 @@ impl Backup {
 impl Manifest {
     /// A scheduled backup must not replace good data with that of a server that has lost its own.
     fn check_successor(self, next: &Origin, pins: &BackupPins, dir: &Path) -> Result<(), SnapshotError> {
-        let (Origin { cluster_id, lsn, .. }, dir) = (self.origin, dir.to_owned());
+        let Origin { cluster_id, lsn, .. } = self.origin;
+        let dir = dir.to_owned();
         if cluster_id != next.cluster_id {
             return Err(SnapshotError::OtherCluster { dir, found: cluster_id, expected: next.cluster_id.clone() });
         }
@@ -288,7 +291,8 @@ impl Manifest {
         if file.bytes()? != self.pages.iter().copied().map(u64::from).sum::<u64>() {
             return Err(SnapshotError::Damaged { file: file.path });
         }
-        let (mut partitions, mut at) = (Partitions::default(), 0);
+        let mut partitions = Partitions::default();
+        let mut at = 0;
         for bytes in &self.pages {
             let page = Bytes::from(file.read(at..at + u64::from(*bytes))?);
             at += u64::from(*bytes);

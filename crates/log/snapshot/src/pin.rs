@@ -264,7 +264,8 @@ impl Pins {
         // Every checkpoint changes the LSN in this space.
         let meta = || scan(Space::Meta).collect::<Result<Vec<_>, _>>();
         let before = meta()?;
-        let (all, ends) = (Vec::from(Space::ALL.map(scan)), scan(Space::Partitions));
+        let all = Vec::from(Space::ALL.map(scan));
+        let ends = scan(Space::Partitions);
         if meta()? != before {
             return Err(SnapshotError::Busy);
         }
@@ -273,7 +274,8 @@ impl Pins {
             partitions.add(&entry?)?;
         }
         for (path, _) in partitions.files() {
-            let (file, link) = (self.shard_dir.join(&path), links.0.join(&path));
+            let file = self.shard_dir.join(&path);
+            let link = links.0.join(&path);
             create_parent(&link)?;
             match self.link(&file, &link) {
                 Err(error) if error.kind() == ErrorKind::NotFound && meta()? != before => {
@@ -301,7 +303,8 @@ impl PinnedCheckpoint {
 
     /// About 1 MiB of the index store; `None` at the end.
     pub fn next_page(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while bytes < CHUNK_BYTES as usize
             && let Some(entry) = self.scan.next().transpose()?
         {

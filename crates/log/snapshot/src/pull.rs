@@ -241,7 +241,8 @@ impl<'a> Receiver<'a> {
 
         let mut hashes = Vec::new();
         let growing = partitions.growing_files();
-        let (copies, mut numbers) = (PartitionStore::open(Arc::new(RealDisk::open(to)?), Path::new(""))?, 0..);
+        let copies = PartitionStore::open(Arc::new(RealDisk::open(to)?), Path::new(""))?;
+        let mut numbers = 0..;
         for (id, segment) in partitions.0.iter().flat_map(|(id, ends)| ends.segments.iter().map(|ends| (*id, *ends))) {
             let first = numbers.start;
             for ((path, bytes), number) in segment.files(id).zip(&mut numbers) {

@@ -87,7 +87,8 @@ fn batch(value: &[u8]) -> Bytes {
 
 #[test]
 fn a_damaged_segment_is_refused_and_its_sender_learns_of_it() {
-    let (mut sender, to) = (Sender::new(), tempdir().unwrap());
+    let mut sender = Sender::new();
+    let to = tempdir().unwrap();
     let path = sender.dir.path().join(sender.checkpoint(0, b"100"));
     let disk = Arc::new(RealDisk::open(sender.dir.path()).unwrap());
     let files = Arc::new(PartitionStore::open(disk, Path::new("")).unwrap());
@@ -103,7 +104,8 @@ fn a_damaged_segment_is_refused_and_its_sender_learns_of_it() {
 
 #[test]
 fn a_pin_is_not_affected_by_later_checkpoints() {
-    let (sender, to) = (Sender::new(), tempdir().unwrap());
+    let sender = Sender::new();
+    let to = tempdir().unwrap();
     let path = sender.checkpoint(0, b"first");
     let hold = Arc::new(());
     let pin = sender.pins.pin(Arc::clone(&hold)).unwrap();
@@ -124,7 +126,8 @@ fn a_pin_is_not_affected_by_later_checkpoints() {
 
 #[test]
 fn an_interrupted_pull_resumes() {
-    let (sender, to) = (Sender::new(), tempdir().unwrap());
+    let sender = Sender::new();
+    let to = tempdir().unwrap();
     let content: Vec<u8> = (0..3 * CHUNK_BYTES).map(|at| (at % 251) as u8).collect();
     let path = sender.checkpoint(0, &content);
     // Two pages and two chunks.
@@ -136,7 +139,8 @@ fn an_interrupted_pull_resumes() {
 
 #[test]
 fn a_local_file_is_used_only_if_its_content_matches() {
-    let (sender, local) = (Sender::new(), Sender::new());
+    let sender = Sender::new();
+    let local = Sender::new();
     let path = sender.checkpoint(0, b"content");
     for (content, reused) in [(b"content", batch(b"content").len() as u64), (b"differs", 0)] {
         local.checkpoint(0, content);
@@ -150,7 +154,8 @@ fn a_local_file_is_used_only_if_its_content_matches() {
 
 #[test]
 fn a_shorter_file_is_extended_only_while_its_shard_is_closed() {
-    let (sender, local) = (Sender::new(), Sender::new());
+    let sender = Sender::new();
+    let local = Sender::new();
     let content = vec![7; 3 * CHUNK_BYTES as usize];
     let path = sender.checkpoint(0, &content);
     let old_file = local.dir.path().join(local.checkpoint(0, b""));
@@ -174,7 +179,9 @@ fn a_shorter_file_is_extended_only_while_its_shard_is_closed() {
 
 #[test]
 fn obsolete_files_are_deleted_only_for_a_usable_snapshot_that_needs_their_space() {
-    let (sender, local, to) = (Sender::new(), Sender::new(), tempdir().unwrap());
+    let sender = Sender::new();
+    let local = Sender::new();
+    let to = tempdir().unwrap();
     sender.checkpoint(1, &vec![1; 2 * CHUNK_BYTES as usize]);
     let old_file = local.dir.path().join(local.checkpoint(0, &vec![0; 8 * CHUNK_BYTES as usize]));
     let attempt = |old: OldState<'_>| sender.pull_over(sender.pins.pin(()).unwrap(), to.path(), Some(&old), 100);

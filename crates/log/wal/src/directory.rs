@@ -99,7 +99,8 @@ pub(crate) fn inspect<'a>(path: &Path, source: Source<'a>) -> Result<FoundSegmen
         HeaderFault::Damaged => OpenError::from(Damage::new(path, 0, named_lsn(path), DamageReason::SegmentHeader)),
         HeaderFault::Version(version) => OpenError::Version { file: path.to_owned(), version, known: FORMAT_VERSION },
     })?;
-    let (length, expected_bytes) = (source.len()?, u64::from(header.capacity));
+    let length = source.len()?;
+    let expected_bytes = u64::from(header.capacity);
     if length < expected_bytes {
         return Err(Damage::new(path, length, None, DamageReason::CutShort { expected_bytes }).into());
     }

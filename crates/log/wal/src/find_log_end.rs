@@ -181,7 +181,8 @@ impl<'a> Walk<'a> {
     /// Determines whether the records end cleanly, with a torn tail, or because of damage.
     fn classify_end(&mut self) -> Result<Step, OpenError> {
         let here = &self.segments[self.current];
-        let (at, lsn) = (self.at, self.missing_lsn());
+        let at = self.at;
+        let lsn = self.missing_lsn();
         let damage = |reason| OpenError::from(Damage::new(&here.path, at, lsn, reason));
         let lost = |proof_file: &PathBuf, proof_byte| {
             damage(DamageReason::RecordLost { proof_file: proof_file.clone(), proof_byte })

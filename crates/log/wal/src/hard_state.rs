@@ -21,7 +21,8 @@ pub const HARD_STATE_BYTES_MAX: usize = 64 * 1024;
 /// Durable on return. A crash at any moment leaves the old or the new one, whole.
 pub(crate) fn save(disk: &dyn Disk, dir: &Path, content: &[u8]) -> Result<(), DiskError> {
     assert!(content.len() <= HARD_STATE_BYTES_MAX, "a hard state of {} bytes", content.len());
-    let (new, path) = (dir.join(HARD_STATE_NEW), dir.join(HARD_STATE));
+    let new = dir.join(HARD_STATE_NEW);
+    let path = dir.join(HARD_STATE);
     let file = disk.create(&new)?;
     file.write_all_at(&[IoSlice::new(&encode(content))], 0)?;
     file.sync_data()?;

@@ -52,7 +52,8 @@ pub(crate) fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), OpenError> {
         let path = dir.join(name);
         if is_complete(disk, &path)? {
             // After a failed sync, the header can be in a page that the kernel considers clean.
-            let (file, mut header) = (disk.open(&path)?, [0; SEGMENT_HEADER_BYTES as usize]);
+            let file = disk.open(&path)?;
+            let mut header = [0; SEGMENT_HEADER_BYTES as usize];
             file.read_at(&mut header, 0)?;
             file.write_all_at(&[IoSlice::new(&header)], 0)?;
             confirm(disk, &*file, &path.with_extension(""))?;

@@ -232,7 +232,8 @@ fn apply_control(index: &mut Index, what: RecordType, log_id: Option<LogId>, end
 /// after a crash before that, the truncation is repeated.
 fn cut(disk: &dyn Disk, files: &[Arc<SegmentFile>], torn: &TornTail) -> Result<Cut, DiskError> {
     static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
-    let (here, later) = (&files[torn.segment], &files[torn.segment + 1..]);
+    let here = &files[torn.segment];
+    let later = &files[torn.segment + 1..];
     let bytes = torn.end - torn.at + later.iter().map(|segment| segment.capacity).sum::<u64>();
     tracing::warn!(
         file = %here.path.display(),

@@ -80,7 +80,8 @@ impl Salvage {
         for name in &names {
             paths.extend(is_segment(disk, dir, name)?.then(|| dir.join(name)));
         }
-        let (mut segments, mut unreadable) = (Vec::new(), Vec::new());
+        let mut segments = Vec::new();
+        let mut unreadable = Vec::new();
         for path in &paths {
             match Segment::open(disk, path)? {
                 Some(segment) => segments.push(segment),
@@ -160,13 +161,16 @@ impl Salvage {
         })?;
         let newest = self.segments.last().map(|segment| segment.first_seq).unwrap_or_default();
         let first_seq = Seq(newest.max(self.synced).0.saturating_add(SEQ_GAP));
-        let (before, first_lsn) = (self.checkpoint, after(self.checkpoint));
+        let before = self.checkpoint;
+        let first_lsn = after(self.checkpoint);
         let (bytes, seed) =
             SegmentHeader { capacity, first_seq, synced: first_seq.before(), before, first_lsn, prev: 0 }.encode();
         let file = disk.create(&path)?;
         file.write_all_at(&[IoSlice::new(&bytes)], 0)?;
 
-        let (mut at, mut seq, mut prev) = (SEGMENT_HEADER_BYTES, first_seq, 0);
+        let mut at = SEGMENT_HEADER_BYTES;
+        let mut seq = first_seq;
+        let mut prev = 0;
         let mut write = |what, kind, log_id, payload: bytes::Bytes| {
             let payload_bytes = payload.len() as u32;
             // The file is named only when all of it is durable, so each record can confirm the previous one.
@@ -200,7 +204,8 @@ impl Segment {
         if let Err(error @ (OpenError::Disk(_) | OpenError::Version { .. })) = inspect(path, source.clone()) {
             return Err(error);
         }
-        let (bytes, mut head) = (source.len()?, [0; SEGMENT_HEADER_BYTES as usize]);
+        let bytes = source.len()?;
+        let mut head = [0; SEGMENT_HEADER_BYTES as usize];
         source.read_at(&mut head, 0)?;
         if let Ok((header, seed)) = SegmentHeader::decode(&head) {
             return Ok(Some(Self { source, bytes, seed, first_seq: header.first_seq, header: Some(header) }));

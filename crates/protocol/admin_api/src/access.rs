@@ -250,7 +250,8 @@ async fn create_acls(client: Client, Json(documents): Json<Vec<AclDocument>>) ->
 }
 
 async fn delete_acls(client: Client, Json(documents): Json<Vec<AclDocument>>) -> Answer<Vec<AclDocument>> {
-    let (written, state) = (parse_acls(documents)?, client.access().confirmed_state().await?);
+    let written = parse_acls(documents)?;
+    let state = client.access().confirmed_state().await?;
     let stored = |acl: Acl| {
         let names = [Some(acl.clone()), client.access().resolve_rule(acl).ok()];
         names.into_iter().flatten().find(|acl| state.acl_index().contains(acl))

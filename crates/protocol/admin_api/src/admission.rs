@@ -112,7 +112,8 @@ impl Admission {
     }
 
     async fn route(&self, request: Request) -> Response {
-        let (route, started) = (self.site.routes.find(request.method(), request.uri().path()), Instant::now());
+        let route = self.site.routes.find(request.method(), request.uri().path());
+        let started = Instant::now();
         let kind = match route {
             _ if is_grpc(request.headers()) => ClientKind::Grpc,
             _ if request.headers().contains_key(CONSOLE_HEADER) => ClientKind::Console,
@@ -138,7 +139,8 @@ impl Admission {
 
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
         if request.uri().path() == session::PATH {
-            let (sessions, is_encrypted) = (Arc::clone(&self.site.sessions), self.remote.is_encrypted);
+            let sessions = Arc::clone(&self.site.sessions);
+            let is_encrypted = self.remote.is_encrypted;
             request.extensions_mut().insert(SessionRequest {
                 sessions,
                 has_credentials: authorization.is_some(),
@@ -158,7 +160,8 @@ impl Admission {
             self.site.hosts.check(&request)?;
         }
 
-        let (method, path) = (request.method(), request.uri().path());
+        let method = request.method();
+        let path = request.uri().path();
         let action = route.and_then(|route| route.action);
         match route.map_or_else(|| self.site.routes.permission_of_undeclared(path), |route| route.permission) {
             Permission::Public | Permission::SignedIn | Permission::ByHandler(_) => {}
@@ -185,7 +188,8 @@ impl Admission {
 
     /// Credentials take precedence over a session, and a session over the certificate of the connection.
     async fn sign_in(&self, authorization: Option<HeaderValue>, headers: &HeaderMap) -> Result<Identity, SignInError> {
-        let (access, from) = (&self.site.access, self.anonymous.origin());
+        let access = &self.site.access;
+        let from = self.anonymous.origin();
         let Some(authorization) = authorization.filter(|_| !access.is_open()) else {
             return match (self.site.sessions.find(headers), &self.remote.certificate_user) {
                 (Some(identity), _) => Ok(identity.connecting_from(from)),

@@ -89,7 +89,8 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
             is_ready = false;
             reasons += &format!("this node is {reason}\n");
         }
-        let (term, checkpoint) = (status.term, status.checkpoint);
+        let term = status.term;
+        let checkpoint = status.checkpoint;
         writeln!(shards, "shard {number}: wal.sync={}, term {term}, checkpoint lsn {checkpoint}", shard.wal_sync)
             .expect("writing to a String cannot fail");
     }

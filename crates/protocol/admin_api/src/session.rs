@@ -158,7 +158,8 @@ impl Sessions {
     }
 
     fn begin(&self, identity: &Identity) -> Result<u128, Problem> {
-        let (mut open, now) = (self.open.lock(), Instant::now());
+        let mut open = self.open.lock();
+        let now = Instant::now();
         open.retain(|_, session| session.ends > now);
 
         let of_user = open.iter().filter(|(_, session)| session.identity.name() == identity.name());

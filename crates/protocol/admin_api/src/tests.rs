@@ -193,7 +193,8 @@ async fn a_request_in_flight_is_answered_and_an_endless_one_is_cut_off() {
     let slow = {
         let entered = entered.clone();
         move || {
-            let (entered, mut released) = (entered.clone(), released.clone());
+            let entered = entered.clone();
+            let mut released = released.clone();
             async move {
                 entered.send(()).await.expect("the test waits");
                 released.wait_for(|released| *released).await.expect("the test is there");

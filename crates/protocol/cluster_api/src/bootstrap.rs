@@ -31,7 +31,8 @@ pub async fn bootstrap(port: PeerPort, network: Network, mut addresses: Vec<Stri
         port.run(network.clone(), Arc::new(EmptyNode(addresses.clone())), true, async { decided.await.unwrap_or(()) });
 
     let ask = async {
-        let (_deciding, mut logged) = (deciding, String::new());
+        let _deciding = deciding;
+        let mut logged = String::new();
         loop {
             let answers = join_all(addresses.iter().map(|address| network.identify(address))).await;
             match decide(network.credentials().process, &addresses, &answers) {

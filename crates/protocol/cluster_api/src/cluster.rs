@@ -88,7 +88,8 @@ impl Local {
 impl Cluster {
     /// Has the leader make a change, and retries across a change of leader.
     pub(crate) async fn change(&self, change: &change::Kind) -> Result<Changed, ChangeError> {
-        let (deadline, mut attempt) = (Instant::now() + CHANGE_TIMEOUT, 0);
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        let mut attempt = 0;
         loop {
             match self.try_change(change, attempt).await {
                 Err(ChangeError::Retry(_)) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
@@ -168,7 +169,8 @@ impl Cluster {
     /// when the member has to stop.
     pub async fn register_until_refused(&self) -> ChangeError {
         let local = &self.local;
-        let (mut info, mut failures) = (local.info.subscribe(), 0);
+        let mut info = local.info.subscribe();
+        let mut failures = 0;
         let _ = local
             .main
             .shard

@@ -33,7 +33,8 @@ impl LocalShard {
     }
 
     async fn compare(&self, digest: &Digest) -> Option<Vec<String>> {
-        let (unread, mut newer) = (digest.clone(), self.shard.watch_digest());
+        let unread = digest.clone();
+        let mut newer = self.shard.watch_digest();
         let own = tokio::task::spawn_blocking(move || to_wire(&unread)).await.ok()?;
 
         let members = self.shard.members();

@@ -77,7 +77,8 @@ impl RemoteReplicas for RemoteReader {
         let new_pool = || Arc::new(Pool { turns: Semaphore::new(CONNECTIONS_MAX), idle: Mutex::default() });
         let pool = Arc::clone(self.pools.lock().entry(node).or_insert_with(new_pool));
 
-        let (read, (sender, receiver)) = (ShardRead { shard: shard.0, read: read.encode() }, mpsc::sync_channel(1));
+        let read = ShardRead { shard: shard.0, read: read.encode() };
+        let (sender, receiver) = mpsc::sync_channel(1);
         let task = self.runtime.spawn(async move { drop(sender.send(pool.ask(&local, node, &read).await)) });
         let answer = receiver.recv_timeout(READ_TIMEOUT).inspect_err(|_| task.abort()).map_err(io::Error::other)?;
 
@@ -146,7 +147,8 @@ impl Local {
 
     /// A partition whose leader does not answer has no size.
     async fn remote_sizes(&self) -> HashMap<PartitionId, u64> {
-        let (map, own) = (self.main.shard.shard_map().borrow().clone(), self.main.member.id.node);
+        let map = self.main.shard.shard_map().borrow().clone();
+        let own = self.main.member.id.node;
         let reports = map.shards.values().filter_map(|info| info.report.as_ref());
         let leaders: BTreeSet<_> =
             reports.filter(|report| !report.in_sync.contains(&own)).map(|report| report.leader.node).collect();

@@ -75,7 +75,8 @@ impl Repairs {
 impl LocalShard {
     /// Watches for damaged files, and tries to repair them. Never returns.
     pub async fn repair_damage(&self) {
-        let (mut attempts, mut is_index_damaged) = (HashMap::<PathBuf, Attempts>::new(), false);
+        let mut attempts = HashMap::<PathBuf, Attempts>::new();
+        let mut is_index_damaged = false;
         let mut gauge = DamagedFiles(0);
         loop {
             if !is_index_damaged && let Some(cause) = self.repairs.index_damage() {
@@ -101,7 +102,8 @@ impl LocalShard {
     }
 
     pub(crate) async fn read_batches(&self, range: BatchRange) -> Result<SnapshotPart, PeerError> {
-        let (id, shard) = (partition_of(&range.topic_id, range.index).ok_or(PeerError::Protocol)?, self.shard.clone());
+        let id = partition_of(&range.topic_id, range.index).ok_or(PeerError::Protocol)?;
+        let shard = self.shard.clone();
         let read = move || shard.stored_batches(id, Offset(range.start)..Offset(range.end), BATCHES_BYTES_MAX);
 
         let batches = async { Ok(Kind::Data(spawn_blocking(read).await??)) }.await;
@@ -150,13 +152,16 @@ impl LocalShard {
     }
 
     async fn reconstruct(&self, DamageReport { files, segment, .. }: DamageReport) -> Result<u64, ReconstructError> {
-        let (id, addresses, tier) = (files.id(), self.peer_addresses(), self.snapshots.tier.clone());
+        let id = files.id();
+        let addresses = self.peer_addresses();
+        let tier = self.snapshots.tier.clone();
         let interval = self.shard.catalog().topic_by_id(id.topic).map(|topic| topic.settings.index_interval_bytes);
-        let (interval, paths) =
-            (interval.ok_or(ReconstructError::Interrupted)?, self.shard.files().paths(id, &segment));
+        let interval = interval.ok_or(ReconstructError::Interrupted)?;
+        let paths = self.shard.files().paths(id, &segment);
 
         // The connections stay in this task, so that cancelling the task also ends the blocking thread.
-        let ((sender, mut requests), members) = (mpsc::channel(1), addresses.len());
+        let (sender, mut requests) = mpsc::channel(1);
+        let members = addresses.len();
         let work = spawn_blocking(move || {
             let fetch = |member: usize, offsets: Range<Offset>| {
                 let (answer_sender, answer) = oneshot::channel::<Result<Bytes, String>>();

@@ -126,7 +126,8 @@ pub(crate) enum TransferError {
 impl LocalShard {
     /// Keeps the log after the snapshot until the receiver has restarted and caught up. Otherwise it could need another.
     pub(crate) async fn send_snapshot(&self, stream: SnapshotStream) -> Result<(), PeerError> {
-        let (hold, mut status) = (self.control.hold_log(), self.shard.status());
+        let hold = self.control.hold_log();
+        let mut status = self.shard.status();
         self.forget_compaction_reports();
         let sent = self.answer_pull(stream).await;
         tokio::spawn(async move {
@@ -173,7 +174,8 @@ impl LocalShard {
     /// Waits until the shard needs a snapshot, and pulls it. Returns the snapshot's LSN once it is complete and durable, or
     /// `None` if the shard must be closed for [`SnapshotTarget::pull_in_place`].
     pub async fn pull_when_needed(&self) -> Option<Lsn> {
-        let (mut status, mut may_have_files) = (self.shard.status(), true);
+        let mut status = self.shard.status();
+        let mut may_have_files = true;
         let mut is_unusable = self.repairs.needs_snapshot.subscribe();
         let is_behind = |status: &ShardStatus| status.snapshot_needed.is_some() || status.is_waiting_for_space;
         loop {
@@ -237,7 +239,8 @@ impl LocalShard {
 
     /// The leader is asked last, because it has the most work.
     async fn pull_for_repair(&self) -> Pulled {
-        let (mut addresses, leader) = (self.peer_addresses(), self.leader_address());
+        let mut addresses = self.peer_addresses();
+        let leader = self.leader_address();
         addresses.sort_by_key(|address| Some(address) == leader.as_ref());
         let hold = (!addresses.is_empty()).then(|| self.control.hold_log());
         let checkpoint = self.shard.status().borrow().checkpoint;
@@ -364,7 +367,8 @@ async fn pull(
     let mut stream = credentials.open(address, target.shard, ToMember::snapshot(Empty {})).await?;
     let Kind::Pin(pin) = receive(&mut stream).await? else { return Err(PeerError::Protocol.into()) };
 
-    let (to, own) = (target.incoming_dir.clone(), target.data_dir.join(Storage::shard_dir(target.shard)));
+    let to = target.incoming_dir.clone();
+    let own = target.data_dir.join(Storage::shard_dir(target.shard));
     // The connection stays in this task, so that cancelling the task also ends the blocking thread.
     let (sender, mut requests) = mpsc::channel(1);
     let hold = target.tier.clone().map(|tier| move || tier.hold_incoming().map_err(|error| error.to_string()));

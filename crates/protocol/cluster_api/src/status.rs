@@ -182,7 +182,8 @@ impl Local {
             true => Some(self.info()),
             false => self.main.shard.member_infos().get(member.id.node).cloned(),
         };
-        let (info, answer) = (info.as_ref(), described.as_ref().ok());
+        let info = info.as_ref();
+        let answer = described.as_ref().ok();
         let listeners = info.and_then(|info| info.listeners.as_ref());
         MemberRow {
             node: member.id.node.0,
@@ -260,7 +261,8 @@ impl Local {
 
 impl LocalShard {
     pub(crate) fn describe(&self) -> Description {
-        let (member, applied_lsn) = (self.member.id.to_u64(), self.shard.applied().0);
+        let member = self.member.id.to_u64();
+        let applied_lsn = self.shard.applied().0;
         Description { member, applied_lsn, digest: self.last_digest(), ..Description::default() }
     }
 

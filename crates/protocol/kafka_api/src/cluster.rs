@@ -96,7 +96,8 @@ impl Cluster {
     }
 
     fn add_members(&mut self, shard: &ShardHandle, this: BrokerId, arrival: &Arrival) {
-        let (members, infos) = (shard.members_with_health(), shard.member_infos());
+        let members = shard.members_with_health();
+        let infos = shard.member_infos();
         let is_in_sync = |member: &&MemberStatus| member.in_sync;
         self.standbys = fetchable_standbys(&members, &infos);
         let is_broker = |member: &&MemberStatus| {
@@ -105,7 +106,8 @@ impl Cluster {
             is_needed && member.silent_for.is_none_or(|silence| silence < BROKER_SILENCE_MAX)
         };
         for info in members.iter().filter(is_broker).filter_map(|member| infos.get(member.id.node)) {
-            let (node, rack) = (broker_id(info.node), info.rack.clone().map(text));
+            let node = broker_id(info.node);
+            let rack = info.rack.clone().map(text);
             if node == this {
                 self.brokers[0].rack = rack;
             } else if let Some(listeners) = &info.listeners {
@@ -191,7 +193,8 @@ impl Cluster {
         }
 
         let Some(spread) = self.main.spread_leader(id) else {
-            let (replicas, in_sync) = (self.replicas.clone(), self.in_sync.clone());
+            let replicas = self.replicas.clone();
+            let in_sync = self.in_sync.clone();
             return PartitionBrokers { leader: self.leader.node, leader_epoch: self.leader_epoch, replicas, in_sync };
         };
 

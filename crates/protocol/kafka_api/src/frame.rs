@@ -76,7 +76,8 @@ pub fn open(request: Bytes) -> Result<Opened, FrameError> {
     let (key, rest) = request.split_first_chunk().ok_or(FrameError::Header)?;
     let (version, rest) = rest.split_first_chunk().ok_or(FrameError::Header)?;
     let (correlation_id, rest) = rest.split_first_chunk().ok_or(FrameError::Header)?;
-    let (key, version) = (i16::from_be_bytes(*key), i16::from_be_bytes(*version));
+    let key = i16::from_be_bytes(*key);
+    let version = i16::from_be_bytes(*version);
     let correlation_id = i32::from_be_bytes(*correlation_id);
 
     let row = find_api(key).ok_or(FrameError::UnknownApi { key })?;

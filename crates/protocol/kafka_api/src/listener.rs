@@ -122,7 +122,8 @@ impl Protocol for Kafka {
     fn serve(&self, connection: Connection) -> Task {
         let peer = connection.peer;
         debug!(%peer, "accept");
-        let (kafka, broker) = (self.clone(), Arc::clone(&self.broker));
+        let kafka = self.clone();
+        let broker = Arc::clone(&self.broker);
         let held_ms = broker.quotas.record_connection(&broker.shards.catalog(), peer.ip(), broker.monotonic_ms());
         if held_ms > 0 {
             // As in Kafka, delay the close; otherwise the peer would reconnect immediately.

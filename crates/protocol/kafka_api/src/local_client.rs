@@ -44,7 +44,8 @@ impl LocalClient {
     }
 
     async fn answer(&self, identity: Identity, head: Head, body: Bytes) -> Result<Answer, LocalCallError> {
-        let (broker, peer) = (&self.0, SocketAddr::new(identity.origin().address, 0));
+        let broker = &self.0;
+        let peer = SocketAddr::new(identity.origin().address, 0);
         let caller = Caller {
             identity,
             peer,

@@ -144,7 +144,8 @@ fn client_quota(configs: &DynamicConfigs, measure: Measure, client: QuotaClient<
     ];
     candidates.into_iter().find_map(|(of_user, of_client)| {
         let shares = |part: &Option<Name>, name: &str| if part.is_some() { name.to_owned() } else { String::new() };
-        let (user, client_id) = (shares(&of_user, user), shares(&of_client, client_id));
+        let user = shares(&of_user, user);
+        let client_id = shares(&of_client, client_id);
         let entity = Entity { user: of_user, client_id: of_client, ip: None };
         let bound = bound(configs, &entity, measure.key())?;
         Some((Sensor::Client { measure, user, client_id }, bound))

@@ -112,7 +112,9 @@ impl Sasl {
     /// Takes the client's next message and returns the server's.
     pub async fn exchange(&mut self, message: &[u8]) -> Result<String, SaslError> {
         let pending = self.pending.as_mut().ok_or(SaslError::IllegalState)?;
-        let (access, origin, mechanism) = (self.identity.access(), self.identity.origin(), pending.mechanism);
+        let access = self.identity.access();
+        let origin = self.identity.origin();
+        let mechanism = pending.mechanism;
         let malformed = |reason| access.malformed(origin, reason);
         let (identity, reply) = match (mechanism, pending.scram.take()) {
             (Mechanism::Plain, _) => {

@@ -89,7 +89,8 @@ impl Session {
         let frames = FrameReader::new(broker.options.request_bytes_max);
         let in_flight = VecDeque::new();
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-        let (access, origin) = (&broker.access, Origin { protocol: "kafka", address: remote.address.ip() });
+        let access = &broker.access;
+        let origin = Origin { protocol: "kafka", address: remote.address.ip() };
         let certified = remote.certificate_user.as_ref().and_then(|user| access.sign_in_certificate(origin, user).ok());
 
         Self {
@@ -236,8 +237,9 @@ impl Session {
             .map_err(RequestError::from)?;
         let decoding = begun.elapsed();
 
-        let (broker, caller, mut checker) =
-            (Arc::clone(&self.broker), self.caller(&head), std::mem::take(&mut self.checker));
+        let broker = Arc::clone(&self.broker);
+        let caller = self.caller(&head);
+        let mut checker = std::mem::take(&mut self.checker);
         let checking = busy(produce::begin(&mut checker, &broker, &caller, request));
         let Handled { output: waiting, busy } = self.while_answering(checking).await?;
         let busy = decoding + busy + std::mem::take(&mut checker.thread_time);
@@ -331,8 +333,10 @@ impl Session {
 
     /// Records the request against both the byte quota and the request time quota.
     fn throttle_produce(&self, head: &Head, bytes: usize, busy: Duration) -> u32 {
-        let (catalog, now_ms) = (self.broker.shards.catalog(), self.broker.monotonic_ms());
-        let (quotas, client_id) = (&self.broker.quotas, head.client_id.as_deref().unwrap_or_default());
+        let catalog = self.broker.shards.catalog();
+        let now_ms = self.broker.monotonic_ms();
+        let quotas = &self.broker.quotas;
+        let client_id = head.client_id.as_deref().unwrap_or_default();
         let client = QuotaClient { user: self.sasl.identity().name(), client_id };
         let of_bytes = quotas.record(&catalog, Measure::Produce, client, bytes as f64, now_ms);
         of_bytes.max(quotas.record_request(&catalog, client, busy, now_ms))

@@ -106,7 +106,8 @@ async fn write_file(
 /// For TLS. Damage closes the connection before the response is complete, so the client uses none of it.
 async fn write_copy(stream: &mut Stream, range: &FileSlice, stall_max: Duration) -> io::Result<()> {
     let mut memory = vec![0; READ_OFFSET_BYTES + range.bytes.min(READ_BYTES_MAX)];
-    let (buffer, mut reader) = (&mut memory[READ_OFFSET_BYTES..], Box::new(range.reader()));
+    let buffer = &mut memory[READ_OFFSET_BYTES..];
+    let mut reader = Box::new(range.reader());
 
     while let read @ 1.. = reader.read(buffer).map_err(io::Error::other)? {
         write_parts(stream, &mut [IoSlice::new(&buffer[..read])], stall_max).await?;

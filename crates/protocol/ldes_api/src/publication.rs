@@ -121,7 +121,8 @@ impl Publication {
     }
 
     fn retention_policy(&self) -> Result<Option<Value>, ReadError> {
-        let (duration_ms, start) = (self.topic.settings.retention_ms_limit(), self.complete_from()?);
+        let duration_ms = self.topic.settings.retention_ms_limit();
+        let start = self.complete_from()?;
 
         let mut policy = json!({ "@id": format!("{}#retention", self.topic.name) });
         if let Some(duration_ms) = duration_ms {
@@ -135,7 +136,8 @@ impl Publication {
 
     /// The latest start of a partition that was trimmed, for whatever reason.
     fn complete_from(&self) -> Result<Option<TimestampMs>, ReadError> {
-        let (shard, mut latest) = (self.store.shard(), None);
+        let shard = self.store.shard();
+        let mut latest = None;
         for id in self.topic.partition_ids() {
             if shard.partition(id).is_some_and(|ends| ends.start_offset > Offset(0)) {
                 let first = shard.offset_for_timestamp(id, TimestampMs(0))?;

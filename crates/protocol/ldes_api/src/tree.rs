@@ -57,12 +57,14 @@ impl PageRange {
         match self.to.0 - self.from.0 {
             TOP_POSITIONS => content.links = assigned.split(BRANCH_POSITIONS),
             BRANCH_POSITIONS => {
-                let (shard, topic) = (store.shard().clone(), topic.id);
+                let shard = store.shard().clone();
+                let topic = topic.id;
                 content.links = blocking(move || assigned.leaves_with_events(&shard, topic)).await??;
             }
             width => {
                 let filter = Filter { category: Some(topic.name.to_string()), ..Filter::default() };
-                let (from, max) = (AllFrom::Position(self.from), width as usize);
+                let from = AllFrom::Position(self.from);
+                let max = width as usize;
                 let page = store.read_all(from, Direction::Forwards, &filter, max, max).await?;
 
                 // A standalone stream of the category is in another topic, with other configs.
@@ -99,7 +101,8 @@ impl PageRange {
                 .is_some_and(|ends| event.offset >= ends.start_offset)
         };
 
-        let (mut leaves, mut next) = (Vec::<Self>::new(), self.from);
+        let mut leaves = Vec::<Self>::new();
+        let mut next = self.from;
         while next < self.to {
             let located = shard.streams().located(next, Order::Ascending, LOOKUP_POSITIONS)?;
             next = located.last().map_or(self.to, |last| last.position.next());

@@ -159,7 +159,8 @@ impl OpenConnections {
             }
         };
         if timeout(grace, all_finished).await.is_err() {
-            let (protocol, connections) = (self.port.protocol, self.tasks.len());
+            let protocol = self.port.protocol;
+            let connections = self.tasks.len();
             info!(protocol, connections, "closing connections that did not finish within the shutdown grace period");
             self.tasks.shutdown().await;
         }
@@ -170,7 +171,8 @@ impl OpenConnections {
         if let Err(fault) = stream.set_nodelay(true) {
             debug!(protocol = self.port.protocol, %peer, %fault, "could not set TCP_NODELAY");
         }
-        let (open, open_max) = (self.tasks.len(), self.limits.connections_max);
+        let open = self.tasks.len();
+        let open_max = self.limits.connections_max;
         let mut connection =
             Connection { stream, peer, pending: None, accepted_at: Instant::now(), port: Arc::clone(&self.port) };
         if !connection.stream.local_addr().is_ok_and(|own| own.ip() == peer.ip()) {

@@ -61,9 +61,12 @@ impl JsonObject<'_> {
             return;
         }
 
-        let (seconds, fraction_ns) = ((time_ns / 1_000_000_000) as i64, (time_ns % 1_000_000_000) as i64);
+        let seconds = (time_ns / 1_000_000_000) as i64;
+        let fraction_ns = (time_ns % 1_000_000_000) as i64;
         let (year, month, day) = civil(seconds / 86_400);
-        let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+        let hour = seconds / 3600 % 24;
+        let minute = seconds / 60 % 60;
+        let second = seconds % 60;
 
         let mut text = *b"0000-00-00T00:00:00.000000000Z";
         let parts = [year, month, day, hour, minute, second, fraction_ns];

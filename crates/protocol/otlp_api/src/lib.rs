@@ -90,7 +90,8 @@ impl Signal {
 
 async fn table_statements(headers: HeaderMap) -> Result<(StatusCode, String), Problem> {
     let topic = |signal: Signal| signal.topic(&headers).map_err(|error| Problem::malformed(error.to_string()));
-    let (spans, logs) = (topic(Signal::Traces)?, topic(Signal::Logs)?);
+    let spans = topic(Signal::Traces)?;
+    let logs = topic(Signal::Logs)?;
 
     Ok((StatusCode::OK, format!(include_str!("tables.sql"), spans = spans, logs = logs)))
 }

@@ -80,7 +80,8 @@ impl OtlpReceiver {
         let topic = self.topic(client, name).await?;
         check_configs(&topic)?;
 
-        let (shard, deadline) = (self.shards.of_topic(topic.id), Instant::now() + self.queue_timeout);
+        let shard = self.shards.of_topic(topic.id);
+        let deadline = Instant::now() + self.queue_timeout;
         let BatchedRows { appends, accepted, partial } = self.convert(signal, payload, topic, deadline).await?;
         let bytes: usize = appends.iter().map(|append| append.batch.len()).sum();
         if bytes > ENTRY_BYTES_MAX {
@@ -106,7 +107,8 @@ impl OtlpReceiver {
 
     /// Creates a missing topic under the same conditions as for a Kafka producer.
     async fn topic(&self, client: &Identity, name: TopicName) -> Result<Arc<Topic>, ExportError> {
-        let (main, resource) = (self.shards.of_metadata(), Resource::topic(name.as_str()));
+        let main = self.shards.of_metadata();
+        let resource = Resource::topic(name.as_str());
         if main.catalog().topic(name.as_str()).is_none() {
             main.catch_up().await?;
         }
@@ -134,7 +136,8 @@ impl OtlpReceiver {
         // Retention uses this time, so it must not come from the clock of a client.
         let now = TimestampMs(self.shards.of_topic(topic.id).clock().record_time_ms());
         let convert = move || {
-            let (_permit, mut batcher) = (permit, RowBatcher::new(&topic, now));
+            let _permit = permit;
+            let mut batcher = RowBatcher::new(&topic, now);
             for_each_row(signal, payload.encoding, payload.decompress()?, now, &mut |row| batcher.add(row))?;
             Ok(batcher.finish())
         };

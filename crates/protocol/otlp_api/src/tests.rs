@@ -140,7 +140,8 @@ async fn invalid_and_large_spans_are_rejected_and_the_others_are_stored() {
 #[tokio::test]
 async fn overload_asks_for_a_retry_and_writes_nothing() {
     let log = TestShard::start().await;
-    let (mut receiver, body) = (OtlpReceiver::new(log.shards(), Some(1)), traces(json!([span("a")])));
+    let mut receiver = OtlpReceiver::new(log.shards(), Some(1));
+    let body = traces(json!([span("a")]));
     receiver.queue_timeout = Duration::ZERO;
     let permits = receiver.converters.forget_permits(usize::MAX);
 

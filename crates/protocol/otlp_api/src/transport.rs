@@ -179,7 +179,8 @@ impl Payload {
 }
 
 async fn read_body(body: Body, memory: &mut Upload) -> Result<Bytes, ExportError> {
-    let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+    let mut chunks = body.into_data_stream();
+    let mut bytes = Vec::new();
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|_| ExportError::Interrupted)?;
         if bytes.len() + chunk.len() > MESSAGE_BYTES_MAX {

@@ -116,7 +116,8 @@ impl Network {
 
 impl Transport for Network {
     fn send(&self, to: &Member, lane: Lane, parts: Vec<Bytes>) {
-        let (is_main, now) = (self.shard == self.shared.main, Instant::now());
+        let is_main = self.shard == self.shared.main;
+        let now = Instant::now();
         let bytes_max = if is_main { QUEUE_BYTES_MAX } else { DATA_SHARD_QUEUE_BYTES_MAX };
 
         // The connection to a deleted replica does not end by itself, because its node keeps running.
@@ -153,7 +154,8 @@ impl Shared {
         // Whether the failure that was last logged is retriable. One line is logged per outage and kind of failure.
         let mut logged = None;
         while let Ok(Some(first)) = timeout(IDLE_TIMEOUT, queue.recv()).await {
-            let (member, address) = (first.to.id, self.address_of(shard, &first.to));
+            let member = first.to.id;
+            let address = self.address_of(shard, &first.to);
             let sent = async {
                 let stream = self.credentials.connect(&address, &request).await?;
                 if logged.take().is_some() {

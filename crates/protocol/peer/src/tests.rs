@@ -89,7 +89,8 @@ async fn only_a_join_on_loopback_needs_no_secret() {
 
 #[tokio::test]
 async fn a_request_of_a_later_release_is_refused_as_unknown() {
-    let (address, caller) = (listen(false).await, credentials(Some(2), "ours", Some("right")));
+    let address = listen(false).await;
+    let caller = credentials(Some(2), "ours", Some("right"));
 
     // The decoder skips a kind that it does not know, so such a request arrives without a kind.
     let mut stream = caller.connect(&address, &Request { shard: 0, kind: None }).await.unwrap();
@@ -98,7 +99,8 @@ async fn a_request_of_a_later_release_is_refused_as_unknown() {
 
 #[tokio::test]
 async fn messages_of_any_shape_arrive_whole() {
-    let (address, caller) = (listen(true).await, credentials(Some(2), "ours", Some("right")));
+    let address = listen(true).await;
+    let caller = credentials(Some(2), "ours", Some("right"));
     for sizes in [vec![0], vec![256 * 1024], vec![1, 0, 5_000_000, 3], vec![2; 100_000]] {
         let parts: Vec<Bytes> = sizes.iter().enumerate().map(|(index, size)| vec![index as u8; *size].into()).collect();
         let echoed = echo(&address, &caller, request::Kind::Describe(Empty {}), parts.clone()).await.unwrap();
@@ -120,12 +122,15 @@ async fn members_verify_each_other_and_use_plain_text_only_while_tls_is_optional
         write_dev_certificates(directory.path(), &[], &[]).unwrap();
     }
     let tls = |own: &tempfile::TempDir, is_required| {
-        let (client_ca, files) = (Some(ours.path().join("ca.crt")), TlsOptions::of_dev_directory(own.path()));
+        let client_ca = Some(ours.path().join("ca.crt"));
+        let files = TlsOptions::of_dev_directory(own.path());
         Some(
             ServerTls::load(TlsOptions { client_ca, is_required, requires_client_certificate: true, ..files }).unwrap(),
         )
     };
-    let (required, optional, foreign) = (tls(&ours, true), tls(&ours, false), tls(&other, false));
+    let required = tls(&ours, true);
+    let optional = tls(&ours, false);
+    let foreign = tls(&other, false);
     for (caller, listener, connects) in [
         (&required, &required, true),
         (&optional, &required, true),

@@ -78,7 +78,8 @@ impl FromRequestParts<ApiState> for Call {
         let Path(path) = parts.extract::<Path<_>>().await.map_err(bad_request)?;
         let Query(query) = Query::try_from_uri(&parts.uri).map_err(bad_request)?;
 
-        let (shard, upload) = (state.shard.clone(), state.uploads.begin(caller.name()));
+        let shard = state.shard.clone();
+        let upload = state.uploads.begin(caller.name());
         Ok(Self { caller, registry: Registry::new(shard.clone().into()), shard, path, query, upload })
     }
 }
@@ -160,7 +161,8 @@ impl Call {
     pub async fn document(&self, id: SchemaId, at: Option<(&str, SchemaVersion)>) -> Result<SchemaDocument, ApiError> {
         let found = self.shard.schema(SchemaKey::Id(id)).ok_or(RegistryError::UnknownSchema)?;
         let (subject, version) = at.map(|(subject, version)| (subject.to_owned(), version)).unzip();
-        let (id, guid) = (Some(id), Some(found.guid.to_string()));
+        let id = Some(id);
+        let guid = Some(found.guid.to_string());
         let mut document = SchemaDocument { subject, version, id, guid, ..found.source.schema.as_ref().into() };
 
         let format = self.parameters("format").next();

@@ -102,7 +102,8 @@ fn of_subjects(group: Group) -> Group {
 }
 
 fn of_settings(group: Group, suffix: &str, read: Permission, alter: Permission) -> Group {
-    let (config, mode) = (&format!("/config{suffix}"), &format!("/mode{suffix}"));
+    let config = &format!("/config{suffix}");
+    let mode = &format!("/mode{suffix}");
     let inherit =
         &[Parameter::query::<bool>("defaultToGlobal", "Return the registry's value if the subject has none.")];
 

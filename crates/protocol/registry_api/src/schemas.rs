@@ -42,7 +42,8 @@ pub async fn list(call: Call) -> Reply<Vec<SchemaDocument>> {
         versions.into_iter().skip(skipped).map(move |each| (Arc::clone(&name), each))
     }));
 
-    let (mut documents, mut bytes) = (Vec::new(), 0);
+    let mut documents = Vec::new();
+    let mut bytes = 0;
     for (name, each) in page {
         bytes += name.len() + call.shard.inspect_schemas(|all| all.schema(each.id).map_or(0, |of| of.schema.bytes()));
         if bytes > LIST_BYTES_MAX {

@@ -66,7 +66,8 @@ pub async fn register(mut call: Call, body: Body) -> Reply<SchemaDocument> {
 }
 
 pub async fn look_up(mut call: Call, body: Body) -> Reply<SchemaDocument> {
-    let (subject, includes_deleted) = (call.read_subject().await?, call.flag("deleted"));
+    let subject = call.read_subject().await?;
+    let includes_deleted = call.flag("deleted");
     let schema = read_registration(&mut call, body).await?.schema;
 
     let found = on_schema_thread(move || subject.look_up(&schema, includes_deleted)).await?;
@@ -74,7 +75,8 @@ pub async fn look_up(mut call: Call, body: Body) -> Reply<SchemaDocument> {
 }
 
 pub async fn check(mut call: Call, body: Body) -> Reply<CompatibilityResult> {
-    let (subject, version) = (call.read_subject().await?, call.version()?);
+    let subject = call.read_subject().await?;
+    let version = call.version()?;
     let schema = read_registration(&mut call, body).await?.schema;
 
     let problems = on_schema_thread(move || subject.check(&schema, version)).await?;
@@ -117,7 +119,8 @@ async fn document(call: &Call, version: SubjectVersion) -> Result<SchemaDocument
 async fn read_registration(call: &mut Call, body: Body) -> Result<Registration, ApiError> {
     let document: SchemaDocument = call.body(body).await?;
     // Clients send 0 or -1 for "none".
-    let (id, version) = (document.id.filter(|id| id.0 > 0), document.version.filter(|version| version.0 > 0));
+    let id = document.id.filter(|id| id.0 > 0);
+    let version = document.version.filter(|version| version.0 > 0);
     let mut schema = document.into_schema().map_err(|reason| ApiError::new(INVALID_SCHEMA, reason))?;
 
     for reference in &mut schema.references {

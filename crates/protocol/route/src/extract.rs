@@ -108,7 +108,8 @@ impl<T: Serialize> IntoResponse for Json<T> {
 
 pub(crate) async fn read_body(request: Request) -> Result<(Bytes, Upload), Problem> {
     let mut memory = UPLOADS.begin(request.extensions().get().map_or("", Identity::name));
-    let (mut chunks, mut body) = (request.into_body().into_data_stream(), Vec::new());
+    let mut chunks = request.into_body().into_data_stream();
+    let mut body = Vec::new();
 
     let receive = async move {
         while let Some(chunk) = chunks.next().await {

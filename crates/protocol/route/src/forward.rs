@@ -43,7 +43,8 @@ impl ForwardedRequest {
     /// Reads a whole request so that it can be forwarded. The body counts towards the client's upload limit until the
     /// second value is dropped.
     pub async fn read(client: &Identity, request: Request) -> Result<(Self, Upload), Problem> {
-        let (method, uri) = (request.method().to_string(), request.uri().to_string());
+        let method = request.method().to_string();
+        let uri = request.uri().to_string();
         let last_event_id = request.headers().get(LAST_EVENT_ID).map(|id| id.as_bytes().to_vec());
 
         let (body, memory) = read_body(request).await?;

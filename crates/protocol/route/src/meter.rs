@@ -35,7 +35,9 @@ impl Route {
             return record(series);
         }
 
-        let (method, path, code) = (self.method.to_string(), self.path.clone(), status.as_u16().to_string());
+        let method = self.method.to_string();
+        let path = self.path.clone();
+        let code = status.as_u16().to_string();
         let seconds = metrics::histogram!("daybook_http_request_seconds", "path" => path.clone());
         let requests =
             metrics::counter!("daybook_http_requests_total", "method" => method, "path" => path, "status" => code);

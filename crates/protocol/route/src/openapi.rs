@@ -28,7 +28,8 @@ impl Content {
 }
 
 pub(crate) fn document(routes: &[Arc<Route>]) -> Value {
-    let (mut paths, mut named) = (json!({}), Vec::new());
+    let mut paths = json!({});
+    let mut named = Vec::new();
     for route in routes.iter().filter(|route| route.description.summary.is_some()) {
         paths[&route.path][route.method.as_str().to_lowercase()] = operation(route, &mut named);
     }

@@ -56,7 +56,8 @@ impl Cancels {
             return Err(Full::ShareOfUser(own));
         }
 
-        let (process, secret) = (session.process(), rand::random());
+        let process = session.process();
+        let secret = rand::random();
         connections.insert(process, Slot { secret, user: user.to_owned(), backend: session.backend() });
         Ok(CancelKey { cancels: self.clone(), process, secret })
     }

@@ -41,7 +41,8 @@ where
 {
     /// After an error, the message loop skips the rest of the data.
     pub(crate) async fn receive_copy(&mut self, copy: &mut CopyIn) -> Result<Answer, Failure> {
-        let (is_binary, count) = (copy.format == CopyFormat::Binary, copy.fields.len());
+        let is_binary = copy.format == CopyFormat::Binary;
+        let count = copy.fields.len();
         let response = CopyInResponse::new(is_binary.into(), count as i16, vec![is_binary.into(); count]);
         self.output.push(&PgWireBackendMessage::CopyInResponse(response))?;
         self.guard.send(self.output.flush()).await?;
@@ -51,7 +52,9 @@ where
             CopyFormat::Parquet(_) => return Err(SqlError::internal("COPY FROM cannot have the format parquet").into()),
             CopyFormat::Lines(format) => Box::new(lines::Lines::new(&copy.fields, format)),
         };
-        let (mut data, mut wanted, mut is_last) = (BytesMut::new(), BATCH_BYTES, false);
+        let mut data = BytesMut::new();
+        let mut wanted = BATCH_BYTES;
+        let mut is_last = false;
         loop {
             is_last = is_last || self.receive_data(&mut data, wanted).await?;
             let Split { bytes, columns } = splitter.split(&data, is_last).map_err(|error| copy.located(error))?;

@@ -67,7 +67,8 @@ where
         let portal_name = message.portal_name.clone().unwrap_or_default();
         self.portals.check_free(&portal_name)?;
         let prepared = Arc::clone(self.statements.get(statement_name)?);
-        let (has, needs) = (message.parameters.len(), prepared.parameters.len());
+        let has = message.parameters.len();
+        let needs = prepared.parameters.len();
         if has != needs {
             let text = format!(
                 "bind message supplies {has} parameters, but prepared statement \"{statement_name}\" requires {needs}"

@@ -43,7 +43,8 @@ struct TerminateOnDrop(Weak<Backend>);
 
 /// The node declares these routes too, and forwards their requests to the [`router`] of the SQL process.
 pub fn routes() -> Routes {
-    let (of_statement, of_sink) = (ByHandler("the rights of each statement"), ByHandler("DESCRIBE on the sink"));
+    let of_statement = ByHandler("the rights of each statement");
+    let of_sink = ByHandler("DESCRIBE on the sink");
     let changes = Route::get(SUBSCRIBE_PATH, "Follow the changes of a query's result", of_statement);
     let shared = Route::post(SUBSCRIBE_PATH, "Follow the results of several queries in one response", of_statement);
     let of_source = ByHandler("DESCRIBE on the cluster");
@@ -111,7 +112,8 @@ async fn collect_rows<T: DeserializeOwned>(session: &mut Session, statement: &st
 
     let mut all = Vec::new();
     while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
-        let (columns, style) = (Vec::from_iter(0..batch.num_columns()), JsonStyle::Postgres(Zone::named("UTC")));
+        let columns = Vec::from_iter(0..batch.num_columns());
+        let style = JsonStyle::Postgres(Zone::named("UTC"));
         let json = JsonRows::new(&batch, &columns, style).map_err(|error| sql_error(&error))?;
         for row in 0..batch.num_rows() {
             let object = json.object(row).map_err(|error| sql_error(&error))?;

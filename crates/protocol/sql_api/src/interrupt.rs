@@ -74,7 +74,8 @@ impl<R: AsyncRead + Unpin> Guard<R> {
         output: &mut Output<W>,
         work: impl Future<Output = T>,
     ) -> Result<T, Failure> {
-        let (mut work, notices) = (std::pin::pin!(work), self.notices.clone());
+        let mut work = std::pin::pin!(work);
+        let notices = self.notices.clone();
         loop {
             let notice = tokio::select! {
                 biased;

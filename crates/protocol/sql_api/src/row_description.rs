@@ -16,7 +16,8 @@ pub fn row_description(schema: &SchemaRef, formats: &[Format]) -> PgWireBackendM
             Some(Format::Binary) => 1,
             Some(Format::Text) | None => 0,
         };
-        let (oid, size) = (pg_type.oid(), type_size(&pg_type));
+        let oid = pg_type.oid();
+        let size = type_size(&pg_type);
         let name = field.name().replace('\0', "");
         FieldDescription::new(name, 0, 0, oid, size, type_modifier(field.data_type()), format)
     });

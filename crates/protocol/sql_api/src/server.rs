@@ -65,7 +65,9 @@ impl Protocol for Shared {
     }
 
     fn serve(&self, connection: Connection) -> Task {
-        let (shared, peer, socket) = (self.clone(), connection.peer, Some(connection.stream.as_raw_fd()));
+        let shared = self.clone();
+        let peer = connection.peer;
+        let socket = Some(connection.stream.as_raw_fd());
         Box::pin(async move {
             let Some(((stream, remote), read)) = encryption::negotiate(connection).await else { return };
             let (reading, writing) = tokio::io::split(stream);

@@ -75,7 +75,8 @@ where
                 return Ok(Arrival::Client(client(parameters)?));
             }
             version => {
-                let (major, minor) = (version >> 16, version & 0xFFFF);
+                let major = version >> 16;
+                let minor = version & 0xFFFF;
                 return Err(End::protocol(format!(
                     "unsupported frontend protocol {major}.{minor}: server supports 3.0"
                 ))

@@ -13,7 +13,8 @@ impl TopicApi {
     where
         R: Request<Response: Send> + Send + 'static,
     {
-        let (kafka, client) = (self.kafka.clone(), client.clone());
+        let kafka = self.kafka.clone();
+        let client = client.clone();
         let response = detached(async move { kafka.call(client, version, request).await }).await?;
         response.map_err(|error| Problem::unprocessable(error.to_string()))
     }

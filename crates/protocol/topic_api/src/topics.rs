@@ -104,7 +104,8 @@ struct TopicConfig {
 
 pub fn routes(api: TopicApi) -> Routes {
     const CONFIGS: &str = "/topics/{topic}/configs";
-    let (describes, deletes) = (ByHandler("DESCRIBE on the topic"), ByHandler("DELETE on the topic"));
+    let describes = ByHandler("DESCRIBE on the topic");
+    let deletes = ByHandler("DELETE on the topic");
 
     Routes::group("Topics", api)
         .add(Route::get("/topics", "List topics", describes), list)
@@ -206,7 +207,8 @@ async fn trim(
     // All partitions are checked first, so that a refused request deletes nothing.
     let mut partitions = Vec::new();
     for id in select_partitions(&topic, trim.partition)? {
-        let (index, end) = (id.index.0, api.ends(id).end_offset.0);
+        let index = id.index.0;
+        let end = api.ends(id).end_offset.0;
         let before = trim.before.unwrap_or(end);
         if !(0..=end).contains(&before) {
             return Err(Problem::unprocessable(format!(

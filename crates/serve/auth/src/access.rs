@@ -242,7 +242,8 @@ impl Access {
     /// Records a successful sign-in.
     pub(crate) fn accept(&self, identity: Identity, method: &str) -> Identity {
         if self.0.options.audit_sign_ins {
-            let (from, user) = (identity.origin(), identity.name());
+            let from = identity.origin();
+            let user = identity.name();
             self.audit(|| AuditEvent::new(from, user, SIGN_IN, None, AuditResult::Ok).with_detail(&method));
         }
         identity

@@ -58,7 +58,9 @@ impl Identity {
 
 impl Access {
     pub(crate) fn sign_in_api_token(&self, from: Origin, token: &str) -> Result<Identity, SignInError> {
-        let (state, id, hash) = (self.state(), id_of(token).unwrap_or_default(), hash_of(token));
+        let state = self.state();
+        let id = id_of(token).unwrap_or_default();
+        let hash = hash_of(token);
         let Some(stored) = state.token(id).filter(|stored| secrets_match(&stored.hash.0, &hash.0)) else {
             return Err(self.refuse(from, "", SignInError::Invalid, &"unknown token"));
         };

@@ -236,7 +236,8 @@ impl Access {
 
     /// Retries until the log accepts the batch. After a change of leader, it can be appended twice.
     async fn append(&self, batch: Bytes, records: u64) {
-        let (shard, command) = (&self.0.shard, AppendAudit { new_topic: TopicId(Uuid::new_v4()), batch });
+        let shard = &self.0.shard;
+        let command = AppendAudit { new_topic: TopicId(Uuid::new_v4()), batch };
         loop {
             if let Ok(applied) = shard.propose(command.clone()).await {
                 if let Err(refusal) = applied.answer {

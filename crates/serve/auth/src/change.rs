@@ -149,7 +149,8 @@ impl Identity {
         }
 
         let changes = remove.iter().map(|acl| ("delete_acl", acl)).chain(create.iter().map(|acl| ("create_acl", acl)));
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         for (action, acl) in changes {
             acl.validate()?;
             bytes += acl.name.len() + acl.principal.len() + acl.host.len() + 16;

@@ -250,7 +250,8 @@ impl Identity {
     pub fn denies_subjects(&self, pattern: &str) -> bool {
         let topic = pattern.strip_suffix("-value").or_else(|| pattern.strip_suffix("-key"));
         let denies = |rights: &Rights<'_>, resource_type, name: Option<&str>| {
-            let (acls, query) = (rights.acls(), rights.query(Operation::Read, resource_type));
+            let acls = rights.acls();
+            let query = rights.query(Operation::Read, resource_type);
             match pattern.strip_suffix('*') {
                 Some(prefix) => acls.denials(query).any(|acl| can_cover_subjects(acl, prefix)),
                 None => name.is_some_and(|name| acls.decide(query, name) == Some(Permission::Deny)),
@@ -413,7 +414,8 @@ impl Identity {
 
     /// True for an administrator, false for a client that is no longer signed in, and otherwise the answer of `by_rights`.
     fn decide(&self, by_rights: impl FnOnce(&Rights<'_>) -> bool) -> bool {
-        let (access, state) = (self.access(), self.access().state());
+        let access = self.access();
+        let state = self.access().state();
         if self.0.role.is_none() && self.is_unrestricted_in(&state) {
             return true;
         }

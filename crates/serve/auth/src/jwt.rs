@@ -125,7 +125,8 @@ impl JwtVerifier {
         } else if let Ok(read_at) = Arc::clone(&self.read_at).try_lock_owned() {
             self.reload(read_at, KEYS_AGE_MAX).await;
         }
-        let (claims, options) = (self.claims(token, &header)?, &self.options);
+        let claims = self.claims(token, &header)?;
+        let options = &self.options;
         if options
             .scope
             .as_ref()

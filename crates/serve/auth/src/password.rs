@@ -83,7 +83,9 @@ impl Access {
             return self.conclude(from, user, Some(Proof::Password { mechanism, verifier }));
         }
         // The thread counts the failure, so that a client cannot avoid the limit by giving up on each slow answer.
-        let (access, name, password) = (self.clone(), user.to_owned(), password.to_owned());
+        let access = self.clone();
+        let name = user.to_owned();
+        let password = password.to_owned();
         let check = move || {
             let _turn = turn;
             let is_correct = is_password(mechanism, &verifier, &password);

@@ -25,7 +25,8 @@ impl Access {
         }
 
         // SQL folds a name without quotes to lower case.
-        let (definitions, folded) = (self.definitions(), name.to_lowercase());
+        let definitions = self.definitions();
+        let folded = name.to_lowercase();
         let matches = |name: &str| match acl.pattern {
             PatternType::Literal => definitions.get(name).is_some(),
             PatternType::Prefixed => definitions.all().any(|each| each.name.starts_with(name)),

@@ -79,7 +79,9 @@ impl Sample {
         let sees_cluster = user.is_none_or(|user| user.allows(Operation::Describe, Resource::CLUSTER));
         let free_bytes = self.node.disk_available_bytes.filter(|_| sees_cluster);
 
-        let (mut checks, mut outages, mut growths) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        let mut checks = Vec::new();
+        let mut outages = BTreeMap::new();
+        let mut growths = BTreeMap::new();
         for topic in topics.iter().filter(is_checked) {
             let Contract { acknowledge, replay_ms, outage_ms, standby_lag_ms, .. } = topic.settings.contract;
             let enforced = acknowledge.map(|stage| format!("no write is acknowledged before it is {}", stage.name()));
@@ -150,7 +152,8 @@ fn check_reader(window: &Window, outage: f64, distance: &Distance) -> ContractCh
     const MARGIN: f64 = 1.25;
 
     let MeasuredTopic { load, settings } = window.topic;
-    let (name, writes) = (&load.name, distance.write_rate.unwrap_or(load.write_rate));
+    let name = &load.name;
+    let writes = distance.write_rate.unwrap_or(load.write_rate);
     let capacity = distance.capacity.or(settings.contract.reader_rate.map(|rate| rate as f64));
     let alone = window.check(outage, 1.0);
     let spare = 1.0 - outage / window.seconds();
@@ -165,7 +168,8 @@ fn check_reader(window: &Window, outage: f64, distance: &Distance) -> ContractCh
         _ if writes <= 0.0 => return alone,
         Some(capacity) if capacity > writes => {
             let check = window.check(outage * capacity / (capacity - writes), MARGIN);
-            let (outage, rest) = (duration_text(outage), &check.detail);
+            let outage = duration_text(outage);
+            let rest = &check.detail;
             let detail =
                 format!("reading {capacity:.1} records/s while {writes:.1} are written, an outage of {outage} {rest}");
             return ContractCheck { detail, ..check };

@@ -194,7 +194,8 @@ impl SubjectReader {
 
         let mut problems = Vec::new();
         for each in earlier.iter().rev().take(count) {
-            let (version, old) = (each.version, ParsedSchema::new(&self.source(each)?)?);
+            let version = each.version;
+            let old = ParsedSchema::new(&self.source(each)?)?;
             if is_backward && let Err(problem) = new.reads(&old, is_lenient) {
                 problems.push(format!("the new schema cannot read data of version {version}: {problem}"));
             }

@@ -43,7 +43,8 @@ fn may_use(topic: &Topic, subject: &str) -> bool {
         return !topic.settings.internal;
     };
 
-    let (name, settings) = (topic.name.as_str(), &topic.settings);
+    let name = topic.name.as_str();
+    let settings = &topic.settings;
     named == name || settings.key_schema.matches(name, subject) || settings.value_schema.matches(name, subject)
 }
 

@@ -74,7 +74,8 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
     };
     let connection = Arc::new(connection);
 
-    let (for_metadata, for_applied) = (Arc::clone(&connection), Arc::clone(&connection));
+    let for_metadata = Arc::clone(&connection);
+    let for_applied = Arc::clone(&connection);
     spawn_detached("shard-metadata", move || for_metadata.follow_metadata().unwrap_or_else(|error| lost(error)))?;
     spawn_detached("shard-applied", move || watchers.iter().for_each(|()| for_applied.follow_applied()))?;
 

@@ -10,7 +10,8 @@ use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicName};
 use crate::{ShardServer, connect};
 
 fn client_of(shard: &ShardHandle) -> ShardClient {
-    let (server, (near, far)) = (ShardServer::new(shard.clone()).unwrap(), Link::pair().unwrap());
+    let server = ShardServer::new(shard.clone()).unwrap();
+    let (near, far) = Link::pair().unwrap();
     daybook_world::spawn_detached("server", move || server.serve(near).unwrap()).unwrap();
     connect(far.into(), tokio::runtime::Handle::current(), |error| panic!("{error}")).unwrap()
 }
@@ -36,7 +37,8 @@ async fn an_acknowledged_write_is_visible_without_waiting() {
     assert_eq!(client.cuts_after(Lsn(0), vec![early.topic], 9), shard.cuts_after(Lsn(0), &[early.topic], 9));
 
     for number in 0..100 {
-        let (before, name) = (client.applied(), format!("topic-{number}"));
+        let before = client.applied();
+        let name = format!("topic-{number}");
         let partition = append(&shard, &name).await;
 
         assert_eq!(client.applied(), shard.applied());
@@ -50,7 +52,8 @@ async fn an_acknowledged_write_is_visible_without_waiting() {
 async fn watchers_wake_without_another_call() {
     let log = TestShard::start().await;
     let client = client_of(&log.handle());
-    let (mut applied, mut definitions) = (client.watch_applied(), client.watch_definitions());
+    let mut applied = client.watch_applied();
+    let mut definitions = client.watch_definitions();
 
     let lsn = log.handle().submit(table()).await.unwrap().await.unwrap().lsn;
     applied.wait_for(|applied| *applied >= lsn).await.unwrap();
@@ -71,13 +74,15 @@ async fn proposals_keep_their_term_and_their_refusal() {
 async fn only_writes_to_watched_topics_wake_the_client() {
     let log = TestShard::start().await;
     let shard = log.handle();
-    let (client, partition) = (client_of(&shard), append(&shard, "input").await);
+    let client = client_of(&shard);
+    let partition = append(&shard, "input").await;
 
     let wake_ups = shard.wake_ups();
     append(&shard, "input").await;
     assert!(!wake_ups.has_changed().unwrap());
 
-    let (mut changes, before) = (client.watch_topics(&[partition.topic]), shard.applied());
+    let mut changes = client.watch_topics(&[partition.topic]);
+    let before = shard.applied();
     append(&shard, "input").await;
     assert!(wake_ups.has_changed().unwrap());
     changes.wait_for(|lsn| *lsn > before).await.unwrap();

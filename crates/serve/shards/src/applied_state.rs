@@ -58,7 +58,8 @@ impl ShardHandle {
 
     /// Whether a rule, a grant or an ownership gives rights to a user other than an administrator.
     pub fn has_access_rules(&self) -> bool {
-        let (access, definitions) = (self.access(), self.definitions());
+        let access = self.access();
+        let definitions = self.definitions();
         let is_ordinary =
             |name: &str| access.is_role(name) || access.user(name).is_some_and(|user| !user.administrator);
 

@@ -49,7 +49,8 @@ impl Cut {
 
     /// The partitions of one topic, ascending.
     pub fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = (PartitionId, &PartitionCut)> {
-        let (first, last) = (PartitionIndex(i32::MIN), PartitionIndex(i32::MAX));
+        let first = PartitionIndex(i32::MIN);
+        let last = PartitionIndex(i32::MAX);
         let range = PartitionId { topic, index: first }..=PartitionId { topic, index: last };
         self.partitions.range(range).map(|(id, cut)| (*id, cut))
     }

@@ -39,7 +39,8 @@ pub fn report_invalid(reader: &'static str, partition: PartitionId, invalid: &In
     metrics::counter!("daybook_invalid_records_skipped_total", "reader" => reader).increment(invalid.count());
 
     if is_new_error(&format!("{reader} skips invalid records of {partition}")) {
-        let (offset, reason) = (invalid.offsets.start.0, &invalid.reason);
+        let offset = invalid.offsets.start.0;
+        let reason = &invalid.reason;
         tracing::warn!(reader, %partition, offset, records = invalid.count(), reason, "skipped invalid records");
     }
 }

@@ -187,7 +187,8 @@ impl ShardHandle {
 
     fn places_of_erasures(&self, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<ErasurePlace> {
         // In this order, because a place reports that it is done after it has derived its erasures.
-        let (reports, all) = (self.all_places(), self.erasures());
+        let reports = self.all_places();
+        let all = self.erasures();
         let catalog = self.catalog();
         let related = related(&all, &catalog, lsn, is_wanted);
         if related.is_empty() {
@@ -225,7 +226,8 @@ impl ShardHandle {
         let mut nodes: BTreeSet<_> = self.members().iter().map(|member| member.id.node).collect();
         nodes.extend(self.member_infos().iter().map(|member| member.node).chain([self.node()]));
 
-        let (reports, mut all) = (self.member_reports(), Vec::new());
+        let reports = self.member_reports();
+        let mut all = Vec::new();
         for node in nodes {
             let (mut places, is_in_sync) = match reports.get(&node) {
                 _ if node == self.node() => (self.own_places(), true),
@@ -250,7 +252,8 @@ impl ShardHandle {
     }
 
     fn required_places(&self, node: NodeId) -> Vec<PlaceReport> {
-        let (map, definitions) = (Arc::clone(&self.shard_map().borrow()), self.definitions());
+        let map = Arc::clone(&self.shard_map().borrow());
+        let definitions = self.definitions();
         let held = map.active().filter(|(_, info)| info.replica_on(node).is_some());
         let shards = [self.id()].into_iter().chain(held.map(|(id, _)| id)).map(PlaceReport::of_shard);
 

@@ -174,7 +174,9 @@ impl ShardHandle {
 
     /// Like [`Self::members`], but a follower adds what a leader last reported. Without a report, a member counts as in sync.
     pub fn members_with_health(&self) -> Vec<MemberStatus> {
-        let (mut members, reports, leader) = (self.members(), self.member_reports(), self.leader());
+        let mut members = self.members();
+        let reports = self.member_reports();
+        let leader = self.leader();
         for member in members.iter_mut().filter(|member| member.silent_for.is_none()) {
             let report = reports.get(&member.id.node).filter(|_| leader != Some(member.id));
             member.in_sync = report.is_none_or(|report| report.in_sync);

@@ -270,7 +270,8 @@ impl ShardHandle {
     ) -> Result<Option<Fetched>, ReadError> {
         let Some(files) = self.files.get(id) else { return Ok(None) };
         let deliver = |slice: FileSlice| {
-            let (bytes, next_offset) = (slice.bytes, slice.next_offset);
+            let bytes = slice.bytes;
+            let next_offset = slice.next_offset;
             if bytes > bytes_max && !at_least_one {
                 return Ok(Fetched { next_offset: offsets.start, ..Fetched::default() });
             }
@@ -350,7 +351,8 @@ impl Fetched {
 }
 
 pub(crate) fn check_range(tail: &Tail, asked: Offset) -> Result<(), ReadError> {
-    let (start, end) = (tail.start, tail.end);
+    let start = tail.start;
+    let end = tail.end;
     if (start..=end).contains(&asked) { Ok(()) } else { Err(ReadError::OffsetOutOfRange { asked, start, end }) }
 }
 

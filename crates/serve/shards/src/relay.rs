@@ -46,7 +46,8 @@ impl Service for Relay {
     type Api = Stager;
 
     fn start(&self, replica: ShardHandle, stop: StopSignal) -> (Stager, impl Future<Output = ()> + Send + 'static) {
-        let (answers, is_open) = (broadcast::Sender::new(ANSWERS_MAX), watch::Sender::new(false));
+        let answers = broadcast::Sender::new(ANSWERS_MAX);
+        let is_open = watch::Sender::new(false);
         let stager = Stager::new(replica.clone(), answers.downgrade(), is_open.subscribe());
         (stager, Link { main: self.main.clone(), replica, answers }.run(is_open, stop))
     }
@@ -81,7 +82,8 @@ impl Link {
         // Elections assume that no ordered entry is from a later term than the recorded one.
         let term = self.replica.terms.term.unwrap_or_default();
         self.until(|info| info.is_formed && !info.is_abandoned && info.term() >= term).await;
-        let (progress, mut backoff) = (self.main.order_progress(self.replica.id())?, backoff());
+        let progress = self.main.order_progress(self.replica.id())?;
+        let mut backoff = backoff();
 
         loop {
             match self.logs_agree(&progress).await {

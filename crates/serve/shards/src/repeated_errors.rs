@@ -14,7 +14,8 @@ static LOGGED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
 
 /// Whether to log `error`: true once per hour for each text, and for at most 1,024 texts per hour.
 pub fn is_new_error(error: &dyn Display) -> bool {
-    let (text, now) = (error.to_string(), Instant::now());
+    let text = error.to_string();
+    let now = Instant::now();
     let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
     logged.retain(|_, at| now.duration_since(*at) < REPEAT_INTERVAL);
     logged.len() < ERRORS_MAX && !logged.contains_key(&text) && logged.insert(text, now).is_none()

@@ -42,7 +42,8 @@ impl ShardHandle {
 
     /// The leader to which clients are directed, and its epoch. `None` until this node has applied an entry of that leader.
     pub fn established_leader(&self) -> Option<(NodeId, LeaderEpoch)> {
-        let (status, epoch) = (self.status(), self.leader_epoch());
+        let status = self.status();
+        let epoch = self.leader_epoch();
         let status = status.borrow();
         status.leader.filter(|_| daybook_apply::leader_epoch(status.term) == epoch).map(|leader| (leader.node, epoch))
     }

@@ -52,7 +52,8 @@ impl ShardHandle {
             result => return result,
         };
 
-        let (empty, bytes) = (self.look_at(id, |tail| Fetched::empty(tail, from))?, range.batches.len());
+        let empty = self.look_at(id, |tail| Fetched::empty(tail, from))?;
+        let bytes = range.batches.len();
         if bytes == 0 || (bytes > bytes_max && !at_least_one) {
             return Ok(empty);
         }
@@ -73,7 +74,8 @@ impl ShardHandle {
 
     /// The record with the largest timestamp, the first one if several have it.
     pub fn max_timestamp(&self, id: PartitionId) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
-        let (here, spread) = (self.max_timestamp_here(id)?, self.spread_time(id, ReadKind::MaxTime)?);
+        let here = self.max_timestamp_here(id)?;
+        let spread = self.spread_time(id, ReadKind::MaxTime)?;
         Ok(spread.filter(|spread| here.is_none_or(|here| spread.1 > here.1)).or(here))
     }
 
@@ -149,7 +151,8 @@ impl ShardHandle {
 
     /// This member, the leader, and then the other members of the shard. Those in this member's region are first.
     fn nodes_to_ask(&self, shard: ShardId, read: &ReplicaRead) -> Vec<NodeId> {
-        let (own, map) = (self.node(), Arc::clone(&self.shard_map().borrow()));
+        let own = self.node();
+        let map = Arc::clone(&self.shard_map().borrow());
         let Some(info) = map.shards.get(&shard) else { return Vec::new() };
         let leader = info.report.as_ref().map(|report| report.leader.node);
         let is_in_sync = |node| info.report.as_ref().is_some_and(|report| report.in_sync.contains(&node));

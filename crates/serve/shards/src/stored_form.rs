@@ -44,7 +44,8 @@ impl ShardHandle {
 
         let gap =
             |offsets: Range<Offset>| (!offsets.is_empty()).then_some(Rewrite { offsets, generation: 0, bytes: 0 });
-        let (mut rewrites, mut next) = (Vec::new(), start);
+        let mut rewrites = Vec::new();
+        let mut next = start;
         for segment in segments {
             rewrites.extend(gap(next..segment.base_offset));
             next = next.max(segment.next_offset);

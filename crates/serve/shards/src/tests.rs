@@ -11,7 +11,8 @@ use log::{Action, Log};
 
 fn offsets(log: &Log, from: &Cut, to: &Cut) -> Vec<i64> {
     let beginning = PartitionCut::default();
-    let (from, to) = (from.partition(log.partition).unwrap_or(&beginning), to.partition(log.partition).unwrap());
+    let from = from.partition(log.partition).unwrap_or(&beginning);
+    let to = to.partition(log.partition).unwrap();
     let records = crate::ShardClient::from(log.shard.clone()).visible(log.partition, from, to);
     records.flat_map(|chunk| chunk.unwrap().records).map(|record| record.offset.0).collect()
 }
@@ -20,7 +21,8 @@ fn offsets(log: &Log, from: &Cut, to: &Cut) -> Vec<i64> {
 fn log_of_large_batches() -> Log {
     let mut builder = BatchBuilder::new(Compression::Zstd);
     builder.push(TimestampMs(5), None, Some(b"short"), &[]).push(TimestampMs(5), None, Some(&vec![0; 9_000_000]), &[]);
-    let (mut log, batch) = (Log::new(), builder.build().unwrap());
+    let mut log = Log::new();
+    let batch = builder.build().unwrap();
 
     (0..3).for_each(|_| log.append(batch.clone()));
     log
@@ -117,7 +119,8 @@ fn trimmed_records_are_skipped_only_when_reading_from_the_start() {
     log.apply(Action::Trim(2));
     let late = log.shard.cut();
     assert_eq!(offsets(&log, &Cut::empty(), &late), [2]);
-    let (from, to) = (early.partition(log.partition).unwrap(), late.partition(log.partition).unwrap());
+    let from = early.partition(log.partition).unwrap();
+    let to = late.partition(log.partition).unwrap();
     let error =
         crate::ShardClient::from(log.shard.clone()).visible(log.partition, from, to).next().unwrap().unwrap_err();
     assert!(
@@ -150,8 +153,10 @@ proptest! {
             log.apply(action);
             seen.push((log.shard.cut(), log.visible_offsets()));
         }
-        let (a, b) = (first.index(seen.len()), second.index(seen.len()));
-        let ((from, before), (to, after)) = (&seen[a.min(b)], &seen[a.max(b)]);
+        let a = first.index(seen.len());
+        let b = second.index(seen.len());
+        let (from, before) = &seen[a.min(b)];
+        let (to, after) = &seen[a.max(b)];
         let new: Vec<i64> = after.iter().filter(|offset| !before.contains(offset)).copied().collect();
         prop_assert_eq!(offsets(&log, from, to), new);
         prop_assert_eq!(log.shard.cut_at(from.lsn), Some(from.clone()));

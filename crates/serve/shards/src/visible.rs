@@ -162,7 +162,8 @@ impl VisibleRecords {
 
             let mut is_complete = i64::from(header.record_count) == header.next_offset().0 - header.base_offset.0;
             if header.base_offset < erased_end {
-                let (count, mut added) = (found.records.len(), found.records.split_off(before));
+                let count = found.records.len();
+                let mut added = found.records.split_off(before);
                 erasures.apply_all(self.partition, &mut added);
                 found.records.append(&mut added);
                 is_complete &= found.records.len() == count;

@@ -89,8 +89,8 @@ proptest! {
                     delivery_state.join();
                     let runs: Vec<_> = delivery_state.iter().collect();
                     let apart = |pair: &[(_, &crate::Run<u8>)]| {
-                        let ((one, before), (two, after)): (&(std::ops::RangeInclusive<u64>, _), &(_, _)) =
-                            (&pair[0], &pair[1]);
+                        let (one, before): &(std::ops::RangeInclusive<u64>, _) = &pair[0];
+                        let (two, after): &(_, _) = &pair[1];
                         let next_to: &std::ops::RangeInclusive<u64> = two;
                         *one.end() + 1 < *next_to.start()
                             || (before.deliveries, &before.place) != (after.deliveries, &after.place)

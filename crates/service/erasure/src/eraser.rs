@@ -73,8 +73,9 @@ impl Eraser {
 
     /// Returns after `signal`, when no file is being changed.
     pub async fn run(self, signal: StopSignal) {
-        let (main, reporter, stop) =
-            (self.main.clone(), PlaceReport::of_shard(self.shard.id()).place, self.stop.clone());
+        let main = self.main.clone();
+        let reporter = PlaceReport::of_shard(self.shard.id()).place;
+        let stop = self.stop.clone();
         let stop_on_drop = stop.on_drop();
         let forward_signal = async {
             signal.wait().await;
@@ -86,9 +87,11 @@ impl Eraser {
     }
 
     async fn repeat(mut self, signal: &StopSignal) {
-        let (mut changes, mut backoff) = (self.main.watch_erasures(), Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
+        let mut changes = self.main.watch_erasures();
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         loop {
-            let (erasures, mut pause) = (Arc::clone(&changes.borrow_and_update()), IDLE_INTERVAL);
+            let erasures = Arc::clone(&changes.borrow_and_update());
+            let mut pause = IDLE_INTERVAL;
             if erasures.last_lsn() > Lsn(0) {
                 let attempt = spawn_blocking(move || (self.attempt(&erasures), self));
                 let Ok((has_failed, eraser)) = attempt.await else { return };
@@ -124,7 +127,8 @@ impl Eraser {
         let Some(last) = erasures.iter().next_back().filter(|last| last.lsn > self.shard.erased_to()) else {
             return Ok(());
         };
-        let (lsn, runtime) = (last.lsn, Handle::current());
+        let lsn = last.lsn;
+        let runtime = Handle::current();
 
         let is_ready = |shard: &ShardHandle| shard.status().borrow().waiting_for().is_none();
         self.wait(lsn, "catching up with the leader", || {
@@ -173,7 +177,8 @@ impl Eraser {
 
     fn rewrite_segments(&mut self, erasures: &Erasures, runtime: &Handle) -> Result<(), RunError> {
         let mut takeover = Takeover::new(self.shard.clone(), runtime.clone(), self.stop.clone());
-        let (catalog, mut all) = (self.shard.catalog(), self.shard.files().all());
+        let catalog = self.shard.catalog();
+        let mut all = self.shard.files().all();
         all.retain(|files| erasures.last_of(files.id().topic) > self.rewritten_to);
 
         for (number, files) in all.iter().enumerate() {
@@ -203,8 +208,8 @@ impl Eraser {
         let map = Arc::clone(&self.shard.shard_map().borrow());
         for (id, _) in map.active() {
             let Some(progress) = self.shard.order_progress(id) else { continue };
-            let (decided, reason) =
-                (progress.borrow().decided, format!("data shard {id} has not placed the earlier batches"));
+            let decided = progress.borrow().decided;
+            let reason = format!("data shard {id} has not placed the earlier batches");
             self.wait(lsn, &reason, || progress.borrow().placed >= decided)?;
         }
         Ok(())
@@ -257,12 +262,14 @@ impl Eraser {
             rewrites: None,
         };
 
-        let (name, mut places) = (own.place.clone(), vec![own]);
+        let name = own.place.clone();
+        let mut places = vec![own];
         for directory in self.storage.left_over() {
             places.push(out_of_reach(directory, Vec::new(), "has old files; delete it when it is no longer needed"));
         }
         if !self.with_invalid.is_empty() {
-            let (place, topics) = (format!("invalid batches in {name}"), self.with_invalid.iter().copied().collect());
+            let place = format!("invalid batches in {name}");
+            let topics = self.with_invalid.iter().copied().collect();
             places.push(out_of_reach(place, topics, "they cannot be decoded, and stay until retention removes them"));
         }
         self.main.report_places(name, places);

@@ -130,7 +130,8 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
 /// Derived erasures are skipped, because the restored views derive their own.
 pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usize, EraseError> {
     shard.catch_up().await?;
-    let (catalog, mut count) = (shard.catalog(), 0);
+    let catalog = shard.catalog();
+    let mut count = 0;
     for mut erasure in erasures {
         if erasure.parent.is_some() || shard.erasures().get(erasure.id).is_some() {
             continue;
@@ -289,7 +290,8 @@ impl Unused {
     fn warnings(&self) -> Vec<String> {
         let of_fields = self.fields.iter().map(|(_, field)| format!("no selected record has a value at {field}"));
 
-        let (count, all) = (self.selectors.len(), self.selector_count);
+        let count = self.selectors.len();
+        let all = self.selector_count;
         let shown = self.selectors.iter().take(UNUSED_SELECTORS_SHOWN).map(|(number, _)| number.to_string());
         let shown = Vec::from_iter(shown).join(", ");
         let more = if count > UNUSED_SELECTORS_SHOWN { ", …" } else { "" };

@@ -54,7 +54,8 @@ pub(crate) fn has_keyed_state(topic: &Topic) -> bool {
 
 /// Includes the records of open transactions.
 pub(crate) async fn scan(shard: &ShardHandle, topic: &Arc<Topic>, rule: &ErasureRule) -> Result<Matches, QueryError> {
-    let (mut scan, ids) = (Scan::new(shard, topic, rule), Vec::from_iter(topic.partition_ids()));
+    let mut scan = Scan::new(shard, topic, rule);
+    let ids = Vec::from_iter(topic.partition_ids());
     for partition in ids {
         let ends = shard.partition(partition).ok_or(QueryError::UnknownPartition { partition })?;
         scan.matches.may_have_letters |= ends.start_offset > Offset(0);
@@ -120,7 +121,8 @@ impl Scan {
         }
         self.matches.used_selectors.extend(self.rule.positions_for(partition.index, record));
 
-        let (at, removes) = (Some((partition.index, record.offset)), self.rule.fields.is_empty());
+        let at = Some((partition.index, record.offset));
+        let removes = self.rule.fields.is_empty();
         let mut is_changed = removes;
         for (number, field) in self.rule.fields.iter().enumerate() {
             match with_null_fields(record.value.as_deref().unwrap_or_default(), &[&field[..]]) {
@@ -155,7 +157,8 @@ impl Scan {
 impl Matches {
     /// The commands that delete the keys, or that permanently delete the streams.
     pub fn tombstones(&self, shard: &ShardHandle, topic: &Topic) -> Result<Vec<Command>, QueryError> {
-        let (now, mut commands) = (TimestampMs(shard.clock().record_time_ms()), Vec::new());
+        let now = TimestampMs(shard.clock().record_time_ms());
+        let mut commands = Vec::new();
         // A deletion cannot violate a unique index.
         let is_sql_only = shard.definitions().is_sql_only(topic.name.as_str());
         for (&partition, keys) in &self.keys {

@@ -28,7 +28,8 @@ impl PartitionRewrite<'_> {
         }
 
         // Compaction can merge segments meanwhile, so each step looks for the next one by offset.
-        let (mut next, end) = (Offset(0), self.erasures.end_of(self.partition));
+        let mut next = Offset(0);
+        let end = self.erasures.end_of(self.partition);
         while let Some(segment) =
             files.segments().into_iter().find(|segment| segment.next_offset > next && segment.base_offset < end)
         {

@@ -29,7 +29,8 @@ impl EventStore {
             if steps_max(condition, end) <= APPLY_STEPS_MAX {
                 break;
             }
-            let (shard, asked) = (self.shard.clone(), condition.clone());
+            let shard = self.shard.clone();
+            let asked = condition.clone();
             match tokio::task::spawn_blocking(move || shard.streams().last_match(&asked)).await {
                 Ok(Ok(None)) => condition.after = end.0.checked_sub(1).map(Position),
                 Ok(Ok(Some(position))) => {

@@ -84,7 +84,9 @@ fn step(shard: &ShardHandle, partition: PartitionId, from: Offset) -> Result<Vec
 
 /// The commands for one step through the batches in `whole`, beginning at `from`.
 fn commands(partition: PartitionId, mut from: Offset, whole: Bytes) -> Result<Vec<IndexRecords>, BatchError> {
-    let (mut commands, mut count, mut expanded_bytes) = (Vec::new(), 0, 0);
+    let mut commands = Vec::new();
+    let mut count = 0;
+    let mut expanded_bytes = 0;
     for batch in batches(whole) {
         let (header, batch) = batch?;
         let command = IndexRecords { partition, from, to: header.next_offset(), batch };
@@ -113,7 +115,9 @@ fn commands(partition: PartitionId, mut from: Offset, whole: Bytes) -> Result<Ve
 
 /// Reduces a command to the records of one step, which keep their offsets.
 fn first_records(whole: &IndexRecords) -> Result<IndexRecords, BatchError> {
-    let (mut to, mut count, mut expanded_bytes) = (whole.to, 0, 0);
+    let mut to = whole.to;
+    let mut count = 0;
+    let mut expanded_bytes = 0;
     let part = filter_batch::<BatchError>(&whole.batch, |record| {
         if count >= STEP_RECORDS || expanded_bytes >= STEP_EXPANDED_BYTES {
             to = to.min(record.offset);

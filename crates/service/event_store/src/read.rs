@@ -162,7 +162,8 @@ impl EventStore {
         after: Option<&StreamName>,
         max: usize,
     ) -> Result<Vec<StreamInfo>, ReadError> {
-        let (category, after) = (category.map(str::to_owned), after.cloned());
+        let category = category.map(str::to_owned);
+        let after = after.cloned();
         self.run_blocking(move |store| store.list_streams_now(category.as_deref(), after.as_ref(), max)).await
     }
 
@@ -221,7 +222,9 @@ impl EventStore {
         let wanted_topics = filter.category.as_deref().map(|category| self.topics_of_category(category));
 
         let reads_everything = self.caller().is_none_or(|caller| caller.allows_all_streams(Operation::Read));
-        let (mut events, mut bytes, mut looked) = (Vec::new(), 0, 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut looked = 0;
         'read: while !is_over(at) && events.len() < max && looked < look_max {
             let found = self.candidates(at, direction, filter, BLOCK.min(look_max - looked))?;
             let Some(last) = found.last() else {

@@ -111,7 +111,8 @@ impl EventStore {
     /// May read the index store.
     pub(crate) fn look_up(&self, name: &StreamName) -> Result<LookedUp, ReadError> {
         let Some(topic) = self.topic_id_of(name) else { return self.looked_up(None, name, None) };
-        let (index, key) = (self.shard.streams(), name.as_str().as_bytes());
+        let index = self.shard.streams();
+        let key = name.as_str().as_bytes();
         let stream = match index.in_memory(topic, key) {
             None => None,
             Some(InMemory::Changed { stream, .. }) => Some(stream),
@@ -172,7 +173,8 @@ impl EventStore {
             return Ok(first);
         }
         // Invariant: version `gone` is removed; version `kept` exists or is the end.
-        let (mut gone, mut kept) = (first.0, stream.next.0);
+        let mut gone = first.0;
+        let mut kept = stream.next.0;
         while kept - gone > 1 {
             let middle = gone + (kept - gone) / 2;
             if is_gone(StreamVersion(middle))? {
@@ -238,7 +240,8 @@ impl PageRead {
         if self.is_complete() {
             return Ok(Vec::new());
         }
-        let (name, Range { start, end }) = (self.info.name.as_str().as_bytes(), self.left.clone());
+        let name = self.info.name.as_str().as_bytes();
+        let Range { start, end } = self.left.clone();
         let index = store.shard.streams();
         let mut locations =
             index.places_of_known(self.topic, name, self.id, StreamVersion(start), StreamVersion(end))?;
@@ -259,7 +262,8 @@ impl PageRead {
             if self.is_complete() {
                 break;
             }
-            let (key, partition) = ((self.id, version), self.partition(&place));
+            let key = (self.id, version);
+            let partition = self.partition(&place);
             if let Some(event) = cache.event(key, shard, &mut self.removals) {
                 cache.hits.increment(1);
                 self.push(version, Some(event));
@@ -340,7 +344,8 @@ impl StreamInfo {
 
 /// The versions of a page of up to `max` events.
 fn versions(info: &StreamInfo, from: StreamFrom, direction: Direction, max: u64) -> Range<u64> {
-    let (first, end) = (info.first_version.0, info.next_version.0);
+    let first = info.first_version.0;
+    let end = info.next_version.0;
     match direction {
         Direction::Forwards => {
             let low = match from {

@@ -291,8 +291,11 @@ impl Run {
         metrics::gauge!("daybook_scavenge_running").set(0.0);
         metrics::counter!("daybook_scavenges_total", "result" => state.name()).increment(1);
         let Some(report) = self.store.scavenge_report() else { return };
-        let (events, bytes, segments) = (report.events_removed, report.bytes_freed, report.segments_rewritten);
-        let (elapsed, skipped) = (began.elapsed(), report.segments_skipped);
+        let events = report.events_removed;
+        let bytes = report.bytes_freed;
+        let segments = report.segments_rewritten;
+        let elapsed = began.elapsed();
+        let skipped = report.segments_skipped;
         match &state {
             ScavengeState::Failed { cause } => {
                 tracing::error!(%cause, events, bytes, segments, skipped, ?elapsed, "scavenge failed; the work completed so far is kept");
@@ -301,7 +304,8 @@ impl Run {
                 tracing::info!(events, bytes, segments, skipped, ?elapsed, "scavenge {}", state.name());
             }
         }
-        let (scavenger, ended) = (Arc::clone(&self.store.scavenger), self.store.now());
+        let scavenger = Arc::clone(&self.store.scavenger);
+        let ended = self.store.now();
         // Release this thread's resources before waiting callers are notified.
         drop(self);
         scavenger.report.send_modify(|report| {
@@ -399,7 +403,8 @@ impl Run {
         base: Offset,
         index_interval_bytes: u64,
     ) -> Result<Option<Rewritten>, ScavengeError> {
-        let (partition, stop) = (files.id(), &self.store.scavenger.stop);
+        let partition = files.id();
+        let stop = &self.store.scavenger.stop;
         let pace = Pace::new(SCAVENGE_BYTES_PER_SECOND_MAX, stop.clone());
         // While the time is in doubt, no event is too old.
         let now = TimestampMs(self.store.shard.clock().trusted_ms().unwrap_or(0));

@@ -93,7 +93,8 @@ impl Service for GroupService {
 
     fn start(&self, shard: ShardHandle, stop: StopSignal) -> (Coordinator, impl Future<Output = ()> + Send + 'static) {
         let stored = shard.inspect_memberships(|all| all.groups().clone());
-        let (reader, writer) = (shard.clone(), shard.clone());
+        let reader = shard.clone();
+        let writer = shard.clone();
         let propose: Propose = Box::new(move |commands| {
             let writer = writer.clone();
             Box::pin(async move { writer.propose_all(commands).await })

@@ -74,7 +74,8 @@ pub async fn abandon_shard(main: &ShardHandle, shard: ShardId) -> Result<LostOff
 /// Raises the number of data shards to `count`.
 pub(crate) async fn create_shards(main: &ShardHandle, count: u32) -> Result<(), ChangeError> {
     let mut layout = observe(main, Duration::MAX);
-    let (existing, ids) = (layout.shards.len(), Vec::from_iter(unused_ids(main)));
+    let existing = layout.shards.len();
+    let ids = Vec::from_iter(unused_ids(main));
     let added = (count as usize).checked_sub(existing).and_then(|added| ids.get(..added));
     let added = added.ok_or(Refused(Refusal::ShardCount { count, min: existing, max: existing + ids.len() }))?;
 
@@ -103,7 +104,8 @@ pub(crate) fn shard_bytes(id: ShardId, info: &ShardInfo, reports: &BTreeMap<Node
 
 async fn balance(main: ShardHandle, replace_after: Duration, job_timeout: Duration) {
     let leads_since = Instant::now();
-    let (mut map, mut troubles) = (main.shard_map(), Troubles::new());
+    let mut map = main.shard_map();
+    let mut troubles = Troubles::new();
     while map.wait_for(|map| !map.shards.is_empty()).await.is_ok() {
         sleep(PLAN_INTERVAL).await;
 
@@ -122,13 +124,16 @@ async fn balance(main: ShardHandle, replace_after: Duration, job_timeout: Durati
 }
 
 fn observe(main: &ShardHandle, replace_after: Duration) -> Layout {
-    let (map, infos, reports) = (main.shard_map().borrow().clone(), main.member_infos(), main.member_reports());
+    let map = main.shard_map().borrow().clone();
+    let infos = main.member_infos();
+    let reports = main.member_reports();
     let paused: Vec<_> = map.jobs.paused_moves(TimestampMs(main.clock().now_ms())).collect();
     // A single node has no reports, and those of release 0.1 have no sizes. Everything then counts as fitting.
     let awaits_sizes = !reports.is_empty() && main.rules() >= RulesVersion::CLUSTER_OPERATIONS;
 
     let host = |member: &MemberStatus| {
-        let (node, info) = (member.id.node, infos.get(member.id.node));
+        let node = member.id.node;
+        let info = infos.get(member.id.node);
         // A standby is in a plan only after a switchover or a recovery, and must then leave it.
         let may_vote = infos.roles().role(node) == NodeRole::Voter;
         if !may_vote && !map.shards.values().flat_map(replicas).any(|replica| replica.node == node) {

@@ -98,7 +98,8 @@ impl Leader {
 
     async fn maintain_once(&self, replace_after: Duration) -> Result<(), ChangeError> {
         let _changing = self.changing.lock().await;
-        let (status, infos) = (self.shard.status().borrow().clone(), self.shard.member_infos());
+        let status = self.shard.status().borrow().clone();
+        let infos = self.shard.member_infos();
         if status.changing_members {
             return Ok(());
         }
@@ -124,7 +125,8 @@ impl Leader {
         members.iter_mut().filter(|member| member.role == Role::Learner).for_each(|learner| {
             learner.in_sync &= infos.get(learner.id.node).is_some_and(|info| info.listeners.is_some());
         });
-        let (racks, leader) = (self.racks(), self.local.member.id);
+        let racks = self.racks();
+        let leader = self.local.member.id;
         match plan::automatic(&members, &racks, replace_after).or_else(|| plan::spread(&members, &racks, leader)) {
             Some(plan) => self.carry_out(plan).await,
             None => self.remove_drained().await,
@@ -145,7 +147,8 @@ impl Leader {
 
     /// Omits the learners that must not get a vote: serving members, standbys, and those that are draining.
     fn staying_members(&self) -> Vec<MemberStatus> {
-        let (mut members, map) = (self.shard.members(), self.shard.shard_map().borrow().clone());
+        let mut members = self.shard.members();
+        let map = self.shard.shard_map().borrow().clone();
         plan::retain_eligible(&mut members, &self.shard.member_roles(), &map);
         members
     }
@@ -244,7 +247,8 @@ impl Leader {
     }
 
     async fn remove(&self, node: NodeId) -> Result<(), ChangeError> {
-        let (members, infos) = (self.shard.members(), self.shard.member_infos());
+        let members = self.shard.members();
+        let infos = self.shard.member_infos();
         let Some(member) = members.iter().find(|member| member.id.node == node) else {
             // An earlier attempt has succeeded, or the node's admission was interrupted.
             return match node < infos.next_node() {

@@ -69,7 +69,8 @@ pub(crate) enum Phase {
 impl Layout {
     /// Places a new shard, and adds it to the layout. `None` if too few members work.
     pub fn create(&mut self, id: ShardId) -> Option<PlanShard> {
-        let (wanted, phase) = (self.first_nodes()?, Phase::Forming);
+        let wanted = self.first_nodes()?;
+        let phase = Phase::Forming;
         let shard = PlacedShard {
             id,
             generation: 0,
@@ -224,7 +225,8 @@ impl Layout {
     /// Finds the shortest chain of handovers from `source` to a member that leads at least two shards fewer. One
     /// handover is not always enough, because the two may have no shard in common.
     fn pass_on_leadership(&self, source: NodeId) -> Option<Vec<PlanShard>> {
-        let (mut reached, mut chains) = (BTreeSet::from([source]), VecDeque::from([(source, Vec::new())]));
+        let mut reached = BTreeSet::from([source]);
+        let mut chains = VecDeque::from([(source, Vec::new())]);
 
         while let Some((node, chain)) = chains.pop_front() {
             if self.leaders_on(node) + 1 < self.leaders_on(source) {

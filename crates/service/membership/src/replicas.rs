@@ -178,7 +178,8 @@ impl DataLeader {
     }
 
     async fn step(&mut self) -> Result<(), ChangeError> {
-        let (map, status) = (self.main.shard_map().borrow().clone(), self.replica.status().borrow().clone());
+        let map = self.main.shard_map().borrow().clone();
+        let status = self.replica.status().borrow().clone();
         let leads = |info: &&ShardInfo| status.leadership.is_some() && replicas(info).any(|id| id == status.member);
         let Some(info) = map.shards.get(&self.replica.id()).filter(leads) else { return Ok(()) };
 
@@ -220,7 +221,8 @@ impl DataLeader {
     }
 
     fn note_ready(&mut self, status: &ShardStatus) {
-        let (hosts, before) = (self.main.members_with_health(), std::mem::take(&mut self.ready_since));
+        let hosts = self.main.members_with_health();
+        let before = std::mem::take(&mut self.ready_since);
         for replica in status.members.iter().filter(|replica| replica.in_sync) {
             if hosts.iter().any(|host| host.id.node == replica.id.node && host.in_sync) {
                 self.ready_since.insert(replica.id, before.get(&replica.id).copied().unwrap_or_else(Instant::now));

@@ -19,7 +19,8 @@ const IDLE_RECORDS: f64 = 4096.0;
 
 /// `window` is the time over which the rates of `load` were measured.
 pub(crate) fn frequent_keys(shard: &ShardHandle, topic: TopicId, load: &TopicLoad, window: f64) -> Vec<FrequentKey> {
-    let (mut weights, mut total) = (HashMap::<(i32, Vec<u8>), f64>::new(), 0.0);
+    let mut weights = HashMap::<(i32, Vec<u8>), f64>::new();
+    let mut total = 0.0;
     for (partition, offsets) in parts(load, window) {
         let id = PartitionId { topic, index: PartitionIndex(partition) };
         let end = offsets.end.min(offsets.start.saturating_add(PART_RECORDS_MAX));
@@ -52,7 +53,8 @@ fn parts(load: &TopicLoad, window: f64) -> Vec<(i32, Range<i64>)> {
     };
     let length = ((load.partitions.iter().map(recent).sum::<f64>() / PARTS as f64).ceil() as i64).max(1);
 
-    let (mut parts, mut skipped) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut skipped = 0;
     for partition in &load.partitions {
         let end = partition.end_offset;
         let mut next = (end - recent(partition) as i64).saturating_add(skipped);
@@ -70,8 +72,11 @@ fn parts(load: &TopicLoad, window: f64) -> Vec<(i32, Range<i64>)> {
 /// One item for each record that is not aborted or erased. `None` if the records cannot be read cheaply.
 fn read_keys(shard: &ShardHandle, id: PartitionId, offsets: Range<Offset>) -> Option<Vec<Option<Vec<u8>>>> {
     let holder = shard.holder(id, offsets.start).filter(|holder| !holder.is_only_in_bucket(id, offsets.start))?;
-    let (log, fetched) = (holder.log(id)?, holder.read(id, offsets.start, PART_BYTES_MAX, true).ok()?);
-    let (mut keys, mut bytes, erasures) = (Vec::new(), 0, shard.erasures());
+    let log = holder.log(id)?;
+    let fetched = holder.read(id, offsets.start, PART_BYTES_MAX, true).ok()?;
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let erasures = shard.erasures();
 
     for (header, batch) in batches(fetched.to_bytes().ok()?).map_while(Result::ok) {
         if header.base_offset >= offsets.end || bytes > PART_BYTES_MAX {

@@ -125,7 +125,10 @@ impl History {
     }
 
     fn node_values(&mut self, sample: &Sample, buckets: Vec<(f64, u64)>) -> [Option<f64>; NODE_COLUMNS.len()] {
-        let (mut written, mut written_bytes, mut read, mut read_bytes) = (0.0, 0.0, 0.0, 0.0);
+        let mut written = 0.0;
+        let mut written_bytes = 0.0;
+        let mut read = 0.0;
+        let mut read_bytes = 0.0;
         for topic in &sample.topics {
             written += topic.write_rate;
             written_bytes += topic.write_bytes_rate;
@@ -145,7 +148,8 @@ impl History {
 
         let available = sample.node.disk_available_bytes.map(|bytes| bytes as f64);
         let used = sample.node.disk_size_bytes.zip(available).map(|(size, available)| size as f64 - available);
-        let (median, slow) = (quantile(&recent, 0.5), quantile(&recent, 0.99));
+        let median = quantile(&recent, 0.5);
+        let slow = quantile(&recent, 0.99);
         [Some(written), Some(written_bytes), Some(read), Some(read_bytes), median, slow, used, available]
     }
 }
@@ -182,7 +186,8 @@ impl Ring {
 fn quantile(buckets: &[(f64, u64)], fraction: f64) -> Option<f64> {
     let rank = fraction * buckets.last().filter(|(_, count)| *count > 0)?.1 as f64;
     let index = buckets.iter().position(|(_, count)| *count as f64 >= rank)?;
-    let ((low, below), (high, count)) = (index.checked_sub(1).map_or((0.0, 0), |index| buckets[index]), buckets[index]);
+    let (low, below) = index.checked_sub(1).map_or((0.0, 0), |index| buckets[index]);
+    let (high, count) = buckets[index];
 
     let within = (rank - below as f64) / (count - below) as f64;
     Some(if high.is_finite() { low + (high - low) * within } else { low })

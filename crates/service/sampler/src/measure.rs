@@ -75,7 +75,8 @@ struct CountedTrack {
 
 impl Measurement<'_> {
     pub fn reader(&mut self, seen: Observation, track: &mut Track) -> Reader {
-        let (mut topics, mut blocked) = (Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut blocked = Vec::new();
         let distance = match &seen.progress {
             Progress::Offsets(places) => {
                 let mut known = std::mem::take(&mut track.topics);
@@ -157,7 +158,9 @@ impl Measurement<'_> {
         log: &Partition,
         track: &mut PlaceTrack,
     ) -> Distance {
-        let (timing, bounds, now) = (self.timing, log.bounds, self.timing.now);
+        let timing = self.timing;
+        let bounds = log.bounds;
+        let now = self.timing.now;
         if place.is_stored {
             track.settled = track.settled.max(bounds.start);
         }
@@ -173,8 +176,8 @@ impl Measurement<'_> {
         let age = (lag.records > Some(0) && needed < bounds.stable).then(|| log.written.age_of(needed.0, now));
         track.settled = track.settled.max(needed);
 
-        let (position, reached) =
-            (place.offset.map_or(-1, |offset| offset.0), place.committed_at.map(|at| seconds(at.0)));
+        let position = place.offset.map_or(-1, |offset| offset.0);
+        let reached = place.committed_at.map(|at| seconds(at.0));
         let activity = if place.is_abandoned { Activity::Absent } else { seen.activity };
         track.cursor.note(Reading { activity, position, reached, total: track.total, age }, timing);
 
@@ -183,7 +186,8 @@ impl Measurement<'_> {
             let has_access_rules = self.shards.of_metadata().has_access_rules();
             retention.age = topic.settings.sink_retention_ms_limit(has_access_rules).map(seconds);
         }
-        let (read_rate, write_rate) = (track.cursor.read_rate(timing), log.shape.write_rate);
+        let read_rate = track.cursor.read_rate(timing);
+        let write_rate = log.shape.write_rate;
         // Retention and compaction wait for a table without a limit, unless it is stalled.
         let is_safe = place.is_stored || seen.kind == ReaderKind::Table && seen.activity != Activity::Failed;
         let loss = |continues: bool| {
@@ -202,7 +206,9 @@ impl Measurement<'_> {
 
     fn counted(&self, seen: &Observation, counted: &Counted, track: &mut CountedTrack) -> Distance {
         let (counted, has_moved) = track.advance(*counted, seen.activity);
-        let (timing, now, position) = (self.timing, self.timing.now, counted.position.cast_signed());
+        let timing = self.timing;
+        let now = self.timing.now;
+        let position = counted.position.cast_signed();
         if let Some(end) = counted.end {
             track.written.note(end.cast_signed(), self.previous, now, now);
             track.end_rate.note(now, end as f64, timing);
@@ -288,7 +294,8 @@ impl PlaceTrack {
     /// Counts what was read and what was lost since the last sample. `offset` has not decreased.
     fn advance(&mut self, offset: Option<Offset>, bounds: Bounds, timing: Timing) {
         let earlier = std::mem::replace(&mut self.offset, offset);
-        let (start, current) = (bounds.start, offset.unwrap_or_default());
+        let start = bounds.start;
+        let current = offset.unwrap_or_default();
 
         // A consumer can lose records and continue after them between two samples. Its rate shows that it has not read them.
         let rate = self.cursor.read_rate(timing).filter(|rate| *rate > 0.0 && self.cursor.has_backlog);

@@ -55,7 +55,8 @@ impl Partition {
         deadline: Instant,
     ) -> PartitionLoad {
         self.read_bounds(shard, id, timing.now, deadline);
-        let (Bounds { start, end, compacted_to, .. }, now) = (self.bounds, timing.now);
+        let Bounds { start, end, compacted_to, .. } = self.bounds;
+        let now = timing.now;
 
         self.written.note(end.0, previous, now, now);
         self.compacted.note(compacted_to.0, now, now, now);
@@ -90,7 +91,8 @@ impl Partition {
             return None;
         }
 
-        let (kept, age) = (seconds(settings.delete_retention_ms), self.compacted.age_of(offset.0, now));
+        let kept = seconds(settings.delete_retention_ms);
+        let age = self.compacted.age_of(offset.0, now);
         let is_expired = offset < self.bounds.tombstones_below;
         let after = if is_expired { 0.0 } else { until_loss_by_age(kept, age, read_rate, self.shape.write_rate)? };
         Some(Loss { after, cause: LossCause::Tombstones })
@@ -133,7 +135,9 @@ impl Partition {
     }
 
     fn update_shape(&mut self) {
-        let (shape, bounds, layout) = (&mut self.shape, self.bounds, &self.layout);
+        let shape = &mut self.shape;
+        let bounds = self.bounds;
+        let layout = &self.layout;
         let written_since = bounds.end.0.saturating_sub(layout.in_memory.end.0).max(0) as f64 * shape.bytes_per_offset;
         let mut bytes_after = layout.bytes.saturating_add(written_since as u64);
 

@@ -130,7 +130,8 @@ impl Sampler {
         loop {
             let shared = Arc::clone(&self.0);
             let record = move || {
-                let (sample, latency) = (shared.sample(), shared.parts.node.latency_buckets());
+                let sample = shared.sample();
+                let latency = shared.parts.node.latency_buckets();
                 shared.history.lock().record(&sample, latency);
             };
             if let Err(error) = tokio::task::spawn_blocking(record).await {
@@ -196,7 +197,8 @@ impl Shared {
 
     fn measure(&self, memory: &mut Memory) -> Sample {
         let shards = &self.parts.shards;
-        let (catalog, mut timing) = (shards.catalog(), self.timing());
+        let catalog = shards.catalog();
+        let mut timing = self.timing();
 
         let previous = memory.time.filter(|previous| *previous <= timing.now + timing.interval);
         if previous.is_none() {
@@ -228,7 +230,8 @@ impl Shared {
         }));
         readers.sort_by(|left, right| left.distance.worst_first(&right.distance));
 
-        let (time_ms, node) = ((timing.now * 1000.0) as i64, self.parts.node.load());
+        let time_ms = (timing.now * 1000.0) as i64;
+        let node = self.parts.node.load();
         let has_access_rules = shards.of_metadata().has_access_rules();
         Sample { time_ms, node, has_access_rules, topics, readers, stuck: measurement.stuck, flows }
     }
@@ -262,8 +265,10 @@ impl Shared {
     }
 
     fn schedule(&self) -> Schedule {
-        let (shard, options) = (self.parts.shards.of_metadata(), &self.parts.options);
-        let (lsn, mut last) = (shard.status().borrow().checkpoint, self.checkpoint.lock());
+        let shard = self.parts.shards.of_metadata();
+        let options = &self.parts.options;
+        let lsn = shard.status().borrow().checkpoint;
+        let mut last = self.checkpoint.lock();
         if lsn != last.0 {
             // Under load, the size of the WAL causes checkpoints before their interval ends.
             *last = (lsn, Instant::now(), last.1.elapsed().min(options.checkpoint_interval));
@@ -319,9 +324,11 @@ impl Memory {
         self.partitions.retain(|id, _| catalog.topic_by_id(id.topic).is_some());
         let new = || previous.map_or_else(Partition::default, |time| Partition::empty_at(time, timing));
 
-        let (mut topics, deadline) = (Vec::new(), Instant::now() + REQUESTS_TIME_MAX);
+        let mut topics = Vec::new();
+        let deadline = Instant::now() + REQUESTS_TIME_MAX;
         for topic in catalog.topics() {
-            let (shard, previous) = (shards.of_topic(topic.id), previous.unwrap_or(timing.now));
+            let shard = shards.of_topic(topic.id);
+            let previous = previous.unwrap_or(timing.now);
             let update =
                 |id| self.partitions.entry(id).or_insert_with(new).update(shard, id, previous, timing, deadline);
             let partitions = Vec::from_iter(topic.partition_ids().map(update));

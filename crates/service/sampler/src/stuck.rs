@@ -104,7 +104,8 @@ fn parked(reader: &Observation) -> Stuck {
 
 /// The error of a reader can quote records, so it is left to the system tables that check the right to read them.
 fn failed(reader: &Observation) -> Stuck {
-    let (name, kind) = (&reader.name, reader.kind.name());
+    let name = &reader.name;
+    let kind = reader.kind.name();
     let sql = |text: String| command("sql -c", &[&text]);
     let show = |columns: &str| {
         sql(format!("SELECT {columns} FROM daybook.{kind}s WHERE name = '{}'", name.replace('\'', "''")))
@@ -152,7 +153,9 @@ fn failed(reader: &Observation) -> Stuck {
 }
 
 fn item(reader: &Observation, kind: StuckKind, problem: String, command: String) -> Stuck {
-    let (reader_kind, name, subject) = (Some(reader.kind), reader.name.clone(), reader.subject.clone());
+    let reader_kind = Some(reader.kind);
+    let name = reader.name.clone();
+    let subject = reader.subject.clone();
     Stuck {
         kind,
         reader_kind,

@@ -44,7 +44,8 @@ impl Default for Budget {
 
 impl Unread {
     pub fn count(&mut self, shard: &ShardHandle, id: PartitionId, log: &Partition, from: Offset, budget: &mut Budget) {
-        let (rewrites, stable) = (log.bounds.rewrites, log.bounds.stable);
+        let rewrites = log.bounds.rewrites;
+        let stable = log.bounds.stable;
         let has_moved = (self.from, self.rewrites) != (from, rewrites);
         if has_moved {
             *self = Self { from, next: from, rewrites, ..Self::default() };
@@ -78,7 +79,8 @@ impl Unread {
     }
 
     pub fn lag(&self, log: &Partition, now: f64) -> Lag {
-        let (next, stable) = (self.next.0 as f64, log.bounds.stable.0 as f64);
+        let next = self.next.0 as f64;
+        let stable = log.bounds.stable.0 as f64;
         let rest_bytes = (log.shape.bytes_from(next) - log.shape.bytes_from(stable)).max(0.0);
 
         let mut rest = log.bounds.stable.0.saturating_sub(self.next.0).max(0) as f64;

@@ -64,7 +64,8 @@ impl TieredDisk {
     }
 
     fn bucket_file(&self, path: PathBuf, chunks: Vec<(u64, Chunk)>) -> Arc<dyn DiskFile> {
-        let (cache, damaged) = (Arc::clone(&self.cache), self.damaged);
+        let cache = Arc::clone(&self.cache);
+        let damaged = self.damaged;
         Arc::new(BucketFile { cache, path, chunks, damaged, expected: usize::MAX.into() })
     }
 
@@ -85,7 +86,8 @@ impl Disk for TieredDisk {
             Err(error) if error.is_missing() => error,
             opened => return opened,
         };
-        let (path, damaged) = (self.root.join(path), self.damaged);
+        let path = self.root.join(path);
+        let damaged = self.damaged;
         let chunks = match read_list(&chunk_list_path(&path)) {
             Ok(chunks) => positioned(&chunks),
             Err(error) if error.kind() == ErrorKind::InvalidData && damaged == DamagedChunks::ReadAsZeros => Vec::new(),

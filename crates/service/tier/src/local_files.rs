@@ -38,7 +38,8 @@ pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
 
 /// Replaces the file `name` of a shard atomically and durably.
 pub(crate) fn replace(shard_dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let (temporary, path) = (shard_dir.join(TEMPORARY_FILE), shard_dir.join(name));
+    let temporary = shard_dir.join(TEMPORARY_FILE);
+    let path = shard_dir.join(name);
     write_synced(&temporary, bytes)?;
     fs::rename(temporary, &path)?;
     sync_parent(&path)

@@ -31,7 +31,8 @@ pub fn copy_to_cluster(
         }
 
         let root = root.as_ref().ok_or(TierError::NeedsBucket { path })?;
-        let (old, new) = (of_cluster(root, &data.cluster_id, data.shard), of_cluster(root, cluster_id, data.shard));
+        let old = of_cluster(root, &data.cluster_id, data.shard);
+        let new = of_cluster(root, cluster_id, data.shard);
         let chunks = read_list(&list)?;
         in_parallel(&chunks, |chunk| Ok(new.put(&chunk.name(), chunk.download(&old)?)?))?;
         progress(chunks.iter().map(Chunk::bytes).sum());

@@ -41,7 +41,8 @@ impl Ownership {
             .filter_map(|bytes| unseal(bytes?.into()).and_then(decode).ok())
             .max_by_key(|(_, sequence, _)| *sequence)
             .unwrap_or((inode, 0, Vec::new()));
-        let (is_copy, shard_dir) = (stored_inode != inode, shard_dir.to_owned());
+        let is_copy = stored_inode != inode;
+        let shard_dir = shard_dir.to_owned();
         Ok(Self { sequence, processes, process: rand::random(), is_copy, inode, shard_dir })
     }
 

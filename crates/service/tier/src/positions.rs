@@ -60,7 +60,8 @@ pub(crate) fn expire(main: &Bucket) -> Result<(), BucketError> {
 
 /// Whether the objects of a data shard can restore each of `lsns`.
 pub(crate) fn is_restorable(shard: &Bucket, lsns: RangeInclusive<Lsn>) -> Result<bool, BucketError> {
-    let (points, parts) = (Listing::read(shard)?.points, LogPart::list(shard)?);
+    let points = Listing::read(shard)?.points;
+    let parts = LogPart::list(shard)?;
 
     let mut ranges = points.iter().rev().map(|point| Restorable::of(point, &parts));
     Ok(ranges.any(|range| range.first <= *lsns.start() && *lsns.end() <= range.last))

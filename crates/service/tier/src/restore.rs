@@ -65,7 +65,8 @@ pub struct BucketRestore {
 impl BucketRestore {
     /// The clusters that have a restore point below `url`, which is the value of their `tier.url`.
     pub fn find(url: &BucketUrl, options: &TierOptions) -> Result<Vec<Self>, RestoreError> {
-        let (root, mut found) = (Bucket::connect(url, &options.bucket)?, Vec::new());
+        let root = Bucket::connect(url, &options.bucket)?;
+        let mut found = Vec::new();
         for cluster_id in root.directories()? {
             let cluster = Self::list(url, options, &cluster_id, root.below(&cluster_id), MAIN)?;
             if !cluster.points.is_empty() {
@@ -136,8 +137,10 @@ impl BucketRestore {
         keep_in_bucket: bool,
         progress: &mut dyn FnMut(u64),
     ) -> Result<RestoredShard, RestoreError> {
-        let (point, dir) = (self.point_for(target)?, Storage::shard_dir(data.shard));
-        let (mut disk, mut own): (Arc<dyn Disk>, _) = (Arc::new(RealDisk::open(&data.path)?), None);
+        let point = self.point_for(target)?;
+        let dir = Storage::shard_dir(data.shard);
+        let mut disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
+        let mut own = None;
         if keep_in_bucket {
             let root = Bucket::connect(self.options.url.as_ref().unwrap_or(&self.url), &self.options.bucket)?;
             let own = own.insert(of_cluster(&root, &data.cluster_id, data.shard));
@@ -249,7 +252,8 @@ impl BucketRestore {
         progress: &mut dyn FnMut(u64),
     ) -> Result<(Lsn, Option<ShardId>), RestoreError> {
         let until = if let RestoreTarget::Time(time) = target { time } else { TimestampMs(i64::MAX) };
-        let (mut records, mut data_ends) = (Vec::new().into_iter(), BTreeMap::new());
+        let mut records = Vec::new().into_iter();
+        let mut data_ends = BTreeMap::new();
         while target != RestoreTarget::Lsn(last.1) {
             if records.as_slice().is_empty() {
                 records = self.entries_after(last)?.into_iter();

@@ -26,8 +26,11 @@ pub(crate) fn split_batches(
     chunk_bytes_min: usize,
     stop: &Stop,
 ) -> Result<Vec<Content>, SplitError> {
-    let (mut contents, mut chunk, mut at) = (Vec::new(), Vec::new(), 0);
-    let (spread, chunk_bytes_max) = ((AVERAGE_FACTOR - 1) * chunk_bytes_min, MAX_FACTOR * chunk_bytes_min);
+    let mut contents = Vec::new();
+    let mut chunk = Vec::new();
+    let mut at = 0;
+    let spread = (AVERAGE_FACTOR - 1) * chunk_bytes_min;
+    let chunk_bytes_max = MAX_FACTOR * chunk_bytes_min;
     while at < bytes {
         let start = chunk.len();
         read_batch(file, bytes - at, &mut chunk).map_err(|cause| SplitError::AtBatch { at, cause: cause.into() })?;

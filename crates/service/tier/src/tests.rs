@@ -120,7 +120,8 @@ fn redpanda_3272_a_late_deletion_by_a_deposed_leader_does_not_affect_a_new_uploa
 
 #[test]
 fn an_old_image_of_the_disk_writes_only_after_it_takes_over() {
-    let (other_bucket, bucket) = (bucket(), bucket());
+    let other_bucket = bucket();
+    let bucket = bucket();
     let mut member = Member::new(&bucket, 1);
     member.store(b"records");
     let image = fs::read(member.path(OWNERSHIP_FILES[0])).unwrap();
@@ -151,7 +152,8 @@ fn expiry_keeps_the_point_and_the_log_that_reach_the_start_of_the_window() {
     }
     for (since, ranges, count) in [(25, vec![(20, 27), (30, 35)], 3), (i64::MAX, vec![(30, 35)], 1)] {
         expire(&bucket, TimestampMs(since)..=TimestampMs(i64::MAX), &|_| false).unwrap();
-        let (points, parts) = (Listing::read(&bucket).unwrap().points, LogPart::list(&bucket).unwrap());
+        let points = Listing::read(&bucket).unwrap().points;
+        let parts = LogPart::list(&bucket).unwrap();
         let found = points.iter().map(|point| Restorable::of(point, &parts)).map(|range| (range.first.0, range.last.0));
         assert_eq!((found.collect::<Vec<_>>(), parts.len()), (ranges, count));
     }
@@ -189,7 +191,8 @@ fn foreign_objects_are_not_taken_for_points_entries_or_chunks() {
 
 #[test]
 fn a_part_of_the_log_continues_only_its_own_history() {
-    let (bucket, part) = (bucket(), LogPart { after: entry(1, 4), last: entry(2, 6) });
+    let bucket = bucket();
+    let part = LogPart { after: entry(1, 4), last: entry(2, 6) };
     let records = [5, 6].map(|lsn| Record { term: Term(2), lsn: Lsn(lsn), kind: 1, payload: Bytes::from("entry") });
     part.write(&bucket, &records).unwrap();
     assert_eq!(part.read_after(&bucket, entry(1, 4)).unwrap(), records);
@@ -202,7 +205,8 @@ fn segments_that_begin_at_different_offsets_have_mostly_the_same_chunks() {
     let split = |bytes: &[u8]| split_batches(&mut &*bytes, bytes.len() as u64, 500, &Stop::default());
     let batch = |offset: i64| daybook_record::empty_batch(Offset(offset), LeaderEpoch(0)).1;
     let [mut whole, later] = [0, 7].map(|first| (first..3000).flat_map(batch).collect::<Vec<u8>>());
-    let (ours, theirs) = (split(&whole).unwrap(), split(&later).unwrap());
+    let ours = split(&whole).unwrap();
+    let theirs = split(&later).unwrap();
     assert_eq!(ours.iter().map(|content| content.bytes as usize).sum::<usize>(), whole.len());
     assert!(ours.len() > 50 && theirs.iter().filter(|content| !ours.contains(content)).count() <= 3);
     whole[30] ^= 1;
@@ -234,7 +238,9 @@ fn reads_cross_chunks_and_the_cache_stays_within_its_limit() {
 
 #[test]
 fn a_data_shard_keeps_what_the_oldest_restore_point_of_shard_0_needs() {
-    let (main, data, shard) = (bucket(), bucket(), ShardId(3));
+    let main = bucket();
+    let data = bucket();
+    let shard = ShardId(3);
     let point = |lsn| PointId { entry: entry(1, lsn), time: TimestampMs(0) };
     for lsn in [10, 20, 30] {
         point(lsn).write(&data, &RestorePoint::default()).unwrap();

@@ -169,7 +169,8 @@ impl Tier {
         signal: StopSignal,
     ) -> impl Future<Output = ()> + use<> {
         let stop = Stop::default();
-        let (mut status, (leading, led)) = (shard.status(), tokio::sync::watch::channel(None));
+        let mut status = shard.status();
+        let (leading, led) = tokio::sync::watch::channel(None);
         let mut archiver = Archiver { tier: Arc::clone(&self), shard: shard.clone(), wal, position: None };
         let mut worker = Worker {
             tier: Arc::clone(&self),
@@ -188,7 +189,8 @@ impl Tier {
         };
         worker.report_erasures("the bucket has not been examined yet");
 
-        let (for_segments, for_log) = (Arc::clone(&self), Arc::clone(&self));
+        let for_segments = Arc::clone(&self);
+        let for_log = Arc::clone(&self);
         let running = Running { bucket: self.bucket.clone(), stop: stop.clone() };
         let segments =
             spawn_blocking(move || repeat("segments", &for_segments, &worker.stop.clone(), || worker.round()));
@@ -272,11 +274,13 @@ pub(crate) fn tiered_disk(
 }
 
 fn repeat(task: &'static str, tier: &Tier, stop: &Stop, mut round: impl FnMut() -> Result<(), TierError>) {
-    let (interval, shard) = (Duration::from_millis(tier.options.interval_ms), tier.shard.0);
+    let interval = Duration::from_millis(tier.options.interval_ms);
+    let shard = tier.shard.0;
     let labels = [vec![Label::new("task", task)], tier.labels()].concat();
     let set_failing = |is: bool| metrics::gauge!("daybook_tier_failing", labels.clone()).set(f64::from(is));
 
-    let (mut failures, mut reported) = (0_u64, None::<Instant>);
+    let mut failures = 0_u64;
+    let mut reported = None::<Instant>;
     loop {
         let began = Instant::now();
         match round() {

@@ -29,7 +29,8 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
     items: &[T],
     transfer: impl Fn(&T) -> Result<R, TierError> + Sync,
 ) -> Result<Vec<R>, TierError> {
-    let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let results = Mutex::new(Vec::new());
     let work = || {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);

@@ -111,7 +111,8 @@ impl Worker {
 
     /// A follower waits for the leader, so that it finds its chunks in the bucket.
     fn uploaded_by_leader<'a>(&mut self, files: &'a [ClosedFile]) -> Result<Vec<&'a ClosedFile>, BucketError> {
-        let (earlier, now) = (std::mem::take(&mut self.waiting), self.shard.applied());
+        let earlier = std::mem::take(&mut self.waiting);
+        let now = self.shard.applied();
         let since = |file: &ClosedFile| (file.path.clone(), earlier.get(&file.path).copied().unwrap_or(now));
         self.waiting = files.iter().filter(|file| !file.is_uploaded).map(since).collect();
         if self.waiting.is_empty() {
@@ -135,7 +136,9 @@ impl Worker {
 
     /// A file that cannot be read is reported after the others are uploaded.
     fn upload(&self, files: Vec<&ClosedFile>) -> Result<(), TierError> {
-        let (mut group, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
+        let mut group = Vec::new();
+        let mut bytes = 0;
+        let mut result = Ok(());
         for (number, file) in (1..).zip(&files) {
             self.stop.look()?;
             match self.split(file.path.clone(), file.bytes) {

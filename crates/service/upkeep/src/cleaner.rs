@@ -85,7 +85,8 @@ impl Worker {
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn new(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Self {
-        let (stop, failed) = (Stop::default(), HashMap::new());
+        let stop = Stop::default();
+        let failed = HashMap::new();
         Self { shard, clock, options, runtime: Handle::current(), stop, failed }
     }
 

@@ -65,7 +65,8 @@ impl Worker {
     /// while.
     pub fn compact(&mut self) -> Result<Option<Compacted>, CleanerError> {
         let Some(due) = self.most_due() else { return Ok(None) };
-        let (topic, partition) = (&due.topic, due.partition);
+        let topic = &due.topic;
+        let partition = due.partition;
 
         metrics::gauge!("daybook_compaction_running").set(1.0);
         let began = Instant::now();
@@ -158,7 +159,8 @@ impl Worker {
     }
 
     fn compact_partition(&self, due: &Due) -> Result<Compacted, CleanerError> {
-        let (Due { holder, topic, plan, .. }, partition) = (due, due.partition);
+        let Due { holder, topic, plan, .. } = due;
+        let partition = due.partition;
         let gone = Compacted { partition, ..Compacted::default() };
         let (Some(files), Some(log)) = (holder.files().get(partition), holder.log(partition)) else {
             return Ok(gone);

@@ -67,7 +67,8 @@ pub fn plan(
         let held = cleanable.iter().filter(|segment| segment.next_offset > look.start);
         held.filter(|segment| is_dirty(segment) == dirty).map(|segment| segment.data_bytes).sum()
     };
-    let (clean, dirty) = (bytes(false), bytes(true));
+    let clean = bytes(false);
+    let dirty = bytes(true);
     let dirty_ratio = dirty as f64 / (clean + dirty).max(1) as f64;
     let waits_too_long = || {
         let since = look.now.0.saturating_sub(settings.max_compaction_lag_ms);

@@ -75,7 +75,9 @@ async fn sweep(shard: &ShardHandle, sweeps: Vec<SweepTransaction>) {
     }
     for sweep in &sweeps {
         if let SweepTransaction::TimedOut { producer, .. } = sweep {
-            let (id, producer, epoch) = (&producer.transactional_id, producer.id.0, producer.epoch.0);
+            let id = &producer.transactional_id;
+let epoch = producer.epoch.0;
+let producer = producer.id.0;
             warn!(transactional_id = %id, producer, epoch, "aborting a transaction that timed out");
             metrics::counter!("daybook_transactions_timed_out_total").increment(1);
         }

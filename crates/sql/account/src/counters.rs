@@ -260,7 +260,8 @@ fn largest_consumer(requester: AccountId, requested_bytes: usize, bytes_max: usi
         let largest = sizes().max_by_key(|(_, bytes)| *bytes).map_or(AccountId::NONE, |(id, _)| id);
         (sizes().map(|(_, bytes)| bytes).sum::<usize>(), largest)
     };
-    let ((view_bytes, view), (query_bytes, query)) = (sum_and_largest(true), sum_and_largest(false));
+    let (view_bytes, view) = sum_and_largest(true);
+    let (query_bytes, query) = sum_and_largest(false);
 
     if view_bytes > bytes_max {
         view

@@ -42,7 +42,8 @@ impl TemporaryFiles {
     }
 
     pub fn create(&self) -> io::Result<TemporaryFile> {
-        let (file, key) = (tempfile::tempfile_in(&self.directory)?, random_key().map_err(cipher_failed)?);
+        let file = tempfile::tempfile_in(&self.directory)?;
+        let key = random_key().map_err(cipher_failed)?;
         Ok(TemporaryFile { file, key, bytes: AtomicU64::new(0), total_bytes: Arc::clone(&self.total_bytes) })
     }
 }
@@ -53,7 +54,8 @@ impl TemporaryFile {
     }
 
     pub fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        let (end, length) = (self.bytes.load(Ordering::Acquire), bytes.len() as u64);
+        let end = self.bytes.load(Ordering::Acquire);
+        let length = bytes.len() as u64;
         let total = self.total_bytes.load(Ordering::Relaxed) + length;
         if total % UNCHECKED_BYTES_MAX < length {
             let disk = rustix::fs::fstatvfs(&self.file)?;
@@ -81,7 +83,8 @@ impl TemporaryFile {
         length: usize,
         fill: impl FnOnce(&mut [u8]) -> io::Result<()>,
     ) -> io::Result<Bytes> {
-        let (block, skipped) = (u128::from(offset / CIPHER_BLOCK_BYTES), (offset % CIPHER_BLOCK_BYTES) as usize);
+        let block = u128::from(offset / CIPHER_BLOCK_BYTES);
+        let skipped = (offset % CIPHER_BLOCK_BYTES) as usize;
         let mut buffer = vec![0; skipped + length];
         fill(&mut buffer[skipped..])?;
 

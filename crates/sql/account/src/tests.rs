@@ -30,7 +30,9 @@ static FAILED_VIEW: AtomicU64 = AtomicU64::new(0);
 #[test]
 fn memory_that_other_threads_free_causes_no_drift() {
     succeeds(|| {
-        let (producer, consumer, before) = (statement(), statement(), counters::process_bytes());
+        let producer = statement();
+        let consumer = statement();
+        let before = counters::process_bytes();
         let _kept = consumer.run(|| allocate(2));
         for _ in 0..2000 {
             let produce = producer.run(|| inherit(|| (0..50).map(|_| "x".repeat(999) + "y").collect::<Vec<_>>()));
@@ -47,7 +49,8 @@ fn memory_that_other_threads_free_causes_no_drift() {
 #[test]
 fn a_statement_above_its_limit_is_interrupted_even_if_it_grows_in_small_steps() {
     succeeds(|| {
-        let (large, other) = (statement(), statement());
+        let large = statement();
+        let other = statement();
         let _kept: Vec<_> = (0..41 * 1024).map(|_| large.run(|| vec![1u8; 1024])).collect();
         assert_eq!((large.interruption(), other.interruption()), (Some(Interruption::StatementMemory), None));
     });
@@ -56,7 +59,8 @@ fn a_statement_above_its_limit_is_interrupted_even_if_it_grows_in_small_steps() 
 #[test]
 fn the_statements_of_a_user_are_counted_together() {
     succeeds(|| {
-        let (first, second) = (statement(), statement());
+        let first = statement();
+        let second = statement();
         let _kept = first.run(|| allocate(25));
         assert!(!crate::holds_too_much("ann"));
 
@@ -78,7 +82,9 @@ fn a_caller_that_can_handle_a_failed_allocation_keeps_its_memory() {
 #[test]
 fn the_largest_statement_is_interrupted_before_the_process_reaches_its_limit() {
     succeeds(|| {
-        let (view, large, small) = (view(7), statement(), statement());
+        let view = view(7);
+        let large = statement();
+        let small = statement();
         let temporary = Account::open(Owner::TemporaryView { subscription: Some(large.clone()) });
         let _kept = [(&view, 50), (&small, 12), (&temporary, 28)].map(|(account, mib)| account.run(|| allocate(mib)));
 

@@ -79,7 +79,8 @@ impl Drop for Scope {
 
 impl BusyWorker {
     pub fn reserve() -> Option<Self> {
-        let (busy, worker) = (BUSY_WORKERS.fetch_add(1, Relaxed), Self(()));
+        let busy = BUSY_WORKERS.fetch_add(1, Relaxed);
+        let worker = Self(());
         LIMITS.get().is_none_or(|limits| busy < limits.busy_workers_max).then_some(worker)
     }
 }

@@ -269,7 +269,8 @@ impl CacheInner {
     fn delete_sets(&self, is_deleted: impl Fn(&SetIdentity) -> bool) {
         for set in self.all().into_iter().filter(|set| is_deleted(set.identity())) {
             set.delete();
-            let (mut sets, relation) = (self.sets.lock(), &set.identity().relation);
+            let mut sets = self.sets.lock();
+            let relation = &set.identity().relation;
             if sets.by_relation.get(relation).is_some_and(ChunkSet::is_deleted) {
                 sets.by_relation.remove(relation);
             }

@@ -157,7 +157,8 @@ impl Chunk {
     pub(crate) fn may_contain(&self, column: usize, hashes: &[u64]) -> bool {
         let column = &self.0.summary.columns[column];
         let search = || {
-            let (file, mut block) = (self.0.files.open(self.0.id)?, [0; bloom::BLOCK_BYTES]);
+            let file = self.0.files.open(self.0.id)?;
+            let mut block = [0; bloom::BLOCK_BYTES];
             for hash in hashes {
                 let number = bloom::block_of(*hash, column.bloom_blocks);
                 file.read_exact_at(&mut block, column.bloom_start + number * bloom::BLOCK_BYTES as u64)?;

@@ -208,7 +208,8 @@ fn divide(parts: Vec<Arc<dyn Part>>, threads: usize) -> Vec<Vec<Arc<dyn Part>>> 
     };
     let total: u128 = parts.iter().map(cost).sum();
 
-    let (mut runs, mut before) = (vec![Vec::new(); threads.max(1)], 0);
+    let mut runs = vec![Vec::new(); threads.max(1)];
+    let mut before = 0;
     for part in parts {
         let run = (before + cost(&part) / 2) * runs.len() as u128 / total;
         before += cost(&part);
@@ -246,7 +247,8 @@ fn verify_skipped(skipped: &[Arc<dyn Part>], filters: &[Expr], schema: &SchemaRe
 /// Later operators spread batches over threads. The rows of a small relation keep their order only in one batch.
 fn combined(rows: Rows, schema: SchemaRef) -> Rows {
     let next = |(mut rows, schema): (Fuse<Rows>, SchemaRef)| async move {
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         while bytes < COMBINED_BYTES_MAX
             && let Some(batch) = rows.next().await.transpose()?
         {
@@ -267,7 +269,8 @@ impl PartReader {
         }
 
         let mut stream = RecordBatchReceiverStream::builder(Arc::clone(&self.schema), BATCHES_AHEAD);
-        let (reader, out) = (Arc::clone(self), stream.tx());
+        let reader = Arc::clone(self);
+        let out = stream.tx();
         stream.spawn_blocking(move || {
             let piece_rows = if batch_rows < SPLIT_BELOW_ROWS { batch_rows } else { usize::MAX };
             for rows in part.read_source(&reader.columns)?.take_while(|_| !out.is_closed()) {
@@ -363,7 +366,8 @@ impl ExecutionPlan for ChunkScanExec {
             return internal_err!("the scan of {} has no partition {partition}", self.name);
         };
 
-        let (reader, batch_rows) = (Arc::clone(&self.reader), context.session_config().batch_size().max(1));
+        let reader = Arc::clone(&self.reader);
+        let batch_rows = context.session_config().batch_size().max(1);
         let is_small = parts.iter().map(|part| part.rows()).fold(0, usize::saturating_add) <= batch_rows;
         let is_divided = parts.len() > 1 && parts.iter().any(|part| part.chunk().is_some());
 

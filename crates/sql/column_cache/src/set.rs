@@ -147,7 +147,8 @@ impl ChunkSet {
 
         let mut written = Vec::new();
         let result = added.into_iter().try_for_each(|chunk| {
-            let (id, size) = (self.0.files.write(&chunk)?, size_of(&chunk));
+            let id = self.0.files.write(&chunk)?;
+            let size = size_of(&chunk);
             written.push(Chunk::new(id, chunk.summary, size, self));
             Ok::<_, CacheError>(())
         });

@@ -61,7 +61,8 @@ fn distinct(summaries: &[&ColumnSummary]) -> Option<usize> {
     };
 
     let counts = || summaries.iter().map(|summary| summary.distinct);
-    let (least, most) = (counts().max().filter(|count| *count > 0)?, counts().sum());
+    let least = counts().max().filter(|count| *count > 0)?;
+    let most = counts().sum();
     Some(if are_disjoint(summaries) { most } else { estimate.clamp(least, most) })
 }
 

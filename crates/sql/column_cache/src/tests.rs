@@ -139,7 +139,8 @@ fn all_types() -> RecordBatch {
         Arc::new(Field::new(name, values.data_type().clone(), values.null_count() > 0).with_metadata(metadata))
     };
     let list = |values: &ArrayRef| {
-        let (offsets, nulls) = (OffsetBuffer::from_lengths([3, 0, 0, 1]), vec![true, false, true, true]);
+        let offsets = OffsetBuffer::from_lengths([3, 0, 0, 1]);
+        let nulls = vec![true, false, true, true];
         Arc::new(ListArray::new(field("element", values), offsets, Arc::clone(values), Some(nulls.into()))) as ArrayRef
     };
     let row = StructArray::from(Vec::from_iter(plain.iter().map(|values| (field("f", values), Arc::clone(values)))));
@@ -154,7 +155,8 @@ fn all_types() -> RecordBatch {
 fn every_type_is_read_as_it_was_written_also_after_a_restart() {
     // Repeated values get a dictionary.
     for repeats in [1, 20] {
-        let (dir, distinct) = (TempDir::new().unwrap(), all_types());
+        let dir = TempDir::new().unwrap();
+        let distinct = all_types();
         let places = UInt32Array::from_iter_values((0..4 * repeats).map(|row| row % 4));
         let columns = distinct.columns().iter().map(|values| take(values, &places, None).unwrap());
         let rows = RecordBatch::try_new(distinct.schema(), columns.collect()).unwrap();
@@ -322,7 +324,8 @@ fn the_background_thread_continues_after_work_that_panics() {
     let cache = open(&dir, CacheOptions::default());
     numbers_set(&cache, "a").request(|_| panic!("the test provokes this"));
 
-    let (set, (done, ended)) = (numbers_set(&cache, "b"), mpsc::channel());
+    let set = numbers_set(&cache, "b");
+    let (done, ended) = mpsc::channel();
     set.request(move |set| {
         let next = set.chunks().len() as i64;
         add(set, next..next + 1)?;

@@ -54,7 +54,8 @@ struct Job {
 
 impl Worker {
     pub fn start(cache: &Arc<CacheInner>) -> io::Result<()> {
-        let (worker, cache) = (Arc::clone(&cache.worker), Arc::downgrade(cache));
+        let worker = Arc::clone(&cache.worker);
+        let cache = Arc::downgrade(cache);
         let thread = std::thread::Builder::new().name("column-cache".to_owned()).stack_size(STACK_BYTES);
 
         // The thread can drop the cache, so the cache cannot join it. `daybook_world::spawn_detached` explains why the

@@ -23,7 +23,9 @@ const ROWS: i64 = 8192;
 
 fn schema() -> SchemaRef {
     let field = |name: &str, data_type| Field::new(name, data_type, true);
-    let (id, k, n) = (field("id", DataType::Int64), field("k", DataType::Int64), field("n", DataType::Int64));
+    let id = field("id", DataType::Int64);
+    let k = field("k", DataType::Int64);
+    let n = field("n", DataType::Int64);
     Arc::new(Schema::new(vec![id, k, field("g", DataType::Utf8), n]))
 }
 

@@ -214,7 +214,8 @@ impl Compiler<'_> {
     fn filter(&mut self, predicate: &Expr, schema: &DFSchema, input: usize) -> Result<usize, CompileError> {
         let filter = Filter { predicate: self.expression(predicate, schema)? };
         let lineage = self.nodes[input].lineage.filtered(predicate, schema)?;
-        let (key, schema) = (self.nodes[input].key.clone(), Arc::clone(&self.nodes[input].schema));
+        let key = self.nodes[input].key.clone();
+        let schema = Arc::clone(&self.nodes[input].schema);
 
         let node = self.add(filter, vec![input], schema, key, lineage, NodeDescription::new("Filter", predicate));
         self.nodes[node].finality = self.nodes[input].finality.clone();
@@ -259,7 +260,8 @@ impl Compiler<'_> {
             depth: list.depth,
         };
         let lists = unnest.list_type_columns.iter().map(list).collect();
-        let (structs, options) = (unnest.struct_type_columns.clone(), unnest.options.clone());
+        let structs = unnest.struct_type_columns.clone();
+        let options = unnest.options.clone();
         let plan = SlotPlan::over(Arc::clone(&input_schema), &self.session, |slot| {
             let unnest = UnnestExec::new(slot, lists, structs, with_weight(&output), options)?;
             Ok(Arc::new(unnest) as Arc<dyn ExecutionPlan>)

@@ -85,7 +85,8 @@ impl Failure {
         let columns = Vec::from_iter(0..row.num_columns());
         let json = JsonRows::new(row, &columns, JsonStyle::Changelog).and_then(|rows| rows.object(0));
 
-        let (message, row) = (shortened(&error.message), shortened(&json.unwrap_or_default()));
+        let message = shortened(&error.message);
+        let row = shortened(&json.unwrap_or_default());
         Ok(Self { id, weight, sqlstate: error.sqlstate, message, row, origin: None, is_permanent: false })
     }
 }

@@ -20,7 +20,8 @@ impl Growth {
 
     /// The growth of the state of each node. Neither its state nor its output grows faster than its inputs.
     pub(crate) fn of_states<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<Self> {
-        let (mut states, mut outputs) = (Vec::new(), Vec::new());
+        let mut states = Vec::new();
+        let mut outputs = Vec::new();
         for node in nodes {
             let (operator, of_inputs): (&dyn Operator, _) = match &node.operator {
                 NodeOperator::Source(source) if node.key.is_some() || !source.states().is_empty() => {

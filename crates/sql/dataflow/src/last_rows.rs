@@ -185,7 +185,8 @@ impl LastRows {
         let key = |number: u64| [&change.key[..], &number.to_be_bytes()].concat();
         let mut exists = |number: u64| self.last.get(&key(number)).map(|last| last.and_then(LastRow::row).is_some());
 
-        let (mut present, mut absent) = (0_u64, 1_u64);
+        let mut present = 0_u64;
+        let mut absent = 1_u64;
         while exists(absent)? {
             (present, absent) = (absent, absent * 2);
         }

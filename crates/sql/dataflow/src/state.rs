@@ -197,7 +197,9 @@ impl<E: Entry> Cache<E> {
     pub fn update<R>(&mut self, key: &[u8], change: impl FnOnce(&mut E) -> R) -> Result<R, StateError> {
         let stored = self.table.is_some();
         let (index, slot) = self.slot(key)?;
-        let (rows, bytes, was_dirty) = (slot.entry.rows(), slot.entry.bytes(), slot.dirty);
+        let rows = slot.entry.rows();
+        let bytes = slot.entry.bytes();
+        let was_dirty = slot.dirty;
         let first_change_bytes = if was_dirty { 0 } else { key.len() + SLOT_BYTES + slot.entry.rewritten_bytes() };
         let was_empty = slot.entry.is_empty();
         let was_negative = slot.entry.has_negative_count();
@@ -206,7 +208,9 @@ impl<E: Entry> Cache<E> {
         if !stored {
             slot.entry.tidy();
         }
-        let (rows_now, bytes_now, empty) = (slot.entry.rows(), slot.entry.bytes(), slot.entry.is_empty());
+        let rows_now = slot.entry.rows();
+        let bytes_now = slot.entry.bytes();
+        let empty = slot.entry.is_empty();
         slot.dirty = stored;
         if let Some(new_keys) = self.new_keys.as_mut().filter(|_| was_empty && !empty) {
             new_keys.push(key);

@@ -54,7 +54,8 @@ fn floats(args: &ScalarFunctionArgs, name: &str) -> Result<ArrayRef> {
         "divided" => |a, b| a / b,
         _ => |a, b| a % b,
     };
-    let (divides, scales) = (matches!(name, "divided" | "remainder"), matches!(name, "times" | "divided"));
+    let divides = matches!(name, "divided" | "remainder");
+    let scales = matches!(name, "times" | "divided");
     let is_real = *args.return_type() == DataType::Float32;
     let results: Float64Array = try_binary(&side(0)?, &side(1)?, |a, b| {
         let result = if is_real { f64::from(operator(a, b) as f32) } else { operator(a, b) };

@@ -89,7 +89,8 @@ pub fn converted(value: &Expr, to: &DataType) -> Option<Expr> {
 fn differs(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
         (DataType::List(from), DataType::List(to)) => {
-            let (from, to) = (from.data_type(), to.data_type());
+            let from = from.data_type();
+            let to = to.data_type();
             differs(from, to)
                 || to.is_temporal() && from != to
                 || (from.is_floating() || from.is_decimal()) && to.is_integer()

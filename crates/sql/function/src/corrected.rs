@@ -142,7 +142,8 @@ fn position(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
         return original(inner, args);
     }
 
-    let (texts, parts) = (Argument::texts(&args, 0)?, Argument::texts(&args, 1)?);
+    let texts = Argument::texts(&args, 0)?;
+    let parts = Argument::texts(&args, 1)?;
     let positions = (0..args.number_rows).map(|row| {
         check_interruption().map_err(external)?;
         let find = |(text, part): (&str, &str)| text.find(part).map_or(0, |at| text[..at].chars().count() as i64 + 1);
@@ -152,9 +153,12 @@ fn position(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
 }
 
 fn replace(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
-    let (texts, olds, news) = (Argument::texts(&args, 0)?, Argument::texts(&args, 1)?, Argument::texts(&args, 2)?);
+    let texts = Argument::texts(&args, 0)?;
+    let olds = Argument::texts(&args, 1)?;
+    let news = Argument::texts(&args, 2)?;
     let growth = |row, count: fn(&str, &str) -> usize| {
-        let (text, old) = (texts.text(row)?, olds.text(row).filter(|old| !old.is_empty())?);
+        let text = texts.text(row)?;
+        let old = olds.text(row).filter(|old| !old.is_empty())?;
         Some(news.text(row)?.len().checked_sub(old.len())? * count(text, old))
     };
     let check = |count| check_growth(inner.name(), (0..args.number_rows).filter_map(|row| growth(row, count)));
@@ -168,7 +172,8 @@ fn replace(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
 
 /// These repeat an argument as often as another one says.
 fn repeating(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
-    let (name, rows) = (inner.name(), 0..args.number_rows);
+    let name = inner.name();
+    let rows = 0..args.number_rows;
     let bytes_of = |at: usize| Argument::any(&args, at).map(|values| values.value_bytes());
 
     let checked = if name == "array_to_string" {
@@ -225,7 +230,8 @@ fn array_has(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
 
 /// `@>` and `&&`, in which a NULL element matches nothing.
 fn array_contains(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
-    let (lists, wanted) = (args.args[0].to_array(args.number_rows)?, args.args[1].to_array(args.number_rows)?);
+    let lists = args.args[0].to_array(args.number_rows)?;
+    let wanted = args.args[1].to_array(args.number_rows)?;
     let (Some(lists), Some(wanted)) = (lists.as_list_opt::<i32>(), wanted.as_list_opt::<i32>()) else {
         return original(inner, args);
     };
@@ -251,11 +257,14 @@ fn array_contains(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRe
 /// Delimiters are found from the start, also if fields are counted from the end. That matters if they overlap.
 fn split_part(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
     if !matches!(args.args[2], ColumnarValue::Scalar(ScalarValue::Int64(Some(0..)))) {
-        let (texts, delimiters) = (texts_of(&args, 0)?, texts_of(&args, 1)?);
+        let texts = texts_of(&args, 0)?;
+        let delimiters = texts_of(&args, 1)?;
         let positions = cast(&args.args[2].to_array(args.number_rows)?, &DataType::Int64)?;
         let from_start =
             texts.iter().zip(&delimiters).zip(positions.as_primitive::<Int64Type>()).map(|((text, delimiter), at)| {
-                let (text, delimiter, at) = (text?, delimiter?, at?);
+                let text = text?;
+                let delimiter = delimiter?;
+                let at = at?;
                 let fields = if delimiter.is_empty() { 1 } else { text.split(delimiter).count() as i64 };
                 Some(if (-fields..0).contains(&at) { fields + 1 + at } else { at })
             });
@@ -310,7 +319,8 @@ fn array_remove(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef>
     let (item, offsets, values, nulls) = lists.clone().into_parts();
     let unwanted = cast(&args.args[1].to_array(args.number_rows)?, values.data_type())?;
     let compare = make_comparator(&values, &unwanted, SortOptions::default())?;
-    let (mut kept, mut lengths) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut lengths = Vec::new();
     for (row, ends) in offsets.windows(2).enumerate() {
         let before = kept.len();
         kept.extend((ends[0] as u32..ends[1] as u32).filter(|at| compare(*at as usize, row).is_ne()));
@@ -360,7 +370,8 @@ fn positive(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
 fn in_domain(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     let inputs =
         args.args.iter().map(|value| doubles(&value.to_array(args.number_rows)?)).collect::<Result<Vec<_>>>()?;
-    let (name, results) = (inner.name(), original(inner, args)?);
+    let name = inner.name();
+    let results = original(inner, args)?;
     for (row, result) in doubles(&results)?.into_iter().enumerate() {
         let Some(result) = result else { continue };
         let inputs = || inputs.iter().filter_map(|input| input[row]);

@@ -132,7 +132,8 @@ fn subscripts(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
 fn expand(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let lists = lists(args)?;
     let offsets = lists.offsets();
-    let (first, last) = (offsets[0] as usize, offsets[lists.len()] as usize);
+    let first = offsets[0] as usize;
+    let last = offsets[lists.len()] as usize;
     let elements = lists.values().slice(first, last - first);
     let pairs = StructArray::try_new(parts(), vec![elements, Arc::new(places(&lists))], None)?;
     let lengths = OffsetBuffer::from_lengths(offsets.lengths());

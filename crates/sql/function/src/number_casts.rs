@@ -64,7 +64,8 @@ pub(crate) fn numerics_of(values: &ArrayRef) -> Result<Vec<Option<Numeric>>> {
 }
 
 pub(super) fn numeric_array(numbers: &[Option<Numeric>]) -> Result<ArrayRef> {
-    let (mut column, mut bytes) = (LargeBinaryBuilder::with_capacity(numbers.len(), 0), Vec::new());
+    let mut column = LargeBinaryBuilder::with_capacity(numbers.len(), 0);
+    let mut bytes = Vec::new();
     for number in numbers {
         match number {
             Some(number) => {

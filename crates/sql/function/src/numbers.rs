@@ -29,7 +29,10 @@ fn width_bucket(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
             return Ok(None);
         }
         let value = |at: usize| columns[at].as_primitive::<Float64Type>().value(row);
-        let (operand, low, high, count) = (value(0), value(1), value(2), value(3));
+        let operand = value(0);
+        let low = value(1);
+        let high = value(2);
+        let count = value(3);
         if count < 1.0 || count >= f64::from(i32::MAX) {
             return exec_err!("count must be greater than zero and fit in a 32-bit integer");
         }

@@ -77,7 +77,8 @@ pub fn sum_of_array(array: Expr) -> Expr {
 fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
     // A constant is read once.
     let columns = args.args.iter().map(|value| numerics_of(&value.to_array(1)?)).collect::<Result<Vec<_>>>()?;
-    let (mut results, mut values) = (Vec::with_capacity(args.number_rows), Vec::<&Numeric>::new());
+    let mut results = Vec::with_capacity(args.number_rows);
+    let mut values = Vec::<&Numeric>::new();
     for row in 0..args.number_rows {
         check_interruption().map_err(external)?;
         values.clear();

@@ -49,7 +49,8 @@ fn interpolated(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
         let values: Vec<_> = cast(&list, &DataType::Float64)?.as_primitive::<Float64Type>().iter().flatten().collect();
         let Some(last) = values.len().checked_sub(1) else { return Ok(None) };
         let at = part * last as f64;
-        let (low, high) = (values[at.floor() as usize], values[at.ceil() as usize]);
+        let low = values[at.floor() as usize];
+        let high = values[at.ceil() as usize];
         Ok(Some(if at.fract() == 0.0 { low } else { low + at.fract() * (high - low) }))
     });
     Ok(ColumnarValue::Array(Arc::new(Float64Array::from(results.collect::<Result<Vec<_>>>()?))))
@@ -92,7 +93,8 @@ fn pick(
     let values = lists.values();
     let places = (0..lists.len()).map(|row| {
         let ends = &lists.offsets()[row..=row + 1];
-        let (mut start, mut end) = (ends[0] as usize, ends[1] as usize);
+        let mut start = ends[0] as usize;
+        let mut end = ends[1] as usize;
         while start < end && values.is_null(start) {
             start += 1;
         }

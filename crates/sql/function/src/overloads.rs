@@ -189,7 +189,9 @@ fn evaluate(name: &str, given: &[Type], arguments: &[ArrayRef], rows: usize, zon
         .zip(overload.each_parameter())
         .filter(|(at, wanted)| !wanted.takes_null && columns[*at].has_nulls)
         .collect();
-    let (mut results, mut bytes, session) = (Vec::with_capacity(rows), 0, Zone::named(zone));
+    let mut results = Vec::with_capacity(rows);
+    let mut bytes = 0;
+    let session = Zone::named(zone);
     for index in 0..rows {
         if index % UNCHECKED_ROWS_MAX == 0 {
             check_interruption().map_err(external)?;

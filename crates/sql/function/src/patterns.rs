@@ -51,7 +51,10 @@ pub(super) fn cached<T>(
 
 /// `keywords` are separated by spaces. `TH` is also a keyword if it follows one.
 pub(super) fn pieces(pattern: &str, keywords: &'static str) -> Vec<Piece> {
-    let (mut pieces, mut rest, mut is_quoted, mut suffix) = (Vec::new(), pattern, false, None);
+    let mut pieces = Vec::new();
+    let mut rest = pattern;
+    let mut is_quoted = false;
+    let mut suffix = None;
     loop {
         let written = |keyword: &'static str| match rest
             .get(..keyword.len())

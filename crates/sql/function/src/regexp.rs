@@ -43,7 +43,8 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         Signature::any(2, Volatility::Immutable),
         |_, _| Ok(text_field()),
         |args, _| {
-            let (patterns, escapes) = (texts_of(&args, 0)?, texts_of(&args, 1)?);
+            let patterns = texts_of(&args, 0)?;
+            let escapes = texts_of(&args, 1)?;
             let rows = patterns
                 .iter()
                 .zip(&escapes)
@@ -213,7 +214,8 @@ impl Search<'_, '_> {
 
     /// The bytes of the group `subexpr` in the match `n`.
     fn chosen(&self) -> Result<Option<(usize, usize)>> {
-        let (nth, group) = (self.number("n", 1..=usize::MAX)?, self.number("subexpr", 0..=usize::MAX)?);
+        let nth = self.number("n", 1..=usize::MAX)?;
+        let group = self.number("subexpr", 0..=usize::MAX)?;
         Ok(self
             .matches(nth)?
             .get(nth - 1)
@@ -228,7 +230,8 @@ impl Search<'_, '_> {
     }
 
     fn split(&self) -> Result<Vec<Option<String>>> {
-        let (mut parts, mut from) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut from = 0;
         for (start, end) in self.matches(usize::MAX)?.iter().filter_map(|groups| groups[0]) {
             // Empty matches at the ends of the text and directly after another match do not split it.
             if start < self.text.len() && end > from {
@@ -246,7 +249,8 @@ impl Search<'_, '_> {
         } else {
             usize::from(!self.is_global)
         };
-        let (mut out, mut from) = (String::new(), 0);
+        let mut out = String::new();
+        let mut from = 0;
         for groups in self.matches(if nth == 0 { usize::MAX } else { nth })?.iter().skip(nth.saturating_sub(1)) {
             let Some((start, end)) = groups[0] else { continue };
             check_interruption().map_err(external)?;

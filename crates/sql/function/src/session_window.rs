@@ -80,7 +80,8 @@ impl PartitionEvaluator for Sessions {
             if times.is_null(row) || gaps.is_null(row) {
                 return None;
             }
-            let (time, gap) = (times.value(row), gaps.value(row));
+            let time = times.value(row);
+            let gap = gaps.value(row);
             let gap = (i64::from(gap.months) * 30 + i64::from(gap.days)) * 86_400_000_000 + gap.nanoseconds / 1000;
             let start = match session {
                 Some((start, last)) if time.saturating_sub(last) < gap => start,

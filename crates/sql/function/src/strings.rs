@@ -74,7 +74,10 @@ pub(super) const TABLE: Table = &[
 
 /// Each specifier is `%[position$][-][width]type`. The width can be `*` or `*position$`.
 fn formatted(row: &Row<'_>) -> Answer {
-    let (values, mut rest, mut text, mut next) = (row.texts(1), row.text(0), String::new(), 0_usize);
+    let values = row.texts(1);
+    let mut rest = row.text(0);
+    let mut text = String::new();
+    let mut next = 0_usize;
     let invalid = |problem: &str| SqlError::invalid_parameter(format!("{problem} in format(\"{:.80}\")", row.text(0)));
     let mut value = |position: Option<usize>| {
         next = position.unwrap_or(next + 1);
@@ -87,7 +90,8 @@ fn formatted(row: &Row<'_>) -> Answer {
             text.push('%');
             continue;
         }
-        let (position, is_left) = (numbered(&mut rest), !take(&mut rest, |c| c == '-').is_empty());
+        let position = numbered(&mut rest);
+        let is_left = !take(&mut rest, |c| c == '-').is_empty();
         let width = match rest.strip_prefix('*') {
             Some(after) => {
                 rest = after;

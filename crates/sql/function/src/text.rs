@@ -96,8 +96,9 @@ fn parse_idents(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
             parts.append(false);
             continue;
         };
-        let (mut part, mut is_quoted, mut characters) =
-            (String::new(), false, text.trim_matches(is_space).chars().peekable());
+        let mut part = String::new();
+        let mut is_quoted = false;
+        let mut characters = text.trim_matches(is_space).chars().peekable();
         while let Some(character) = characters.next() {
             match character {
                 '"' if is_quoted && characters.next_if_eq(&'"').is_some() => part.push('"'),
@@ -118,9 +119,11 @@ fn parse_idents(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
 
 /// Converts a LIKE pattern with a custom escape character to one that uses a backslash.
 fn like_escape(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let (patterns, escapes) = (texts_of(args, 0)?, texts_of(args, 1)?);
+    let patterns = texts_of(args, 0)?;
+    let escapes = texts_of(args, 1)?;
     let rewrite = |(pattern, escape): (Option<&str>, Option<&str>)| {
-        let (mut out, escape) = (String::new(), escape?.chars().next());
+        let mut out = String::new();
+        let escape = escape?.chars().next();
         let mut characters = pattern?.chars();
         while let Some(character) = characters.next() {
             match character {
@@ -163,7 +166,8 @@ pub(super) fn outputs(array: &ArrayRef) -> Result<StringArray> {
     let cells =
         Cells::of(&Field::new("value", kind.clone(), true), array).map_err(|error| exec_datafusion_err!("{error}"))?;
     let zone = Zone::named(time_zone(kind).unwrap_or("UTC"));
-    let (mut builder, mut text) = (StringBuilder::with_capacity(array.len(), array.len() * 8), BytesMut::new());
+    let mut builder = StringBuilder::with_capacity(array.len(), array.len() * 8);
+    let mut text = BytesMut::new();
     for row in 0..array.len() {
         if cells.is_null(row) {
             builder.append_null();

@@ -195,7 +195,9 @@ fn made_date(row: &Row<'_>) -> Answer<i64> {
 }
 
 fn made_time(row: &Row<'_>, at: usize) -> Answer<i64> {
-    let (hour, minute, second) = (row.int(at), row.int(at + 1), row.float(at + 2));
+    let hour = row.int(at);
+    let minute = row.int(at + 1);
+    let second = row.float(at + 2);
     let micros = clock_micros(hour, minute, micros_of(second)).filter(|_| micros_of(second) <= MINUTE_MICROS);
     micros.ok_or_else(|| out_of_range(&format!("time {hour}:{minute:02}:{second:02}")))
 }

@@ -120,8 +120,10 @@ fn year_part(year: i64, digits: usize) -> Part {
 }
 
 fn date_part(keyword: &str, days: i64) -> Option<Part> {
-    let ((year, month, day), weekday) = (civil(days), iso_weekday(days));
-    let (of_era, of_year) = (ordinal_period(year, 1).abs(), days - days_since_1970(year, 1, 1));
+    let (year, month, day) = civil(days);
+    let weekday = iso_weekday(days);
+    let of_era = ordinal_period(year, 1).abs();
+    let of_year = days - days_since_1970(year, 1, 1);
     let name = |name: &str, width| Part::Name(name.to_owned(), width);
     Some(match keyword {
         "YYYY" | "YYY" | "YY" | "Y" => year_part(of_era, keyword.len()),

@@ -23,7 +23,8 @@ thread_local! {
 }
 
 fn of_decimal(row: &Row<'_>) -> Answer {
-    let (text, pattern) = (row.text(0), cached(&PATTERN, row.text(1), Numerals::parse)?);
+    let text = row.text(0);
+    let pattern = cached(&PATTERN, row.text(1), Numerals::parse)?;
     let number =
         text.parse::<Numeric>().ok().filter(|number| number.scale().is_some()).ok_or_else(|| not_finite(text))?;
     let shifted = |places: i32| {
@@ -169,12 +170,15 @@ impl Numerals {
 
     /// `number` is already rounded.
     fn write(&self, number: &str) -> Answer {
-        let (is_negative, digits) = (number.starts_with('-'), number.trim_start_matches('-'));
+        let is_negative = number.starts_with('-');
+        let digits = number.trim_start_matches('-');
         let space = if self.has("FM") { "" } else { " " };
         let (mut before, after) = self.signs(is_negative, space);
         let places = self.places(digits);
         let count = places.len().min(self.whole + self.scale + usize::from(self.has(".")));
-        let (mut text, mut at, mut follows_digit) = (String::new(), 0, false);
+        let mut text = String::new();
+        let mut at = 0;
+        let mut follows_digit = false;
         for piece in &self.pieces {
             match *piece {
                 Piece::Plain(character) | Piece::Quoted(character) => text.push(character),
@@ -217,7 +221,9 @@ impl Numerals {
         if ["RN", "EEEE", "V"].iter().any(|keyword| self.has(keyword)) {
             return Err(SqlError::unsupported("to_number does not support RN, EEEE and V"));
         }
-        let (mut rest, mut number, mut sign) = (text, String::new(), None);
+        let mut rest = text;
+        let mut number = String::new();
+        let mut sign = None;
         let next_if = |rest: &mut &str, test: &dyn Fn(char) -> bool| {
             rest.chars().next().filter(|next| test(*next)).inspect(|next| *rest = &rest[next.len_utf8()..])
         };

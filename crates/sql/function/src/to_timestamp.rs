@@ -31,7 +31,8 @@ thread_local! {
 type Parsed = (i64, i64, Option<Zone>);
 
 fn parsed(row: &Row<'_>) -> Answer<Parsed> {
-    let (text, pattern) = (row.text(0), row.text(1));
+    let text = row.text(0);
+    let pattern = row.text(1);
     let mismatch = || {
         SqlError::new(
             sqlstate::INVALID_DATETIME_FORMAT,
@@ -141,7 +142,8 @@ fn is_separator(character: char) -> bool {
 
 /// The parts that the text contains. It can end before or after the pattern.
 fn read(text: &str, items: &[Item]) -> Option<BTreeMap<Part, i64>> {
-    let (mut parts, mut rest) = (BTreeMap::new(), text);
+    let mut parts = BTreeMap::new();
+    let mut rest = text;
     let is_exact = matches!(items.first(), Some(Item::Exact));
     let spaces = |rest: &mut &str| if is_exact { 0 } else { take(rest, |c| c.is_ascii_whitespace()).len() as i64 };
     // How many more characters were skipped since the last value than the pattern has.

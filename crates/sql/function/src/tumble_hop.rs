@@ -105,7 +105,8 @@ fn several_each(
     args: &ScalarFunctionArgs,
     add: impl Fn(i64, i64, i64, &mut Vec<i64>) -> Result<()>,
 ) -> Result<ColumnarValue> {
-    let (mut bounds, mut counts) = (Vec::new(), Vec::with_capacity(args.number_rows));
+    let mut bounds = Vec::new();
+    let mut counts = Vec::with_capacity(args.number_rows);
     let data_type = for_each_row(args, |row| {
         let before = bounds.len();
         if let Some((time, step, size)) = row {

@@ -63,7 +63,8 @@ pub(crate) fn in_pieces(
         return call(args);
     }
 
-    let (left, right) = (Argument::texts(&args, 0)?, Argument::texts(&args, 1)?);
+    let left = Argument::texts(&args, 0)?;
+    let right = Argument::texts(&args, 1)?;
     let mut results = Vec::new();
     for row in 0..args.number_rows {
         check_product(name, left.text(row).map_or(0, str::len), right.text(row).map_or(0, str::len))?;
@@ -84,7 +85,8 @@ pub(crate) fn total_product(args: &ScalarFunctionArgs) -> Result<usize> {
     if args.args.len() < 2 {
         return Ok(0);
     }
-    let (left, right) = (Argument::texts(args, 0)?, Argument::texts(args, 1)?);
+    let left = Argument::texts(args, 0)?;
+    let right = Argument::texts(args, 1)?;
     let product = |row| Some(left.text(row)?.len() * right.text(row)?.len());
     Ok((0..args.number_rows).filter_map(product).fold(0, usize::saturating_add))
 }

@@ -51,7 +51,8 @@ impl Address {
 
         // As in libpq, `hostaddr` takes precedence, and one port applies to all hosts.
         let [name, number, ports] = ["host", "hostaddr", "port"].map(|name| connection.remove(name));
-        let (hosts, ports) = (number.or(name).unwrap_or_else(|| "localhost".to_owned()), ports.unwrap_or_default());
+        let hosts = number.or(name).unwrap_or_else(|| "localhost".to_owned());
+        let ports = ports.unwrap_or_default();
         let hosts = hosts.split(',').zip(ports.split(',').cycle()).map(|(host, port)| {
             let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
             shown_hosts(&if port.is_empty() { host } else { format!("{host}:{port}") })
@@ -74,8 +75,10 @@ impl Address {
             |at: &usize| value[at + 1..].split_once("://").is_some_and(|(start, _)| is_scheme(start.trim()));
         let ends = value.match_indices(',').map(|(at, _)| at).filter(starts_url).chain([value.len()]);
 
-        let (mut all, mut start) = (Self::default(), 0);
-        let (mut shown, mut locations) = (Vec::new(), Vec::new());
+        let mut all = Self::default();
+        let mut start = 0;
+        let mut shown = Vec::new();
+        let mut locations = Vec::new();
         for end in ends {
             let text = &value[start..end];
             let url = Self::of_url(text, false).unwrap_or_else(Self::unreadable);

@@ -173,7 +173,8 @@ fn pairs_of_uri(uri: &str) -> Option<Vec<(String, String)>> {
     let (addresses, database) = location.split_once('/').unwrap_or((location, ""));
     let (hosts, ports): (Vec<_>, Vec<_>) = addresses.split(',').map(host_and_port).collect::<Option<_>>()?;
 
-    let (hosts, ports) = (hosts.join(","), ports.join(","));
+    let hosts = hosts.join(",");
+    let ports = ports.join(",");
     let mut pairs =
         vec![("user", user), ("password", password), ("host", &*hosts), ("port", &*ports), ("dbname", database)];
     pairs.retain(|(_, value)| !value.is_empty());

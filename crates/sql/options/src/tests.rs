@@ -28,7 +28,8 @@ fn only_allowed_variables_are_read() {
 #[test]
 fn no_path_leaves_its_directory() {
     let root = tempfile::tempdir().unwrap();
-    let (allowed, outside) = (root.path().join("allowed"), root.path().join("outside"));
+    let allowed = root.path().join("allowed");
+    let outside = root.path().join("outside");
     fs::create_dir_all(allowed.join("..data")).unwrap();
     fs::write(allowed.join("..data/key"), "sesame\n").unwrap();
     fs::write(&outside, "private").unwrap();

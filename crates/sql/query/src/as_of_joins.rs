@@ -129,7 +129,8 @@ impl Lookup {
         });
         let matched = merged.window(calls.collect::<Result<Vec<_>>>()?)?.build()?;
 
-        let (is_match, is_inner) = (ident(format!("{MATCH}{right_width}")), join.join_type == JoinType::Inner);
+        let is_match = ident(format!("{MATCH}{right_width}"));
+        let is_inner = join.join_type == JoinType::Inner;
         let mut values = left_values;
         for value in numbered(MATCH, right_width) {
             let is_certain = is_inner || self.is_match == lit(true);

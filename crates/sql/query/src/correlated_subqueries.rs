@@ -175,7 +175,9 @@ fn without_subqueries(node: LogicalPlan, joined: &mut usize, plain: Plain) -> Re
 /// Replaces the scalar subqueries of `node` by values that `join` adds to its input.
 fn with_joins(node: LogicalPlan, join: Joiner<'_>) -> Result<Transformed<LogicalPlan>> {
     let [before] = node.inputs()[..] else { return Ok(Transformed::no(node)) };
-    let (columns, mut input, mut values) = (node.schema().columns(), Arc::new(before.clone()), node.expressions());
+    let columns = node.schema().columns();
+    let mut input = Arc::new(before.clone());
+    let mut values = node.expressions();
     if !with_values(&node, &mut values, &mut input, join)? {
         return Ok(Transformed::no(node));
     }
@@ -195,7 +197,9 @@ fn with_values(
     input: &mut Arc<LogicalPlan>,
     join: Joiner<'_>,
 ) -> Result<bool> {
-    let (mut has_any, names, rows) = (false, NamePreserver::new(node), Arc::clone(input));
+    let mut has_any = false;
+    let names = NamePreserver::new(node);
+    let rows = Arc::clone(input);
     for value in values {
         let name = names.save(value);
         let rewritten = transform_expr(std::mem::take(value), &mut |part| {
@@ -218,13 +222,15 @@ fn distinct_on(node: &LogicalPlan, own: &DistinctOn, joined: &mut usize) -> Resu
     for value in node.expressions().into_iter().map(Expr::unalias) {
         written.extend((!written.contains(&value)).then_some(value));
     }
-    let (mut values, mut own) = (written.clone(), own.clone());
+    let mut values = written.clone();
+    let mut own = own.clone();
     if !with_values(node, &mut values, &mut own.input, &mut |input, rows, subquery| {
         join(input, rows, subquery, joined, Plain::Join)
     })? {
         return Ok(None);
     }
-    let (values, names): (HashMap<_, _>, _) = (written.into_iter().zip(values).collect(), NamePreserver::new(node));
+    let values: HashMap<_, _> = written.into_iter().zip(values).collect();
+    let names = NamePreserver::new(node);
     let replaced = |old: &Expr| values.get(&old.clone().unalias()).unwrap_or(old).clone().unalias();
     own.select_expr.iter_mut().for_each(|old| *old = names.save(old).restore(replaced(old)));
     let keys = own.sort_expr.iter_mut().flatten().map(|key| &mut key.expr);
@@ -235,7 +241,8 @@ fn distinct_on(node: &LogicalPlan, own: &DistinctOn, joined: &mut usize) -> Resu
 /// `ORDER BY` may refer to the projection's input as well as its output, so its subqueries are joined below the
 /// projection.
 fn sorted_by_subqueries(sort: &Sort, projection: &Projection, joined: &mut usize) -> Result<Option<LogicalPlan>> {
-    let (mut input, mut columns) = ((*projection.input).clone(), projection.expr.clone());
+    let mut input = (*projection.input).clone();
+    let mut columns = projection.expr.clone();
     let orders = sort.expr.iter().map(|order| {
         let expr = transform_expr(order.expr.clone(), &mut |part| {
             let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
@@ -282,7 +289,8 @@ fn join(
     }
     let number = *joined;
     *joined += 1;
-    let (side, value) = (format!("daybook_value{number}"), value_of(plan));
+    let side = format!("daybook_value{number}");
+    let value = value_of(plan);
     let (results, on) = if columns.is_empty() {
         // The references belong to a query further out and are handled there.
         (LogicalPlanBuilder::from(plan.clone()).project(value)?, vec![])

@@ -235,7 +235,8 @@ impl Pass for Qualifiers<'_> {
 
 impl Qualifiers<'_> {
     fn is_renamed(&mut self, schema: &Ident, name: &Ident) -> bool {
-        let (schema, name) = (folded(schema), folded(name));
+        let schema = folded(schema);
+        let name = folded(name);
         let Some(current) = self.changed.get(&name) else { return false };
         let Some(current) = current else {
             if self.scope.renamed.keys().any(|renamed| renamed.rsplit('.').next() == Some(name.as_str())) {

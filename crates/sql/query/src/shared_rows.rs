@@ -30,7 +30,8 @@ use crate::walk::plan::{transform_plan, visit_plan_expressions};
 /// Marks each node that has a choice. Copies that are made afterwards keep the mark.
 pub(crate) fn mark(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
     // For each node, children before parents, its index in `kinds`.
-    let (mut kinds, mut ids) = (Vec::new(), Vec::new());
+    let mut kinds = Vec::new();
+    let mut ids = Vec::new();
     let plan = transform_plan(plan, &mut |node| {
         let kind =
             choice(&node, destination)?.filter(|_| can_be_shared(&node)).map(|choice| (sources(&choice), choice));
@@ -138,7 +139,9 @@ fn choice(node: &LogicalPlan, destination: Destination) -> Result<Option<Logical
             Some(LogicalPlan::Limit(Limit { input, ..limit.clone() }))
         }
         LogicalPlan::Distinct(Distinct::On(own)) => {
-            let (keys, order, input) = (own.on_expr.clone(), own.sort_expr.clone(), Arc::clone(&own.input));
+            let keys = own.on_expr.clone();
+            let order = own.sort_expr.clone();
+            let input = Arc::clone(&own.input);
             Some(LogicalPlan::Distinct(Distinct::On(DistinctOn::try_new(keys, columns(&input), order, input)?)))
         }
         _ if has_unordered_calls(node, destination) => Some(node.clone()),
@@ -212,7 +215,8 @@ pub(crate) fn depends_on_order(call: &Expr) -> bool {
             ORDERED_AGGREGATES.contains(&call.func.name()) || call.func.name() == "first_value"
         }
         Expr::WindowFunction(call) => {
-            let (name, frame) = (call.fun.name(), &call.params.window_frame);
+            let name = call.fun.name();
+            let frame = &call.params.window_frame;
             let is_whole = frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded();
             POSITIONAL_FUNCTIONS.contains(&name)
                 || ORDERED_AGGREGATES.contains(&name)

@@ -140,7 +140,8 @@ fn needs_order(call: &Expr) -> bool {
             ORDERED_AGGREGATES.contains(&call.func.name()) && call.params.order_by.is_empty()
         }
         Expr::WindowFunction(call) => {
-            let (name, frame) = (call.fun.name(), &call.params.window_frame);
+            let name = call.fun.name();
+            let frame = &call.params.window_frame;
             let is_whole = frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded();
             call.params.order_by.is_empty()
                 && frame.units == WindowFrameUnits::Rows

@@ -184,7 +184,8 @@ impl<'a> Expansion<'a> {
 fn arguments(function: &CreateFunction, call: &Function) -> Result<Vec<Expr>, SqlError> {
     let given = if let FunctionArguments::List(list) = &call.args { &list.args[..] } else { &[] };
     let mismatch = || {
-        let (name, count) = (&function.name, function.parameters.len());
+        let name = &function.name;
+        let count = function.parameters.len();
         SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function \"{name}\" takes {count} positional arguments"))
             .with_hint(format!("it is defined as {}", signature(function)))
     };

@@ -281,7 +281,8 @@ pub(crate) fn divide(
     (chunks, stable_end): (&[LogChunk], Offset),
     accepts: impl Fn(&Covered, &Range<Offset>) -> bool,
 ) -> Vec<Piece> {
-    let (mut pieces, mut next) = (Vec::new(), offsets.start);
+    let mut pieces = Vec::new();
+    let mut next = offsets.start;
     let end = offsets.end.min(stable_end);
     let later = &chunks[chunks.partition_point(|chunk| chunk.offsets.end <= offsets.start)..];
     for chunk in later.iter().take_while(|chunk| chunk.offsets.start < end) {

@@ -87,7 +87,8 @@ impl EventsDecoder {
     /// Finds the records' positions in the store. Positions increase with offsets, so one pass finds them all.
     fn places(&mut self, records: &[Record], partition: PartitionId) -> Result<Vec<Indexed>, RelationError> {
         let mut found = vec![None; records.len()];
-        let (mut at, mut has_searched) = (0, false);
+        let mut at = 0;
+        let mut has_searched = false;
         let mut position = self.next.get(&partition).copied().unwrap_or(Position(0));
         let last = records.last().map_or(Offset(-1), |record| record.offset);
         'walk: while at < records.len() {
@@ -125,7 +126,8 @@ impl EventsDecoder {
 
     /// A position shortly before the event at `offset`, or its own. `known` is an earlier event of the partition.
     fn search(&self, partition: PartitionId, known: &Located, offset: Offset) -> Result<Position, RelationError> {
-        let (mut low, mut high) = (known.position.0, u64::MAX);
+        let mut low = known.position.0;
+        let mut high = u64::MAX;
         let mut step = count(&(known.offset..offset));
         while high - low > SEARCH_EVENTS_MIN {
             let middle = low + step.min((high - low) / 2);
@@ -167,7 +169,8 @@ pub(crate) fn of_stream(
     let (created, end) = stream.map_or((0, 0), |stream| (stream.created_version.0, stream.next.0));
     let partition = move |place: &EventLocation| PartitionId { topic, index: place.partition };
 
-    let (mut from, mut block) = (0, STREAM_BLOCK as u64);
+    let mut from = 0;
+    let mut block = STREAM_BLOCK as u64;
     let mut events: Vec<(StreamVersion, EventLocation)> = Vec::new();
     let mut next = move || -> Result<Option<Decoded>, RelationError> {
         while events.is_empty() {
@@ -187,7 +190,8 @@ pub(crate) fn of_stream(
 
         // The shard returns as many records as fit into its budget.
         let picked = shard.records(events.iter().map(|(_, place)| (partition(place), place.offset)).collect())?;
-        let (mut found, mut rejected) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut rejected = Vec::new();
         for ((version, place), picked) in events.drain(..picked.len()).zip(&picked) {
             match picked {
                 PickedRecord::Found(record) => {
@@ -210,7 +214,8 @@ fn rows<'r>(
     events: impl Iterator<Item = (PartitionId, &'r Record, Indexed)>,
 ) -> Result<Decoded, RelationError> {
     let mut columns = EventColumns::default();
-    let (mut offsets, mut rejected) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut rejected = Vec::new();
     for (partition, record, place) in events {
         match columns.push(Event::of(record.clone()), place) {
             Ok(()) => offsets.push(record.offset),

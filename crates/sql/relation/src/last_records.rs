@@ -208,7 +208,8 @@ impl LastRecords {
 
     /// One batch of [`Self::into_rows`]. `None` after the last of its `keys`.
     pub fn next_rows(&mut self, keys: &mut Keys, newer: Option<&Self>) -> Result<Option<RecordBatch>, RelationError> {
-        let (mut current, mut bytes) = (Vec::new(), 0);
+        let mut current = Vec::new();
+        let mut bytes = 0;
         while current.len() < PART_KEYS_MAX
             && bytes < PART_BYTES_MAX
             && let Some(key) = keys.next().transpose()?
@@ -275,7 +276,9 @@ impl LastRecords {
         erasures: Option<&Erasures>,
     ) -> Result<Option<Copied>, RelationError> {
         let mut by_partition = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
-        let (mut deletions, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let mut deletions = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
         while count < PART_KEYS_MAX
             && bytes < PART_BYTES_MAX
             && let Some(key) = keys.next().transpose()?
@@ -297,7 +300,8 @@ impl LastRecords {
         // A deletion comes first, because it can hide the record of another partition.
         deletions.into_iter().try_for_each(|(key, version)| self.copy_deletion(&key, version, erasures.is_some()))?;
 
-        let (mut changes, mut rejected) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut rejected = Vec::new();
         for (partition, records) in by_partition {
             let records = Vec::from_iter(records.into_values());
             let decoded = self.stored_decoder.decode(&records, PartitionId { topic: self.topic, index: partition })?;
@@ -403,7 +407,9 @@ impl LastRecords {
             // An update of a row without a key removes the previous row first. Its rejection is about the new row.
             let is_rejected = (row.is_some() || !is_copy) && without_change.remove(&offset);
             let row = (row.is_some() || is_rejected).then(|| records.partition_point(|record| record.offset < offset));
-            let (partition, offset, time_ms) = (partition.0, offset.0, time.0);
+            let partition = partition.0;
+            let offset = offset.0;
+            let time_ms = time.0;
             changes.push_back(KeyedChange { key, row, partition, offset, time_ms, kept, clears, is_copy });
         }
 

@@ -55,7 +55,8 @@ impl TableDefinition {
     fn read(sql: &str, may_omit_columns: bool) -> Result<(Self, Parts), SqlError> {
         let tokens = tokenize(sql)?;
         let mut cursor = TokenCursor::new(sql, &tokens);
-        let (mut parts, start) = (Parts::default(), cursor.byte());
+        let mut parts = Parts::default();
+        let start = cursor.byte();
         cursor.expect("CREATE")?;
         parts.is_unlogged = !cursor.accept_temporary() && cursor.accept(&["UNLOGGED"]);
         let start = if parts.is_unlogged { cursor.byte() } else { start };
@@ -86,10 +87,12 @@ impl TableDefinition {
         }
         let implied = if own_topic.is_some() && !body.keys.is_empty() { Envelope::Upsert } else { Envelope::Append };
 
-        let (mut format, mut envelope) = (None, None);
+        let mut format = None;
+        let mut envelope = None;
         let mut key_format = None;
         loop {
-            let (at, start) = (cursor.position(), cursor.byte());
+            let at = cursor.position();
+            let start = cursor.byte();
             let part = if format.is_none() && cursor.accept(&["FORMAT"]) {
                 format = Some((read_format(&mut cursor)?, at));
                 Some(Part::Value)
@@ -165,7 +168,8 @@ impl Body {
     fn read(&mut self, cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
         cursor.expect_token(&Token::LParen)?;
         loop {
-            let (at, start) = (cursor.position(), cursor.byte());
+            let at = cursor.position();
+            let start = cursor.byte();
             let is_constraint = constraints::is_next(cursor);
             let name = if is_constraint { constraints::read_name(cursor)? } else { None };
             if is_constraint && cursor.accept(&["CHECK"]) {
@@ -264,9 +268,11 @@ impl Body {
         };
         column.identity = is_serial.then(|| identity::serial(&column)).transpose()?;
 
-        let (mut place, mut nulls) = (None, Vec::new());
+        let mut place = None;
+        let mut nulls = Vec::new();
         loop {
-            let (option_at, start) = (cursor.position(), cursor.byte());
+            let option_at = cursor.position();
+            let start = cursor.byte();
             let constraint = constraints::read_name(cursor)?;
             if cursor.accept(&["DEFAULT"]) {
                 column.default = Some(own_topic::default(cursor)?);
@@ -402,7 +408,8 @@ fn read_envelope(cursor: &mut TokenCursor<'_>) -> Result<Envelope, SqlError> {
 /// Reads `'5 seconds'`, `'5' SECOND` or `'1:30' MINUTE TO SECOND`. Months have no fixed length.
 fn duration_us(cursor: &mut TokenCursor<'_>, what: &str, min_us: i64) -> Result<i64, SqlError> {
     const FIELD_WORDS: [&str; 7] = ["year", "month", "day", "hour", "minute", "second", "to"];
-    let (at, text) = (cursor.position(), cursor.string()?);
+    let at = cursor.position();
+    let text = cursor.string()?;
     let next_word = || FIELD_WORDS.into_iter().find(|word| cursor.accept_any(&[word, &format!("{word}s")]));
     let fields = Vec::from_iter(std::iter::from_fn(next_word)).join(" ");
 

@@ -51,7 +51,8 @@ impl Reader {
     pub fn new(format: &Format, subject: String, created: Lsn, shard: &ShardClient) -> Result<Self, SqlError> {
         let id = match format {
             Format::Registry(format) => {
-                let (reader, known) = (reader_of(format, shard)?, BTreeMap::new());
+                let reader = reader_of(format, shard)?;
+                let known = BTreeMap::new();
                 return Ok(Self::Registry(Box::new(Writers {
                     shard: shard.clone(),
                     format: format.clone(),

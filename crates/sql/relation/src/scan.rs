@@ -165,7 +165,8 @@ impl RelationTable {
 
         // A key or stream can occur in any partition, so one scan must see them all.
         if self.relation.is_keyed() || self.stream.is_some() {
-            let (table, projection) = (self.clone(), projection.map(<[usize]>::to_vec));
+            let table = self.clone();
+            let projection = projection.map(<[usize]>::to_vec);
             let scan =
                 Scan { table, partitions, schema: Arc::clone(&schema), projection, number: self.report.begin_scan() };
             return Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, limit)?));
@@ -194,7 +195,8 @@ impl RelationTable {
 
     /// After an erasure, a changelog has its rows only at offsets that an earlier cut does not include.
     fn check_history(&self, topics: &[TopicId]) -> Result<(), DataFusionError> {
-        let (erasures, lsn) = (self.shard.erasures(), self.cut.lsn);
+        let erasures = self.shard.erasures();
+        let lsn = self.cut.lsn;
         let later = erasures.iter().rev().take_while(|erasure| erasure.lsn > lsn);
         let mut rules = later.flat_map(|erasure| &erasure.rules).filter(|rule| rule.removes_history());
         let Some(rule) = rules.find(|rule| topics.contains(&rule.topic)) else { return Ok(()) };
@@ -245,7 +247,8 @@ impl PartitionStream for Scan {
 
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
         let mut stream = RecordBatchReceiverStream::builder(Arc::clone(&self.schema), BATCHES_AHEAD);
-        let (scan, out) = (self.clone(), stream.tx());
+        let scan = self.clone();
+        let out = stream.tx();
         stream.spawn_blocking(move || scan.run(&out));
         match context.session_config().batch_size() {
             rows @ ..SPLIT_BELOW_ROWS => {
@@ -302,7 +305,8 @@ impl Scan {
             report.set_table(last.counts(), last.superseded());
         }
 
-        let (mut own, mut next_offset) = (None, UNCOMMITTED_OFFSET);
+        let mut own = None;
+        let mut next_offset = UNCOMMITTED_OFFSET;
         for batch in (0..).map_while(|number| uncommitted.as_ref()?.batch(number)) {
             let (partition, mut records) = batch.map_err(external)?;
             for record in &mut records {

@@ -75,7 +75,8 @@ pub fn with_schema_ids(
     shard: &ShardClient,
     may_read: &dyn Fn(&str) -> Result<(), SqlError>,
 ) -> Result<CreateTable, SqlError> {
-    let (table, mut create) = (&written.definition, written.clone());
+    let table = &written.definition;
+    let mut create = written.clone();
 
     for part in [Part::Key, Part::Value] {
         let declared = match table.format_of(part) {

@@ -142,8 +142,10 @@ impl TableDecoder {
     pub fn new(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
         let schema = definition.schema();
         let reader = |format, part| Reader::new(format, definition.subject_of(part), definition.created, shard);
-        let (mut value, mut key) = (WantedPaths::default(), WantedPaths::default());
-        let (mut values, mut keys) = (Vec::new(), 0);
+        let mut value = WantedPaths::default();
+        let mut key = WantedPaths::default();
+        let mut values = Vec::new();
+        let mut keys = 0;
         let mut columns = Vec::new();
         for (index, column) in definition.columns.iter().enumerate() {
             let source = match &column.place {
@@ -302,7 +304,8 @@ impl TableDecoder {
         debezium.learn_schema(&text, &self.value_slots);
         let operation = debezium.operation(&text, &self.value_slots)?;
         if operation == Operation::Clear {
-            let (key, offset) = (KeyFrom::Record(Bytes::new()), record.offset);
+            let key = KeyFrom::Record(Bytes::new());
+            let offset = record.offset;
             output.changes.push(PendingChange { key, row: None, offset, kept: Vec::new(), clears: true });
             return Ok(());
         }
@@ -320,7 +323,8 @@ impl TableDecoder {
             None => KeyFrom::BuiltRow(built),
         };
         if operation == Operation::Delete || (is_copy && matches!(operation, Operation::Put { is_update: true, .. })) {
-            let (built, mut is_valid) = (output.keep.len(), true);
+            let built = output.keep.len();
+            let mut is_valid = true;
             if of_record.is_none() {
                 let first = before.ok_or("the record has no key and does not contain the previous row")?;
                 is_valid = self.build(record, partition, Some(&text), first).is_empty();
@@ -338,7 +342,8 @@ impl TableDecoder {
             if matches_no_column && is_valid && !is_update {
                 self.report_no_column(record, partition, output);
             }
-            let (key, row) = (key(built, is_valid), Some(output.kept - 1));
+            let key = key(built, is_valid);
+            let row = Some(output.kept - 1);
             let kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
             output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
         }

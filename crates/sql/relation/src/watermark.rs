@@ -63,7 +63,8 @@ impl TableDefinition {
     /// A relation that has the event time of every row, late or not, and the index of that column. Other columns are not
     /// decoded, unless the envelope needs them.
     pub fn event_times(&self) -> Option<(Relation, usize)> {
-        let (mut table, column) = (Self { watermark: None, ..self.clone() }, self.watermark?.column);
+        let mut table = Self { watermark: None, ..self.clone() };
+        let column = self.watermark?.column;
         table.columns = self.columns.iter().map(|column| Column { nullable: true, ..column.clone() }).collect();
         if self.envelope == Envelope::Debezium {
             return Some((Relation::table(table), column));

@@ -88,7 +88,8 @@ impl Backends {
     }
 
     fn quota(&self, identity: &Identity, kind: QuotaKind, max: usize) -> Quota {
-        let (mut quotas, key) = (self.quotas.lock(), (identity.name().to_owned(), kind));
+        let mut quotas = self.quotas.lock();
+        let key = (identity.name().to_owned(), kind);
         let free = quotas.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let free = Arc::new(Semaphore::new(max));
             // Thousands of users can be connected, so unused entries are removed only before the map would grow.

@@ -77,7 +77,8 @@ impl CapturedInputs {
 
 impl RecentStatuses {
     fn get(&self, shared: &Shared, source: &str, altered: Lsn) -> Arc<SourceStatus> {
-        let (key, asked) = ((source.to_owned(), altered), Instant::now());
+        let key = (source.to_owned(), altered);
+        let asked = Instant::now();
         let mut recent = self.0.lock();
         recent.retain(|_, (since, _)| since.elapsed() < STATUS_AGE_MAX);
         if let Some((_, status)) = recent.get(&key) {

@@ -50,7 +50,8 @@ impl CheckCache {
             return Ok(None);
         }
 
-        let (schema, mut checks) = (table.schema(), table.checks.clone());
+        let schema = table.schema();
+        let mut checks = table.checks.clone();
         checks.sort_by(|one, other| one.name.cmp(&other.name));
         let known = self.by_table.lock().get(&table.name).cloned();
         if let Some(known) = known.filter(|known| known.schema == schema && known.checks == checks) {

@@ -63,7 +63,8 @@ impl Session {
     /// Both at the same moment.
     fn definitions_and_access(&self) -> Result<(Arc<SqlCatalog>, Arc<AccessState>), SqlError> {
         for _ in 0..READS_MAX {
-            let (definitions, access) = (self.shared.definitions(), self.shared.access.state());
+            let definitions = self.shared.definitions();
+            let access = self.shared.access.state();
             if Arc::ptr_eq(definitions.stored(), self.shared.definitions().stored()) {
                 return Ok((definitions, access));
             }

@@ -217,7 +217,8 @@ impl ScalarUDFImpl for SessionFunction {
                 Arc::new(names.as_string::<i32>().iter().map(value).collect::<StringArray>())
             }
             Kind::FormatType => {
-                let (types, modifiers) = (array(0, &DataType::Int32)?, array(1, &DataType::Int32)?);
+                let types = array(0, &DataType::Int32)?;
+                let modifiers = array(1, &DataType::Int32)?;
                 let modifiers = modifiers.as_primitive::<Int32Type>();
                 let pairs = types.as_primitive::<Int32Type>().iter().zip(modifiers.iter());
                 Arc::new(
@@ -251,7 +252,8 @@ impl ScalarUDFImpl for SessionFunction {
             }
             Kind::HasPrivilege(names, object) => Arc::new(has_privilege::call(&names.now(), *object, &args)?),
             Kind::RoleName(names) => {
-                let (roles, oids) = (Roles::of(&names.now()).by_oid(), array(0, &DataType::Int32)?);
+                let roles = Roles::of(&names.now()).by_oid();
+                let oids = array(0, &DataType::Int32)?;
                 let name = |oid: i32| roles.get(&oid).cloned().unwrap_or_else(|| format!("unknown (OID={oid})"));
                 Arc::new(oids.as_primitive::<Int32Type>().iter().map(|oid| oid.map(name)).collect::<StringArray>())
             }
@@ -384,7 +386,8 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
             return Ok(Some(number));
         }
         let mut parts = text.rsplit('.').map(|part| part.trim_matches('"'));
-        let (name, schema) = (parts.next().unwrap_or_default(), parts.next());
+        let name = parts.next().unwrap_or_default();
+        let schema = parts.next();
         let is_in = |own: &str| schema.map_or_else(|| path.is_visible(own, name), |schema| schema == own);
         let found = relations.iter().find(|relation| relation.name == name && is_in(&relation.schema_name));
         match found.map(|relation| oids.get(relation)).or_else(|| sequences::oid_of(&names.now(), text)) {

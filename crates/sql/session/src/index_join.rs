@@ -194,9 +194,12 @@ fn is_cheap(plan: &LogicalPlan, context: &QueryContext) -> bool {
 /// The result of `plan`, unless it has more than `rows_max` rows.
 async fn few_rows(plan: &LogicalPlan, rows_max: usize, context: &QueryContext) -> Option<RecordBatch> {
     let physical = interruptible(Box::pin(context.physical(plan)).await.ok()?).ok()?;
-    let (schema, mut stream) = (physical.schema(), execute_stream(physical, context.task()).ok()?);
+    let schema = physical.schema();
+    let mut stream = execute_stream(physical, context.task()).ok()?;
 
-    let (mut batches, mut rows, mut bytes) = (Vec::new(), 0, 0);
+    let mut batches = Vec::new();
+    let mut rows = 0;
+    let mut bytes = 0;
     while let Some(batch) = stream.try_next().await.ok()? {
         rows += batch.num_rows();
         bytes += batch.get_array_memory_size();

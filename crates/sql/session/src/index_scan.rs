@@ -134,7 +134,8 @@ impl RangeScan {
             Some(value).filter(|value| value.is_valid(0))
         };
         let (start, end) = self.prefix_limits(parameters).unwrap_or_default();
-        let (from, to) = (start.or_else(|| limit(&self.from)), end.or_else(|| limit(&self.to)));
+        let from = start.or_else(|| limit(&self.from));
+        let to = end.or_else(|| limit(&self.to));
 
         let passing = |rows: &RecordBatch| steps?.passing(rows, parameters);
         let is_one_range = equal.first().is_none_or(|values| values.len() <= 1);
@@ -234,7 +235,8 @@ fn is_key(view: &ViewHandle, key: &IndexKey) -> bool {
 }
 
 fn limited(scan: &TableScan, steps: &Arc<RowSteps>) -> Option<Arc<dyn TableProvider>> {
-    let (provider, limit) = (source_as_provider(&scan.source).ok()?, Some(Arc::clone(steps)));
+    let provider = source_as_provider(&scan.source).ok()?;
+    let limit = Some(Arc::clone(steps));
     if let Some(view) = provider.downcast_ref::<ViewScan>() {
         return Some(Arc::new(ViewScan { limit, ..view.clone() }));
     }

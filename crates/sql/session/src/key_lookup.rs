@@ -47,7 +47,8 @@ impl KeyLookup {
     /// that the key or an index of one relation finds. A plan with a constant that fails is left to the physical
     /// planner, which reports it.
     pub fn compile(plan: &LogicalPlan, parameters: &[FieldRef], context: &QueryContext) -> Option<Self> {
-        let (scan, state) = (scan_below(plan)?, context.state());
+        let scan = scan_below(plan)?;
+        let state = context.state();
         let (view, _) = stored_rows(scan)?;
         let provider = source_as_provider(&scan.source).ok()?;
         let table =

@@ -263,7 +263,8 @@ impl SessionNames {
             DefinitionKind::Table => {
                 uses.topics = true;
                 drop(uses);
-                let (relation, stored) = (Arc::clone(definition.relation()?), self.shared.views.table(definition));
+                let relation = Arc::clone(definition.relation()?);
+                let stored = self.shared.views.table(definition);
                 self.uses.lock().tables.extend(stored.clone());
                 Ok(Named::Table(self.topic_scan(relation, stored, &readable, has_row_security(definition))))
             }

@@ -59,7 +59,9 @@ impl OwnerRights {
     }
 
     fn answers(&self, shared: &Shared) -> Arc<Answers> {
-        let (definitions, access, topics) = (shared.definitions(), shared.access.state(), shared.shard.catalog());
+        let definitions = shared.definitions();
+        let access = shared.access.state();
+        let topics = shared.shard.catalog();
         let is_current = |known: &&Arc<Answers>| {
             Arc::ptr_eq(&known.definitions, &definitions)
                 && Arc::ptr_eq(&known.access, &access)
@@ -132,7 +134,8 @@ impl Answers {
             return self.loss(shared, definition);
         }
 
-        let (mut ahead, mut seen) = (vec![definition], BTreeSet::from([&definition.name]));
+        let mut ahead = vec![definition];
+        let mut seen = BTreeSet::from([&definition.name]);
         while let Some(each) = ahead.pop() {
             // An unchanged materialized view is read by its name, and so can have the rows of a later definition.
             let is_read_by_name = each.kind == DefinitionKind::MaterializedView && each.altered != UNCOMMITTED;
@@ -188,7 +191,8 @@ pub(crate) fn missing_right(
 impl Loss {
     /// Why `stopped` has stopped. If the cause is in one of its inputs, the reader may not be allowed to see that.
     pub fn reason(&self, stopped: &Definition, shows_input: bool) -> String {
-        let (cause, reason) = (&self.definition, lacking(&self.definition, &self.right));
+        let cause = &self.definition;
+        let reason = lacking(&self.definition, &self.right);
         if cause.name == stopped.name {
             reason
         } else if shows_input {

@@ -238,7 +238,8 @@ pub(crate) fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataTyp
 /// The types of all parameters, and whether each was given or inferred.
 fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldRef>, bool), SqlError> {
     let found = plan.get_parameter_fields().map_err(to_sql_error)?;
-    let (mut types, computed) = (known, computed_parameters(plan)?);
+    let mut types = known;
+    let computed = computed_parameters(plan)?;
     let mut is_widened = false;
     for (name, field) in &found {
         let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
@@ -316,7 +317,8 @@ fn arguments(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
 /// Converts the values of the parameters to the types that the plan expects. Fails if one is missing.
 pub(crate) fn typed_values(planned: &Planned, parameters: &[ScalarValue]) -> Result<Vec<ScalarValue>, SqlError> {
     if parameters.len() < planned.parameters.len() {
-        let (wanted, got) = (planned.parameters.len(), parameters.len());
+        let wanted = planned.parameters.len();
+        let got = parameters.len();
         return Err(SqlError::new(
             sqlstate::PROTOCOL_VIOLATION,
             format!("the statement requires {wanted} parameters, but {got} were supplied"),

@@ -268,7 +268,9 @@ impl Privileges {
     }
 
     pub fn redact_rows(&self, rows: SendableRecordBatchStream, inputs: &[Readable]) -> SendableRecordBatchStream {
-        let (privileges, inputs, schema) = (self.clone(), inputs.to_vec(), rows.schema());
+        let privileges = self.clone();
+        let inputs = inputs.to_vec();
+        let schema = rows.schema();
         let named_in = self.shared.definitions();
         let redact = move |error| {
             let current = privileges.shared.definitions();

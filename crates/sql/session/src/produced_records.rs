@@ -75,7 +75,8 @@ impl Shared {
         for table in tables {
             // A late record is valid.
             let table = TableDefinition { watermark: None, ..table.table()?.clone() };
-            let (name, checks) = (table.name.clone(), self.checks.of(&table)?);
+            let name = table.name.clone();
+            let checks = self.checks.of(&table)?;
             let partition = PartitionId { topic: topic.id, index: PartitionIndex(0) };
             let decoded =
                 Relation::table(table).decoder(&self.shard).and_then(|mut decoder| decoder.decode(&records, partition));
@@ -104,7 +105,8 @@ impl Shared {
         };
 
         let unreadable = |error: daybook_record::BatchError| SqlError::internal(error.to_string());
-        let (mut records, mut checked) = (daybook_record::records(batch).map_err(unreadable)?, 0);
+        let mut records = daybook_record::records(batch).map_err(unreadable)?;
+        let mut checked = 0;
         loop {
             let chunk = records.by_ref().take(CHUNK_RECORDS).collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
             if chunk.is_empty() {
@@ -124,7 +126,8 @@ impl Shared {
 /// The first row that violates a constraint, or whose values make one fail, as in a division by zero.
 async fn first_failure(checks: &Checks, rows: &RecordBatch, table: &str) -> Result<Option<Invalid>, SqlError> {
     // The rows before `start` are valid. An error does not name its row, so the part that has it is halved.
-    let (mut start, mut length) = (0, rows.num_rows());
+    let mut start = 0;
+    let mut length = rows.num_rows();
     while start < rows.num_rows() {
         length = length.min(rows.num_rows() - start);
         match checks.first_violation(&rows.slice(start, length)).await {

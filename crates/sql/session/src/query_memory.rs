@@ -130,7 +130,8 @@ impl MemoryPool for UserPool {
             return Ok(());
         }
 
-        let (needed, available) = (human_readable_size(additional), human_readable_size(available));
+        let needed = human_readable_size(additional);
+        let available = human_readable_size(available);
         let operator = reservation.consumer().name();
         Err(DataFusionError::ResourcesExhausted(format!(
             "{operator} needs another {needed}, but {available} remain of {self}"

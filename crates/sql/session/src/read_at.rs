@@ -66,7 +66,8 @@ impl ReadAt {
     /// Records for EXPLAIN which index a scan has used. Without `index`, the scan has used the whole key of the
     /// relation.
     pub fn note_index(&self, relation: &ViewHandle, index: Option<&IndexKey>) {
-        let (schema, key) = (relation.schema(), relation.key().unwrap_or_default());
+        let schema = relation.schema();
+        let key = relation.key().unwrap_or_default();
         let note = match index.filter(|index| !index.has_columns(&key)) {
             Some(index) => format!("Index scan on {} ({})", relation.name(), index.list()),
             None => {

@@ -95,7 +95,8 @@ impl PartitionStream for ChangedRows {
     }
 
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let (table, uncommitted) = (Arc::clone(&self.table), Arc::clone(&self.uncommitted));
+        let table = Arc::clone(&self.table);
+        let uncommitted = Arc::clone(&self.uncommitted);
         let committed = Arc::clone(&self.committed);
         let rows = async move {
             let changes = in_background(move || OwnChanges::read(table, uncommitted)).await.map_err(external)?;

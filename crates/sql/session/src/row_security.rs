@@ -118,7 +118,8 @@ impl RowAccess {
 
 /// A row must satisfy one of the permissive policies for `command`, and all restrictive ones.
 fn condition_of(policies: &[Arc<CatalogItem>], command: PolicyCommand, is_new_row: bool) -> Result<Expr, SqlError> {
-    let (mut permissive, mut restrictive) = (Vec::new(), Vec::new());
+    let mut permissive = Vec::new();
+    let mut restrictive = Vec::new();
     for policy in policies {
         let policy = policy.policy()?;
         let condition = policy.clauses.check.as_ref().filter(|_| is_new_row).or(policy.clauses.using.as_ref());
@@ -145,7 +146,8 @@ impl AppliedPolicies {
     /// Records which policies apply to the query that was planned with `names`. `roles` is the state from before the
     /// planning.
     pub fn of(names: &SessionNames, roles: &Arc<AccessState>) -> Self {
-        let (user, definitions) = (&names.privileges.identity, &names.definitions);
+        let user = &names.privileges.identity;
+        let definitions = &names.definitions;
         let used: Vec<_> = names.uses().definitions.iter().filter_map(|name| definitions.get(name)).cloned().collect();
         let applied = applied(user, definitions, &used);
 

@@ -149,7 +149,9 @@ impl RowSteps {
                 let keys: Vec<_> = keys.collect::<Option<_>>()?;
 
                 if !self.steps.iter().any(|step| matches!(step, Step::Sort(..) | Step::Limit { .. })) {
-                    let (options, has_more_keys, step) = (keys.first()?.1, keys.len() > 1, self.steps.len());
+                    let options = keys.first()?.1;
+                    let has_more_keys = keys.len() > 1;
+                    let step = self.steps.len();
                     let value = over_scan(sort.expr[0].expr.clone(), input);
                     self.order = value.map(|value| FirstOrder { value, options, has_more_keys, step });
                 }
@@ -158,7 +160,8 @@ impl RowSteps {
             LogicalPlan::Limit(limit) => {
                 let optional =
                     |expr: Option<&Expr>| expr.map_or(Some(None), |expr| Computed::constant(expr, state).map(Some));
-                let (skip, fetch) = (optional(limit.skip.as_deref())?, optional(limit.fetch.as_deref())?);
+                let skip = optional(limit.skip.as_deref())?;
+                let fetch = optional(limit.fetch.as_deref())?;
                 // `OFFSET 0` only keeps the optimizer from moving expressions.
                 if fetch.is_none() && matches!(skip, None | Some(Computed::Constant(ScalarValue::Int64(Some(0))))) {
                     return Some(());

@@ -87,7 +87,8 @@ impl VersionScan {
             Relation::Table { definition, .. } => key_values(state, definition, filters),
             Relation::Events { .. } => None,
         };
-        let (at, name) = (self.at.lsn(), self.table.rows.name());
+        let at = self.at.lsn();
+        let name = self.table.rows.name();
         let versions = self.open(at, keys.as_deref()).await.map_err(|error| unreadable(&name, error))?;
 
         if let Some((before, after)) = versions.skipped {
@@ -111,7 +112,8 @@ impl VersionScan {
             );
         }
 
-        let (schema, table) = (Arc::clone(&self.schema), self.table.clone());
+        let schema = Arc::clone(&self.schema);
+        let table = self.table.clone();
         let rows = Arc::new(VersionRows { schema, table, at, keys, first: Mutex::new(Some(versions)) });
         Ok(Arc::new(StreamingTableExec::try_new(self.schema(), vec![rows], projection, [], false, None)?))
     }

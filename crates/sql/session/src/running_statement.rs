@@ -117,7 +117,8 @@ impl RunningStatement {
         rows: SendableRecordBatchStream,
         backend: Option<Arc<Backend>>,
     ) -> SendableRecordBatchStream {
-        let (schema, mut unfinished) = (rows.schema(), Some((rows, self)));
+        let schema = rows.schema();
+        let mut unfinished = Some((rows, self));
         let rows = stream::poll_fn(move |context| {
             let Some((rows, statement)) = &mut unfinished else { return Poll::Ready(None) };
             if let Some(backend) = &backend {

@@ -82,7 +82,8 @@ impl Sequence {
         count: usize,
     ) -> Result<Vec<i64>, SqlError> {
         let ColumnIdentity { start, increment, min, max, .. } = self.identity;
-        let (key, limit) = (self.key(), if increment > 0 { max } else { min });
+        let key = self.key();
+        let limit = if increment > 0 { max } else { min };
 
         // Near the limit, a reservation has fewer values. The next one is then refused.
         let mut values = Vec::with_capacity(count);
@@ -201,7 +202,8 @@ impl SessionSequences {
             return None;
         }
 
-        let (mut changes, mut temporary) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut temporary = Vec::new();
         for sequence in definitions.all().flat_map(Sequence::all_of) {
             match self.counter(&sequence.key()) {
                 Some(counter) if counter.key.id.is_none() => temporary.push(counter.clone()),

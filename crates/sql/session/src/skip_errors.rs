@@ -77,7 +77,8 @@ impl Rewriter<'_> {
 
     /// A call of [`Attempt`] with the columns and subqueries of `expression`. `None` if no row can make it fail.
     fn attempt(&self, expression: &Expr, input: &DFSchema, is_condition: bool) -> Result<Option<Expr>> {
-        let (mut arguments, mut fields) = (Vec::new(), Vec::new());
+        let mut arguments = Vec::new();
+        let mut fields = Vec::new();
         let body = expression.clone().transform_down(|part| {
             if !matches!(part, Expr::Column(_) | Expr::ScalarSubquery(_)) {
                 return Ok(Transformed::no(part));

@@ -40,7 +40,8 @@ impl SpillFile for Handle {
     }
 
     fn read_stream(&self) -> Result<BoxStream<'static, Result<Bytes>>> {
-        let (file, mut offset) = (Arc::clone(&self.0), 0);
+        let file = Arc::clone(&self.0);
+        let mut offset = 0;
         let next = move || -> Option<Result<Bytes>> {
             let length = (file.bytes() - offset).min(READ_BYTES_MAX);
             let start = offset;

@@ -293,7 +293,8 @@ fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
 
 fn explain(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, SqlError> {
     words.expect("EXPLAIN")?;
-    let (mut analyze, mut verbose) = (false, false);
+    let mut analyze = false;
+    let mut verbose = false;
     let is_options = |words: &TokenCursor<'_>| {
         let starts = ["SELECT", "WITH", "VALUES", "("];
         let second = words.remaining().get(1).map(|word| word.token.to_string().to_ascii_uppercase());

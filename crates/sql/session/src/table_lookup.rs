@@ -67,7 +67,8 @@ impl TableLookup {
         let of_column =
             |column: &usize| Some(Arc::clone(&values[definition.primary_key.iter().position(|at| at == column)?]));
         let values = self.table.key.iter().map(of_column).collect::<Option<Vec<_>>>()?;
-        let (mut keys, mut seen) = (self.table.keys(&values).ok()?.keys(), std::collections::HashSet::new());
+        let mut keys = self.table.keys(&values).ok()?.keys();
+        let mut seen = std::collections::HashSet::new();
         keys.retain(|key| seen.insert(key.clone()));
 
         let found = self.find(self.at.cut(), keys).await.ok()?;
@@ -93,9 +94,13 @@ impl TableLookup {
         snapshot: Cut,
         read: impl Fn(&Writes, &Table, FindStored<'_>) -> Result<T, SqlError> + Send + Sync + 'static,
     ) -> Result<T, SqlError> {
-        let (read, snapshot, mut lookup) = (Arc::new(read), Arc::new(snapshot), self.clone());
+        let read = Arc::new(read);
+        let snapshot = Arc::new(snapshot);
+        let mut lookup = self.clone();
         for _ in 0..WAITS_MAX {
-            let (this, read, cut) = (lookup.clone(), Arc::clone(&read), Arc::clone(&snapshot));
+            let this = lookup.clone();
+            let read = Arc::clone(&read);
+            let cut = Arc::clone(&snapshot);
             let result = in_background(move || {
                 let stored = |topic: TopicId, keys: &[Bytes]| this.stored_keys(topic, &cut, keys);
                 this.at.read_writes(&this.shared.shard, &this.table.definition, |writes| {
@@ -186,7 +191,8 @@ fn required<'e>(filter: &'e Expr, column: &Column) -> Option<Vec<&'e Expr>> {
 }
 
 fn evaluate(state: &dyn Session, constants: &[&Expr], column: &Column) -> Option<ArrayRef> {
-    let (schema, options) = (DFSchema::empty(), RecordBatchOptions::new().with_row_count(Some(1)));
+    let schema = DFSchema::empty();
+    let options = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::clone(schema.inner()), Vec::new(), &options).ok()?;
     // A Kafka producer does not round.
     let column = Column { modifier: None, ..column.clone() };

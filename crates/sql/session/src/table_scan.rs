@@ -150,7 +150,8 @@ impl TopicScan {
         (keys, filters): (Option<&[ArrayRef]>, &[Expr]),
         has_own_rows: bool,
     ) -> Result<StoredRows, SnapshotError> {
-        let (at, limit) = (self.at.lsn(), self.limit.as_deref().filter(|_| !has_own_rows));
+        let at = self.at.lsn();
+        let limit = self.limit.as_deref().filter(|_| !has_own_rows);
         let read = || {
             if let Some(keys) = keys {
                 let rows = table.lookup(at, keys)?;

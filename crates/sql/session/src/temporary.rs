@@ -103,7 +103,8 @@ impl Temporary {
     /// Makes the rows of the transaction permanent for the session. `changed` comes from [`definitions_after_commit`].
     pub fn commit(&self, changed: Option<Vec<Arc<CatalogItem>>>) {
         let Some(usage) = self.usage.get() else { return };
-        let (mut rows, mut committed) = (self.rows.lock(), self.committed.lock());
+        let mut rows = self.rows.lock();
+        let mut committed = self.committed.lock();
         if let Some(own) = changed {
             usage.definition_memory.resize(memory_of(own.iter()));
             *committed = Committed { own, merged: None };
@@ -232,7 +233,8 @@ impl Session {
     pub(crate) async fn prepare_temporary_write(&mut self, table: &TableDefinition) -> Result<(), SqlError> {
         self.at.read_writes(&self.shared.shard, table, |_| Ok(()))?;
 
-        let (at, is_full) = (Arc::clone(&self.at), self.exceeds_temporary_bytes());
+        let at = Arc::clone(&self.at);
+        let is_full = self.exceeds_temporary_bytes();
         let has_garbage = at.temporary.rows.lock().has_garbage(is_full);
         if has_garbage {
             in_background(move || at.temporary.rows.lock().remove_garbage(is_full)).await?;
@@ -242,7 +244,8 @@ impl Session {
 
     fn check_temporary_rows(&self) -> Result<(), SqlError> {
         if self.exceeds_temporary_bytes() {
-            let (user, max) = (self.privileges.identity.name(), self.shared.options.temporary_bytes_per_user_max);
+            let user = self.privileges.identity.name();
+            let max = self.shared.options.temporary_bytes_per_user_max;
             let message = format!("the temporary tables of user \"{user}\" would have more than {max} bytes");
             return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message).with_hint(
                 "drop temporary tables, or ask an administrator to raise sql.temporary_bytes_per_user_max",

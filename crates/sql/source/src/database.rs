@@ -130,7 +130,8 @@ impl DatabaseSource {
                 .with_hint("Query its topics, or use CREATE TABLE … FROM TOPIC."));
         }
 
-        let (options, own_name) = (definition.options(), pg_name(definition.first_name()));
+        let options = definition.options();
+        let own_name = pg_name(definition.first_name());
         let outbox = outbox(options)?;
         let outbox_messages = options.text("outbox_messages").map(str::to_owned);
         let only_outbox = !options.contains("tables") && (outbox.is_some() || outbox_messages.is_some());

@@ -155,7 +155,8 @@ fn neither_a_statement_nor_the_configuration_undoes_a_promotion() {
     let declare = |kind: &str| {
         SourceDefinition::from_options("s", [("from", kind.to_owned()), ("connection", "x".to_owned())], KINDS).unwrap()
     };
-    let (declared, promote) = (declare("kurrentdb"), |force| Alteration::Promote { force });
+    let declared = declare("kurrentdb");
+    let promote = |force| Alteration::Promote { force };
 
     let paused = declared.altered(&Alteration::Pause).unwrap();
     let requested = paused.altered(&promote(false)).unwrap();

@@ -150,7 +150,8 @@ impl SqlCatalog {
 
     /// All definitions, each after those that it uses.
     pub fn inputs_first(&self) -> Vec<Arc<CatalogItem>> {
-        let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut ordered = Vec::new();
+        let mut seen = BTreeSet::new();
         let mut ahead: Vec<_> = self.all().map(|item| (item, false)).collect();
 
         while let Some((item, has_inputs)) = ahead.pop() {
@@ -166,7 +167,8 @@ impl SqlCatalog {
 
     /// The captured tables that a query of the relation `name` reads, directly or through views.
     pub fn captured_inputs(&self, name: &str) -> Vec<CapturedTable> {
-        let (mut ahead, mut found) = (vec![name], BTreeMap::new());
+        let mut ahead = vec![name];
+        let mut found = BTreeMap::new();
         while let Some(name) = ahead.pop() {
             if let Some(used) = self.get(name)
                 && found.insert(name, used).is_none()

@@ -29,6 +29,7 @@ pub fn conversion_completion(table: &Definition) -> Option<DefinitionChange> {
 }
 
 fn set(table: &str, value: String) -> DefinitionChange {
-    let (name, key) = (table.to_owned(), KEY.to_owned());
+    let name = table.to_owned();
+    let key = KEY.to_owned();
     DefinitionChange::SetProperty { name, key, value: Some(value), must_exist: Vec::new() }
 }

@@ -155,7 +155,8 @@ impl<'a> TokenCursor<'a> {
     /// Reads `[[database.]schema.]name`, and returns the schema and the name.
     pub fn qualified_name(&mut self) -> Result<(Option<String>, String), SqlError> {
         let start = self.byte();
-        let (mut qualifiers, mut name) = (Vec::new(), self.identifier()?);
+        let mut qualifiers = Vec::new();
+        let mut name = self.identifier()?;
         while self.accept_token(&Token::Period) {
             qualifiers.push(std::mem::replace(&mut name, self.identifier()?));
         }

@@ -122,7 +122,8 @@ pub(crate) fn with_queries(text: &str, tokens: &[SpannedToken]) -> BTreeMap<Stri
 
 /// For the place before each token and the end, the index of the closing parenthesis around it, or the number of tokens.
 fn enclosing_ends(tokens: &[SpannedToken]) -> Vec<usize> {
-    let (mut ends, mut closing) = (vec![tokens.len(); tokens.len() + 1], Vec::new());
+    let mut ends = vec![tokens.len(); tokens.len() + 1];
+    let mut closing = Vec::new();
     for (at, word) in tokens.iter().enumerate().rev() {
         match word.token {
             Token::RParen => closing.push(at),
@@ -144,7 +145,8 @@ fn relation_positions(tokens: &[SpannedToken]) -> Vec<(usize, bool)> {
         From,
     }
 
-    let (mut clause, mut outer) = (Clause::Expression, Vec::new());
+    let mut clause = Clause::Expression;
+    let mut outer = Vec::new();
     let mut positions: Vec<(usize, bool)> = Vec::new();
     for (at, SpannedToken { token, .. }) in tokens.iter().enumerate() {
         let previous = tokens[..at].last().map_or(&Token::EOF, |word| &word.token);

@@ -79,7 +79,8 @@ impl Scope {
         names.extend(self.spelled_functions(query, &tokens));
         names.sort_by_key(|(bytes, _)| bytes.start);
 
-        let (mut printed, mut copied) = (String::new(), 0);
+        let mut printed = String::new();
+        let mut copied = 0;
         for (bytes, name) in &names {
             if let Some(between) = query.get(copied..bytes.start) {
                 printed.extend([between, name]);
@@ -94,7 +95,8 @@ impl Scope {
         let queries = with_queries(query, tokens);
         let spell = |written: Reference| {
             let (schema, name) = self.relation(written.schema.as_deref(), &written.name)?;
-            let (start, end) = (tokens[written.tokens.start].start, tokens[written.tokens.end - 1].end);
+            let start = tokens[written.tokens.start].start;
+            let end = tokens[written.tokens.end - 1].end;
             if written.schema.is_none() && name == written.name && schema != PUBLIC {
                 return Some((start..start, prefix(&schema)));
             }
@@ -129,10 +131,12 @@ impl Scope {
 
     /// The column of a call has the name of its function, so the former name of a renamed one becomes an alias.
     fn spelled_functions(&self, query: &str, tokens: &[SpannedToken]) -> Vec<(Range<usize>, String)> {
-        let (mut names, unnamed) = (Vec::new(), unnamed_calls(tokens));
+        let mut names = Vec::new();
+        let unnamed = unnamed_calls(tokens);
         for call in function_references(query, tokens) {
             let Some((schema, name)) = self.function(call.schema.as_deref(), &call.name) else { continue };
-            let (start, end) = (tokens[call.tokens.start].start, tokens[call.tokens.end - 1].end);
+            let start = tokens[call.tokens.start].start;
+            let end = tokens[call.tokens.end - 1].end;
             if call.schema.is_none() && name == call.name {
                 names.push((start..start, prefix(&schema)));
                 continue;

@@ -73,7 +73,8 @@ impl Collation {
     /// The collation by which texts of these two are compared. `None` if the servers refuse that.
     pub fn with(self, other: Self) -> Option<Self> {
         let is_latin1 = |collation: Self| collation.name().starts_with("latin1");
-        let (first, second) = (Self(self.0.min(other.0)), Self(self.0.max(other.0)));
+        let first = Self(self.0.min(other.0));
+        let second = Self(self.0.max(other.0));
         (first == second || first.is_binary() || is_latin1(second)).then_some(first)
     }
 

@@ -14,7 +14,8 @@ const MICROS_PER_SECOND: u64 = 1_000_000;
 pub(crate) fn write_interval(out: &mut BytesMut, value: IntervalMonthDayNano) {
     let micros = value.nanoseconds / NANOS_PER_MICRO;
     let parts = [(value.months / 12, "year"), (value.months % 12, "mon"), (value.days, "day")];
-    let (mut is_first, mut after_negative) = (true, false);
+    let mut is_first = true;
+    let mut after_negative = false;
     for (number, unit) in parts.into_iter().filter(|(number, _)| *number != 0) {
         let blank = if is_first { "" } else { " " };
         let plus = if after_negative && number > 0 { "+" } else { "" };
@@ -33,7 +34,8 @@ pub(crate) fn write_interval(out: &mut BytesMut, value: IntervalMonthDayNano) {
     } else if after_negative {
         out.put_u8(b'+');
     }
-    let (seconds, fraction) = (micros.unsigned_abs() / MICROS_PER_SECOND, micros.unsigned_abs() % MICROS_PER_SECOND);
+    let seconds = micros.unsigned_abs() / MICROS_PER_SECOND;
+    let fraction = micros.unsigned_abs() % MICROS_PER_SECOND;
     write!(out, "{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60).expect("a buffer grows");
     write_fraction(out, fraction as i64);
 }

@@ -75,9 +75,12 @@ pub fn interval_of_text(text: &str, fields: &str) -> Result<IntervalMonthDayNano
 /// Fractions of years become months. Fractions of months and weeks become days and time.
 fn sum(parts: &[(i128, Unit)]) -> Option<IntervalMonthDayNano> {
     let rounded = |fraction: i128| (fraction as f64 / ONE as f64).round_ties_even() as i128;
-    let (mut months, mut days, mut micros) = (0, 0, 0);
+    let mut months = 0;
+    let mut days = 0;
+    let mut micros = 0;
     for &(number, unit) in parts {
-        let (whole, fraction) = (number / ONE, number % ONE);
+        let whole = number / ONE;
+        let fraction = number % ONE;
         let times = |size: i64| whole * i128::from(size) + rounded(fraction * i128::from(size));
         let (more_months, more_days, more_micros) = match unit {
             Unit::Months(1) => (whole, fraction * 30, 0),

@@ -185,7 +185,10 @@ fn group_of(digits: &[u8], width: usize) -> u16 {
 /// Converts PostgreSQL's binary numeric to text. Returns `None` if it is malformed.
 pub fn decimal_text(binary: &[u8]) -> Option<String> {
     let word = |at: usize| Some(u16::from_be_bytes(binary.get(at..at + 2)?.try_into().ok()?));
-    let (count, weight, sign, scale) = (usize::from(word(0)?), word(2)? as i16, word(4)?, usize::from(word(6)?));
+    let count = usize::from(word(0)?);
+    let weight = word(2)? as i16;
+    let sign = word(4)?;
+    let scale = usize::from(word(6)?);
     match sign {
         0xC000 => return Some("NaN".to_owned()),
         0xD000 => return Some("Infinity".to_owned()),

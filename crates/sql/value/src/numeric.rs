@@ -157,7 +157,8 @@ impl Numeric {
 
     /// Has at least 16 significant digits, and the scales of both operands.
     pub fn divided(&self, other: &Self) -> Result {
-        let ((above, first_above), (below, first_below)) = (self.first_group(), other.first_group());
+        let (above, first_above) = self.first_group();
+        let (below, first_below) = other.first_group();
         let groups = above - below - i32::from(first_above <= first_below);
         self.quotient(other, inexact_scale(4 * groups, &[self, other]), Rounding::Nearest)
     }
@@ -250,7 +251,8 @@ fn unit(places: i32) -> BigInt {
 
 fn small_unit(places: i32) -> Option<i128> {
     static UNITS: [i128; 39] = {
-        let (mut units, mut places) = ([1_i128; 39], 1);
+        let mut units = [1_i128; 39];
+        let mut places = 1;
         while places < 39 {
             units[places] = units[places - 1] * 10;
             places += 1;
@@ -285,7 +287,8 @@ fn shifted(digits: &BigInt, places: i32, rounding: Rounding) -> BigInt {
 }
 
 fn divide(dividend: &BigInt, divisor: &BigInt, rounding: Rounding) -> BigInt {
-    let (quotient, rest) = (dividend / divisor, dividend % divisor);
+    let quotient = dividend / divisor;
+    let rest = dividend % divisor;
     let sign = (rest.sign() * divisor.sign()).cmp(&Sign::NoSign) as i32;
     quotient + rounding.correction(sign, rest.magnitude() * 2_u32 >= *divisor.magnitude())
 }

@@ -161,7 +161,8 @@ impl Parts {
     }
 
     fn date_part(&mut self, digits: &str) -> Result<()> {
-        let (number, length) = (integer(digits)?, digits.len());
+        let number = integer(digits)?;
+        let length = digits.len();
         match (self.year, self.month, self.day) {
             (Some(_), None, None) if length == 3 && (1..=366).contains(&number) => {
                 (self.month, self.day, self.more_days) = (Some(1), Some(1), number - 1);

@@ -22,7 +22,8 @@ pub(crate) enum Token<'a> {
 
 /// `text` must be in lower case.
 pub(crate) fn tokens(text: &str) -> Option<Vec<Token<'_>>> {
-    let (mut tokens, mut rest) = (Vec::new(), text);
+    let mut tokens = Vec::new();
+    let mut rest = text;
     loop {
         take(&mut rest, |c| is_space(c) || c.is_ascii_punctuation() && !"+-.".contains(c));
         let token = match rest.chars().next() {

@@ -152,7 +152,8 @@ impl Progress {
     pub fn encode(self) -> Vec<u8> {
         let mut out = BytesMut::new();
         out.put_u8(FORMAT_VERSION);
-        let (is_exact, was_exact) = (self.phase.is_exact(), self.phase.was_exact());
+        let is_exact = self.phase.is_exact();
+        let was_exact = self.phase.was_exact();
         out.put_u8(u8::from(is_exact) | u8::from(was_exact) << 1 | u8::from(self.has_stepped) << 2);
         out.put_u64(self.rows);
         out.put_u64(self.result_bytes);

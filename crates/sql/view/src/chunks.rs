@@ -129,7 +129,8 @@ impl RelationChunks {
     }
 
     fn request(self: &Arc<Self>, shared: &Arc<Shared>, set: &ChunkSet) {
-        let (chunks, shared) = (Arc::downgrade(self), Arc::downgrade(shared));
+        let chunks = Arc::downgrade(self);
+        let shared = Arc::downgrade(shared);
         set.request(move |set| match chunks.upgrade().zip(shared.upgrade()) {
             Some((chunks, shared)) => chunks.work(&shared, set),
             None => Ok(Progress::Done),
@@ -142,7 +143,8 @@ impl RelationChunks {
             return None;
         }
 
-        let (relation, catalog) = (cached_relation(shared)?, shared.shard.catalog());
+        let relation = cached_relation(shared)?;
+        let catalog = shared.shard.catalog();
         let topics = self.inputs.iter().map(|input| input.topics(&catalog).ok());
         let mut topics = topics.collect::<Option<Vec<_>>>()?.concat();
         topics.sort_unstable();

@@ -109,7 +109,8 @@ impl Compiled {
 
         let reads_stored_tables = names.reads_stored_tables;
         let mut all_inputs: Vec<_> = names.relations().into_values().collect();
-        let (mut inputs, mut views) = (Vec::new(), Vec::new());
+        let mut inputs = Vec::new();
+        let mut views = Vec::new();
         for relation in &all_inputs {
             match &**relation {
                 Relation::Table { definition, .. } if reads_stored_tables && definition.is_keyed() => {

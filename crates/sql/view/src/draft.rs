@@ -197,7 +197,8 @@ impl Draft {
     fn rebind(&mut self, view: &CatalogItem, next: &CatalogItem, may_keep_state: bool) -> Result<(), DraftError> {
         let statement = &view.text_with(next.statement(), next.scope());
         let checked = self.views.check_with(next.view()?, Arc::clone(&self.definitions))?;
-        let (old, new) = (Binding::of(view), checked.binding);
+        let old = Binding::of(view);
+        let new = checked.binding;
 
         if may_keep_state && self.has_same_plan(view, &old, &new)? {
             return self.store(view, old.text(statement), checked.uses);
@@ -271,7 +272,8 @@ impl Draft {
 
     /// Makes the entry of the draft the last change of a definition.
     fn store_again(&mut self, old: &CatalogItem) -> Result<(), DraftError> {
-        let (text, uses) = (old.current_text().to_owned(), old.uses.clone());
+        let text = old.current_text().to_owned();
+        let uses = old.uses.clone();
         self.apply(DefinitionChange::Alter(AlterDefinition { kind: old.kind, name: old.name.clone(), text, uses }))
             .map(drop)
     }

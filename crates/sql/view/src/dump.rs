@@ -73,7 +73,8 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
 }
 
 fn has_topic(table: &ViewHandle) -> bool {
-    let (definitions, catalog) = (table.definitions(), table.shared.shard.catalog());
+    let definitions = table.definitions();
+    let catalog = table.shared.shard.catalog();
     let id = table.shared.links().id;
     let item = definitions.all().find(|item| Some(item.id) == id);
     item.is_some_and(|item| item.table().is_ok_and(|table| catalog.topic(&table.topic).is_some()))
@@ -126,7 +127,8 @@ fn page(
     name: &str,
     entries: &mut impl Iterator<Item = Result<(Bytes, Bytes), TablesError>>,
 ) -> Result<Option<Bytes>, TablesError> {
-    let (mut out, mut bytes) = (Writer::default(), 0);
+    let mut out = Writer::default();
+    let mut bytes = 0;
     out.u8(FORMAT_VERSION);
     out.text(name);
     while bytes < PAGE_BYTES

@@ -91,7 +91,8 @@ impl Holders {
 impl ViewHandle {
     /// Among the holds of this view in its inputs, and that of its changelog. `None` if it has none.
     pub fn largest_hold(&self) -> Option<HeldBytes> {
-        let (own, read) = (&self.shared.hold, self.latest());
+        let own = &self.shared.hold;
+        let read = self.latest();
         let stored = (*own.0.lock())?;
         let is_held =
             |input: &Arc<Shared>| input.holders.lock().views.iter().any(|hold| hold.as_ptr() == Arc::as_ptr(own));

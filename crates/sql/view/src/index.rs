@@ -74,7 +74,8 @@ impl Indexes {
     pub fn open(tables: &Tables, codec: &RowCodec) -> Result<Self, RunError> {
         remove_hashed(tables).map_err(state_failed)?;
 
-        let (list, entries) = (tables.table(LIST).map_err(state_failed)?, tables.table(ENTRIES).map_err(state_failed)?);
+        let list = tables.table(LIST).map_err(state_failed)?;
+        let entries = tables.table(ENTRIES).map_err(state_failed)?;
         let mut by_prefix = BTreeMap::new();
 
         for entry in list.scan(&[]) {
@@ -120,7 +121,8 @@ impl Indexes {
             let values = index.stored_values(batch).map_err(|error| RunError::Blocked(error.message))?;
             let values = index.encode(&values).map_err(cannot_encode)?;
             for at in 0..batch.num_rows() {
-                let (row, place) = (rows.row(at), rows.place(at));
+                let row = rows.row(at);
+                let place = rows.place(at);
                 let found = result.get(&place).map_err(state_failed)?;
                 let weight = found.iter().find(|(found, _)| **found == *row).map(|(_, weight)| *weight);
                 let value = weight.map(|weight| entry::value(row, weight, &place));
@@ -143,7 +145,8 @@ impl Indexes {
         let stored = self.entries.scan(&prefix);
         let stored = stored.filter(|entry| !entry.as_ref().is_ok_and(|(key, _)| self.changed.contains_key(&key[..])));
 
-        let (mut rows, mut bytes) = (Rows::new(), 0);
+        let mut rows = Rows::new();
+        let mut bytes = 0;
         for entry in stored.chain(changed) {
             let (key, value) = entry.map_err(state_failed)?;
             let Some(row) = entry::row(&key, &value, result).map_err(state_failed)? else { continue };

@@ -42,7 +42,8 @@ impl ViewHandle {
     }
 
     pub fn inputs(&self) -> ViewInputs {
-        let (shared, catalog) = (&self.shared, self.shared.shard.catalog());
+        let shared = &self.shared;
+        let catalog = self.shared.shard.catalog();
         let mut offsets = BTreeMap::<PartitionId, Option<Offset>>::new();
         let mut read_topics = BTreeSet::new();
         for view in shared.with_all_upstreams() {
@@ -85,7 +86,8 @@ impl Shared {
     /// The topics that the view reads directly or through its tables, and the next offset in each partition that it has read.
     pub fn read_offsets(&self) -> (Vec<TopicId>, BTreeMap<PartitionId, i64>) {
         let about = self.about.lock();
-        let (mut topics, mut ends) = (about.topics.clone(), about.ends.clone());
+        let mut topics = about.topics.clone();
+        let mut ends = about.ends.clone();
         drop(about);
 
         let mut of_tables = Vec::from_iter(self.tables().iter().flat_map(|table| table.about.lock().topics.clone()));

@@ -88,7 +88,8 @@ impl Shared {
 
     /// This view and those that it reads, directly or indirectly.
     pub fn with_all_upstreams(self: &Arc<Self>) -> Vec<Arc<Self>> {
-        let (mut found, mut ahead) = (Vec::new(), vec![Arc::clone(self)]);
+        let mut found = Vec::new();
+        let mut ahead = vec![Arc::clone(self)];
         while let Some(view) = ahead.pop() {
             if !found.iter().any(|known| Arc::ptr_eq(known, &view)) {
                 ahead.extend(view.upstreams());

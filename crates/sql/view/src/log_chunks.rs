@@ -121,7 +121,8 @@ impl LogChunks {
 impl Upkeep {
     fn round(&mut self) {
         let LogChunks { cache, scanned, shard, .. } = &self.chunks;
-        let (applied, trim_count) = (shard.applied(), shard.trim_count());
+        let applied = shard.applied();
+        let trim_count = shard.trim_count();
         let has_erasure = shard.erasures().last_lsn() > self.applied;
         let is_all_due = self.rounds.is_multiple_of(ROUNDS_PER_RETRY) || trim_count != self.trim_count || has_erasure;
 
@@ -144,7 +145,8 @@ impl Upkeep {
 
     fn targets(&self) -> Vec<Target> {
         let LogChunks { cache, definitions, shard, .. } = &self.chunks;
-        let (definitions, catalog) = (definitions.current(), shard.catalog());
+        let definitions = definitions.current();
+        let catalog = shard.catalog();
         let mut targets = Vec::from_iter(definitions.of_kind(DefinitionKind::Table).filter_map(|item| {
             let relation = Arc::clone(item.relation().ok().filter(|relation| relation.only_grows())?);
             let topic = Arc::clone(catalog.topic(&item.table().ok()?.topic)?);
@@ -178,8 +180,8 @@ impl Upkeep {
             return;
         }
 
-        let (mut builder, name) =
-            (ChunkBuilder::new(chunks.clone()), format!("the column cache of {}", target.relation));
+        let mut builder = ChunkBuilder::new(chunks.clone());
+        let name = format!("the column cache of {}", target.relation);
         chunks.set().request(move |_| {
             Account::open(Owner::View { id, name: name.clone(), is_planning: false }).run(|| builder.step())
         });

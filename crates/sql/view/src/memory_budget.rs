@@ -72,7 +72,8 @@ impl MemoryShare {
         drop(usage);
         sizes.sort_unstable();
 
-        let (mut rest, mut sharing) = (bytes_max, sizes.len());
+        let mut rest = bytes_max;
+        let mut sharing = sizes.len();
         for size in sizes {
             if size > rest / sharing {
                 break;

@@ -149,8 +149,11 @@ impl Runner {
             return Vec::new();
         }
 
-        let (this_node, reports, leader) = (self.shard.node(), self.shard.member_reports(), self.shard.leader());
-        let (name, fingerprint) = (state_name(&self.dir), self.shared.about.lock().report.fingerprint);
+        let this_node = self.shard.node();
+        let reports = self.shard.member_reports();
+        let leader = self.shard.leader();
+        let name = state_name(&self.dir);
+        let fingerprint = self.shared.about.lock().report.fingerprint;
         let is_in_sync = |node| {
             reports.get(&node).is_none_or(|report| report.in_sync) || leader.is_some_and(|leader| leader.node == node)
         };
@@ -169,7 +172,8 @@ impl Runner {
 
 /// An earlier copy from the same member can have diverged, so the readers of a copy must not continue it.
 fn begin_history(dir: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let (tables, mut batch) = (Tables::open(dir, TablesOptions::default())?, TablesBatch::default());
+    let tables = Tables::open(dir, TablesOptions::default())?;
+    let mut batch = TablesBatch::default();
     let meta = tables.table(META)?;
     batch.put(&meta, HISTORY, new_history().to_be_bytes())?;
     if let Some(mut identity) = TableIdentity::read(&meta)? {

@@ -40,7 +40,8 @@ impl Runner {
             return self.discard_state(cause);
         };
 
-        let (kind, remedy) = (self.shared.kind(), self.remedy());
+        let kind = self.shared.kind();
+        let remedy = self.remedy();
         let reason = format!(
             "{cause}. The {kind} is not rebuilt, because records of {topic} are no longer available; its state is kept. \
              To continue from it, run the version of Daybook that wrote it, or restore a backup. {remedy}"

@@ -206,7 +206,8 @@ impl ResultRows {
                 entry.insert(place.into(), Entry { rows, is_dirty: false }).1
             }
         };
-        let (before, was_empty) = (bytes_of(place, &entry.rows), entry.rows.is_empty());
+        let before = bytes_of(place, &entry.rows);
+        let was_empty = entry.rows.is_empty();
         let copies = match entry.rows.iter().position(|(known, _)| **known == *row) {
             Some(at) => {
                 let copies = entry.rows[at].1 + weight;
@@ -223,7 +224,8 @@ impl ResultRows {
         };
         let after = bytes_of(place, &entry.rows);
         self.bytes = self.bytes + after - before;
-        let (gone, come) = (if was_empty { 0 } else { before }, if entry.rows.is_empty() { 0 } else { after });
+        let gone = if was_empty { 0 } else { before };
+        let come = if entry.rows.is_empty() { 0 } else { after };
         self.total_bytes = (self.total_bytes + come as u64).saturating_sub(gone as u64);
         if !entry.is_dirty {
             entry.is_dirty = true;

@@ -291,7 +291,8 @@ impl StoredTopic {
 impl Views {
     /// What the checkpoints of this member contain. It does not wait for planning.
     pub fn stored_offsets(&self) -> StoredOffsets {
-        let (definitions, catalog) = (self.definitions(), self.shard().catalog());
+        let definitions = self.definitions();
+        let catalog = self.shard().catalog();
         let mut stored = StoredOffsets {
             definitions: last_change(definitions.stored()),
             is_kept: self.runs_views(),
@@ -377,15 +378,17 @@ impl Shared {
 
     /// Whether the log has lost records after its checkpoint, and another member has a readable state with the name `state`.
     pub fn lacks_state_of_others(&self, state: &str) -> bool {
-        let (this_node, reports) = (self.shard.node(), self.shard.member_reports());
+        let this_node = self.shard.node();
+        let reports = self.shard.member_reports();
         let others = reports.iter().filter(|(node, report)| **node != this_node && report.in_sync);
         if !others.filter_map(|(_, report)| report.views.get(state)).any(|view| view.is_live) {
             return false;
         }
 
         let about = self.about.lock();
-        let (topics, stored, has_lost_input) =
-            (about.topics.clone(), about.stored_offsets.clone(), about.report.has_lost_input);
+        let topics = about.topics.clone();
+        let stored = about.stored_offsets.clone();
+        let has_lost_input = about.report.has_lost_input;
         drop(about);
 
         let catalog = self.shard.catalog();

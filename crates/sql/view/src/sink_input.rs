@@ -135,7 +135,8 @@ impl Views {
         if sink.requires_appends() {
             return Ok(None);
         }
-        let (definitions, name) = (self.definitions(), sink.view_name());
+        let definitions = self.definitions();
+        let name = sink.view_name();
         let (SinkInput::Relation(_), Some(stored), Some(view)) =
             (&sink.input, definitions.get(&name), self.view(&name))
         else {

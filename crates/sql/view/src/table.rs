@@ -76,7 +76,8 @@ impl StoredTable {
         let mut records = open_records(table, topic, &runner.shard, tables)?;
         records.position = position.to_cut();
         records.forgotten_at = runner.shard.applied();
-        let (counts, superseded) = (records.counts(), records.superseded());
+        let counts = records.counts();
+        let superseded = records.superseded();
         let has_respelled_keys = records.has_respelled_keys();
         let unfit_rows = records.unfit_rows();
         let records = Arc::new(Mutex::new(records));

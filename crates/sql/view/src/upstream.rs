@@ -116,7 +116,8 @@ impl ViewInput {
         relation: Arc<Relation>,
         plan: &LogicalPlan,
     ) -> datafusion::common::Result<Option<Self>> {
-        let (read, key) = (nullable(relation.schema()), key_names(relation.schema(), relation.key_columns()));
+        let read = nullable(relation.schema());
+        let key = key_names(relation.schema(), relation.key_columns());
         Self {
             name,
             table: Arc::new(EmptyTable::new(Arc::clone(&read))),

@@ -396,7 +396,8 @@ impl Views {
             set.ending.extend(replaced.into_iter().map(|(_, old)| inner.end(old)));
 
             let views = std::mem::take(&mut set.views);
-            let (ending, temporary) = (std::mem::take(&mut set.ending), std::mem::take(&mut set.temporary));
+            let ending = std::mem::take(&mut set.ending);
+            let temporary = std::mem::take(&mut set.temporary);
             drop(set);
             for shared in temporary.iter().filter_map(|(_, shared)| shared.upgrade()) {
                 shared.stop.send_replace(Stop::Drop);
@@ -413,7 +414,8 @@ impl Views {
 /// Starts and stops views when the definitions change.
 async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
     while let Some(inner) = inner.upgrade() {
-        let (following, mut meanwhile) = (Arc::clone(&inner), definitions.clone());
+        let following = Arc::clone(&inner);
+        let mut meanwhile = definitions.clone();
         let mut followed = tokio::task::spawn_blocking(move || {
             following.follow_definitions();
             following.options.column_cache.remove_dropped();
@@ -539,7 +541,8 @@ impl Inner {
             readable_from: Mutex::new(Lsn(0)),
         };
 
-        let (account, temporary_dir) = (Account::open(owner), (version == Lsn(0)).then(|| dir.clone()));
+        let account = Account::open(owner);
+        let temporary_dir = (version == Lsn(0)).then(|| dir.clone());
         let job = self.pool.spawn(account.clone(), async move {
             removal.into_iter().for_each(Job::join);
             runner.run().await;

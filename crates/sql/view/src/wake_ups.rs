@@ -87,7 +87,8 @@ impl WakeUps {
             return;
         }
 
-        let (mut views, weak) = (self.views.lock(), Arc::downgrade(view));
+        let mut views = self.views.lock();
+        let weak = Arc::downgrade(view);
         views.by_topic.retain(|(_, known)| !known.ptr_eq(&weak));
         views.by_topic.extend(topics.iter().map(|topic| (*topic, weak.clone())));
         self.watch_all(&views);
@@ -99,7 +100,8 @@ impl WakeUps {
 
     /// Wakes the view at `time`, in addition to its ticks.
     pub fn set_timer(&self, view: &Arc<Interest>, time: Instant) {
-        let (mut timers, weak) = (self.timers.lock(), Arc::downgrade(view));
+        let mut timers = self.timers.lock();
+        let weak = Arc::downgrade(view);
         timers.retain(|(_, known)| !known.ptr_eq(&weak));
         timers.push((time, weak));
         self.check_by(time);
@@ -121,7 +123,8 @@ impl WakeUps {
         changed.for_each(|(_, view)| wake(view));
         drop(views);
 
-        let (now, mut timers) = (Instant::now(), self.timers.lock());
+        let now = Instant::now();
+        let mut timers = self.timers.lock();
         timers.extract_if(.., |(time, _)| *time <= now).for_each(|(_, view)| wake(&view));
         timers.iter().for_each(|(time, _)| self.check_by(*time));
     }
@@ -154,12 +157,16 @@ impl Interest {
 }
 
 fn run(wake_ups: &Weak<WakeUps>, mut changes: watch::Receiver<Lsn>, mut timers: watch::Receiver<Instant>) {
-    let (mut checked, mut next_tick, mut metadata) = (Lsn(0), Instant::now(), None);
+    let mut checked = Lsn(0);
+    let mut next_tick = Instant::now();
+    let mut metadata = None;
     let mut woke_all = (Instant::now(), Lsn(0));
     while let Some(wake_ups) = wake_ups.upgrade() {
-        let (shard, now) = (&wake_ups.shard, Instant::now());
+        let shard = &wake_ups.shard;
+        let now = Instant::now();
         let applied = shard.applied();
-        let (catalog, trims) = (shard.catalog(), (shard.trim_count(), shard.erasures().iter().len()));
+        let catalog = shard.catalog();
+        let trims = (shard.trim_count(), shard.erasures().iter().len());
         let before = metadata.replace((Arc::clone(&catalog), trims));
         let is_same = before.is_some_and(|before| Arc::ptr_eq(&before.0, &catalog) && before.1 == trims);
 

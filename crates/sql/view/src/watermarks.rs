@@ -145,7 +145,8 @@ impl TableReader {
         shard: &ShardClient,
         now_us: i64,
     ) -> Option<AdvanceWatermark> {
-        let (began, cut) = (Instant::now(), shard.cut_of(&[id.topic]));
+        let began = Instant::now();
+        let cut = shard.cut_of(&[id.topic]);
         let (current_us, _) = shard.watermark_at(id, cut.lsn);
 
         for (partition, to) in cut.partitions() {
@@ -184,7 +185,8 @@ impl TableReader {
     ) -> Result<i64, RelationError> {
         let unread = PartitionTimes { read: PartitionCut::default(), latest_us: None, active_at: Instant::now() };
         let times = self.partitions.entry(partition).or_insert(unread);
-        let (mut from, mut earliest_us) = (std::mem::replace(&mut times.read, to.clone()), i64::MAX);
+        let mut from = std::mem::replace(&mut times.read, to.clone());
+        let mut earliest_us = i64::MAX;
         if from != *to || !to.open.is_empty() {
             times.active_at = Instant::now();
         }

@@ -34,15 +34,18 @@ pub fn assigned_text(values: &ArrayRef, column: &Column, zone: Zone) -> Result<S
         return Ok(texts.clone());
     }
 
-    let (from, to) = (Field::new("", values.data_type().clone(), true), column.field());
+    let from = Field::new("", values.data_type().clone(), true);
+    let to = column.field();
     if !is_assignable(from.data_type(), &to) && values.logical_null_count() < values.len() {
-        let (from, to) = (type_name(&from), type_name(&to));
+        let from = type_name(&from);
+        let to = type_name(&to);
         let message = format!("column \"{}\" is of type {to} but expression is of type {from}", column.name);
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).with_hint("cast the expression"));
     }
 
     let cells = Cells::of(&from, values).map_err(internal)?;
-    let (mut texts, mut out) = (StringBuilder::with_capacity(values.len(), 0), BytesMut::new());
+    let mut texts = StringBuilder::with_capacity(values.len(), 0);
+    let mut out = BytesMut::new();
     for row in 0..values.len() {
         if cells.is_null(row) {
             texts.append_null();

@@ -181,7 +181,8 @@ impl Commit {
             return Ok(from);
         }
 
-        let (shard, writes) = (self.shard.clone(), Arc::clone(writes));
+        let shard = self.shard.clone();
+        let writes = Arc::clone(writes);
         in_background(move || {
             let to = shard.cut_of(&writes.contested().map(|writes| writes.topic.id).collect::<Vec<_>>());
             writes.contested().try_for_each(|writes| writes.check(&shard, &from, &to))?;
@@ -202,8 +203,8 @@ impl Writes {
             let half_bytes = topic.settings.max_message_bytes.min(BATCH_BYTES) / 2;
             let mut open = BTreeMap::<PartitionId, BatchBuilder>::new();
             for (index, range) in batches {
-                let (partition, is_small) =
-                    (PartitionId { topic: topic.id, index: *index }, range.len() < half_bytes / 2);
+                let partition = PartitionId { topic: topic.id, index: *index };
+                let is_small = range.len() < half_bytes / 2;
                 if open.get(&partition).is_some_and(|batch| !is_small || batch.bytes() > half_bytes) {
                     open.remove(&partition).map_or(Ok(()), |batch| visit(partition, built(batch)?))?;
                 }

@@ -78,7 +78,8 @@ impl<'a> Input<'a> {
     }
 
     fn numerics(self) -> Result<ArrayRef, RowError> {
-        let (mut values, mut bytes) = (LargeBinaryBuilder::with_capacity(self.texts.len(), 0), Vec::new());
+        let mut values = LargeBinaryBuilder::with_capacity(self.texts.len(), 0);
+        let mut bytes = Vec::new();
         for (row, text) in self.texts.iter().enumerate() {
             let encoded = text.map(|text| Numeric::encode_text_into(text, &mut bytes)).transpose();
             values.append_option(encoded.map_err(|error| self.invalid(row, error.sqlstate()))?.map(|()| &bytes));
@@ -104,7 +105,8 @@ impl<'a> Input<'a> {
     }
 
     fn lists(self, item: &FieldRef) -> Result<ArrayRef, RowError> {
-        let (mut items, mut lengths) = (StringBuilder::new(), Vec::new());
+        let mut items = StringBuilder::new();
+        let mut lengths = Vec::new();
         for (row, text) in self.texts.iter().enumerate() {
             let split = if item.data_type().is_nested() { inner_arrays } else { array_elements };
             let invalid = |error| RowError::new(row, SqlError { hint: None, ..error });
@@ -153,7 +155,8 @@ impl<'a> Input<'a> {
 
     #[cold]
     fn invalid(self, row: usize, fault: Fault) -> RowError {
-        let (text, name) = (self.texts.value(row), type_name(self.field));
+        let text = self.texts.value(row);
+        let name = type_name(self.field);
         let text = text[..text.floor_char_boundary(SHOWN_BYTES_MAX)].replace('\0', "");
         let message = match fault {
             TOO_LONG => format!("value too long for type character varying({})", self.modifier.unwrap_or_default()),
@@ -167,7 +170,10 @@ impl<'a> Input<'a> {
 
 /// Splits `{{1,2},{3,4}}` by escaping all characters of the inner arrays.
 fn inner_arrays(text: &str) -> Result<Vec<Option<String>>, SqlError> {
-    let (mut flat, mut depth, mut is_quoted, mut is_escaped) = (String::new(), 0_isize, false, false);
+    let mut flat = String::new();
+    let mut depth = 0_isize;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for character in text.chars() {
         let is_syntax = !is_quoted && !is_escaped;
         depth += isize::from(is_syntax && character == '{');

@@ -57,7 +57,8 @@ impl Staging {
         }
 
         let (sender, mut parts) = mpsc::channel(1);
-        let (writes, writer) = (Arc::clone(writes), producer.clone());
+        let writes = Arc::clone(writes);
+        let writer = producer.clone();
         let reader = in_background(move || send_parts(&writes, &writer, &sender));
         while let Some(part) = parts.recv().await {
             self.propose(part).await?;
@@ -97,14 +98,17 @@ fn send_parts(
     producer: &TransactionalProducer,
     parts: &mpsc::Sender<Vec<AppendToTransaction>>,
 ) -> Result<(), SqlError> {
-    let (mut part, mut bytes, mut sequences) = (Vec::new(), 0, BTreeMap::new());
+    let mut part = Vec::new();
+    let mut bytes = 0;
+    let mut sequences = BTreeMap::new();
     writes.for_each_batch(|partition, batch| {
         if bytes >= PART_BYTES {
             parts.blocking_send(std::mem::take(&mut part)).map_err(internal)?;
             bytes = 0;
         }
 
-        let (mut batch, sequence) = (Vec::from(batch), sequences.entry(partition).or_default());
+        let mut batch = Vec::from(batch);
+        let sequence = sequences.entry(partition).or_default();
         *sequence = join_transaction(&mut batch, producer.id, producer.epoch, *sequence).map_err(internal)?;
         bytes += batch.len();
         let transactional_id = producer.transactional_id.clone();

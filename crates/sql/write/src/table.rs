@@ -119,7 +119,8 @@ impl Table {
         for (array, column) in arrays.iter().zip(&self.definition.columns) {
             let nulls = array.nulls().filter(|_| !column.nullable);
             if let Some(row) = nulls.and_then(|nulls| nulls.iter().position(|is_valid| !is_valid)) {
-                let (column, table) = (&column.name, &self.definition.name);
+                let column = &column.name;
+                let table = &self.definition.name;
                 let message =
                     format!("null value in column \"{column}\" of relation \"{table}\" violates not-null constraint");
                 return Err(RowError::new(row, SqlError::new(sqlstate::NOT_NULL_VIOLATION, message)));
@@ -390,7 +391,8 @@ impl Pieces {
         rows: usize,
         mut write: impl FnMut(&mut BytesMut, usize) -> Result<(), SqlError>,
     ) -> Result<Self, RowError> {
-        let (mut out, mut ranges) = (BytesMut::new(), Vec::with_capacity(rows));
+        let mut out = BytesMut::new();
+        let mut ranges = Vec::with_capacity(rows);
         for row in 0..rows {
             let start = out.len();
             write(&mut out, row).map_err(|error| RowError::new(row, error))?;

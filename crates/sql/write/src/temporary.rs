@@ -192,8 +192,10 @@ impl Version {
 
     /// A version with only the records that determine rows.
     fn rewritten(&self) -> Result<Self, SqlError> {
-        let (old, mut buffer) = (&self.writes.topics[0], self.writes.buffer.lock().empty());
-        let (mut batches, mut open) = (Vec::new(), BatchBuilder::new(Compression::None));
+        let old = &self.writes.topics[0];
+        let mut buffer = self.writes.buffer.lock().empty();
+        let mut batches = Vec::new();
+        let mut open = BatchBuilder::new(Compression::None);
         let mut pairs = self.cancelled_records()?;
         let mut is_cancelled = |record: &Record| {
             let count = pairs.get_mut(&(value_hash(record), is_removal(record))).filter(|count| **count > 0);
@@ -231,7 +233,8 @@ impl Version {
 
     /// For a table without a key: how many records add, or remove, a row that a record with the same bytes removes, or adds.
     fn cancelled_records(&self) -> Result<HashMap<(KeyHash, bool), usize>, SqlError> {
-        let (mut removed, mut pairs) = (HashMap::<KeyHash, usize>::new(), HashMap::new());
+        let mut removed = HashMap::<KeyHash, usize>::new();
+        let mut pairs = HashMap::new();
         for (_, range) in self.writes.topics[0].batches.iter().rev().filter(|_| !self.is_keyed) {
             check_interruption()?;
             let records = self.writes.buffer.lock().records(range)?;

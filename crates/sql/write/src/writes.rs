@@ -115,7 +115,8 @@ impl Writes {
     /// Removes all rows of a table without a key. If `has_snapshot`, the commit fails rather than remove later rows.
     pub fn truncate(&mut self, table: &Table, has_snapshot: bool) -> Result<(), SqlError> {
         let before = self.open(table)?;
-        let (topic, is_new) = (Arc::clone(&before.topic), before.start == Start::Created);
+        let topic = Arc::clone(&before.topic);
+        let is_new = before.start == Start::Created;
         self.begin(topic, if is_new { Start::Created } else { Start::Truncated });
         self.open(table)?.is_contested = has_snapshot;
         Ok(())
@@ -142,7 +143,8 @@ impl Writes {
         time: TimestampMs,
     ) -> Result<(), RowError> {
         let buffer = Arc::clone(&self.buffer);
-        let (mut buffer, writes) = (buffer.lock(), self.open(table)?);
+        let mut buffer = buffer.lock();
+        let writes = self.open(table)?;
         if buffer.end() > TRANSACTION_BYTES_MAX {
             let message = format!("a transaction can write at most {TRANSACTION_BYTES_MAX} bytes");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often").into());
@@ -206,7 +208,8 @@ impl Writes {
     /// Looks up keys, with the changes of this transaction. Blocks.
     pub fn find(&self, table: &Table, stored: FindStored<'_>, keys: &[Bytes]) -> Result<Found, SqlError> {
         let writes = self.of_topic(&table.definition.topic);
-        let (mut by_batch, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut by_batch = BTreeMap::<_, Vec<_>>::new();
+        let mut others = Vec::new();
         for (number, key) in keys.iter().enumerate() {
             match writes.and_then(|writes| Some((writes, writes.keys.get(&KeyHash::of(key))?))) {
                 Some((writes, (batch, record))) => {
@@ -244,7 +247,8 @@ impl Writes {
     /// What a scan of `topic` must add to the log. Later writes do not change it.
     pub fn uncommitted(&self, topic: &str) -> Option<Arc<dyn Uncommitted>> {
         let writes = self.of_topic(topic)?;
-        let (buffer, batches) = (Arc::clone(&self.buffer), writes.batches.clone());
+        let buffer = Arc::clone(&self.buffer);
+        let batches = writes.batches.clone();
         Some(Arc::new(Overlay { buffer, topic: writes.topic.id, start: writes.start, batches }))
     }
 
@@ -333,7 +337,8 @@ impl TopicWrites {
         let bytes_max = self.topic.settings.max_message_bytes.min(ROW_BYTES_MAX);
         let mut batch = BatchBuilder::new(Compression::None).capacity(BATCH_BYTES.min(rows.len() * 256));
         for (row, time) in rows {
-            let (key, value) = (records.key(*row), records.value(*row));
+            let key = records.key(*row);
+            let value = records.value(*row);
             let headers = records.headers(*row);
             let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
             let header_bytes = headers.iter().map(|(name, value)| name.len() + length(value.as_deref()) + HEADER_BYTES);
@@ -352,7 +357,8 @@ impl TopicWrites {
             batch.push(*time, key, value, headers);
         }
 
-        let (count, number) = (batch.len(), self.batches.len() as u32);
+        let count = batch.len();
+        let number = self.batches.len() as u32;
         self.batches.push((partition, buffer.push(batch.build().map_err(internal)?)?));
         let hashes = rows[..count].iter().filter_map(|(row, _)| records.hashes.get(*row));
         self.keys.extend(hashes.zip(0..).map(|(hash, record)| (*hash, (number, record))));
@@ -368,7 +374,8 @@ impl Found {
 
     fn decode(table: &Table, keys: usize, found: Vec<(usize, Record)>) -> Result<Self, SqlError> {
         let numbered = |(number, record)| Record { offset: Offset(UNCOMMITTED_OFFSET.0 + number as i64), ..record };
-        let (records, mut exists): (Vec<_>, _) = (found.into_iter().map(numbered).collect(), vec![false; keys]);
+        let records: Vec<_> = found.into_iter().map(numbered).collect();
+        let mut exists = vec![false; keys];
         if records.is_empty() {
             let rows = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
             return Ok(Self { exists, rows, may_lack_rows: false, records });

@@ -41,7 +41,8 @@ fn restored(changes: &AccessChanges) -> AccessState {
 proptest! {
     #[test]
     fn the_index_decides_like_a_scan(acls in prop::collection::vec(acl(), 0..60), names in prop::collection::vec("[aéè]{0,4}", 20)) {
-        let (mut state, mut changes) = (AccessState::default(), AccessChanges::default());
+        let mut state = AccessState::default();
+        let mut changes = AccessChanges::default();
         let remove: Vec<_> = acls.iter().step_by(3).cloned().collect();
         let left: BTreeSet<_> = acls.iter().filter(|acl| !remove.contains(acl)).collect();
         state.alter_acls(&AlterAcls { remove: vec![], create: acls.clone() }, &mut changes).unwrap();
@@ -55,7 +56,8 @@ proptest! {
                 && acl.principal != "User:b" && acl.host != "10.0.0.2"
                 && (is_implied || matches!(acl.operation, Operation::All | Operation::Describe))
         }));
-        let (operation, resource_type) = (Operation::Describe, ResourceType::Topic);
+        let operation = Operation::Describe;
+        let resource_type = ResourceType::Topic;
         let query = AclQuery { principal: "User:a", roles: &[], restricted_as: &[], address: [10, 0, 0, 1].into(), operation, resource_type };
         let witnesses = left.iter().flat_map(|acl| [acl.name.clone(), format!("{}z", acl.name)]).chain(["z".to_owned()]);
         let names: Vec<_> = witnesses.chain(names).collect();
@@ -79,7 +81,8 @@ fn administrator(name: &str) -> PutUser {
 
 #[test]
 fn the_last_administrator_stays() {
-    let (mut state, changes) = (AccessState::default(), &mut AccessChanges::default());
+    let mut state = AccessState::default();
+    let changes = &mut AccessChanges::default();
     state.put_user(&administrator("a"), changes).unwrap();
     let refused = Err(AccessRefusal::LastAdministrator { name: "a".to_owned() });
     let delete = DeleteUser { name: "a".to_owned() };
@@ -95,7 +98,8 @@ fn the_last_administrator_stays() {
 
 #[test]
 fn checkpoints_follow_deleted_users_and_expired_tokens() {
-    let (mut state, changes) = (AccessState::default(), &mut AccessChanges::default());
+    let mut state = AccessState::default();
+    let changes = &mut AccessChanges::default();
     for (id, user, time, expires) in [("expires", "a", 0, 5), ("stays", "a", 1, 9), ("deleted", "b", 5, 9)] {
         state.set_decoy_key(&SetDecoyKey(SecretBytes(id.into())), changes);
         state.put_user(&administrator(user), changes).unwrap();
@@ -112,7 +116,8 @@ fn checkpoints_follow_deleted_users_and_expired_tokens() {
 
 #[test]
 fn roles_share_the_names_of_users_and_have_no_cycles() {
-    let (mut state, changes) = (AccessState::default(), &mut AccessChanges::default());
+    let mut state = AccessState::default();
+    let changes = &mut AccessChanges::default();
     let add = |role: &str, member: &str, must_exist| AlterMembers {
         role: role.into(),
         remove: vec![],

@@ -18,12 +18,14 @@ fn main() {
 /// the most expensive case, and come from an idempotent producer.
 #[divan::bench(args = [1, 16, 256], sample_count = 5000, sample_size = 1)]
 fn order(bencher: divan::Bencher<'_, '_>, headers_per_entry: u64) {
-    let (mut state, mut at) = (ShardState::empty(), EntryId { term: Term(1), lsn: Lsn(1) });
+    let mut state = ShardState::empty();
+    let mut at = EntryId { term: Term(1), lsn: Lsn(1) };
     state.apply(at, &Entry { time: TimestampMs(1), commands: setup() }).expect("applies");
     let progress = state.derived().order_progress(SHARD).expect("was planned");
 
     let next_entry = || {
-        let (from, placed) = (progress.borrow().ordered, progress.borrow().decided);
+        let from = progress.borrow().ordered;
+        let placed = progress.borrow().decided;
         let headers = (from.0..from.0 + headers_per_entry).map(header).collect();
         let order = OrderBatches { shard: SHARD, from, headers, at: Lsn(from.0), placed };
         Entry { time: TimestampMs(1), commands: vec![order.into()] }.encode().concat()
@@ -38,7 +40,8 @@ fn order(bencher: divan::Bencher<'_, '_>, headers_per_entry: u64) {
 }
 
 fn setup() -> Vec<Command> {
-    let (name, configs) = (TopicName::new("t").expect("is valid"), vec![(SPREAD_CONFIG.into(), "true".into())]);
+    let name = TopicName::new("t").expect("is valid");
+    let configs = vec![(SPREAD_CONFIG.into(), "true".into())];
     vec![
         PlanShard { shard: SHARD, generation: 0, nodes: vec![NodeId(1)] }.into(),
         CreateTopic { id: TopicId::default(), name, partitions: PARTITIONS as i32, configs }.into(),
@@ -46,7 +49,8 @@ fn setup() -> Vec<Command> {
 }
 
 fn header(number: u64) -> StagedHeader {
-    let (sequence, index) = ((number / PARTITIONS) as i32, PartitionIndex((number % PARTITIONS) as i32));
+    let sequence = (number / PARTITIONS) as i32;
+    let index = PartitionIndex((number % PARTITIONS) as i32);
     let mut builder = BatchBuilder::new(Compression::None).producer(ProducerId(0), ProducerEpoch(0), sequence);
     builder.push(TimestampMs(1), None, None, &[]);
 

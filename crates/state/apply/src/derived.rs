@@ -289,7 +289,8 @@ impl DerivedState {
     /// Keeps `counters` current from now on. Only the first call has an effect.
     pub fn publish_changes(&self, counters: ChangeCounters) {
         // Apply writes the counters under these locks.
-        let (steps, applied) = (self.steps.read(), self.applied.borrow());
+        let steps = self.steps.read();
+        let applied = self.applied.borrow();
         if self.counters.set(counters).is_ok() {
             counters.note_all_topics(steps.range().1);
             counters.note_applied(*applied);

@@ -80,7 +80,8 @@ impl History {
     ///
     /// This decodes all earlier blocks, so call it on a clone.
     pub fn find(&self, lsn: Lsn, time: TimestampMs) -> Option<PastCut> {
-        let (mut partitions, mut clock) = (Cuts::new(), None);
+        let mut partitions = Cuts::new();
+        let mut clock = None;
         let full = self.blocks.values().flat_map(|(_, bytes)| steps_of(bytes));
 
         for step in full.chain(self.open.iter().cloned()) {

@@ -64,7 +64,8 @@ impl ShardState {
         let mut keys = keys.into_iter().filter(|(group, _)| group.as_str().len() <= GROUP_NAME_BYTES_MAX).peekable();
         let mut batches = Vec::new();
         let mut batch = BatchBuilder::new(Compression::None);
-        let (mut key, mut value) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut value = Vec::new();
         while let Some((group, partition)) = keys.next() {
             let Some(topic) = catalog.topic_by_id(partition.topic).map(Arc::as_ref).or(deleted) else { continue };
             let committed = groups.group(&group);

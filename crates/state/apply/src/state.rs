@@ -471,7 +471,8 @@ impl ShardState {
         self.changed.partitions.insert(id);
 
         // Locked first, so that a reader who has missed records also sees their removal.
-        let (mut removals, before) = (self.derived.removals.write(), partition.stored().start);
+        let mut removals = self.derived.removals.write();
+        let before = partition.stored().start;
         let start = partition.trim(to)?;
         if start > before {
             removals.of(id.topic).trimmed = lsn;
@@ -518,7 +519,8 @@ impl ShardState {
     }
 
     fn upgrade_rules(&mut self, upgrade: UpgradeRules) -> Result<Result<(), RulesRefusal>, UnsupportedRules> {
-        let (current, requested) = (self.rules(), upgrade.version);
+        let current = self.rules();
+        let requested = upgrade.version;
         if requested < current {
             return Ok(Err(RulesRefusal::Downgrade { current, requested }));
         }

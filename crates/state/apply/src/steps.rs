@@ -202,7 +202,8 @@ impl Steps {
     }
 
     fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &History)> {
-        let (first, last) = (PartitionIndex(i32::MIN), PartitionIndex(i32::MAX));
+        let first = PartitionIndex(i32::MIN);
+        let last = PartitionIndex(i32::MAX);
         self.partitions.range(PartitionId { topic, index: first }..=PartitionId { topic, index: last })
     }
 

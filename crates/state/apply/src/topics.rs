@@ -84,7 +84,8 @@ impl ShardState {
     }
 
     pub(crate) fn alter_topic_configs(&mut self, alter: &AlterTopicConfigs) -> Result<(), TopicRefusal> {
-        let (id, mut alter) = (alter.id, alter.clone());
+        let id = alter.id;
+        let mut alter = alter.clone();
         // A request that replaces all configs must not hide that the topic is spread.
         alter.changes.retain(|(name, value)| name != SPREAD_CONFIG || value.is_some() || !self.is_spread(id));
 

@@ -177,7 +177,8 @@ impl ShardState {
         if whole.is_some() {
             self.end_if(at, time, whole);
         } else if known.is_some_and(|(_, is_open)| is_open) {
-            let (partitions, groups) = ([partition].into(), Default::default());
+            let partitions = [partition].into();
+            let groups = Default::default();
             self.end_if(at, time, Some(Ending { producer, epoch, commits: false, partitions, groups }));
         }
         Ok(())

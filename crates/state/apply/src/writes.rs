@@ -73,7 +73,8 @@ impl ShardState {
 
     /// If the commit reserves a topic for SQL, the records of another open transaction would become visible unchecked.
     fn check_closed_topics(&self, after: &Definitions, commit: &CommitWrites) -> Result<(), CommitRefusal> {
-        let (before, catalog) = (self.definitions(), self.derived.catalog());
+        let before = self.definitions();
+        let catalog = self.derived.catalog();
         let producer = commit.end.as_ref().map(|end| end.producer.id);
 
         let closed = after.sql_only_topics().filter(|name| !before.is_sql_only(name));
@@ -195,7 +196,8 @@ impl ShardState {
 
     /// A truncation must not remove a part of another transaction.
     fn truncations(&self, catalog: &Catalog, commit: &CommitWrites) -> Result<Vec<TrimPartition>, CommitRefusal> {
-        let (producer, mut trims) = (commit.end.as_ref().map(|end| end.producer.id), Vec::new());
+        let producer = commit.end.as_ref().map(|end| end.producer.id);
+        let mut trims = Vec::new();
         for topic in BTreeSet::from_iter(&commit.truncate_topics) {
             let topic = writable(catalog, *topic)?;
             if !topic.settings.cleanup_delete {
@@ -246,7 +248,8 @@ impl ShardState {
     ) -> Result<(), CommitRefusal> {
         let mut ranges = BTreeMap::<PartitionId, _>::new();
         for append in &commit.batches {
-            let (id, topic) = (append.partition, writable(catalog, append.partition.topic)?);
+            let id = append.partition;
+            let topic = writable(catalog, append.partition.topic)?;
             let partition = self.partitions.get_mut(&id).ok_or(AppendRefusal::UnknownPartition { partition: id })?;
             let (appended, _) = partition.append(&append.batch, circumstances(at, time, topic))?;
             partition.log().wake();

@@ -123,7 +123,8 @@ impl ShardMap {
     pub fn report(&mut self, report: &ReportShard) -> Result<(), ShardRefusal> {
         let mut info = self.find(report.shard)?.clone();
         let (term, completed) = info.report.as_ref().map_or((Term(0), 0), |last| (last.term, last.completed));
-        let (is_wanted, completes) = (info.wanted.contains(&report.leader), report.completed == info.generation);
+        let is_wanted = info.wanted.contains(&report.leader);
+        let completes = report.completed == info.generation;
         if report.term < term || !(is_wanted || info.leaving.contains(&report.leader)) {
             return Err(ShardRefusal::Stale);
         }
@@ -161,7 +162,8 @@ impl ShardMap {
 
     /// Makes `member` the only replica of a shard, and its leader in `term`.
     pub fn keep_only(&mut self, shard: ShardId, member: MemberId, term: Term) {
-        let (generation, nodes) = (self.shards.get(&shard).map_or(0, |info| info.generation) + 1, vec![member.node]);
+        let generation = self.shards.get(&shard).map_or(0, |info| info.generation) + 1;
+        let nodes = vec![member.node];
         let report = Some(ReportShard {
             shard,
             term,

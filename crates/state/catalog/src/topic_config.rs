@@ -91,7 +91,8 @@ pub fn check_together(configs: &BTreeMap<String, String>) -> Result<(), ConfigRe
         let default = definition(name).map_or("", |definition| definition.default);
         configs.get(name).map_or(default, String::as_str).trim().parse::<i64>().unwrap_or_default()
     };
-    let (min, max) = (number("min.compaction.lag.ms"), number("max.compaction.lag.ms"));
+    let min = number("min.compaction.lag.ms");
+    let max = number("max.compaction.lag.ms");
     if min > max { Err(ConfigRefusal::Lags { min, max }) } else { Ok(()) }
 }
 

@@ -27,8 +27,11 @@ pub fn encode_offset(offset: &CommittedOffset, protocol_type: &str) -> Bytes {
 
 pub fn decode_offset(bytes: Bytes) -> Result<(CommittedOffset, String), DecodeError> {
     daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-        let (offset, leader_epoch, committed_at) = (Offset(from.i64()?), from.i32()?, TimestampMs(from.i64()?));
-        let (protocol_type, metadata) = (from.text()?, from.text()?);
+        let offset = Offset(from.i64()?);
+        let leader_epoch = from.i32()?;
+        let committed_at = TimestampMs(from.i64()?);
+        let protocol_type = from.text()?;
+        let metadata = from.text()?;
         let is_mirrored = !from.is_at_end() && from.bool()?;
         Ok((CommittedOffset { offset, leader_epoch, metadata, committed_at, is_mirrored }, protocol_type))
     })
@@ -53,7 +56,8 @@ pub fn encode_pending(pending: &PendingOffset) -> Bytes {
 
 pub fn decode_pending(bytes: Bytes) -> Result<PendingOffset, DecodeError> {
     daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-        let (written_at, superseded) = (Lsn(from.u64()?), from.bool()?);
+        let written_at = Lsn(from.u64()?);
+        let superseded = from.bool()?;
         let (offset, protocol_type) = decode_offset(from.rest())?;
         Ok(PendingOffset { offset, protocol_type, written_at, superseded })
     })

@@ -395,7 +395,8 @@ fn for_each_run(key: &[u8], value: &[u8], mut each: impl FnMut(&Run, &[Option<St
             for _ in 0..count {
                 versions.push(varint(&mut bytes)?.checked_sub(1).map(StreamVersion));
             }
-            let (topic, partition) = (TopicNumber(topic), PartitionIndex(partition));
+            let topic = TopicNumber(topic);
+            let partition = PartitionIndex(partition);
             each(&Run { position, topic, partition, offset: Offset(offset), count }, &versions);
             before = offset + count as i64;
             position = position.plus(count);

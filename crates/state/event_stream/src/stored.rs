@@ -91,7 +91,9 @@ impl Stream {
         let from = &mut bytes;
         read_format(from, STREAM_FORMAT_VERSION)?;
         let flags = from.try_get_u8().map_err(|_| DecodeError::Malformed)?;
-        let (id, next, created_version) = (varint(from)?, varint(from)?, varint(from)?);
+        let id = varint(from)?;
+        let next = varint(from)?;
+        let created_version = varint(from)?;
         let mut optional = |bit: u8| (flags & bit != 0).then(|| varint(from)).transpose();
         let settings = StreamSettings {
             truncate_before: optional(2)?.map(StreamVersion),
@@ -102,7 +104,8 @@ impl Stream {
         if !from.is_empty() {
             return Err(DecodeError::Malformed);
         }
-        let (next, created_version) = (StreamVersion(next), StreamVersion(created_version));
+        let next = StreamVersion(next);
+        let created_version = StreamVersion(created_version);
         Ok(Self { id: StreamId(id), next, created_version, settings, is_tombstoned: flags & 1 != 0, last })
     }
 }

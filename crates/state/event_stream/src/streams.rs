@@ -196,7 +196,9 @@ impl EventStreams {
         }
         let mut firsts = Vec::with_capacity(streams);
         let mut conflicts = Vec::new();
-        let (mut taken, mut repeated, mut partly) = (0, 0, None);
+        let mut taken = 0;
+        let mut repeated = 0;
+        let mut partly = None;
         let mut spans = Vec::with_capacity(streams);
         for (number, (check, ids)) in append.streams.iter().zip(&ids).enumerate() {
             let stream_number = number as u32;
@@ -215,7 +217,8 @@ impl EventStreams {
                     .map(|(_, place)| place.id)
                     .collect())
             };
-            let (mut first, mut span) = (None, None);
+            let mut first = None;
+            let mut span = None;
             match judge(stream.as_ref(), check.expected, ids, stored_ids)? {
                 StreamDecision::Take(next) => {
                     if !ids.is_empty() {

@@ -70,7 +70,8 @@ impl ProducerWindow {
     }
 
     pub(crate) fn judge(&self, header: &BatchHeader, start: Offset) -> Result<SequenceCheck, AppendRefusal> {
-        let (epoch, sequence) = (header.producer_epoch.0, header.base_sequence);
+        let epoch = header.producer_epoch.0;
+        let sequence = header.base_sequence;
         if epoch < self.epoch {
             return Err(AppendRefusal::ProducerFenced { epoch, current: self.epoch });
         }

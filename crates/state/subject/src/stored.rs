@@ -23,7 +23,8 @@ type Pair = (Bytes, Option<Bytes>);
 impl Subjects {
     /// What has changed since the last call.
     pub fn take_changes(&mut self) -> Vec<Pair> {
-        let (ids, names) = (take(&mut self.new_schemas), take(&mut self.changed_subjects));
+        let ids = take(&mut self.new_schemas);
+        let names = take(&mut self.changed_subjects);
         let keys = take(&mut self.new_registrations);
 
         let schemas = ids.iter().map(|id| schema_pair(*id, &self.schemas[id]));

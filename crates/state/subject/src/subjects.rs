@@ -166,7 +166,8 @@ impl Subjects {
         limit(schema.references.len(), DEPENDENCIES_MAX, "references")?;
 
         let targets = schema.references.iter().map(|reference| {
-            let (subject, version) = (&reference.subject, reference.version);
+            let subject = &reference.subject;
+            let version = reference.version;
             let found = self.version(subject, version).map(|found| found.id);
             found.ok_or_else(|| SubjectRefusal::UnknownReference { subject: subject.clone(), version })
         });

@@ -40,7 +40,8 @@ fn register(version: i32, id: Option<i32>, text: &str, uses: &[&str]) -> Subject
     let reference =
         |name: &&str| SchemaReference { name: (*name).into(), subject: (*name).into(), version: SchemaVersion(1) };
     let schema = Schema { references: uses.iter().map(reference).collect(), ..Schema::new(SchemaType::Avro, text) };
-    let (version, id) = (SchemaVersion(version), id.map(SchemaId));
+    let version = SchemaVersion(version);
+    let id = id.map(SchemaId);
     SubjectChange::Register(NewVersion { version, id, guid: Uuid::max(), schema: schema.into() })
 }
 

@@ -69,7 +69,8 @@ fn measure_both(bench: &DiskBench, path: &Path) -> anyhow::Result<DiskReport> {
     }
     file.sync_all().with_context(creating)?;
     let recycled = measure(bench, &file, path)?;
-    let (dir, record_bytes) = (bench.dir.clone(), bench.record_bytes);
+    let dir = bench.dir.clone();
+    let record_bytes = bench.record_bytes;
     Ok(DiskReport { bench: "disk", dir, record_bytes, preallocated, recycled })
 }
 

@@ -27,10 +27,14 @@ struct SignInReport {
 pub async fn run(session: &Session, bench: &SignInBench) -> anyhow::Result<()> {
     let options = session.wire_options()?;
     let address = session.address(Protocol::Kafka)?.split(',').next().unwrap_or_default().trim();
-    let (start, span) = (Instant::now(), Duration::try_from_secs_f64(bench.seconds)?);
-    let (mut unfinished, mut latencies, mut due) = (JoinSet::new(), Latencies::new(), start);
+    let start = Instant::now();
+    let span = Duration::try_from_secs_f64(bench.seconds)?;
+    let mut unfinished = JoinSet::new();
+    let mut latencies = Latencies::new();
+    let mut due = start;
     while start.elapsed() < span {
-        let (address, options) = (address.to_owned(), options.clone());
+        let address = address.to_owned();
+        let options = options.clone();
         unfinished.spawn(async move { Wire::connect(&address, options).await.map(|_| due.elapsed()) });
         if unfinished.len() >= UNFINISHED_MAX
             && let Some(finished) = unfinished.join_next().await

@@ -35,8 +35,8 @@ async fn measure(
     bench_topic: &mut BenchTopic,
 ) -> anyhow::Result<Report> {
     let mut lane = bench_topic.lanes(1).await?.remove(0);
-    let (warmup, measured) =
-        (Duration::from_secs_f64(bench.span.warmup_seconds), Duration::from_secs_f64(bench.span.seconds));
+    let warmup = Duration::from_secs_f64(bench.span.warmup_seconds);
+    let measured = Duration::from_secs_f64(bench.span.seconds);
     let mut progress = ProgressDisplay::new(Unit::Records, None);
     let mut answered = Latencies::new();
     let watch = UsageMonitor::start(load.pid)?;

@@ -40,7 +40,8 @@ pub fn registry_value(bytes: &[u8]) -> DecodeOutcome {
         Shape::Record(fields) => fields.iter().map(|(name, _)| JsonPath::field(name)).collect(),
         _ => vec![JsonPath::default()],
     };
-    let (mut wanted, mut slots) = (WantedPaths::default(), vec![Slot::default(); paths.len()]);
+    let mut wanted = WantedPaths::default();
+    let mut slots = vec![Slot::default(); paths.len()];
     paths.iter().enumerate().for_each(|(slot, path)| wanted.add(path, slot));
 
     for path in &paths {

@@ -153,7 +153,8 @@ impl Workload {
     fn define(&mut self) -> Command {
         let name = |random: &mut StdRng| format!("view{}", random.random_range(0..4));
         let kind = DefinitionKind::ALL[self.random.random_range(0..2)];
-        let (this, used) = (name(&mut self.random), name(&mut self.random));
+        let this = name(&mut self.random);
+        let used = name(&mut self.random);
         let uses = if self.random.random_bool(0.3) { vec![used] } else { Vec::new() };
         let text = format!("CREATE VIEW {this} AS SELECT {}", self.sent);
         match self.random.random_range(0..6) {
@@ -170,7 +171,8 @@ impl Workload {
         match self.random.random_range(0..12) {
             0 => return Command::DropDefinition(DropDefinition { kind, name: SOURCE.to_owned(), cascade: true }),
             1..4 => {
-                let (name, text) = (SOURCE.to_owned(), "CREATE SOURCE shop".to_owned());
+                let name = SOURCE.to_owned();
+                let text = "CREATE SOURCE shop".to_owned();
                 return Command::CreateDefinition(CreateDefinition { kind, name, text, uses: Vec::new() });
             }
             _ => {}
@@ -203,7 +205,8 @@ impl Workload {
 
     /// A command for share groups or membership. Apply refuses many of these, so both paths are tested.
     fn group_state(&mut self) -> Command {
-        let (group, partition) = (self.group(), self.partition());
+        let group = self.group();
+        let partition = self.partition();
         match self.random.random_range(0..8) {
             0 => Command::DeleteShareState(DeleteShareState { group, partitions: None }),
             1 => Command::AlterGroupConfigs(AlterGroupConfigs {
@@ -289,7 +292,8 @@ impl Workload {
     }
 
     fn transact(&mut self) -> Command {
-        let (any, group) = (self.partition(), self.group());
+        let any = self.partition();
+        let group = self.group();
         let likely = self.plain_topic.filter(|_| self.random.random_bool(0.8)).unwrap_or(any.topic);
         let partition = PartitionId { topic: likely, ..any };
         let subject = Subject { partition, offsets: self.offsets(group.clone()), group };

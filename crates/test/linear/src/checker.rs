@@ -238,7 +238,8 @@ impl<'a> Objects<'a> {
 
     /// Adds the final contents as reads after all other operations.
     fn add_ends(&mut self) {
-        let (begin, end) = (FINAL_READ, FINAL_READ + 1);
+        let begin = FINAL_READ;
+        let end = FINAL_READ + 1;
         for (stream, operations) in &mut self.streams {
             let log = self.final_streams.remove(stream).unwrap_or_default();
             let ret = StreamRet::All(log.into_iter().map(|(_, request)| request).collect());

@@ -41,7 +41,8 @@ pub fn is_linearizable<M: Model>(operations: &[Operation<M::Op, M::Ret>]) -> boo
     search.next_read = search.possible_read();
     let mut tester = LinearizabilityTester::new(search);
     let mut lanes = vec![0_usize; operations.len()];
-    let (mut free, mut lanes_made) = (BTreeSet::new(), 0);
+    let mut free = BTreeSet::new();
+    let mut lanes_made = 0;
     for (_, number, is_begin) in moments {
         if is_begin {
             let lane = free.pop_first().unwrap_or_else(|| {
@@ -71,7 +72,8 @@ impl<M: Model> Search<'_, M> {
     fn possible_read(&self) -> Option<usize> {
         let first_end = self.remaining.iter().map(|number| self.operations[*number].end).min()?;
         self.remaining.iter().copied().filter(|number| self.operations[*number].begin < first_end).find(|number| {
-            let (Operation { op, ret, .. }, mut after) = (&self.operations[*number], self.model.clone());
+            let Operation { op, ret, .. } = &self.operations[*number];
+            let mut after = self.model.clone();
             after.is_valid_step(op, ret) && after == self.model
         })
     }

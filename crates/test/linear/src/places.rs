@@ -51,7 +51,8 @@ fn check_topics(found: &Found) -> Result<(), Violation> {
     for ((topic, partition), records) in &records {
         for (offset, record) in (0..).zip(records) {
             if record.offset != offset {
-                let (topic, partition) = ((*topic).to_owned(), *partition);
+                let topic = (*topic).to_owned();
+                let partition = *partition;
                 return Err(Violation::Offset { topic, partition, found: record.offset, expected: offset });
             }
         }

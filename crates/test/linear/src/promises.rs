@@ -104,7 +104,8 @@ fn check_attempt(attempt: &Attempt, request: &Request, events: &[&Event]) -> Res
             for (span, part) in spans.iter().zip(written) {
                 let begin = request.first_number(part) as usize;
                 let of_part = &events[begin..][..request.streams[part].events as usize];
-                let (first, last) = (of_part[0], of_part[of_part.len() - 1]);
+                let first = of_part[0];
+                let last = of_part[of_part.len() - 1];
                 let is_there = first.version == Some(span.first_version)
                     && last.version == Some(span.last_version)
                     && last.position == span.last_position;

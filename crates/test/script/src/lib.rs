@@ -59,7 +59,8 @@ fn perform_all(script: &str, mut perform: impl FnMut(&str) -> Vec<String>) -> St
 }
 
 fn first_difference(written: &str, happened: &str) -> String {
-    let (mut written, mut happened) = (written.lines(), happened.lines());
+    let mut written = written.lines();
+    let mut happened = happened.lines();
     let mut number = 0;
     loop {
         number += 1;

@@ -29,7 +29,8 @@ impl TestShard {
 
 impl TestReplica {
     pub(crate) fn connect(main: ShardHandle, log: TestShard) -> Self {
-        let (handle, mut services) = (log.handle(), Services::new(log.handle()));
+        let handle = log.handle();
+        let mut services = Services::new(log.handle());
         let relay = services.add(Relay { main: main.clone() });
         main.set_replica(handle.id(), Some(Replica { handle, relay }));
         Self { log, main, services }
@@ -37,7 +38,8 @@ impl TestReplica {
 
     /// Records its current term in the main shard, and waits until the relay runs in that term.
     pub async fn report(&self) {
-        let (shard, term) = (self.log.handle.id(), self.log.handle.leads().expect("the replica leads").term);
+        let shard = self.log.handle.id();
+        let term = self.log.handle.leads().expect("the replica leads").term;
         let leader = self.main.shard_map().borrow().shards[&shard].wanted[0];
         let voters = vec![leader.node];
         let report = ReportShard { shard, term, leader, in_sync: voters.clone(), voters, completed: 1 };

@@ -19,7 +19,8 @@ pub fn decide(history: &History, placed: &Placed) -> Result<Vec<bool>, Violation
 }
 
 fn decide_one(history: &History, placed: &Placed, transaction: usize) -> Result<bool, Violation> {
-    let (shown, sent) = (placed.shown[transaction], history.transactions[transaction].records.len());
+    let shown = placed.shown[transaction];
+    let sent = history.transactions[transaction].records.len();
     let ending = history.transactions[transaction].ending;
     match (fate(history, transaction), shown) {
         (Fate::Aborted, 1..) => Err(Violation::AbortedShown { transaction, ending, shown }),

@@ -112,7 +112,8 @@ fn check_follower(history: &History, isolation: Isolation, polled: &[Polled]) ->
         let place = polled.place;
         let expected = found.get(place).and_then(|records| records.get(next[place]));
         if expected != Some(&polled.record) {
-            let (polled, expected) = (polled.record.clone(), expected.cloned());
+            let polled = polled.record.clone();
+            let expected = expected.cloned();
             return Err(Violation::Followed { isolation, place, polled, expected });
         }
         next[place] += 1;

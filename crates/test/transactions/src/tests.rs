@@ -30,7 +30,8 @@ impl ModelLog {
 
     /// Adds a producer with the transactional id and returns its instance index.
     fn instance(&mut self, transactional_id: u32) -> usize {
-        let (init_begin, init_end) = (self.tick(), Some(self.tick()));
+        let init_begin = self.tick();
+        let init_end = Some(self.tick());
         self.history.instances.push(Instance { transactional_id, init_begin, init_end });
         self.history.instances.len() - 1
     }
@@ -89,12 +90,14 @@ impl ModelLog {
     }
 
     fn refuse(&mut self, transaction: usize) {
-        let (asked, answered) = (self.tick(), self.tick());
+        let asked = self.tick();
+        let answered = self.tick();
         self.history.transactions[transaction].ending = Ending::Refused { asked, answered };
     }
 
     fn look(&mut self, at: Observed) {
-        let (begin, end) = (self.tick(), self.tick());
+        let begin = self.tick();
+        let end = self.tick();
         self.history.looks.push(Observation { begin, end, at });
     }
 
@@ -134,7 +137,8 @@ fn one_unknown(commits: bool) -> ModelLog {
 /// Two inputs, each consumed by a transaction of its own.
 fn two_consumed() -> ModelLog {
     let mut model = ModelLog::new();
-    let (writer, transformer) = (model.instance(0), model.instance(1));
+    let writer = model.instance(0);
+    let transformer = model.instance(1);
     let input = model.begin(writer, Plan::Commit, &[INPUT, INPUT]);
     model.commit(input);
     for offset in [0, 1] {
@@ -233,7 +237,8 @@ fn a_record_not_at_its_acknowledged_offset() {
 fn records_in_another_order() {
     let mut model = one_aborted();
     let input = &mut model.history.found.uncommitted[INPUT];
-    let (first, second) = (input[0].value.clone(), input[1].value.clone());
+    let first = input[0].value.clone();
+    let second = input[1].value.clone();
     (input[0].value, input[1].value) = (second, first);
     assert!(matches!(model.violation(), Violation::Order { place: INPUT, .. }));
     let mut model = one_aborted();
@@ -345,7 +350,8 @@ fn a_stable_offset_that_stays_behind_a_dead_producer() {
 #[test]
 fn waiting_for_another_transaction_is_not_a_violation() {
     let mut model = ModelLog::new();
-    let (slow, quick) = (model.instance(0), model.instance(1));
+    let slow = model.instance(0);
+    let quick = model.instance(1);
     let slow = model.begin(slow, Plan::Commit, &[INPUT]);
     let quick = model.begin(quick, Plan::Commit, &[INPUT, OUTPUT]);
     model.commit(quick);

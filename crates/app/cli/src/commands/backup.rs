@@ -64,7 +64,8 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
             Ok(Bytes::from(answer))
         })
     })?;
-    let (received, reused) = (transferred.bytes_received, transferred.bytes_reused);
+    let received = transferred.bytes_received;
+    let reused = transferred.bytes_reused;
     let mut result = format!(
         "written to {} and verified, {} copied, {} unchanged",
         dir.display(),

@@ -183,7 +183,8 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
     }
     table.print()?;
     let voters = || status.members.iter().filter(|member| member.role.votes());
-    let (all, ready) = (voters().count(), voters().filter(|member| member.problem.is_none()).count());
+    let all = voters().count();
+    let ready = voters().filter(|member| member.problem.is_none()).count();
     let outlook = match ready.checked_sub(all / 2 + 1) {
         None => format!("writes need {}", all / 2 + 1),
         Some(spare) => match shards::weakest(status) {

@@ -107,7 +107,9 @@ async fn run_shop(server: &mut Child, signs_in: bool) -> anyhow::Result<()> {
     let mut output = BufReader::new(server.stdout.take().expect("it is piped")).lines();
     let ready = tokio::task::spawn_blocking(move || output.next()).await?;
     let ready = ready.context("the server failed to start; see its message above")??;
-    let (kafka, http, sql) = (address(&ready, "kafka=")?, address(&ready, "http=")?, address(&ready, "sql=")?);
+    let kafka = address(&ready, "kafka=")?;
+    let http = address(&ready, "http=")?;
+    let sql = address(&ready, "sql=")?;
     let is_local = [kafka, http, sql].iter().all(|address| address.ip().is_loopback());
     ensure!(is_local || !signs_in, "the passwords of --sign-in are public; use it only with loopback addresses");
     print_line(&ready)?;

@@ -160,7 +160,8 @@ fn erase(session: &Session, client: &Client, request: &EraseRequest, waits: bool
 
 fn print_plan(answer: &EraseAnswer) -> anyhow::Result<()> {
     for found in &answer.found {
-        let (records, tombstones) = (counted(found.records, "matching record"), counted(found.tombstones, "tombstone"));
+        let records = counted(found.records, "matching record");
+        let tombstones = counted(found.tombstones, "tombstone");
         let tombstones = if found.tombstones > 0 { format!(", {tombstones} to write") } else { String::new() };
         print_line(&format!("topic {}: {records}{tombstones}", found.topic))?;
     }
@@ -170,8 +171,10 @@ fn print_plan(answer: &EraseAnswer) -> anyhow::Result<()> {
 }
 
 fn wait(client: &Client, report: &mut ErasureReport) -> anyhow::Result<()> {
-    let (lsn, mut answered) = (report.lsn, Instant::now());
-    let (mut shown, mut shown_at) = (String::new(), Instant::now());
+    let lsn = report.lsn;
+    let mut answered = Instant::now();
+    let mut shown = String::new();
+    let mut shown_at = Instant::now();
 
     while let Some(place) = report.places.iter().find(|place| place.state == "waiting") {
         let line = printable(&format!("erasure {lsn} is waiting for {}: {}", place.place, place.reason));
@@ -230,7 +233,8 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
             true => "data remains".to_owned(),
             false => "waiting".to_owned(),
         };
-        let (user, fields) = (printable(&report.user), printable(&report.fields.join(",")));
+        let user = printable(&report.user);
+        let fields = printable(&report.fields.join(","));
         table.row([report.lsn.to_string(), time_text(report.time_ms), user, report.topic, state, fields]);
     }
     table.print()
@@ -239,7 +243,8 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
 fn export(session: &Session, client: &Client, path: &Path) -> anyhow::Result<()> {
     let bytes = client.post_bytes(&format!("{PATH}/export"), &[])?;
     let erasures = ExportedErasures::decode(bytes.clone().into()).context("can't read the answer")?.erasures;
-    let (count, ids) = (erasures.len(), BTreeSet::from_iter(erasures.iter().map(|erasure| erasure.id)));
+    let count = erasures.len();
+    let ids = BTreeSet::from_iter(erasures.iter().map(|erasure| erasure.id));
 
     if path.is_file()
         && let Ok(Ok(earlier)) = fs::read(path).map(|bytes| ExportedErasures::decode(bytes.into()))

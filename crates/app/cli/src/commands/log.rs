@@ -271,7 +271,8 @@ fn describe(command: &Command) -> String {
         Command::CompactedTo(compacted) => format!("{name} partition {} to {}", compacted.partition, compacted.to),
         Command::WriteDeadLetters(write) => format!("{name} {} {}", write.put.group, write.letters.partition),
         Command::PutSharePartition(put) => {
-            let (state, runs) = (&put.state, put.state.runs.len());
+            let state = &put.state;
+            let runs = put.state.runs.len();
             format!(
                 "{name} group {} {} epoch {} start {} runs {runs}",
                 put.group, put.partition, state.epoch, state.start
@@ -328,7 +329,8 @@ fn describe(command: &Command) -> String {
         ),
         Command::AdvanceSource(advance)
         | Command::AdvanceCopies(daybook_command::AdvanceCopies { step: advance, .. }) => {
-            let (batches, events) = (advance.batches.len(), advance.events.len());
+            let batches = advance.batches.len();
+            let events = advance.events.len();
             format!("{name} {} step {} batches {batches} events {events}", advance.source, advance.step)
         }
         Command::StageBatch(stage) => format!("{name} partition {} bytes {}", stage.partition, stage.batch.len()),

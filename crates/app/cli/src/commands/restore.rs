@@ -83,7 +83,9 @@ pub fn run(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()
     let mut warnings = Vec::from_iter(arguments.erasures.is_none().then(|| WITHOUT_ERASURES.to_owned()));
     let erasures = read_erasures(arguments, &backup.origin().cluster_id, &mut warnings)?.erasures;
 
-    let (data, node_id, count) = (&arguments.data, arguments.node_id, erasures.len());
+    let data = &arguments.data;
+    let node_id = arguments.node_id;
+    let count = erasures.len();
     let erasures = RepeatedErasures { erasures, allows_rejected_rows: arguments.allow_rejected_rows };
     let mismatches = with_progress(|progress| daybook_node::restore(&backup, data, node_id, erasures, progress))?;
     warnings.extend(mismatches.iter().map(ToString::to_string));
@@ -110,7 +112,8 @@ fn read_erasures(
 }
 
 fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl) -> anyhow::Result<()> {
-    let (flags, settings) = (&arguments.bucket, arguments.tier.resolve()?);
+    let flags = &arguments.bucket;
+    let settings = arguments.tier.resolve()?;
     if flags.follow
         && let Some(file) = FollowFile::read(&arguments.data)?
     {
@@ -145,12 +148,15 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
     let target = flags.to_lsn.map(Lsn).map(RestoreTarget::Lsn).or(flags.to_time.map(RestoreTarget::Time));
     let target = target.unwrap_or(RestoreTarget::Latest);
 
-    let (mut warnings, mut erasures) = (Vec::new(), cluster.erasures()?);
+    let mut warnings = Vec::new();
+    let mut erasures = cluster.erasures()?;
     let mut exported = read_erasures(arguments, &cluster.cluster_id, &mut warnings)?.erasures;
     exported.retain(|erasure| erasures.iter().all(|known| known.id != erasure.id));
     erasures.extend(exported);
 
-    let (data, node_id, count) = (&arguments.data, arguments.node_id, erasures.len());
+    let data = &arguments.data;
+    let node_id = arguments.node_id;
+    let count = erasures.len();
     let erasures = RepeatedErasures { erasures, allows_rejected_rows: arguments.allow_rejected_rows };
     let (origin, limited_by) = with_progress(|progress| {
         daybook_node::restore_from_bucket(cluster, target, flags.keep_in_bucket, data, node_id, erasures, progress)
@@ -174,10 +180,14 @@ fn serve(arguments: &RestoreArguments) -> anyhow::Result<()> {
 fn list(session: &Session, clusters: &[BucketRestore]) -> anyhow::Result<()> {
     let columns =
         [Column::Text("CLUSTER"), Column::Text("RESTORE POINT"), Column::Number("FROM LSN"), Column::Number("TO LSN")];
-    let (mut table, mut points) = (Table::new(&columns), Vec::new());
+    let mut table = Table::new(&columns);
+    let mut points = Vec::new();
     for cluster in clusters {
         for range in cluster.restorable() {
-            let (id, time, first, last) = (&cluster.cluster_id, range.time.0, range.first.0, range.last.0);
+            let id = &cluster.cluster_id;
+            let time = range.time.0;
+            let first = range.first.0;
+            let last = range.last.0;
             table.row([id.clone(), time_text(time), first.to_string(), last.to_string()]);
             points.push(json!({ "cluster_id": id, "time_ms": time, "first_lsn": first, "last_lsn": last }));
         }

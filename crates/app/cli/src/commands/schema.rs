@@ -116,7 +116,8 @@ fn list(session: &Session, client: &Client, subject: Option<String>, deleted: bo
 
     let mut table = Table::new(&[Text("SUBJECT"), Number("VERSION"), Number("ID"), Text("TYPE")]);
     for SchemaDocument { subject, version, id, schema_type, .. } in documents {
-        let (version, id) = (version.map(|version| version.to_string()), id.map(|id| id.to_string()));
+        let version = version.map(|version| version.to_string());
+        let id = id.map(|id| id.to_string());
         table.row([subject, version, id, schema_type].map(Option::unwrap_or_default));
     }
     table.print()

@@ -8,11 +8,14 @@ use super::*;
 fn every_message_is_written_whole_or_counted_as_dropped() {
     const MESSAGES: usize = 5000;
     let (reader, writer) = io::pipe().unwrap();
-    let (queue, message) = (Queue::start(writer).unwrap(), "x".repeat(1000));
+    let queue = Queue::start(writer).unwrap();
+    let message = "x".repeat(1000);
     (0..MESSAGES).for_each(|_| queue.push(format!("{message}\n").as_bytes()));
     queue.flush();
 
-    let (mut lines, mut written, mut dropped) = (BufReader::new(reader).lines(), 0, 0);
+    let mut lines = BufReader::new(reader).lines();
+    let mut written = 0;
+    let mut dropped = 0;
     while written + dropped < MESSAGES {
         match lines.next().unwrap().unwrap() {
             line if line == message => written += 1,

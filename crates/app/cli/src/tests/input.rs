@@ -8,7 +8,9 @@ use crate::commands::produce::split;
 /// All lines of a source that gives `step` bytes at a time.
 fn lines(text: &[u8], step: usize) -> Vec<Vec<u8>> {
     let mut source = std::io::BufReader::with_capacity(step, text);
-    let (mut rest, mut all, mut bytes) = (BytesMut::new(), Vec::new(), 0);
+    let mut rest = BytesMut::new();
+    let mut all = Vec::new();
+    let mut bytes = 0;
     while let Some(chunk) = read_chunk(&mut source, &mut rest).expect("text can be read") {
         bytes += chunk.bytes;
         all.extend(chunk.lines.iter().map(|line| line.to_vec()));

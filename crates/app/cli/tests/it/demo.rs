@@ -7,7 +7,8 @@ use crate::harness::{HANG_TIMEOUT, Server, daybook, dir, output};
 
 #[test]
 fn the_demo_shows_its_problems_to_a_viewer_and_an_administrator_resolves_one() {
-    let (data, home) = (dir(), dir());
+    let data = dir();
+    let home = dir();
     let flags = ["--sign-in", "--set=distance.interval_ms=200"];
     let mut demo = Server::start_subcommand(daybook().arg("demo"), data.path(), &flags);
     assert_eq!(demo.running.line(), format!("console: http://{}/", demo.http));

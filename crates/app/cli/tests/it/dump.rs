@@ -54,7 +54,8 @@ struct Protected {
 
 impl Protected {
     fn start() -> Self {
-        let (data, mut command) = (dir(), daybook());
+        let data = dir();
+        let mut command = daybook();
         command.env("DAYBOOK_SECURITY_ADMIN_PASSWORD", "password-of-admin");
         command.env("DAYBOOK_SINKS_DIRECTORY", data.path().join("files"));
         Self { server: Server::start_by(&mut command, &data.path().join("data"), &[]), _data: data }
@@ -70,7 +71,8 @@ impl Protected {
 fn a_restored_server_has_the_same_dump() {
     let first = Protected::start();
     first.run(&["sql"], DEFINITIONS);
-    let (plain, complete) = (first.run(&["dump"], ""), first.run(&["dump", "--with-secrets"], ""));
+    let plain = first.run(&["dump"], "");
+    let complete = first.run(&["dump", "--with-secrets"], "");
     for omitted in ["secret-path", "secret-key", "SCRAM", "****", "scratch", "POLICY \"unused\""] {
         assert!(!plain.contains(omitted), "{omitted}: {plain}");
     }

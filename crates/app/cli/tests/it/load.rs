@@ -36,7 +36,8 @@ fn a_result_is_loaded_again_from_each_format() {
         assert_eq!(shown.contains("TEXT[]") && shown.contains("BYTEA"), format == "parquet");
 
         // A JSON array is loaded as `jsonb`.
-        let (array, json) = (r#"{""x\"""",NULL,""NULL""}"#, r#"[""x\"""", null, ""NULL""]"#);
+        let array = r#"{""x\"""",NULL,""NULL""}"#;
+        let json = r#"[""x\"""", null, ""NULL""]"#;
         let expected = expected.replace(array, if format == "json" { json } else { array });
         assert_eq!(csv(&server, &format!("SELECT * FROM from_{format} ORDER BY id")), expected, "{format}");
     }
@@ -52,7 +53,8 @@ fn a_result_is_loaded_again_from_each_format() {
 
 #[test]
 fn a_load_continues_without_duplicates() {
-    let (data, files) = (dir(), dir());
+    let data = dir();
+    let files = dir();
     let server = Server::start(data.path());
     let path = files.path().join("notes.csv");
     let run = |text: &str, flags: &[&str]| {
@@ -63,7 +65,8 @@ fn a_load_continues_without_duplicates() {
 
     // Three chunks. Each row has two lines.
     let rows: String = (1..=70).map(|id| format!("{id},\"\n{}\"\n", "x".repeat(100_000))).collect();
-    let (valid, invalid) = (format!("id,note\n{rows}71,\n"), format!("id,note\n{rows}wrong,\n"));
+    let valid = format!("id,note\n{rows}71,\n");
+    let invalid = format!("id,note\n{rows}wrong,\n");
     csv(&server, "CREATE TABLE notes (id INT, note TEXT)");
 
     run(&invalid, &["--atomic"]).unwrap_err();

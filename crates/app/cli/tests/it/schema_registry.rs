@@ -4,7 +4,8 @@ use crate::harness::{Server, dir};
 
 #[test]
 fn a_schema_is_registered_checked_and_kept_while_records_need_it() {
-    let (data, files) = (dir(), dir());
+    let data = dir();
+    let files = dir();
     let server = Server::start(data.path());
     let [first, second, wrong] = ["int32", "int64", "string"].map(|name| {
         let path = files.path().join(format!("{name}.proto"));
@@ -36,7 +37,8 @@ fn a_schema_is_registered_checked_and_kept_while_records_need_it() {
 
 #[test]
 fn a_column_with_another_name_of_a_field_needs_a_path() {
-    let (data, files) = (dir(), dir());
+    let data = dir();
+    let files = dir();
     let server = Server::start(data.path());
     let run = |text: &str| server.run(&["sql", "--sql", &server.sql, "--format", "csv", "-c", text]);
     let fail = |text: &str| server.fail(&["sql", "--sql", &server.sql, "-c", text]);

@@ -41,7 +41,8 @@ fn an_error_has_its_place_and_ends_a_script() {
     let server = Server::start(data.path());
     let output = server.output(&["sql", "--sql", &server.sql], b"SELECT 1;\nSELECT nothing;\nSELECT 3;\n");
     assert_eq!(output.status.code(), Some(1));
-    let (out, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert!(out.contains("(1 row)") && !out.contains('3'), "{out}");
     assert!(errors.contains("ERROR:  ") && errors.contains("SELECT nothing\n") && errors.contains("^\n"), "{errors}");
     let no_server = server.output(&["sql", "--sql", "127.0.0.1:1", "-c", "SELECT 1"], b"");

@@ -66,7 +66,9 @@ fn damage(below: &Path, text: &str) {
 
 #[test]
 fn a_backup_of_a_running_server_is_incremental_and_can_be_restored() {
-    let (data, backup, restored) = (dir(), dir(), dir());
+    let data = dir();
+    let backup = dir();
+    let restored = dir();
     let to = backup.path().to_str().unwrap();
     let server = start(data.path());
     let back_up = || server.json(&["backup", to, "--http", &server.http]);
@@ -107,7 +109,8 @@ fn a_backup_of_a_running_server_is_incremental_and_can_be_restored() {
 #[test]
 fn damage_in_the_log_needs_a_repair_only_after_the_checkpoint() {
     let data = dir();
-    let (data, wal) = (data.path(), data.path().join("shard-0/wal"));
+    let wal = data.path().join("shard-0/wal");
+let data = data.path();
     let server = start(data);
     produce(&server, 0..10);
     stop(server);
@@ -134,7 +137,8 @@ fn damage_in_the_log_needs_a_repair_only_after_the_checkpoint() {
 #[test]
 fn a_lost_checkpoint_is_reported_before_any_segment_is_removed() {
     let data = dir();
-    let (data, partitions) = (data.path(), data.path().join("shard-0/partitions"));
+    let partitions = data.path().join("shard-0/partitions");
+let data = data.path();
     let server = start(data);
     produce(&server, 0..3);
     stop(server);
@@ -168,8 +172,13 @@ fn a_damaged_index_store_is_rebuilt_from_a_complete_log() {
 
 #[test]
 fn records_are_kept_and_can_be_exported_if_the_index_store_cannot_be_rebuilt() {
-    let (data, backup, unused, used) = (dir(), dir(), dir(), dir());
-    let (backup, unused, used) = (backup.path().to_str().unwrap(), unused.path(), used.path());
+    let data = dir();
+    let backup = dir();
+    let unused = dir();
+    let used = dir();
+    let backup = backup.path().to_str().unwrap();
+    let unused = unused.path();
+    let used = used.path();
     let server = start(data.path());
     produce(&server, 0..3);
     server.run(&["backup", backup, "--http", &server.http]);
@@ -197,7 +206,8 @@ fn records_are_kept_and_can_be_exported_if_the_index_store_cannot_be_rebuilt() {
 #[test]
 fn an_export_shows_how_each_transaction_ended() {
     let data = dir();
-    let (producer_epoch, time) = (ProducerEpoch(0), TimestampMs(0));
+    let producer_epoch = ProducerEpoch(0);
+    let time = TimestampMs(0);
     let write = |id| {
         let mut batch =
             BatchBuilder::new(Compression::None).producer(ProducerId(id), producer_epoch, 0).transactional(true);
@@ -220,8 +230,10 @@ fn an_export_shows_how_each_transaction_ended() {
 
 #[test]
 fn a_damaged_segment_is_reported_once_and_repaired() {
-    let (data, logs) = (dir(), dir());
-    let (data, log) = (data.path(), logs.path().join("errors"));
+    let data = dir();
+    let logs = dir();
+    let data = data.path();
+    let log = logs.path().join("errors");
     let server = start(data);
     produce(&server, 0..20);
     stop(server);

@@ -8,13 +8,15 @@ fn an_open_finds_the_old_checkpoint_or_the_new_one() {
     for steps_done in 0..=7 {
         let root = tempfile::tempdir().unwrap();
         let data = DataDir::open(root.path(), 1).unwrap();
-        let (shard, accepted) = (root.path().join("shard-0"), accepted_dir(root.path(), SHARD));
+        let shard = root.path().join("shard-0");
+        let accepted = accepted_dir(root.path(), SHARD);
         fs::create_dir_all(shard.join("wal/vote")).unwrap();
         let mut steps: Vec<Box<dyn Fn() + '_>> = vec![Box::new(move || data.accept_snapshot(SHARD).unwrap())];
         for part in PARTS {
             fs::create_dir_all(shard.join(part).join("old")).unwrap();
             fs::create_dir_all(incoming_snapshot_dir(root.path(), SHARD).join(part).join("new")).unwrap();
-            let (shard, accepted) = (&shard, &accepted);
+            let shard = &shard;
+            let accepted = &accepted;
             steps.push(Box::new(move || fs::remove_dir(shard.join(part).join("old")).unwrap()));
             steps.push(Box::new(move || fs::remove_dir(shard.join(part)).unwrap()));
             steps.push(Box::new(move || fs::rename(accepted.join(part), shard.join(part)).unwrap()));

@@ -21,7 +21,8 @@ fn count_files(dir: &Path) -> usize {
 fn an_interrupted_move_leaves_one_whole_log() {
     for steps_done in 0..=5 {
         let [root, device] = [(); 2].map(|()| tempdir().unwrap());
-        let ((data, [wal, new, old]), target) = (with_log(&root, SHARD), device.path().join("log"));
+        let (data, [wal, new, old]) = with_log(&root, SHARD);
+        let target = device.path().join("log");
         let steps: [&dyn Fn() -> io::Result<()>; 5] = [
             &|| symlink(&target, &new),
             &|| fs::create_dir(&target),
@@ -43,7 +44,8 @@ fn a_missing_device_and_a_second_data_directory_are_refused() {
     let [root, device] = [(); 2].map(|()| tempdir().unwrap());
     let (data, [wal, ..]) = with_log(&root, SHARD);
     data.move_wal(SHARD, device.path()).unwrap();
-    let (target, other) = (target_of(&wal).unwrap(), root.path().join("other"));
+    let target = target_of(&wal).unwrap();
+    let other = root.path().join("other");
     fs::rename(&data.path, &other).unwrap();
     drop(data);
 
@@ -57,7 +59,8 @@ fn a_missing_device_and_a_second_data_directory_are_refused() {
 
 #[test]
 fn a_replica_leaves_nothing_on_any_device() {
-    let ([root, first, second], shard) = ([(); 3].map(|()| tempdir().unwrap()), ShardId(7));
+    let [root, first, second] = [(); 3].map(|()| tempdir().unwrap());
+    let shard = ShardId(7);
     let (data, [wal, ..]) = with_log(&root, shard);
     let other_files = count_files(&data.path) - 1;
     data.set_incarnation(shard, 3).unwrap();

@@ -58,14 +58,16 @@ fn is_done(shard: &ShardHandle, erasure: Lsn) -> bool {
 
 /// With the number of missed offsets.
 fn visible(shard: &ShardHandle, id: PartitionId) -> (Vec<Record>, u64) {
-    let (from, cut) = (PartitionCut { end: Offset(0), open: Vec::new() }, shard.cut());
+    let from = PartitionCut { end: Offset(0), open: Vec::new() };
+    let cut = shard.cut();
     let mut chunks = ShardClient::from(shard.clone()).visible(id, &from, cut.partition(id).unwrap());
     (chunks.by_ref().flat_map(|chunk| chunk.unwrap().records).collect(), chunks.take_missed().count)
 }
 
 /// What a Kafka consumer receives.
 fn stored(shard: &ShardHandle, id: PartitionId) -> Vec<Record> {
-    let (mut next, mut records) = (Offset(0), Vec::new());
+    let mut next = Offset(0);
+    let mut records = Vec::new();
     while next < shard.partition(id).unwrap().end_offset {
         let fetched = shard.read(id, next, 1 << 20, true).unwrap();
         assert!(fetched.next_offset > next, "a consumer would not reach the end");
@@ -147,7 +149,8 @@ async fn events_leave_the_cache_at_once_and_the_disk_after_a_running_backup() {
 async fn a_rule_from_a_longer_log_ends_at_the_restored_end_and_applies_once() {
     let directory = tempfile::tempdir().unwrap();
     let daybook = open(directory.path()).await;
-    let (shard, ada) = (daybook.store().shard(), Selector::Key("ada".into()));
+    let shard = daybook.store().shard();
+    let ada = Selector::Key("ada".into());
     let id = create(shard, "compact").await;
     produce(shard, id, Compression::None, &[("ada", "old"), ("ada", "new")]).await;
 

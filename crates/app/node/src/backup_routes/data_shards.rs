@@ -49,8 +49,10 @@ pub(super) struct PinnedShards {
 pub(super) async fn pin_all(local: &Local, main: &ShardHandle, allows_stale: bool) -> anyhow::Result<PinnedShards> {
     let pin = |shard| async move {
         let pin = local.pin_shard(shard).await?;
-        let (id, first) = (pin.pin(), pin.lsn().next());
-        let (pin, (held, dropped)) = (Arc::new(Mutex::new(pin)), oneshot::channel());
+        let id = pin.pin();
+        let first = pin.lsn().next();
+        let pin = Arc::new(Mutex::new(pin));
+        let (held, dropped) = oneshot::channel();
         tokio::spawn(hold(id, Arc::clone(&pin), dropped));
 
         let log = Mutex::new(first..first);
@@ -115,7 +117,8 @@ impl DataPin for PinnedShard {
 
     fn next_log_page(&self) -> Result<Bytes, String> {
         self.run(async {
-            let (mut log, deadline) = (self.log.lock().await, Instant::now() + COMMIT_WAIT_MAX);
+            let mut log = self.log.lock().await;
+            let deadline = Instant::now() + COMMIT_WAIT_MAX;
             while !log.is_empty() && Instant::now() < deadline {
                 let records = self.pin.lock().await.log(log.clone()).await?;
                 if let Some(last) = records.last() {

@@ -51,7 +51,9 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
     }
     let subscription = create_subscription(&node.subscriptions).await;
 
-    let (appended, inserted, is_done) = (Cell::new(1), Cell::new(0), Cell::new(false));
+    let appended = Cell::new(1);
+    let inserted = Cell::new(0);
+    let is_done = Cell::new(false);
     let delivered = RefCell::new(BTreeSet::new());
     let write = async {
         while !is_done.get() {
@@ -76,7 +78,8 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
         for round in 0..TERMS {
             // Most terms end while the services are still starting. In some, all of them must make progress.
             if round % 20 == 10 {
-                let (events, rows) = (appended.get(), inserted.get());
+                let events = appended.get();
+                let rows = inserted.get();
                 until("the source continues", async || count(&sql, "items").await.0 >= rows).await;
                 until("the changelog continues", async || count(&sql, "changes").await.0 >= events).await;
                 until("the subscription continues", async || delivered.borrow().len() >= events).await;

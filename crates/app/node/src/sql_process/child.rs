@@ -121,7 +121,8 @@ async fn serve(
     report_views(views.clone(), Arc::clone(&link))?;
     scrub_views(views.clone(), settings);
 
-    let (policy, scratch) = (connector_policy(settings), settings.data.join(SINKS_DIR));
+    let policy = connector_policy(settings);
+    let scratch = settings.data.join(SINKS_DIR);
     let kinds = settings.node.run_sinks.then_some(daybook_sinks::KINDS);
     let outputs = Sinks::start(shard.clone(), views.clone(), policy, scratch, kinds);
     let sinks = settings.node.run_sinks.then(|| outputs.clone());
@@ -242,7 +243,8 @@ fn node_lost(error: io::Error) -> ! {
 
 fn process_limits(settings: &Settings, start: &Start) -> ProcessLimits {
     const MIB: usize = 1 << 20;
-    let (options, process_bytes_max) = (sql_options(settings, start.memory_bytes_max), start.memory_bytes_max as usize);
+    let options = sql_options(settings, start.memory_bytes_max);
+    let process_bytes_max = start.memory_bytes_max as usize;
 
     // Operators spill at the configured limit, by their own estimate. A statement also holds the copies that spilling
     // makes, batches between operators, and the blocks that it has read into the cache of the stored relations.

@@ -36,7 +36,8 @@ impl SqlProcess {
 
 impl ConstraintChecker for Checker {
     fn check(&self, topic: String, batch: Bytes) -> BoxFuture<'static, Result<Option<InvalidRecord>, String>> {
-        let (process, permits) = (self.process.clone(), Arc::clone(&self.permits));
+        let process = self.process.clone();
+        let permits = Arc::clone(&self.permits);
         let check = async move {
             let _permit = permits.acquire().await;
             let invalid = process.call(ToChild::check_batch(topic, batch)).await?.map_err(|error| error.to_string())?;

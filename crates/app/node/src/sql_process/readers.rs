@@ -18,7 +18,9 @@ pub(super) fn observe(shard: &ShardClient, views: &Views, sql: &Sql, sinks: &[Si
 
 /// `None` for a table that was dropped meanwhile.
 fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Option<Observation> {
-    let (name, inputs, catalog) = (view.name(), view.inputs(), shard.catalog());
+    let name = view.name();
+    let inputs = view.inputs();
+    let catalog = shard.catalog();
     let subject = subject_of(view, &name)?;
 
     let topics = inputs.topics.iter().filter_map(|id| Some(FlowEnd::Topic(catalog.topic_by_id(*id)?.name.to_string())));
@@ -79,12 +81,14 @@ fn of_sink(
     );
 
     let places = shard.sink(sink.name.clone()).needed.and_then(|needed| {
-        let (catalog, mut offsets) = (shard.catalog(), needed.from.into_iter());
+        let catalog = shard.catalog();
+        let mut offsets = needed.from.into_iter();
         let partitions = catalog.topic_by_id(needed.topic)?.partition_ids();
         Some(Progress::Offsets(partitions.map(|id| Place::new(id, offsets.next())).collect()))
     });
     // Upserts combine changes, so the number of rows that are still to be written is not known.
-    let (position, lag_ms) = (status.lsn.map_or(0, |lsn| lsn.0), status.lag_ms);
+    let position = status.lsn.map_or(0, |lsn| lsn.0);
+    let lag_ms = status.lag_ms;
     let counted = Counted { position, total: Some(status.rows_written), lag_ms, ..Counted::default() };
 
     let activity = match status.state {
@@ -98,7 +102,8 @@ fn of_sink(
         Activity::Running if sql.omits_tables(sink) => Some(Fault::OmittedTables),
         _ => None,
     };
-    let (subject, progress) = (Subject::Sink(sink.name.clone()), places.unwrap_or(Progress::Counted(counted)));
+    let subject = Subject::Sink(sink.name.clone());
+    let progress = places.unwrap_or(Progress::Counted(counted));
     let observation = Observation::new(ReaderKind::Sink, sink.name.clone(), subject, activity, progress);
     Some(Observation { parked: status.parked_rows, fault, hold, ..observation })
 }

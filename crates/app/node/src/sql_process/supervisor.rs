@@ -109,12 +109,14 @@ impl Supervisor {
     /// Returns when the child has ended, or with an error if it must be killed.
     fn supervise(&self, child: &mut Child, link: Arc<Link>) -> io::Result<ExitStatus> {
         link.send_value(&self.start)?;
-        let (services, served) = (Arc::clone(&self.services), Arc::clone(&link));
+        let services = Arc::clone(&self.services);
+        let served = Arc::clone(&link);
         let answer = move |request, channel| ToNode::answer(request, &services, channel);
         daybook_world::spawn_detached("sql-node", move || served.serve("sql-node", answer, || {}))?;
         self.current.send_replace(Some(Arc::clone(&link)));
 
-        let (mut stopping_since, mut silent_checks) = (None, 0);
+        let mut stopping_since = None;
+        let mut silent_checks = 0;
         loop {
             if let Some(status) = child.try_wait()? {
                 return Ok(status);

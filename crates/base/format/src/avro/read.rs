@@ -170,7 +170,8 @@ impl<'a> Reader<'a, '_> {
                 let (Some(months), Some(days), Some(millis)) = (part(0), part(4), part(8)) else {
                     return Err("a duration is not 12 bytes long".to_owned());
                 };
-                let (seconds, rest) = (millis / 1000, millis % 1000);
+                let seconds = millis / 1000;
+                let rest = millis % 1000;
                 self.out.string(to, &format!("{months} months {days} days {seconds}.{rest:03} seconds"));
             }
         }

@@ -32,7 +32,8 @@ pub(super) fn resolve(writer: &mut Schema, reader: &Schema) {
 
 fn resolve_record(written: &mut Record, wanted: &Record, reader: &Schema) {
     let names = |record: &Record| record.fields.iter().map(|field| field.name.clone()).collect::<HashSet<_>>();
-    let (written_names, wanted_names) = (names(written), names(wanted));
+    let written_names = names(written);
+    let wanted_names = names(wanted);
 
     for missing in wanted.fields.iter().filter(|field| !written_names.contains(&field.name)) {
         let is_renamed = |field: &&mut Field| {
@@ -48,7 +49,8 @@ fn resolve_record(written: &mut Record, wanted: &Record, reader: &Schema) {
 
 /// A valid default, in the notation of decoded values.
 fn default_json(field: &Field, schema: &Schema) -> Option<String> {
-    let (default, mut bytes) = (field.default.as_ref()?, Vec::new());
+    let default = field.default.as_ref()?;
+    let mut bytes = Vec::new();
     Writer::new(schema, default.len(), &mut bytes).default_value(field.id, default).ok()?;
 
     let mut out = Extractor::new(&mut [], bytes.len());

@@ -115,7 +115,8 @@ impl<'a> Writer<'a> {
 
     /// Takes the first branch that accepts the value, of those that are closest to its kind of JSON.
     fn union(&mut self, branches: &[TypeId], input: Input<'_>) -> Written {
-        let (start, mut first_error) = (self.out.len(), None);
+        let start = self.out.len();
+        let mut first_error = None;
         for wanted in 0..=DISTANCE_MAX {
             for (index, id) in branches.iter().enumerate() {
                 if distance(self.schema.get(*id), input) != Some(wanted) {

@@ -50,7 +50,8 @@ fn what_was_decoded_can_be_encoded() {
     assert_eq!(round_trip(&order, &json), json);
 
     let payload = Payload::protobuf(protobuf::SCHEMA, "Order", true).unwrap();
-    let (order, body) = (Codec { payload, ..order }, [vec![0], protobuf::order()].concat());
+    let order = Codec { payload, ..order };
+    let body = [vec![0], protobuf::order()].concat();
     let json = order.payload().to_json(&body).unwrap().unwrap();
     assert_eq!(order.encode(json.as_bytes()).unwrap()[5..], body);
     assert!(round_trip(&order, r#"{"took": "-1 days +25:00:00.5"}"#).contains("PT3600.500000000S"));

@@ -39,7 +39,8 @@ impl Reader<'_, '_> {
         }
         self.depth += 1;
         let fields = &self.schema.messages[id].fields;
-        let (mut wire, mut found) = (Wire::new(bytes), Vec::with_capacity(fields.len()));
+        let mut wire = Wire::new(bytes);
+        let mut found = Vec::with_capacity(fields.len());
         while let Some(field) = wire.field()? {
             found.push(field);
         }
@@ -191,7 +192,8 @@ fn number(scalar: Scalar, raw: &Raw<'_>) -> Result<Typed, &'static str> {
 
 /// The last occurrences of the fields with the numbers 1 to `N`.
 fn first_fields<const N: usize>(message: &[u8]) -> Result<[Option<Raw<'_>>; N], String> {
-    let (mut wire, mut found) = (Wire::new(message), [None; N]);
+    let mut wire = Wire::new(message);
+    let mut found = [None; N];
     while let Some((number, raw)) = wire.field()? {
         if let Some(last) = found.get_mut(number as usize - 1) {
             *last = Some(raw);

@@ -22,7 +22,8 @@ pub(super) fn message(schema: &Schema, id: MessageId, input: Input<'_>, depth: u
     let mut values: Vec<_> = fields.iter().zip(input.arranged(fields, |field| &field.name)?).collect();
     values.sort_by_key(|(field, _)| field.number);
 
-    let (writer, mut oneofs) = (Writer { schema, depth }, Vec::new());
+    let writer = Writer { schema, depth };
+    let mut oneofs = Vec::new();
     for (field, value) in values {
         match value.filter(|value| !value.is_null()) {
             None if field.is_required => return Err(missing_field(&field.name)),

@@ -108,7 +108,8 @@ fn other_values_are_read_as_postgresql_does() {
 proptest! {
     #[test]
     fn decimal_text_round_trips(value: i64, scale in 0..18_i8) {
-        let (sign, text) = (if value < 0 { "-" } else { "" }, format!("{:019}", value.unsigned_abs()));
+        let sign = if value < 0 { "-" } else { "" };
+        let text = format!("{:019}", value.unsigned_abs());
         let (whole, fraction) = text.split_at(text.len() - scale as usize);
         prop_assert_eq!(decimal128(&format!("{sign}{whole}.{fraction}"), 38, scale), Some(value.into()));
     }
@@ -140,7 +141,8 @@ proptest! {
 
 /// The calendar, walked year by year and month by month.
 fn civil(days: i64) -> (i64, i64, i64) {
-    let (mut year, mut left) = (1, days + 719_162);
+    let mut year = 1;
+    let mut left = days + 719_162;
     let length = |year: i64| if super::days_of_month(year, 2) == 29 { 366 } else { 365 };
     while left >= 146_097 {
         left -= 146_097;

@@ -39,7 +39,8 @@ fn has_secret(path: &Path) -> bool {
 #[test]
 fn a_rewrite_drops_old_values_and_keeps_concurrent_commits() {
     let dir = TempDir::new().unwrap();
-    let (store, model) = (Store::open(dir.path(), Options::default()).unwrap(), Store::in_memory());
+    let store = Store::open(dir.path(), Options::default()).unwrap();
+    let model = Store::in_memory();
     [&store, &model].into_iter().for_each(fill);
     assert!(has_secret(dir.path()));
 
@@ -66,7 +67,8 @@ fn an_interrupted_rewrite_leaves_one_complete_generation() {
     let open = || Store::open(dir.path(), Options::default()).unwrap();
     let store = open();
     fill(&store);
-    let (expected, files) = (contents(&store), paths(dir.path()).unwrap());
+    let expected = contents(&store);
+    let files = paths(dir.path()).unwrap();
 
     store.rewrite(&mut |_| false).unwrap();
     assert_eq!(paths(dir.path()).unwrap(), files);

@@ -16,7 +16,8 @@ fn a_keyspace_that_lacks_any_commit_is_refused() {
     for lost in 0..4 {
         let dir = tempfile::tempdir().unwrap();
         let (database, [a, b]) = open(dir.path());
-        let (integrity, both) = (Integrity::open(&[&a, &b]).unwrap(), [&a, &b]);
+        let integrity = Integrity::open(&[&a, &b]).unwrap();
+        let both = [&a, &b];
         for commit in 0..3 {
             integrity.commit(database.batch(), if commit == lost { &both[..1] } else { &both }).unwrap();
         }

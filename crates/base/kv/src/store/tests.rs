@@ -129,7 +129,9 @@ fn a_lower_memtable_limit_applies_to_an_existing_store() {
 fn keys_and_values_of_any_length_are_stored_replaced_and_removed() {
     let dir = TempDir::new().unwrap();
     let open = || Store::open(dir.path(), Options { memtable_bytes_max: 1_000, ..Options::default() }).unwrap();
-    let (space, long, large) = (Space::Groups, ORDERED_KEY_BYTES_MAX, WHOLE_VALUE_BYTES_MAX);
+    let space = Space::Groups;
+    let long = ORDERED_KEY_BYTES_MAX;
+    let large = WHOLE_VALUE_BYTES_MAX;
     let keys = [0, 1, long, long + 1, 3 * long].map(|length| Bytes::from(vec![b'k'; length]));
 
     for length in [Some(1), Some(2 * large), Some(large + 1), Some(large), Some(0), Some(large + 1), None] {
@@ -155,7 +157,8 @@ fn keys_and_values_of_any_length_are_stored_replaced_and_removed() {
 #[test]
 fn the_bounds_of_a_range_can_have_any_length() {
     let dir = TempDir::new().unwrap();
-    let (space, long) = (Space::Streams, ORDERED_KEY_BYTES_MAX);
+    let space = Space::Streams;
+    let long = ORDERED_KEY_BYTES_MAX;
     let keys = [vec![1], vec![1; long], vec![2]];
     let bounds = [vec![], vec![1; long], vec![1; long + 1], vec![1; long + 2], vec![2; long + 1]];
 
@@ -236,7 +239,8 @@ fn damage_is_never_a_panic_or_a_wrong_value() {
             .unwrap();
     }
     drop(store);
-    let (trimmed, copy) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let trimmed = TempDir::new().unwrap();
+    let copy = TempDir::new().unwrap();
     copy_tree(dir.path(), trimmed.path());
     let dir = trimmed;
     let mut damaged_files = 0;

@@ -20,7 +20,8 @@ fn the_thread_exists_only_while_files_are_written_and_scans_outlive_its_start() 
     let dir = tempfile::tempdir().unwrap();
     let options = TablesOptions { memtable_bytes_max: 64 * 1024, ..TablesOptions::default() };
     let write = |tables: &Tables, rows: u32, value: u8| {
-        let (table, mut batch) = (tables.table("t").unwrap(), TablesBatch::default());
+        let table = tables.table("t").unwrap();
+        let mut batch = TablesBatch::default();
         (0..rows).for_each(|number| batch.put(&table, &number.to_be_bytes(), [value; 100]).unwrap());
         tables.commit(batch, false).unwrap();
     };
@@ -57,7 +58,8 @@ fn tables_are_independent_and_survive_reopening() {
     let dir = tempfile::tempdir().expect("a directory");
     {
         let tables = open(dir.path());
-        let (a, b) = (tables.table("a").expect("a"), tables.table("b").expect("b"));
+        let a = tables.table("a").expect("a");
+        let b = tables.table("b").expect("b");
         let mut batch = TablesBatch::default();
         batch.put(&a, b"k1", *b"1").expect("fits");
         batch.put(&a, b"k2", *b"2").expect("fits");
@@ -69,7 +71,8 @@ fn tables_are_independent_and_survive_reopening() {
     }
     let tables = open(dir.path());
     // Opened in the opposite order, the tables keep their numbers.
-    let (b, a) = (tables.table("b").expect("b"), tables.table("a").expect("a"));
+    let b = tables.table("b").expect("b");
+    let a = tables.table("a").expect("a");
     assert_eq!(b.get(b"k1").expect("reads").as_deref(), Some(&b"3"[..]));
     assert_eq!(b.get(b"k2").expect("reads"), None);
     let pair = |k: &'static [u8], v: &'static [u8]| (Bytes::from_static(k), Bytes::from_static(v));

@@ -54,7 +54,8 @@ fn batches_from_brokers_and_compaction_pass_verification() {
 #[test]
 fn a_batch_is_exactly_as_long_as_it_says() {
     let batch = builder().build().unwrap();
-    let (have, need) = (batch.len() - 1, batch.len());
+    let have = batch.len() - 1;
+    let need = batch.len();
     assert_eq!(verify(&batch[..have]), Err(BatchError::Truncated { have, need }));
     let longer = [&batch[..], &[0]].concat();
     assert_eq!(verify(&longer), Err(BatchError::Trailing { bytes: 1 }));

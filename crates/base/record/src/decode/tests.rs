@@ -44,7 +44,8 @@ fn empty_records_and_headers_count_with_their_memory_in_every_reader() {
 fn a_batch_is_invalid_as_a_whole_unless_it_is_damaged() {
     let plain = empty_records(Compression::None, 2, 0);
     let not_gzip = with_byte(&empty_records(Compression::Gzip, 2, 0), 0, 0);
-    let (wrong_length, repeated_offset) = (with_byte(&plain, 7, 2), with_byte(&plain, 10, 0));
+    let wrong_length = with_byte(&plain, 7, 2);
+    let repeated_offset = with_byte(&plain, 10, 0);
 
     for batch in [not_gzip, wrong_length, repeated_offset, with_byte(&plain, 10, 4)] {
         let decoded = decode(&batch).unwrap();

@@ -38,7 +38,8 @@ fn a_truncated_batch_yields_no_records() {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(TimestampMs(0), None, Some(b"a value"), &[]);
     let batch = builder.build().unwrap();
-    let (have, need) = (batch.len() - 1, batch.len());
+    let have = batch.len() - 1;
+    let need = batch.len();
     assert_eq!(records(&batch.slice(..have)).err(), Some(BatchError::Truncated { have, need }));
 }
 

@@ -21,7 +21,8 @@ fn the_logs_own_time_replaces_that_of_all_records() {
     for compression in Compression::ALL {
         let before = batch(compression);
         let after = with_log_append_time(&before, TimestampMs(99));
-        let (was, is) = (verify(&before).unwrap(), check(&after).unwrap());
+        let was = verify(&before).unwrap();
+        let is = check(&after).unwrap();
         assert_eq!((is.timestamp_type(), is.max_timestamp), (TimestampType::LogAppendTime, TimestampMs(99)));
         assert_eq!((is.base_timestamp, is.compression()), (was.base_timestamp, compression));
         assert!(records(&after).unwrap().all(|record| record.unwrap().timestamp == TimestampMs(99)));

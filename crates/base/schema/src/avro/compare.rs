@@ -29,7 +29,8 @@ impl Comparison<'_> {
     }
 
     fn shapes(&mut self, reader_id: TypeId, writer_id: TypeId) -> Verdict {
-        let (reader, writer) = (&self.reader.all[reader_id], &self.writer.all[writer_id]);
+        let reader = &self.reader.all[reader_id];
+        let writer = &self.writer.all[writer_id];
         self.search.spend(aliases(&reader.attributes).len())?;
         let mismatch =
             |rule| Err(Incompatibility::new(rule, format!("{} cannot be read as {}", writer.name, reader.name)));

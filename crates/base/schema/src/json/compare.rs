@@ -145,7 +145,8 @@ impl<'g> Comparison<'g> {
     }
 
     fn property(&mut self, name: &str, read: &'g Typed, written: &'g Typed) -> Verdict {
-        let (reader, writer) = (self.schema_of(name, read)?, self.schema_of(name, written)?);
+        let reader = self.schema_of(name, read)?;
+        let writer = self.schema_of(name, written)?;
         let Err(problem) = self.accepts(reader, writer) else { return Ok(()) };
 
         let is_added = writer == ANYTHING && !written.properties.contains_key(name);

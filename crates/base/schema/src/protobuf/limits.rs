@@ -18,7 +18,9 @@ const DECLARATIONS_MAX: usize = 50_000;
 pub(super) fn checked_text(text: &str) -> Result<String, String> {
     let mut tokens = Tokens::new(text);
     let mut out = String::new();
-    let (mut open, mut dots, mut declarations) = (Vec::new(), 0, 0);
+    let mut open = Vec::new();
+    let mut dots = 0;
+    let mut declarations = 0;
 
     while let Some(Token { text: token, first, is_blank }) = tokens.read()? {
         if is_blank {
@@ -49,7 +51,8 @@ pub(super) fn checked_text(text: &str) -> Result<String, String> {
 fn copy_string(string: &str, quote: char, out: &mut String) {
     /// `\U` and eight digits.
     const ESCAPE_BYTES_MAX: usize = 10;
-    let (mut run_start, mut is_escaped) = (0, false);
+    let mut run_start = 0;
+    let mut is_escaped = false;
     out.push(quote);
 
     for (at, character) in string[..string.len() - 1].char_indices().skip(1) {
@@ -67,7 +70,8 @@ fn copy_string(string: &str, quote: char, out: &mut String) {
 
 /// Refuses options in text form, which have not passed [`checked_text`]. A compiler leaves none in a descriptor.
 pub(super) fn check_descriptor(file: &DynamicMessage) -> Result<(), String> {
-    let (mut pending, mut declarations) = (vec![file], 0);
+    let mut pending = vec![file];
+    let mut declarations = 0;
     while let Some(message) = pending.pop() {
         for (field, value) in message.fields() {
             if field.name() == "uninterpreted_option" {

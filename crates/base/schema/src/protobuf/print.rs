@@ -251,8 +251,8 @@ fn set_fields(message: &DynamicMessage, extension_name: fn(&str) -> String) -> V
             (Value::List(items), _) => pairs.extend(items.iter().map(|item| (name.clone(), literal(item, &kind)))),
             (Value::Map(entries), Kind::Message(entry)) => {
                 for (key, value) in entries {
-                    let (key, value) =
-                        (Value::from(key.clone()), literal(value, &entry.map_entry_value_field().kind()));
+                    let key = Value::from(key.clone());
+                    let value = literal(value, &entry.map_entry_value_field().kind());
                     pairs.push((name.clone(), format!("{{ key: {key}, value: {value} }}")));
                 }
                 pairs[start..].sort();

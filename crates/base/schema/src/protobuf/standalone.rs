@@ -74,7 +74,8 @@ struct Reduced {
 fn reduce(original: &str) -> Result<Reduced, String> {
     let mut tokens = WithoutBlanks { tokens: Tokens::new(original), newlines: 0 };
     let mut text = String::from("syntax = \"proto3\";");
-    let (mut depth, mut is_proto3) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut is_proto3 = false;
 
     while let Some(mut token) = tokens.next()? {
         // An enum value can have the name of a keyword.
@@ -115,7 +116,8 @@ struct WithoutBlanks<'t> {
 impl<'t> WithoutBlanks<'t> {
     /// Skips the statement or list of options that `first` began. Returns the token before its end.
     fn skip(&mut self, first: &'t str) -> Result<&'t str, String> {
-        let (mut open, mut last) = (usize::from(first == "["), first);
+        let mut open = usize::from(first == "[");
+        let mut last = first;
         loop {
             let token = self.next()?.ok_or("unexpected end of input in a statement")?;
             match (token, open) {

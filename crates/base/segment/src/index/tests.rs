@@ -51,7 +51,8 @@ proptest! {
     ) {
         let dir = TempDir::new().unwrap();
         let file = file(&dir, entries);
-        let (heads, blocks) = (Heads::default(), Blocks::default());
+        let heads = Heads::default();
+        let blocks = Blocks::default();
         for (grown, part) in searches {
             let there = (entries as f64 * grown) as u64;
             let bound = Offset((there as f64 * part * 3.0) as i64);

@@ -67,7 +67,10 @@ fn each_intact_batch(
     mut keep: impl FnMut(&BatchHeader, &[u8]) -> Result<(), DiskError>,
 ) -> Result<Vec<Range<Offset>>, DiskError> {
     let mut lost = Vec::new();
-    let (mut at, mut next, mut epoch, mut has_skipped) = (0, ends.base_offset, LeaderEpoch(-1), false);
+    let mut at = 0;
+    let mut next = ends.base_offset;
+    let mut epoch = LeaderEpoch(-1);
+    let mut has_skipped = false;
     while at < bytes.len() {
         let Some(mut header) = intact_batch(&bytes[at..]) else {
             (at, has_skipped) = (at + 1, true);

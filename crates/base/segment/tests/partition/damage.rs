@@ -124,7 +124,8 @@ fn an_index_of_something_else_or_none_doesnt_disturb_reads() {
 fn verification_finds_a_flipped_bit() {
     let fixture = Fixture::new();
     add(&fixture.files(), &batches());
-    let (seg, idx) = ("00000000000000000000.seg", "00000000000000000000.idx");
+    let seg = "00000000000000000000.seg";
+    let idx = "00000000000000000000.idx";
     let sound = fixture.reopened().verify(|_| {}).unwrap();
     assert_eq!((sound.batches, sound.records), (24, 48));
     assert!(sound.index_entries > 5);
@@ -140,7 +141,9 @@ fn verification_finds_a_flipped_bit() {
 
 #[test]
 fn only_sendfile_relies_on_an_earlier_verification_and_only_until_it_expires() {
-    let (fixture, now, name) = (Fixture::new(), Instant::now(), "00000000000000000000.seg");
+    let fixture = Fixture::new();
+    let now = Instant::now();
+    let name = "00000000000000000000.seg";
     let files = fixture.files();
     add(&files, &batches());
     let [first, second] = [0, 2].map(|offset| files.read(Offset(offset), 1).unwrap().unwrap());
@@ -166,7 +169,8 @@ fn a_copy_in_parts_of_any_size_is_verified() {
 
     for is_intact in [true, false] {
         for size in 1..=slice.bytes {
-            let (mut reader, mut copy) = (slice.reader(), vec![0; slice.bytes]);
+            let mut reader = slice.reader();
+            let mut copy = vec![0; slice.bytes];
             assert_eq!(copy.chunks_mut(size).all(|part| reader.read(part).is_ok()), is_intact, "parts of {size}");
         }
         flip(&fixture, "00000000000000000000.seg", slice.bytes - 1);

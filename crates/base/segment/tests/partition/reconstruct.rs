@@ -44,7 +44,9 @@ fn assert_original(repaired: &Fixture, original: &Fixture) {
 
 #[test]
 fn only_the_damaged_extent_is_fetched() {
-    let (damaged, other, batch_bytes) = (member(), member(), batches()[0].len());
+    let damaged = member();
+    let other = member();
+    let batch_bytes = batches()[0].len();
     // The offset, the length, the magic byte, the last offset and a record.
     for (batch, byte) in [0, 5, 6, 23].into_iter().flat_map(|batch| [7, 11, 16, 26, 100].map(|byte| (batch, byte))) {
         flip(&damaged, DATA, batch * batch_bytes + byte);
@@ -56,7 +58,9 @@ fn only_the_damaged_extent_is_fetched() {
 
 #[test]
 fn two_damaged_members_together_replace_a_lost_directory() {
-    let (mut lost, second, third) = (member(), member(), member());
+    let mut lost = member();
+    let second = member();
+    let third = member();
     flip(&second, DATA, 100);
     flip(&third, DATA, 2000);
     let ends = lost.files().ends();
@@ -72,7 +76,8 @@ fn two_damaged_members_together_replace_a_lost_directory() {
 
 #[test]
 fn batches_that_were_compacted_differently_change_nothing() {
-    let (damaged, compacted) = (member(), Fixture::new());
+    let damaged = member();
+    let compacted = Fixture::new();
     add(&compacted.files(), &[&batches()[..1], &batches()[2..]].concat());
     flip(&damaged, DATA, 100);
     let before = (fs::read(damaged.path(DATA)).unwrap(), damaged.names());

@@ -14,7 +14,8 @@ impl Drop for Slow {
 
 #[test]
 fn a_value_is_dropped_without_blocking_the_caller() {
-    let ((proceed, waiting), (dropping, dropped)) = (mpsc::channel(), mpsc::channel());
+    let (proceed, waiting) = mpsc::channel();
+    let (dropping, dropped) = mpsc::channel();
     drop_in_background(Slow(waiting, dropping));
     proceed.send(()).unwrap();
     dropped.recv().unwrap();

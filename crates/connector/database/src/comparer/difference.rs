@@ -91,7 +91,8 @@ impl<R: Rules> Merge<'_, R> {
         };
         let mut merged = Merged { difference, replaces: output == Output::AllRows, output: Sorter::default() };
 
-        let (mut stored, mut copied) = (self.stored.sorted(self.space)?, self.copied.sorted(self.space)?);
+        let mut stored = self.stored.sorted(self.space)?;
+        let mut copied = self.copied.sorted(self.space)?;
         for number in 1_u64.. {
             if number.is_multiple_of(ROWS_PER_TURN) {
                 yield_now().await;
@@ -140,7 +141,8 @@ impl Merged {
             (copied, is_different) = (stored.clone(), false);
         }
 
-        let (missing, extra) = (copied.count.saturating_sub(stored.count), stored.count.saturating_sub(copied.count));
+        let missing = copied.count.saturating_sub(stored.count);
+        let extra = stored.count.saturating_sub(copied.count);
         let change = if extra > 0 {
             let can_delete = rules.can_delete(key, &stored.json);
             self.replaces |= !can_delete;
@@ -184,7 +186,8 @@ pub(super) fn records_of(
     template: &RowTemplate,
     tombstones: bool,
 ) -> impl Iterator<Item = Record> + use<> {
-    let (kind, key) = (entry.key[0], record_key(&entry.key[1..]));
+    let kind = entry.key[0];
+    let key = record_key(&entry.key[1..]);
     let record = template.record(if kind == DELETION { Operation::Delete } else { Operation::Read }, key, &entry.value);
 
     let tombstone = (kind == DELETION && key.is_some() && tombstones).then(|| tombstone(&record));

@@ -144,7 +144,8 @@ impl SortedRows<'_> {
 
     /// Applies the changes of a row. Its identity must not be above [`Self::next_identity`].
     pub fn take(&mut self, identity: &[u8]) -> io::Result<Row> {
-        let (has_key, mut row) = (record_key(identity).is_some(), Row::default());
+        let has_key = record_key(identity).is_some();
+        let mut row = Row::default();
         while self.entries.next_key() == Some(identity)
             && let Some(entry) = self.entries.next().transpose()?
         {

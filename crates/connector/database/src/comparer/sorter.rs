@@ -62,7 +62,8 @@ impl SpillSpace {
         let file = self.current.upgrade().map_or_else(|| self.files.create().map(Arc::new), Ok)?;
         self.current = Arc::downgrade(&file);
 
-        let (start, mut block) = (file.bytes(), Vec::new());
+        let start = file.bytes();
+        let mut block = Vec::new();
         for entry in entries {
             let Entry { key, value } = entry?;
             for part in [key, value] {

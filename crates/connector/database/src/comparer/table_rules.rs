@@ -67,8 +67,11 @@ impl Rules for TableRules<'_> {
         let partition = self.partition_of(Some(key)).filter(|_| self.reason == ComparisonReason::Partitions);
         let Some(partition) = partition.filter(|id| self.erasures.end_of(*id) > Offset(0)) else { return false };
 
-        let (value, key) = (self.encoded(Operation::Read, Some(key), copied), Some(Bytes::copy_from_slice(key)));
-        let (offset, timestamp, headers) = (Offset(0), TimestampMs::NONE, Vec::new());
+        let value = self.encoded(Operation::Read, Some(key), copied);
+        let key = Some(Bytes::copy_from_slice(key));
+        let offset = Offset(0);
+        let timestamp = TimestampMs::NONE;
+        let headers = Vec::new();
         let left = self.erasures.apply(partition, daybook_record::Record { offset, timestamp, key, value, headers });
         match (left, stored) {
             (None, None) => true,

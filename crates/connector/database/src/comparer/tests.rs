@@ -45,7 +45,8 @@ fn rows(changes: &[(&str, &str, Value)]) -> Rows {
     for (key, op, event) in changes {
         let mut event = event.clone();
         event["op"] = json!(op);
-        let (value, omitted) = (event.to_string(), event.get("omitted").map(Value::to_string));
+        let value = event.to_string();
+        let omitted = event.get("omitted").map(Value::to_string);
         rows.add(Change {
             partition: event["partition"].as_i64().unwrap_or(0) as i32,
             key: Some(key.as_bytes()).filter(|key| !key.is_empty()),
@@ -62,7 +63,8 @@ fn after(row: Value) -> Value {
 
 /// Also returns the output, with "-" before a deleted row.
 async fn compare(mut stored: Rows, mut copied: Rows, rules: PlainRules) -> (Merged, Vec<String>) {
-    let (table, mut space) = (TableName { schema: "s".into(), table: "t".into() }, space());
+    let table = TableName { schema: "s".into(), table: "t".into() };
+    let mut space = space();
     let merge = Merge { table: &table, stored: &mut stored, copied: &mut copied, rules, space: &mut space };
     let mut merged = merge.run(true).await.unwrap();
 
@@ -75,7 +77,9 @@ async fn compare(mut stored: Rows, mut copied: Rows, rules: PlainRules) -> (Merg
 
 #[test]
 fn a_sorter_keeps_the_order_of_equal_keys_through_many_runs() {
-    let (mut sorter, mut space, mut expected) = (Sorter::default(), space(), BTreeMap::<_, Vec<_>>::new());
+    let mut sorter = Sorter::default();
+    let mut space = space();
+    let mut expected = BTreeMap::<_, Vec<_>>::new();
     for number in 0..3000_u32 {
         let key = (number * 7919 % 101).to_be_bytes().to_vec();
         let value = number.to_string().repeat(if number == 1234 { 50_000 } else { 1 }).into_bytes();

@@ -90,7 +90,9 @@ impl<R: TakesChanges> TopicRows<R> {
                 match record.value.as_deref().map(|value| decoder.json(value)) {
                     Some(None) => self.rows.note_doubt(index, UNREADABLE),
                     json => {
-                        let (key, json, omitted) = (record.key.as_deref(), json.flatten(), record.omitted());
+                        let key = record.key.as_deref();
+                        let json = json.flatten();
+                        let omitted = record.omitted();
                         self.rows.take_change(Change { partition: index, key, value: json.as_deref(), omitted });
                     }
                 }

@@ -18,7 +18,8 @@ fn accept(lost: &LostPosition, options: &[(&str, &str)]) -> Result<Recovery, Cap
 
 #[test]
 fn a_source_continues_by_itself_only_if_a_comparison_repairs_everything() {
-    let (outbox, never) = (("outbox", "public.outbox"), ("snapshot", "never"));
+    let outbox = ("outbox", "public.outbox");
+    let never = ("snapshot", "never");
     for (loss, options, continues) in [
         (Loss::Changes, &[][..], true),
         (Loss::TransactionsAndChanges, &[], true),

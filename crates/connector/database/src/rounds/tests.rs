@@ -11,8 +11,10 @@ use crate::Mark;
 
 #[tokio::test]
 async fn one_round_answers_all_earlier_clients_once_it_is_stored() {
-    let (catch_ups, status) = (CatchUps::default(), watch::Sender::new(SourceStatus::default()));
-    let (mut rounds, stored) = (Rounds::new(catch_ups.clone()), watch::Sender::new(Mark::default()));
+    let catch_ups = CatchUps::default();
+    let status = watch::Sender::new(SourceStatus::default());
+    let mut rounds = Rounds::new(catch_ups.clone());
+    let stored = watch::Sender::new(Mark::default());
     assert!(!rounds.is_due());
 
     let since = Instant::now();

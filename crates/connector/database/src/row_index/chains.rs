@@ -42,7 +42,8 @@ impl Chains {
 
     /// Returns the place of the new node.
     pub fn push(&mut self, hash: u128, number: u64, data: &[u8]) -> io::Result<u64> {
-        let (place, bucket) = (self.end(), self.bucket(hash));
+        let place = self.end();
+        let bucket = self.bucket(hash);
         self.unwritten.put_u128(hash);
         self.unwritten.put_u64(std::mem::replace(&mut self.buckets[bucket], place));
         self.unwritten.put_u64(number);
@@ -63,7 +64,8 @@ impl Chains {
 
     pub fn node(&self, place: u64) -> io::Result<Node> {
         let mut bytes = self.read(place, NODE_BYTES)?;
-        let (hash, earlier) = (bytes.get_u128(), bytes.get_u64());
+        let hash = bytes.get_u128();
+        let earlier = bytes.get_u64();
         if earlier >= place {
             return Err(io::ErrorKind::InvalidData.into());
         }

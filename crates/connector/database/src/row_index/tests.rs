@@ -16,7 +16,8 @@ fn index() -> RowIndex {
 }
 
 fn take(index: &mut RowIndex, partition: i32, key: Option<usize>, event: &Value) {
-    let (key, value) = (key.map(|key| key.to_string()), event.to_string());
+    let key = key.map(|key| key.to_string());
+    let value = event.to_string();
     index.take_change(Change {
         partition,
         key: key.as_deref().map(str::as_bytes),
@@ -46,9 +47,11 @@ fn children(index: &RowIndex, parent: &str) -> Vec<usize> {
 
 #[test]
 fn a_search_finds_the_latest_rows_in_memory_and_in_the_file() {
-    let (mut index, mut parents) = (index(), [None; 700]);
+    let mut index = index();
+    let mut parents = [None; 700];
     for step in 0..4000_usize {
-        let (id, parent) = (step * step % parents.len(), step % 23);
+        let id = step * step % parents.len();
+        let parent = step % 23;
         parents[id] = (parent > 2).then_some(parent);
         match parent {
             0 | 1 => take(&mut index, 0, Some(id), &json!({ "op": "d", "before": { "id": id } })),
@@ -87,7 +90,8 @@ fn rows_without_a_key_are_counted_in_any_notation() {
     let decoded = json!({ "parent": "a", "bytes": "\\x00ff", "real": 1, "added": null });
     (0..3).for_each(|_| take(&mut index, 0, None, &json!({ "op": "r", "after": decoded })));
 
-    let (mut search, mut count) = (index.search(0, &referring("a")).unwrap(), 0);
+    let mut search = index.search(0, &referring("a")).unwrap();
+    let mut count = 0;
     while let Some(row) = index.next_row(&mut search).unwrap() {
         assert!(row["bytes"] == [0, 255] && count < 3);
         take(&mut index, 0, None, &json!({ "op": "d", "before": { "parent": "a", "bytes": "AP8=", "real": 1.0 } }));

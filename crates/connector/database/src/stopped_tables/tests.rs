@@ -18,8 +18,10 @@ fn source(options: &[(&str, &str)]) -> DatabaseSource {
 
 #[test]
 fn the_pause_grows_until_the_table_has_caught_up() {
-    let (source, name) = (source(&[]), TableName::parse("t").unwrap());
-    let (mut stopped, mut now) = (StoppedTables::default(), Instant::now());
+    let source = source(&[]);
+    let name = TableName::parse("t").unwrap();
+    let mut stopped = StoppedTables::default();
+    let mut now = Instant::now();
     for seconds in [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300] {
         stopped.fail(&source, &name, CaptureError::new("denied"), now);
         stopped.fail(&source, &name, CaptureError::new("a later effect"), now);

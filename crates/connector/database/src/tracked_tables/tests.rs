@@ -38,7 +38,8 @@ fn store(progress: &Progress, stored: &mut Vec<u8>) -> usize {
 
 #[test]
 fn a_step_stores_only_the_tables_that_have_changed() {
-    let (mut progress, mut stored) = (with_tables(200), Vec::new());
+    let mut progress = with_tables(200);
+    let mut stored = Vec::new();
     let whole = store(&progress, &mut stored);
 
     let mut total = 0;

@@ -12,9 +12,11 @@ use crate::produce::put_body;
 use crate::{Acks, FetchLimits, FetchPosition, KafkaCode, PartitionBatch};
 
 fn by_hand(version: i16, acks: Acks, batches: &[PartitionBatch<'_>]) -> Vec<u8> {
-    let (mut frame, mut inserts) = (BytesMut::new(), Vec::new());
+    let mut frame = BytesMut::new();
+    let mut inserts = Vec::new();
     put_body(&mut frame, version, acks, 1234, batches, &mut inserts);
-    let (mut whole, mut from) = (Vec::new(), 0);
+    let mut whole = Vec::new();
+    let mut from = 0;
     for (at, piece) in inserts {
         whole.extend_from_slice(&frame[from..at]);
         whole.extend_from_slice(piece);

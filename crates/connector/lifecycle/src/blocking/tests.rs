@@ -8,7 +8,8 @@ use tokio::task::{block_in_place, yield_now};
 
 #[test]
 fn a_wake_up_during_a_nested_call_is_not_lost() {
-    let (runtime, (done, ended)) = (Runtime::new().unwrap(), std::sync::mpsc::channel());
+    let runtime = Runtime::new().unwrap();
+    let (done, ended) = std::sync::mpsc::channel();
     let (end_pause, pause) = oneshot::channel();
     let query = async {
         end_pause.send(()).unwrap();

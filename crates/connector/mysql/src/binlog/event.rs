@@ -88,7 +88,8 @@ pub(crate) enum Change {
 
 impl<'a> Content<'a> {
     pub fn of(event: &'a Event) -> Result<Self, Malformed> {
-        let (header, mut input) = (event.header(), Input(event.data()));
+        let header = event.header();
+        let mut input = Input(event.data());
         let logged_us = i64::from(header.timestamp()) * 1_000_000;
 
         match header.event_type_raw() {
@@ -106,10 +107,12 @@ impl<'a> Content<'a> {
                 })
             }
             MARIADB_GTID => {
-                let (number, domain) = (input.little_endian(8)?, input.little_endian(4)? as u32);
+                let number = input.little_endian(8)?;
+                let domain = input.little_endian(4)? as u32;
                 let gtid = Gtid::MariaDb { domain, server: header.server_id(), number };
                 let flags = input.byte()?;
-                let (has_begun, is_xa) = (flags & STANDALONE_FLAG == 0, flags & XA_FLAG != 0);
+                let has_begun = flags & STANDALONE_FLAG == 0;
+                let is_xa = flags & XA_FLAG != 0;
                 Ok(Self::Gtid { gtid, committed_us: logged_us, has_begun, is_xa })
             }
             _ if header.flags_raw() & IGNORABLE_FLAG != 0 => Ok(Self::Nothing),
@@ -127,8 +130,10 @@ impl<'a> Content<'a> {
             25 | 32 | 168 | 171 => Self::Rows(Rows::parse(kind, Change::Delete, input)?),
             XID => Self::Commit,
             XA_PREPARE => {
-                let (is_one_phase, _format) = (input.byte()? != 0, input.take(4)?);
-                let (global, branch) = (input.little_endian(4)? as usize, input.little_endian(4)? as usize);
+                let is_one_phase = input.byte()? != 0;
+                let _format = input.take(4)?;
+                let global = input.little_endian(4)? as usize;
+                let branch = input.little_endian(4)? as usize;
                 let xid = xid(input.take(global)?, input.take(branch)?);
                 if is_one_phase { Self::Commit } else { Self::Prepare { xid } }
             }
@@ -143,7 +148,9 @@ impl<'a> Content<'a> {
 
 impl<'a> Query<'a> {
     fn parse(kind: u8, mut input: Input<'a>) -> Result<Self, Malformed> {
-        let (_thread_and_duration, database_bytes, _error) = (input.take(8)?, input.byte()?, input.take(2)?);
+        let _thread_and_duration = input.take(8)?;
+        let database_bytes = input.byte()?;
+        let _error = input.take(2)?;
         let session_bytes = input.little_endian(2)? as usize;
         if kind == EXECUTE_LOAD {
             input.take(13)?;
@@ -159,7 +166,8 @@ impl<'a> Query<'a> {
 
 impl<'a> Rows<'a> {
     fn parse(kind: u8, change: Change, mut input: Input<'a>) -> Result<Self, Malformed> {
-        let (table_id, flags) = (input.little_endian(6)?, input.little_endian(2)?);
+        let table_id = input.little_endian(6)?;
+        let flags = input.little_endian(2)?;
         let checks_foreign_keys = flags & NO_FOREIGN_KEY_CHECKS_FLAG == 0;
         if matches!(kind, 30..=PARTIAL_UPDATE | 169..) {
             let extra_bytes = input.little_endian(2)?.saturating_sub(2);

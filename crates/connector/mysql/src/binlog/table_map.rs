@@ -50,7 +50,8 @@ impl<'a> TableMap<'a> {
     /// Decodes the descriptions of the columns. Returns `None` if the event was written without full metadata.
     pub fn columns(&self, flavor: Flavor) -> Result<Option<Vec<MappedColumn>>, Malformed> {
         let mut input = self.columns;
-        let (codes, parameters) = (input.packed_string()?, Input(input.packed_string()?));
+        let codes = input.packed_string()?;
+        let parameters = Input(input.packed_string()?);
         input.take(codes.len().div_ceil(8))?;
 
         let mut metadata = Metadata { flavor, parameters, fields: HashMap::new(), counts: HashMap::new() };
@@ -167,9 +168,11 @@ impl<'a> Metadata<'a> {
             return self.field(default_field + 1).packed();
         }
 
-        let (index, default) = (self.next_index(default_field), field.packed()?);
+        let index = self.next_index(default_field);
+        let default = field.packed()?;
         while !field.is_empty() {
-            let (column, collation) = (field.packed()?, field.packed()?);
+            let column = field.packed()?;
+            let collation = field.packed()?;
             if column == index {
                 return Ok(collation);
             }

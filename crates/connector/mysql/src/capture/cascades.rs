@@ -207,7 +207,8 @@ impl Capture {
     }
 
     fn logged_firings(&self, rows: &Rows<'_>) -> Result<Vec<Firing>, CaptureError> {
-        let (plan, mut firings) = (&self.cascades.plan, Vec::new());
+        let plan = &self.cascades.plan;
+        let mut firings = Vec::new();
         let format = self.mapped.get(&rows.table_id).and_then(|mapped| mapped.format.as_ref());
         let Some(format) = format.filter(|_| rows.is_full && rows.checks_foreign_keys) else { return Ok(firings) };
         let mut keys = plan.of_parent(&format.table.name).iter().map(|at| &plan.keys[*at].key);
@@ -217,7 +218,9 @@ impl Capture {
             Change::Delete => keys.any(|key| key.on_delete.is_some()),
         };
 
-        let (mut input, mut first, mut second) = (Input(&rows.images), RowBuffer::default(), RowBuffer::default());
+        let mut input = Input(&rows.images);
+        let mut first = RowBuffer::default();
+        let mut second = RowBuffer::default();
         while has_action && !input.is_empty() {
             let before = first.read_logged(&format.types, &mut input)?;
             let after = match rows.change {
@@ -256,15 +259,16 @@ impl Capture {
             return index.rows.finish(&search, place, &firing.changed(&firing.old).unwrap_or_default());
         };
 
-        let (changed, depth) = (firing.changed(&row), firing.depth);
+        let changed = firing.changed(&row);
+        let depth = firing.depth;
         firing.search = Some((search, Arc::clone(&format)));
         pending.push(firing);
         if changed.as_ref() == Some(&row) {
             return Ok(());
         }
 
-        let (before, after) =
-            (values_of(&format.table, &row), changed.as_ref().map(|row| values_of(&format.table, row)));
+        let before = values_of(&format.table, &row);
+        let after = changed.as_ref().map(|row| values_of(&format.table, row));
         self.write_cascaded(open, &format, &before, after.as_deref()).await;
         pending.extend(firings_of(&plan, &format.table, &before, after.as_deref(), depth + 1).into_iter().rev());
         Ok(())
@@ -332,7 +336,8 @@ impl Capture {
     fn new_index(&self, name: &TableName, rows: u64) -> Result<Option<ChildIndex>, CaptureError> {
         let Some(table) = self.catalog.tables.get(name) else { return Ok(None) };
         let used: usize = self.cascades.indexes.values().map(|index| index.rows.memory_bytes()).sum();
-        let (keys, format) = (self.cascades.index_keys(name), table.format(&self.source));
+        let keys = self.cascades.index_keys(name);
+        let format = table.format(&self.source);
 
         let memory_bytes_max = MEMORY_BYTES_MAX.saturating_sub(used) / 2;
         let shapes = format.table.columns.iter().map(|column| (column.name.clone(), column.shape.clone())).collect();
@@ -345,7 +350,8 @@ impl Capture {
 impl Firing {
     /// `None` if the row is deleted.
     fn changed(&self, row: &Cells) -> Option<Cells> {
-        let (assignments, mut row) = (self.assignments.as_ref()?, row.clone());
+        let assignments = self.assignments.as_ref()?;
+        let mut row = row.clone();
         for (column, value) in assignments {
             match value {
                 Some(value) => row.insert(column.clone(), value.clone()),

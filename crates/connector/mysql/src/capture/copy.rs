@@ -210,7 +210,8 @@ impl Capture {
     }
 
     async fn lock(&mut self, name: &TableName) -> bool {
-        let (table, account) = (quote_table(name), self.connection.account.clone());
+        let table = quote_table(name);
+        let account = self.connection.account.clone();
         // Writers overtake a request for a read lock, but a read-only server grants no other.
         let is_read_only = self.connection.row("SELECT @@read_only").await.is_ok_and(|[value]| value == "1");
         let mode = if is_read_only { "READ" } else { "WRITE" };
@@ -270,7 +271,8 @@ impl Capture {
         query: String,
     ) -> Result<(u64, Vec<String>), CaptureError> {
         let table = &*snapshot.table;
-        let (mut format, place) = (table.format(&self.source), self.copy_place(table));
+        let mut format = table.format(&self.source);
+        let place = self.copy_place(table);
         for (column_type, column) in format.types.iter_mut().zip(&table.columns) {
             if let ColumnType::String { charset, .. } = column_type {
                 *charset = self.charsets.named(&mut self.connection, &column.charset).await?;
@@ -282,7 +284,9 @@ impl Capture {
         let outbox = self.source.outbox.as_ref().filter(|outbox| outbox.table == table.name);
         let reason = self.progress.comparisons.reason(&table.name);
         let destination = if reason.is_some() { Destination::Copy } else { Destination::Topic };
-        let (mut buffer, mut count, mut last) = (RowBuffer::default(), 0, None);
+        let mut buffer = RowBuffer::default();
+        let mut count = 0;
+        let mut last = None;
         while let Some(row) = result.next().await.map_err(|error| explain(error, &connection.account))? {
             let values = buffer.read_selected(&format.types, &row);
             if let Some(outbox) = outbox {

@@ -104,9 +104,12 @@ impl Capture {
         let mut writer = RowWriter { source: &self.source, format, place: Place::new(provenance, name) };
         writer.place.order = changes.counts.values().sum();
         writer.place.table_order = changes.counts.get(name).copied().unwrap_or_default();
-        let (mut input, mut first, mut second) = (Input(&rows.images), RowBuffer::default(), RowBuffer::default());
+        let mut input = Input(&rows.images);
+        let mut first = RowBuffer::default();
+        let mut second = RowBuffer::default();
         while !input.is_empty() {
-            let (row, batch) = (first.read_logged(&format.types, &mut input)?, &mut changes.batch);
+            let row = first.read_logged(&format.types, &mut input)?;
+            let batch = &mut changes.batch;
             let earlier_records = batch.records.len();
             match (rows.change, outbox) {
                 (_, Some(outbox)) => {

@@ -19,7 +19,8 @@ use crate::statement::Effect;
 impl Capture {
     /// Schedules copies for what a transaction has done without logging rows, and stores that with the transaction.
     pub(super) async fn apply_effects(&mut self, effects: Vec<(TableName, Effect)>) -> Result<(), CaptureError> {
-        let (mut needs_catalog, mut is_relevant) = (false, false);
+        let mut needs_catalog = false;
+        let mut is_relevant = false;
         for (name, effect) in &effects {
             self.copier.discard_snapshot_of(name);
             needs_catalog |= *effect <= Effect::ReplacesRows;
@@ -27,7 +28,8 @@ impl Capture {
             let will_be_copied = table.awaits_replacement()
                 && self.progress.comparisons.reason(name).is_none_or(ComparisonReason::holds_changes);
 
-            let (source, is_outbox) = (&self.source, is_outbox(&self.source, name));
+            let source = &self.source;
+            let is_outbox = is_outbox(&self.source, name);
             let may_copy = source.snapshot == SnapshotMode::Initial;
             match effect {
                 Effect::WritesRows if !will_be_copied => {
@@ -102,7 +104,8 @@ impl Capture {
 
         for (name, found) in &catalog.tables {
             let asked = source.copied_again.iter().filter(|again| *again == name).count();
-            let (key, options) = (found.key_fingerprint(), options_fingerprint(source, found));
+            let key = found.key_fingerprint();
+            let options = options_fingerprint(source, found);
             let is_new = !progress.tables.contains_key(name);
             let table =
                 progress.tables.entry(name.clone()).or_insert(TableProgress { key, asked, ..TableProgress::default() });

@@ -62,9 +62,10 @@ impl Capture {
 
                 // MariaDB's numbers can go back, unless it has `gtid_strict_mode`.
                 let can_repeat = self.reread.is_some() || self.connection.flavor == Flavor::MySql;
-                let (is_reread, held) =
-                    (can_repeat && self.progress.captured.contains(&gtid), is_xa.then(HeldEvents::default));
-                let (digest, changes) = (Digest::new(&gtid, committed_us), TransactionChanges::default());
+                let is_reread = can_repeat && self.progress.captured.contains(&gtid);
+                let held = is_xa.then(HeldEvents::default);
+                let digest = Digest::new(&gtid, committed_us);
+                let changes = TransactionChanges::default();
                 self.open = Some(Transaction { gtid, provenance, digest, has_begun, is_reread, held, changes });
             }
             // A crash of MariaDB can leave the beginning of a transaction at the end of a file.

@@ -70,7 +70,8 @@ fn an_obstacle_reaches_only_the_tables_that_its_cascade_reaches() {
 fn a_fingerprint_covers_the_keys_before_a_table() {
     let mut changed = CHAIN;
     changed[1].1 = "a (id) ON UPDATE CASCADE";
-    let (old, new) = (cascades(&CHAIN, &[]), cascades(&changed, &[]));
+    let old = cascades(&CHAIN, &[]);
+    let new = cascades(&changed, &[]);
 
     let tables = CHAIN.iter().map(|(table, _)| *table);
     let differing = tables.filter(|table| old.fingerprint(&name(table)) != new.fingerprint(&name(table)));

@@ -19,9 +19,11 @@ fn read_key(child: &TableName, tokens: &mut Tokens<'_>) -> Option<ForeignKey> {
     tokens.eat("KEY");
     let columns = read_names(tokens)?;
     tokens.eat("REFERENCES");
-    let (parent, parent_columns) = (tokens.table()?, read_names(tokens)?);
+    let parent = tokens.table()?;
+    let parent_columns = read_names(tokens)?;
 
-    let (mut on_delete, mut on_update) = (None, None);
+    let mut on_delete = None;
+    let mut on_update = None;
     while tokens.eat("ON") {
         let action = if tokens.name()? == "DELETE" { &mut on_delete } else { &mut on_update };
         if tokens.eat("CASCADE") {

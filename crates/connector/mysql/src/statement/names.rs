@@ -102,7 +102,8 @@ impl Reader {
         }
         tokens.eat("NOWAIT");
 
-        let (mut changes, mut of_table) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut of_table = Vec::new();
         for clause in tokens.clauses() {
             changes.extend(column_change(clause));
             of_table.extend(self.table_change(&table, clause));

@@ -132,7 +132,8 @@ fn double(number: f64) -> String {
 /// A value of a SQL type that JSON does not have.
 fn opaque(sql_type: u8, mut input: Input<'_>, out: &mut Vec<u8>) -> Result<(), Malformed> {
     if sql_type == type_code::DECIMAL {
-        let (precision, scale) = (input.byte()?, input.byte()?);
+        let precision = input.byte()?;
+        let scale = input.byte()?;
         return decimal(&mut input, precision, scale, out);
     }
     if sql_type == type_code::VAR_STRING {

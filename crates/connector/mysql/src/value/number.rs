@@ -24,9 +24,11 @@ pub(super) fn float(number: impl ryu::Float, out: &mut Vec<u8>) {
 /// Reads the binary form, in which the first bit is flipped, and all bits of a negative number are flipped again.
 pub(super) fn decimal(input: &mut Input<'_>, precision: u8, scale: u8, out: &mut Vec<u8>) -> Result<(), Malformed> {
     let whole = precision.checked_sub(scale).ok_or(Malformed("the scale of a decimal exceeds its precision"))?;
-    let (whole, scale) = (usize::from(whole), usize::from(scale));
+    let whole = usize::from(whole);
+    let scale = usize::from(scale);
     let is_negative = input.0.first().is_some_and(|byte| byte & 0x80 == 0);
-    let (mut sign_bit, inverse) = (0x80, if is_negative { 0xff } else { 0 });
+    let mut sign_bit = 0x80;
+    let inverse = if is_negative { 0xff } else { 0 };
     let mut group = |digits: usize| {
         let bytes = input.take(GROUP_BYTES[digits])?.iter();
         Ok(bytes.fold(0, |number, byte| number << 8 | u64::from(byte ^ inverse ^ std::mem::take(&mut sign_bit))))

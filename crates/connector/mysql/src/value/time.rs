@@ -33,7 +33,8 @@ impl Moment {
     /// Decodes a `TIMESTAMP` of the binlog that has `digits` fractional digits. The result is in UTC.
     pub fn read_timestamp(input: &mut Input<'_>, digits: u8) -> Result<Self, Malformed> {
         let (bytes, unit) = fraction_layout(digits);
-        let (seconds, microseconds) = (input.big_endian(4)?, input.big_endian(bytes)? * unit);
+        let seconds = input.big_endian(4)?;
+        let microseconds = input.big_endian(bytes)? * unit;
         if seconds == 0 && microseconds == 0 {
             return Ok(Self::default());
         }
@@ -50,7 +51,8 @@ impl Moment {
     /// Decodes MySQL's packed form of a `TIME`. A packed value has the microseconds in its lowest 24 bits, and bit
     /// fields above them.
     pub fn of_packed_time(packed: i64) -> Self {
-        let (fields, microseconds) = (packed.unsigned_abs() >> 24, packed.unsigned_abs() & 0xff_ffff);
+        let fields = packed.unsigned_abs() >> 24;
+        let microseconds = packed.unsigned_abs() & 0xff_ffff;
         Self {
             is_negative: packed < 0,
             date: [0; 3],
@@ -110,9 +112,11 @@ fn fraction_layout(digits: u8) -> (usize, u64) {
 fn read_packed(input: &mut Input<'_>, field_bytes: usize, digits: u8) -> Result<i64, Malformed> {
     let (fraction_bytes, unit) = fraction_layout(digits);
     let bytes = field_bytes + fraction_bytes;
-    let (stored, zero) = (input.big_endian(bytes)?, 1 << (bytes * 8 - 1));
+    let stored = input.big_endian(bytes)?;
+    let zero = 1 << (bytes * 8 - 1);
 
-    let (size, fraction_end) = (stored.abs_diff(zero), 1 << (fraction_bytes * 8));
+    let size = stored.abs_diff(zero);
+    let fraction_end = 1 << (fraction_bytes * 8);
     let packed = (((size / fraction_end) << 24) | (size % fraction_end * unit)) as i64;
     Ok(if stored < zero { packed.wrapping_neg() } else { packed })
 }

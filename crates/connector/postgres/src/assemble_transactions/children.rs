@@ -101,7 +101,8 @@ impl Assembly {
             match &*message {
                 M::Insert { tuple, .. } => self.insert(route.parent, &route.convert(tuple), lsn)?,
                 M::Update { old_tuple, new_tuple, key_type, .. } if route.identifies_rows => {
-                    let (old, new) = (old_tuple.as_ref().map(|old| route.convert(old)), route.convert(new_tuple));
+                    let old = old_tuple.as_ref().map(|old| route.convert(old));
+                    let new = route.convert(new_tuple);
                     self.update(route.parent, old.as_ref(), *key_type == Some('O'), &new, lsn)?;
                 }
                 M::Delete { old_tuple, key_type, .. } if route.identifies_rows => {
@@ -205,7 +206,8 @@ impl Route {
     /// `None` if the member lacks a column of the key. The key has then changed, so the parent is compared.
     fn new(parent: &CatalogTable, member: u32, relation: &Relation) -> Option<Self> {
         let key = parent.key();
-        let (mut columns, mut positions) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut positions = Vec::new();
         let mut identifies_rows = !key.is_empty() || relation.identity == Identity::Full;
 
         for column @ CatalogColumn { name, type_oid, type_modifier, .. } in &parent.columns {

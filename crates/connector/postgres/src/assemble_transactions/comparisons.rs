@@ -78,7 +78,8 @@ impl Assembly {
             fence(&mut self.connection)?;
         }
 
-        let (lsn, mut finished) = (progress.lsn, Vec::new());
+        let lsn = progress.lsn;
+        let mut finished = Vec::new();
         let place = ChangePosition { commit_lsn: lsn, lsn, committed_us: now_us(), transaction: None };
         for oid in progress.comparisons.finished(|oid| progress.is_copied(*oid)) {
             let Some(of_catalog) = self.tables.get(&oid) else { continue };

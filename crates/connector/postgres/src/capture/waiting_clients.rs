@@ -74,7 +74,8 @@ impl Capture {
         if self.clients.rounds.is_reached(&lsn) {
             self.flush()?;
             self.report(|_| ());
-            let (last_step, stored) = (self.assembly.last.number, self.kept.subscribe());
+            let last_step = self.assembly.last.number;
+            let stored = self.kept.subscribe();
             self.clients.rounds.finish(&lsn, &self.status.borrow(), last_step, stored);
             self.clients.flush_due = self.clients.flush_due.filter(|_| self.clients.rounds.has_open());
             return Ok(true);

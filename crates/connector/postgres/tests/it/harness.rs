@@ -48,7 +48,9 @@ impl CaptureConsumer {
             DatabaseSource::from_options("shop", ours.into_iter().chain(options), &[daybook_postgres::KIND.source])
                 .unwrap();
         let (status_out, status) = watch::channel(SourceStatus::default());
-        let (open, records, events) = (Vec::new(), Vec::new(), Vec::new());
+        let open = Vec::new();
+        let records = Vec::new();
+        let events = Vec::new();
         let progress = Bytes::new();
         Self {
             source,
@@ -117,7 +119,8 @@ impl CaptureConsumer {
 
     /// For a table with a key.
     fn publish_difference(&mut self, topic: &str, template: &RowTemplate) {
-        let (stored, copied) = (self.rows(topic), replay(&self.copied, topic, false));
+        let stored = self.rows(topic);
+        let copied = replay(&self.copied, topic, false);
         for key in stored.keys().filter(|key| !copied.contains_key(*key)) {
             self.records.push(template.record(Operation::Delete, Some(key.as_bytes()), &[]));
         }

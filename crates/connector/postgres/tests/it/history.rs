@@ -96,7 +96,8 @@ async fn records_reproduce_the_tables_despite_interruptions() {
     }
     consumer.catch_up(&client).await;
     for (table, topic, key) in TABLES {
-        let (emitted, there) = (consumer.rows(topic), rows_of(&client, table, key).await);
+        let emitted = consumer.rows(topic);
+        let there = rows_of(&client, table, key).await;
         let differs = emitted.iter().find(|(key, row)| there.get(*key) != Some(row));
         assert_eq!(differs, None, "{table}: {:?}", differs.map(|(key, _)| there.get(key)));
         assert_eq!(emitted.len(), there.len(), "{table}: rows are missing");

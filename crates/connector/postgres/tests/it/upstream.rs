@@ -80,7 +80,8 @@ async fn all_connections_present_the_client_certificate() {
 
     let [certificate, key] = ["server.crt", "server.key"].map(|name| std::fs::read_to_string(file(name)).unwrap());
     let address = |more: &str| format!("{} user=holder password=word {more}", postgres.connection());
-    let (by_address, by_name) = (address(""), address("host=localhost"));
+    let by_address = address("");
+    let by_name = address("host=localhost");
     let secure = [("tls_ca", &*certificate), ("tls_certificate", &*certificate), ("tls_key", &*key)];
     let look = |address: &str, tls: &[(&str, &str)]| {
         examine(&source(&postgres, &[&[("connection", address)], tls].concat()), true)

@@ -55,7 +55,8 @@ async fn a_value_is_the_same_copied_and_changed_and_is_all_there() {
     client.batch_execute("INSERT INTO every (e) VALUES ('puzzled')").await.unwrap();
     consumer.catch_up(&client).await;
 
-    let (copied, mut created) = (after(&consumer, "r"), after(&consumer, "c"));
+    let copied = after(&consumer, "r");
+    let mut created = after(&consumer, "c");
     assert_eq!(created.pop().unwrap()["e"], "puzzled", "a value that was added later");
     assert_eq!((copied.len(), created.len()), (ROWS.len(), ROWS.len()));
     for (mut copied, mut created) in copied.iter().cloned().zip(created) {

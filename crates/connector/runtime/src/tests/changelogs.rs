@@ -198,7 +198,8 @@ async fn a_large_step_is_written_in_small_batches() {
         .await;
     node.sql("INSERT INTO t SELECT n, 'ada' FROM generate_series(1, 60) AS numbers (n)").await;
 
-    let (shard, partition) = (node.log.handle(), node.partition("out"));
+    let shard = node.log.handle();
+    let partition = node.partition("out");
     until(|| shard.partition(partition).unwrap().end_offset == Offset(60)).await;
     for offset in (0..60).map(Offset) {
         assert!(shard.read(partition, offset, 1, true).unwrap().to_bytes().unwrap().len() <= 1_000_000);
@@ -311,7 +312,8 @@ async fn a_view_that_copies_a_more_complete_state_corrects_its_topic() {
     let mut node = Node::start().await;
     let shard = node.log.handle();
     for node in [shard.node(), OTHER] {
-        let (version, rules_max) = (String::new(), RulesVersion::LATEST);
+        let version = String::new();
+        let rules_max = RulesVersion::LATEST;
         let member = MemberInfo {
             node,
             incarnation: 0,

@@ -100,7 +100,8 @@ async fn written_topics_lose_their_history_and_later_their_tombstones() {
 
     let lsn = erase(&node, "e", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &["tombstones of topic a", "tombstones of topic b"]).await;
-    let (tombstone, row) = (format!(r#"{{"v":"{SECRET}"}}="#), r#"{"v":"Bob"}={"v":"Bob","n":1}"#);
+    let tombstone = format!(r#"{{"v":"{SECRET}"}}="#);
+    let row = r#"{"v":"Bob"}={"v":"Bob","n":1}"#;
     for topic in ["a", "b"] {
         assert_eq!(records(&node, topic), [tombstone.as_str(), row]);
         let changes = vec![("delete.retention.ms".to_owned(), Some("1".to_owned()))];
@@ -199,7 +200,8 @@ async fn a_field_that_a_table_requires_cannot_become_null() {
     node.sql("CREATE TABLE changes (id INT PRIMARY KEY) FROM TOPIC e ENVELOPE DEBEZIUM").await;
 
     let refusals = |path: &str| {
-        let (topics, fields) = (vec![node.partition("e").topic], vec![path.split('.').map(str::to_owned).collect()]);
+        let topics = vec![node.partition("e").topic];
+        let fields = vec![path.split('.').map(str::to_owned).collect()];
         node.views.plan_erasure(&ErasureRequest { topics, fields, ..Default::default() }).unwrap().refusals.len()
     };
     assert_eq!(["homes", "Homes.city", "homes.1.city", "after.id"].map(refusals), [1; 4]);

@@ -84,7 +84,8 @@ impl Store {
 
 impl Memory {
     fn pairs(&self, batch: &SinkBatch) -> impl Iterator<Item = (String, String)> + use<> {
-        let (keys, values) = (batch.json_of(&self.spec.key).unwrap(), batch.json().unwrap());
+        let keys = batch.json_of(&self.spec.key).unwrap();
+        let values = batch.json().unwrap();
         (0..batch.deletes.len()).map(move |row| (keys.object(row).unwrap(), values.object(row).unwrap()))
     }
 }
@@ -100,7 +101,8 @@ impl Target for Memory {
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
         super::harness::until(|| self.store.lock().batches_left != Some(0)).await;
-        let (mut store, mut refused) = (self.store.lock(), Vec::new());
+        let mut store = self.store.lock();
+        let mut refused = Vec::new();
         store.check()?;
         assert!(!store.panics, "the store was asked to panic");
         if store.refuses_unknown_row {

@@ -13,8 +13,11 @@ pub fn records(node: &Node, topic: &str) -> Vec<String> {
 }
 
 pub fn stored_records(node: &Node, topic: &str) -> Vec<Record> {
-    let (shard, partition) = (ShardClient::from(node.log.handle()), node.partition(topic));
-    let (mut found, mut next, end) = (Vec::new(), Offset(0), shard.partition(partition).unwrap().end_offset);
+    let shard = ShardClient::from(node.log.handle());
+    let partition = node.partition(topic);
+    let mut found = Vec::new();
+    let mut next = Offset(0);
+    let end = shard.partition(partition).unwrap().end_offset;
     while next < end {
         let chunk = crate::records::read(&shard, partition, next..end, usize::MAX).unwrap();
         found.extend(chunk.records.records);

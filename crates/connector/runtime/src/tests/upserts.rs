@@ -13,12 +13,14 @@ use super::memory_target::Crash;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_equals_its_query_after_random_faults() {
-    let (mut node, mut rng) = (Node::start().await, StdRng::seed_from_u64(1));
+    let mut node = Node::start().await;
+    let mut rng = StdRng::seed_from_u64(1);
     let query = "(SELECT v, count(*) AS n FROM t GROUP BY v)";
     node.create_sink(query, "").await;
 
     for step in 1..=60 {
-        let (id, value) = (rng.random_range(0..8), rng.random_range(0..6));
+        let id = rng.random_range(0..8);
+        let value = rng.random_range(0..6);
         node.sql(&format!("DELETE FROM t WHERE id = {id}")).await;
         node.sql(&format!("INSERT INTO t VALUES ({id}, '{value}')")).await;
         match rng.random_range(0..10) {

@@ -104,7 +104,8 @@ impl Table {
             )));
         }
 
-        let (positions, target) = (Named { table: POSITIONS, ..table }, literal(table.table));
+        let positions = Named { table: POSITIONS, ..table };
+        let target = literal(table.table);
         positions.create(POSITIONS_CLAUSES).await?;
         let query = format!("SELECT sink FROM {} FINAL WHERE target = {target}", positions.quoted());
         let owner = client.select::<(String,)>(query).await?.pop().map(|(name,)| name);

@@ -52,7 +52,8 @@ impl FileId {
 impl DataFile {
     pub(super) fn store(writer: ParquetWriter, table: &Table, url: String, partition: SpecPartition) -> Result<Self> {
         let (bytes, metadata) = writer.store(&table.storage, &url)?;
-        let (rows, metrics) = (metadata.file_metadata().num_rows() as u64, metrics(&metadata, &table.schema));
+        let rows = metadata.file_metadata().num_rows() as u64;
+        let metrics = metrics(&metadata, &table.schema);
         Ok(Self { content: Content::Data, url, partition, rows, bytes, deletes_from: None, metrics })
     }
 
@@ -69,10 +70,12 @@ impl DataFile {
         let ids: Vec<_> = columns.fields().iter().filter_map(|field| schema::id_of(field)).collect();
         let reader = parquet_file::read(&table.storage, &self.url, self.bytes, &ids, &table.spec.scratch_directory)?;
 
-        let (columns, mut end) = (Arc::clone(columns), 0);
+        let columns = Arc::clone(columns);
+        let mut end = 0;
         Ok(reader.map(move |rows| {
             table.requests.check_running()?;
-            let (start, rows) = (end, rows.map_err(|error| unreadable(&self.url, error))?);
+            let start = end;
+            let rows = rows.map_err(|error| unreadable(&self.url, error))?;
             end += rows.num_rows() as u64;
             Ok((start, schema::by_id(&rows, &columns)?))
         }))
@@ -80,7 +83,10 @@ impl DataFile {
 }
 
 fn metrics(metadata: &ParquetMetaData, columns: &SchemaRef) -> Value {
-    let (mut values, mut nulls, mut lower, mut upper) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut nulls = Vec::new();
+    let mut lower = Vec::new();
+    let mut upper = Vec::new();
     for (leaf, column) in metadata.file_metadata().schema_descr().columns().iter().enumerate() {
         let id = column.self_type().get_basic_info().id();
         let field = columns.fields().iter().find(|field| schema::id_of(field) == Some(id));

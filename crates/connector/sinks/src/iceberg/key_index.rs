@@ -75,7 +75,8 @@ impl KeyIndex {
 
         let open = || {
             let store = Tables::open(&directory, options)?;
-            let (keys, marks) = (store.table("keys")?, store.table("marks")?);
+            let keys = store.table("keys")?;
+            let marks = store.table("marks")?;
             let mut indexed = HashSet::new();
             for mark in marks.scan(&[]) {
                 indexed.extend(numbers(&mark?.0).map(FileId));
@@ -113,7 +114,8 @@ impl KeyIndex {
         changes: impl Iterator<Item = (usize, Option<Location>)>,
         pending: &HashSet<FileId>,
     ) -> Result<Vec<Location>> {
-        let (keys, mut replaced) = (self.encode_keys(rows)?, Vec::new());
+        let keys = self.encode_keys(rows)?;
+        let mut replaced = Vec::new();
         self.change(|batch| {
             for (row, new) in changes {
                 let known = self.locations(&keys[row])?;
@@ -156,7 +158,8 @@ impl KeyIndex {
     }
 
     fn add_file(&self, table: &Table, data: &DataFile) -> Result<()> {
-        let (file, deleted) = (data.id(), deletes::committed(table, data)?);
+        let file = data.id();
+        let deleted = deletes::committed(table, data)?;
         for rows in data.read(table, &self.columns)? {
             let (start, rows) = rows?;
             let keys = self.encode_keys(&rows)?;

@@ -93,7 +93,8 @@ impl Manifest {
         metadata: &Metadata,
         snapshot: &Snapshot,
     ) -> Result<(Self, Vec<u8>)> {
-        let ((content, spec_id), &Snapshot { snapshot_id, sequence_number, .. }) = (group, snapshot);
+        let (content, spec_id) = group;
+        let &Snapshot { snapshot_id, sequence_number, .. } = snapshot;
         let partition = &metadata.partition_fields(spec_id)?;
         let summaries =
             partition.iter().enumerate().map(|(index, typed)| partition_summary(&entries, index, &typed.value_type));

@@ -47,7 +47,8 @@ pub(super) fn merge_files(table: &mut Table, index: Option<&mut KeyIndex>) -> Re
 
 /// Receives each file with its number of deleted rows. Each group of the result becomes one file.
 pub(super) fn plan(files: impl Iterator<Item = (Arc<DataFile>, u64)>) -> Vec<Vec<Arc<DataFile>>> {
-    let (mut groups, mut classes) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut groups = Vec::new();
+    let mut classes = BTreeMap::<_, Vec<_>>::new();
     for (file, deleted) in files {
         if deleted >= DELETED_ROWS_MIN.max(file.rows / 3) {
             groups.push(vec![file]);
@@ -58,7 +59,8 @@ pub(super) fn plan(files: impl Iterator<Item = (Arc<DataFile>, u64)>) -> Vec<Vec
     groups.extend(classes.into_values().filter(|files| files.len() >= FILES_MIN));
     groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
 
-    let (mut bytes, mut count) = (0_u64, 0);
+    let mut bytes = 0_u64;
+    let mut count = 0;
     groups.retain_mut(|group| {
         let is_started = bytes < ROUND_BYTES_MAX && count < ROUND_FILES_MAX;
         // Files of one writer are numbered, so their rows stay in order.
@@ -84,10 +86,12 @@ fn rewrite(table: &Table, index: Option<&KeyIndex>, group: &[Arc<DataFile>], url
     let mut next = Location { file: FileId::of(&url), position: 0 };
 
     for data in group {
-        let (file, deleted) = (data.id(), deletes::committed(table, data)?);
+        let file = data.id();
+        let deleted = deletes::committed(table, data)?;
         for rows in data.read(table, &table.schema)? {
             let (start, rows) = rows?;
-            let (mut kept, mut moves) = (Vec::new(), Vec::new());
+            let mut kept = Vec::new();
+            let mut moves = Vec::new();
             for (row, position) in (0..rows.num_rows()).zip(start..) {
                 let is_kept = !deleted.contains(position);
                 moves.push((Location { file, position }, is_kept.then_some(next)));

@@ -62,7 +62,9 @@ impl TableSchema {
             if widens(stored.data_type(), field.data_type()) {
                 column.data_type = iceberg_type(field.data_type(), last_id);
             } else if !fits(field.data_type(), stored.data_type()) {
-                let (name, found, needed) = (&column.name, &column.data_type, iceberg_type(field.data_type(), &mut 0));
+                let name = &column.name;
+                let found = &column.data_type;
+                let needed = iceberg_type(field.data_type(), &mut 0);
                 return Err(TargetError::Invalid(format!(
                     "the column {name} has the type {found} in Iceberg, but the sink writes {needed}; cast it in the view, \
                      or rename the table's column"
@@ -83,7 +85,8 @@ impl TableSchema {
 
 impl Column {
     fn new(field: &Field, last_id: &mut i32) -> Self {
-        let (id, name) = (next_id(last_id), field.name().clone());
+        let id = next_id(last_id);
+        let name = field.name().clone();
         Self { id, name, required: false, data_type: iceberg_type(field.data_type(), last_id), other: Map::new() }
     }
 
@@ -185,7 +188,8 @@ fn iceberg_type(data_type: &DataType, last_id: &mut i32) -> Value {
     match data_type {
         DataType::Decimal128(precision, scale) => json!(format!("decimal({precision}, {scale})")),
         DataType::List(item) => {
-            let (id, element) = (next_id(last_id), iceberg_type(item.data_type(), last_id));
+            let id = next_id(last_id);
+            let element = iceberg_type(item.data_type(), last_id);
             json!({"type": "list", "element-id": id, "element": element, "element-required": false})
         }
         DataType::Struct(fields) => {

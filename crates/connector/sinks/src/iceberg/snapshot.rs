@@ -39,7 +39,8 @@ pub(super) fn write(table: &Table, mut change: Change) -> Result<Snapshot> {
         change.removed.extend(table.files.dangling_deletes().map(DataFile::id));
     }
 
-    let (metadata, (high, low)) = (&table.metadata, Uuid::new_v4().as_u64_pair());
+    let metadata = &table.metadata;
+    let (high, low) = Uuid::new_v4().as_u64_pair();
     let snapshot_id = ((high ^ low) >> 1) as i64;
     let mut snapshot = Snapshot {
         snapshot_id,
@@ -110,7 +111,8 @@ impl ManifestWriter<'_> {
     }
 
     fn finish(&mut self, group: Group) -> Result<()> {
-        let (metadata, entries) = (&self.table.metadata, self.open.remove(&group).unwrap_or_default());
+        let metadata = &self.table.metadata;
+        let entries = self.open.remove(&group).unwrap_or_default();
         let url =
             format!("{}/metadata/{}-m{}.avro", metadata.directory(), self.snapshot.snapshot_id, self.finished.len());
         let (manifest, bytes) = Manifest::encode(url, group, entries, metadata, self.snapshot)?;

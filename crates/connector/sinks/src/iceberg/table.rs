@@ -57,7 +57,8 @@ impl Table {
     pub(super) fn open(spec: TargetSpec, requests: Requests) -> Result<Self> {
         let mut catalog = Catalog::connect(&spec, &requests)?;
         let loaded = definition::prepare(&mut catalog, &spec, &requests)?;
-        let (storage_options, metadata) = (catalog.storage_options(&loaded), loaded.metadata);
+        let storage_options = catalog.storage_options(&loaded);
+        let metadata = loaded.metadata;
 
         let storage = Storage::connect(metadata.directory(), &spec, &storage_options, &requests)?;
         if !storage.is_maintained_by_service() {
@@ -66,7 +67,9 @@ impl Table {
             storage.delete([probe])?;
         }
 
-        let (schema, files, state) = (metadata.schema()?.to_arrow()?, LiveFiles::default(), State::default());
+        let schema = metadata.schema()?.to_arrow()?;
+        let files = LiveFiles::default();
+        let state = State::default();
         Ok(Self { spec, catalog, metadata, schema, files, state, storage, storage_options, requests })
     }
 

@@ -139,7 +139,8 @@ fn merges_take_similar_files_of_one_partition_up_to_a_limit() {
 #[test]
 fn columns_are_added_and_widened_but_keep_their_ids() {
     let columns = |name: &str, data_type| Schema::new(vec![Field::new(name, data_type, true)]);
-    let (mut schema, mut last_id) = (TableSchema::empty(), 0);
+    let mut schema = TableSchema::empty();
+    let mut last_id = 0;
     for (name, data_type) in
         [("a", DataType::Int32), ("b", DataType::Utf8), ("a", DataType::Int64), ("a", DataType::Int32)]
     {

@@ -69,7 +69,8 @@ async fn connect_table(spec: TargetSpec, shared: Arc<Mutex<Session>>) -> Result<
         return Err(TargetError::invalid("position_topic must differ from topic"));
     }
 
-    let (replication, is_upsert) = (options.parsed("replication_factor")?, spec.mode == SinkMode::Upsert);
+    let replication = options.parsed("replication_factor")?;
+    let is_upsert = spec.mode == SinkMode::Upsert;
     let new_topic = |name: &str, partitions, is_compacted: bool| {
         let configs = Vec::from_iter(is_compacted.then(|| (CLEANUP_POLICY.to_owned(), "compact".to_owned())));
         NewTopic { name: name.to_owned(), partitions, replication, configs }

@@ -35,7 +35,8 @@ impl StoredPosition {
     /// The last committed record with this key.
     pub async fn read(cluster: &mut Cluster, from: &TopicPartition, key: &str) -> Result<Option<Self>, TargetError> {
         let mut unread = cluster.offset_range(from).await.map_err(failure)?;
-        let (mut length, mut last) = (FIRST_SEARCH_OFFSETS, None);
+        let mut length = FIRST_SEARCH_OFFSETS;
+        let mut last = None;
 
         while last.is_none() && !unread.is_empty() {
             let start = Offset(unread.end.0.saturating_sub(length)).max(unread.start);

@@ -39,7 +39,9 @@ pub(super) fn records_of(
         return rows.map(copy).collect::<Option<_>>().ok_or_else(|| TargetError::invalid("the rows are not records"));
     }
 
-    let (keys, values, time) = (batch.json_of(&spec.key)?, batch.json()?, now());
+    let keys = batch.json_of(&spec.key)?;
+    let values = batch.json()?;
+    let time = now();
     let has_key = spec.mode == SinkMode::Upsert || !spec.key.is_empty();
     let convert = |row| {
         let object = |json: &JsonRows| json.object(row).map(Bytes::from).map_err(|error| error.to_string());

@@ -23,7 +23,8 @@ struct Queue {
 
 impl Kafka {
     pub(super) async fn send(&mut self, records: Vec<OutgoingRecord>) -> Result<Vec<RefusedRow>, TargetError> {
-        let (mut queues, mut refused) = (BTreeMap::<PartitionIndex, Queue>::new(), Vec::new());
+        let mut queues = BTreeMap::<PartitionIndex, Queue>::new();
+        let mut refused = Vec::new();
         for (row, OutgoingRecord { partition, record }) in records.into_iter().enumerate() {
             match record.and_then(check_size) {
                 Ok(record) => queues.entry(partition).or_insert_with(Queue::new).records.push_back((row, record)),

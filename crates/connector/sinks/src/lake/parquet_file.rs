@@ -75,7 +75,9 @@ pub(crate) fn read(
         })
     };
 
-    let (tail, footer, mut length) = (bytes.saturating_sub(TAIL_BYTES), bytes.saturating_sub(FOOTER_BYTES), [0; 4]);
+    let tail = bytes.saturating_sub(TAIL_BYTES);
+    let footer = bytes.saturating_sub(FOOTER_BYTES);
+    let mut length = [0; 4];
     download(tail..bytes)?;
     copy.read_exact_at(&mut length, footer).map_err(|error| unreadable(url, error))?;
     download(footer.saturating_sub(METADATA_BYTES_MAX.min(u32::from_le_bytes(length).into()))..tail)?;

@@ -31,7 +31,8 @@ fn a_time_before_1970_belongs_to_the_period_that_began_before_it() {
 
 #[test]
 fn an_infinite_element_refuses_only_its_row() {
-    let (finite, infinite) = (Some(vec![Some(1)]), Some(vec![None, Some(i32::MAX)]));
+    let finite = Some(vec![Some(1)]);
+    let infinite = Some(vec![None, Some(i32::MAX)]);
     let lists = ListArray::from_iter_primitive::<Date32Type, _, _>([infinite.clone(), finite, None, infinite]);
     let rows = RecordBatch::try_from_iter([("days", Arc::new(lists) as ArrayRef)]).unwrap();
 

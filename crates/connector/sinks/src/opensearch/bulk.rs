@@ -74,7 +74,9 @@ impl Bulk {
     }
 
     pub async fn send(self, client: &Client, path: &str) -> Result<Vec<RefusedRow>, TargetError> {
-        let (mut items, mut refused, mut retries) = (self.0, Vec::new(), 0);
+        let mut items = self.0;
+        let mut refused = Vec::new();
+        let mut retries = 0;
         loop {
             let outcomes = send_in_parts(client, path, &items).await?;
             for (item, Outcome { status, error }) in std::mem::take(&mut items).into_iter().zip(outcomes) {
@@ -104,9 +106,11 @@ impl Bulk {
 /// Returns one outcome per item. A request that is too large for the server is halved.
 async fn send_in_parts(client: &Client, path: &str, items: &[Item]) -> Result<Vec<Outcome>, TargetError> {
     let path = format!("{path}&filter_path=error,items.*.status,items.*.error");
-    let (mut outcomes, mut bytes_max) = (Vec::new(), REQUEST_BYTES_MAX);
+    let mut outcomes = Vec::new();
+    let mut bytes_max = REQUEST_BYTES_MAX;
     while outcomes.len() < items.len() {
-        let (mut body, mut count) = (String::new(), 0);
+        let mut body = String::new();
+        let mut count = 0;
         for item in &items[outcomes.len()..] {
             if count > 0 && body.len() + item.lines.len() > bytes_max {
                 break;

@@ -124,7 +124,8 @@ impl Layout {
 
     pub fn commands(&self, batch: &SinkBatch) -> Result<(Vec<Command>, Vec<RefusedRow>), TargetError> {
         let mut rows = Rows::new(self, batch)?;
-        let (mut commands, mut refused) = (Vec::new(), Vec::new());
+        let mut commands = Vec::new();
+        let mut refused = Vec::new();
         for (row, is_delete) in batch.deletes.iter().enumerate() {
             if *is_delete {
                 commands.extend(rows.key(row).map(|key| Command::new("DEL", key, Vec::new())));
@@ -178,7 +179,8 @@ impl Layout {
     pub fn expected(&self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
         let mut rows = Rows::new(self, batch)?;
         let expected = (0..batch.rows.num_rows()).map(|row| {
-            let (key, mut value) = (rows.key(row).ok()?, rows.value(row).ok()?);
+            let key = rows.key(row).ok()?;
+            let mut value = rows.value(row).ok()?;
             let value = if self.is_json { value.pop()?.into() } else { sorted_fields(&value) };
             Some(StoredRow { id: key.into(), value: Some(value) })
         });

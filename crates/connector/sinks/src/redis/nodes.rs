@@ -66,7 +66,8 @@ impl Nodes {
             return Ok(Vec::new());
         }
 
-        let (mut pipeline, count) = (Pipeline::new(), commands.len());
+        let mut pipeline = Pipeline::new();
+        let count = commands.len();
         for command in commands {
             pipeline.add_command(command);
         }
@@ -98,7 +99,8 @@ impl Nodes {
 
     /// Fills `owners` from the answer to `CLUSTER SLOTS`, and returns the addresses of the primaries.
     fn assign(&mut self, ranges: Vec<Vec<Value>>) -> Result<Vec<(Option<String>, u16)>, TargetError> {
-        let (mut addresses, mut owners) = (Vec::new(), vec![None; SLOTS.into()]);
+        let mut addresses = Vec::new();
+        let mut owners = vec![None; SLOTS.into()];
         for range in ranges {
             let [first, last, Value::Array(primary), ..] = &range[..] else { continue };
             let [host, port, ..] = &primary[..] else { continue };

@@ -193,7 +193,8 @@ fn outage() -> TargetError {
 
 async fn answer_in(response: reqwest::Result<Response>) -> Result<Answer, TargetError> {
     // The connection is used again only if the body was read.
-    let (mut response, mut body) = (response?, Vec::new());
+    let mut response = response?;
+    let mut body = Vec::new();
     while body.len() < REASON_BYTES_MAX
         && let Ok(Some(chunk)) = response.chunk().await
     {

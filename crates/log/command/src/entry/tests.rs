@@ -341,14 +341,16 @@ fn sink_commands_have_the_documented_encoding() {
     let commands = vec![crate::UpdateSink { sink: "s".to_owned(), created: daybook_types::Lsn(1), change }.into()];
 
     let bytes = written(commands.clone());
-    let (head, row) = (b"\x02\0\0\0\x02\0\0\0\x01p\0\0\0\0\x01", b"\x01\0\0\0\x01r");
+    let head = b"\x02\0\0\0\x02\0\0\0\x01p\0\0\0\0\x01";
+    let row = b"\x01\0\0\0\x01r";
     assert!(bytes.ends_with(&[&b"s"[..], &1_u64.to_be_bytes(), head, &3_u64.to_be_bytes(), row].concat()));
     assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
 }
 
 #[test]
 fn dead_letters_follow_the_state_of_their_share_partition() {
-    let (group, partition) = (daybook_types::GroupId::new("g"), daybook_types::PartitionId::default());
+    let group = daybook_types::GroupId::new("g");
+    let partition = daybook_types::PartitionId::default();
     let put = crate::PutSharePartition { group, partition, only_if: Some(1), state: Default::default() };
     let letters = crate::AppendBatch { partition, batch: "batch".into() };
     let commands = vec![crate::WriteDeadLetters { put, read_at: daybook_types::Lsn(0), letters }.into()];
@@ -365,7 +367,8 @@ fn mirror_commands_have_the_documented_encoding() {
     let commands = vec![advance.into(), crate::ReleaseTopics { source: "s".to_owned() }.into()];
 
     let bytes = written(commands.clone());
-    let (head, offsets) = (b"\x01\0\0\0\x01p\0\0\0\0\0\0\0\x01", [2_i64, 3].map(i64::to_be_bytes).concat());
+    let head = b"\x01\0\0\0\x01p\0\0\0\0\0\0\0\x01";
+    let offsets = [2_i64, 3].map(i64::to_be_bytes).concat();
     let release = b"\x65\0\0\0\x05\0\0\0\x01s";
     assert!(bytes.ends_with(&[&head[..], &[0; 20], &offsets, b"\0\0\0\x01b\0\0\0\0", release].concat()));
     assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
@@ -373,7 +376,8 @@ fn mirror_commands_have_the_documented_encoding() {
 
 #[test]
 fn member_commands_have_the_documented_encoding() {
-    let (node, version) = (daybook_types::NodeId(3), "v".to_owned());
+    let node = daybook_types::NodeId(3);
+    let version = "v".to_owned();
     let member = crate::MemberInfo {
         node,
         incarnation: 9,
@@ -469,7 +473,8 @@ fn access_commands_have_the_documented_encoding() {
 #[test]
 fn changes_of_definitions_have_the_tags_of_their_commands() {
     use crate::DefinitionChange::{Alter, Create, Drop, Rename};
-    let (kind, name) = (crate::DefinitionKind::View, || "v".to_owned());
+    let kind = crate::DefinitionKind::View;
+    let name = || "v".to_owned();
     let changes = vec![
         Create(crate::CreateDefinition { kind, name: name(), text: "a".into(), uses: vec![] }),
         Alter(crate::AlterDefinition { kind, name: name(), text: "b".into(), uses: vec!["t".into()] }),

@@ -33,7 +33,8 @@ fn append(term: u64, ids: [(u64, u64); 4]) -> Body {
 }
 
 fn every_kind(term: u64, lsn: u64, flag: bool) -> impl Iterator<Item = Message> {
-    let (vote, last) = (Vote::new(term, 1), flag.then(|| log_id(Term(term), Lsn(lsn))));
+    let vote = Vote::new(term, 1);
+    let last = flag.then(|| log_id(Term(term), Lsn(lsn)));
     let requests = [
         append(term, [0, 1, 2, 3].map(|step| (term, lsn + step))),
         Body::Vote { is_pre_vote: flag, overrides_lease: !flag, request: VoteRequest::new(vote, last) },

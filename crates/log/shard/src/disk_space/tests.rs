@@ -10,7 +10,8 @@ use super::*;
 fn a_shard_leaves_room_for_the_others_and_still_places() {
     let disk = FaultDisk::new();
     disk.set_capacity(Some(100 * MIB));
-    let (disk, total): (Arc<dyn Disk>, _) = (Arc::new(disk), PendingBytes::default());
+    let disk: Arc<dyn Disk> = Arc::new(disk);
+    let total = PendingBytes::default();
     let [mut one, mut other] = ["one", "other"].map(|dir| DiskSpace::new(&disk, Path::new(dir), total.new_part()));
 
     let partition = PartitionId { topic: TopicId::default(), index: PartitionIndex(0) };

@@ -171,7 +171,9 @@ async fn a_leader_with_a_slow_disk_hands_over() {
 async fn the_same_seeds_give_the_same_history() {
     let mut histories = Vec::new();
     for _ in 0..2 {
-        let (began, mut group, mut history) = (Instant::now(), Group::of(5).await, Vec::new());
+        let began = Instant::now();
+        let mut group = Group::of(5).await;
+        let mut history = Vec::new();
         for _ in 0..4 {
             let old = group.leader().await;
             group.cut_power(old).await;
@@ -197,7 +199,8 @@ async fn one_slow_fsync_on_all_members_does_not_end_the_term() {
 async fn a_rolling_restart_never_waits_for_a_heartbeat() {
     let mut group = Group::of(3).await;
     for value in 0..6 {
-        let (leader, began) = (group.leader().await, Instant::now());
+        let leader = group.leader().await;
+        let began = Instant::now();
         group.stop(leader).await;
         group.write_all((leader + 1) % 3, value..value + 1).await;
         assert!(began.elapsed() < 90 * MS);
@@ -210,7 +213,8 @@ async fn a_rolling_restart_never_waits_for_a_heartbeat() {
 async fn a_late_message_of_a_replaced_leader_is_not_taken_for_lost_writes() {
     let group = Group::of(3).await;
     group.isolate(1);
-    let (term, long) = (group.status(1).term.0, |value: u64| value.to_be_bytes().to_vec());
+    let term = group.status(1).term.0;
+    let long = |value: u64| value.to_be_bytes().to_vec();
     for (from, term, previous) in [(0, term + 2, vec![0]), (2, term + 1, [vec![1], long(term + 1), long(1)].concat())] {
         let header =
             [vec![1], long(id(from).to_u64()), vec![0, 0, 0, 1, b'0' + from as u8], long(id(1).to_u64()), long(0)];

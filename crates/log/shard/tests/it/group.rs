@@ -98,7 +98,8 @@ impl Group {
 
     pub async fn with(voters: usize, configure: impl FnOnce(&mut Self)) -> Self {
         let network = Arc::new(Mutex::new(Network { delay: MS, ..Network::default() }));
-        let (options, sync) = (ClusterOptions::default(), SyncPolicy::Always);
+        let options = ClusterOptions::default();
+        let sync = SyncPolicy::Always;
         let mut group = Self {
             nodes: Vec::new(),
             network,
@@ -121,7 +122,9 @@ impl Group {
 
     pub async fn add_learner(&mut self) {
         let node = self.nodes.len();
-        let (disk, kv, sync_time) = (FaultDisk::new(), Arc::new(Store::in_memory()), Arc::new(Mutex::new(MS)));
+        let disk = FaultDisk::new();
+        let kv = Arc::new(Store::in_memory());
+        let sync_time = Arc::new(Mutex::new(MS));
         self.nodes.push(Node { shard: None, disk, kv, sync_time, state: Arc::default(), lost_power: false });
         self.start(node).await;
         self.control(self.leader().await).add_learner(member(node)).await.unwrap();
@@ -129,7 +132,8 @@ impl Group {
 
     pub async fn start(&mut self, node: usize) {
         self.starts += 1;
-        let (storage, transport) = (self.open(node), self.connect(node));
+        let storage = self.open(node);
+        let transport = self.connect(node);
         let own = &mut self.nodes[node];
         own.state.lock().values = own.kv.get(Space::Meta, b"values").unwrap().unwrap_or_default().into();
         let options = ShardOptions {
@@ -301,8 +305,9 @@ impl Group {
 
 impl Transport for Wire {
     fn send(&self, to: &Member, lane: Lane, message: Vec<Bytes>) {
-        let (mut network, to, message) =
-            (self.network.lock(), to.address.parse().unwrap(), Bytes::from(message.concat()));
+        let mut network = self.network.lock();
+        let to = to.address.parse().unwrap();
+        let message = Bytes::from(message.concat());
         network.appends += usize::from(lane == Lane::Log);
         if message.len() > 1024 {
             network.captured = message.clone();

@@ -26,7 +26,8 @@ impl Wal {
             return None;
         };
 
-        let (first, segment) = (run.first, Arc::clone(&run.segment));
+        let first = run.first;
+        let segment = Arc::clone(&run.segment);
         let progress = (first.plus(run.positions.len() as u64), run.end - u64::from(run.positions[0]));
         match self.reopen(&segment) {
             Ok(file) => {

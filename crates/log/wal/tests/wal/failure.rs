@@ -24,7 +24,8 @@ fn assert_poisoned(disk: &FaultDisk, wal: &Wal, verb: Verb, full: bool) {
     assert_eq!(cause.verb, verb);
     assert!(failure.to_string().contains("shard-0/wal"), "names the path: {failure}");
 
-    let (writes, syncs) = (disk.writes(), disk.syncs());
+    let writes = disk.writes();
+    let syncs = disk.syncs();
     let next = wal.last().map_or(0, |(_, lsn)| lsn.0 + 1);
     let again = append(wal, &[record(9, next, 1)], |_| panic!("the callback must not run")).unwrap_err();
     assert_eq!(again.to_string(), failure.to_string());

@@ -111,7 +111,8 @@ impl PowerCycle {
                         append_durably(&wal, &records);
                         self.all_certain();
                     } else {
-                        let (certain, steps) = (self.certain.clone(), self.steps.len());
+                        let certain = self.certain.clone();
+                        let steps = self.steps.len();
                         let on_durable = move |result: Result<(), Failure>| {
                             if result.is_ok() && policy == SyncPolicy::Always {
                                 let before = certain.fetch_max(steps, Ordering::SeqCst);

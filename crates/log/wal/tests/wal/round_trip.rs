@@ -231,7 +231,8 @@ fn a_scan_shows_every_record_and_changes_nothing() {
     wal.truncate_from(Lsn(25)).unwrap();
     wal.purge_to(Lsn(1)).unwrap();
     wal.close().unwrap();
-    let (writes, syncs) = (disk.writes(), disk.syncs());
+    let writes = disk.writes();
+    let syncs = disk.syncs();
     let mut scan = scan(&disk, dir());
     let contents: Vec<_> = scan.by_ref().map(|item| item.unwrap().content).collect();
     let mut expected: Vec<_> = records.into_iter().map(Content::Entry).collect();

@@ -103,7 +103,8 @@ fn an_append_does_not_wait_for_a_long_file_of_zeros() {
     let disk = FaultDisk::new();
     let options = Options { segment_bytes: 5 << 20, ..options() };
     let (wal, background) = Wal::open_without_threads(Arc::new(disk.clone()), dir(), options).unwrap();
-    let (records, syncs) = ([0, 1, 2].map(|lsn| record(1, lsn, 1500)), disk.syncs());
+    let records = [0, 1, 2].map(|lsn| record(1, lsn, 1500));
+    let syncs = disk.syncs();
     append_later(&wal, &records[..2]);
     assert_eq!(disk.syncs(), syncs);
     background.run();

@@ -39,7 +39,8 @@ fn a_change_survives_a_kill_and_a_power_failure_leaves_one_whole_version() {
 
 #[test]
 fn all_damage_is_noticed_and_a_sync_repairs_it() {
-    let (disk, path) = (FaultDisk::new(), Path::new(PATH));
+    let disk = FaultDisk::new();
+    let path = Path::new(PATH);
     let witness = open(&disk);
     witness.set(content(1)).unwrap();
     let check = || {

@@ -103,7 +103,8 @@ async fn list(
     client: Client,
     paging: Paging,
 ) -> Result<Json<Page<PersistentSubscription>>, Problem> {
-    let (subscriptions, permissions) = (shared.subscriptions.get()?, shared.permissions(&client));
+    let subscriptions = shared.subscriptions.get()?;
+    let permissions = shared.permissions(&client);
     let names = subscriptions.names().into_iter();
     let Page { items: names, total } = blocking(move || {
         let visible =

@@ -68,7 +68,8 @@ impl JsonBody {
 
     async fn receive(request: Request) -> Result<Self, Problem> {
         let mut memory = RequestMemory::of(&request);
-        let (mut chunks, mut received) = (request.into_body().into_data_stream(), Vec::new());
+        let mut chunks = request.into_body().into_data_stream();
+        let mut received = Vec::new();
 
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|fault| Problem::malformed(format!("cannot read the request body: {fault}")))?;

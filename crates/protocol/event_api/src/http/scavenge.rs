@@ -66,7 +66,8 @@ impl<'a> ScavengeOut<'a> {
 }
 
 pub fn routes(group: Group) -> Group {
-    let (describe, alter) = (Permission::Cluster(Operation::Describe), Permission::Cluster(Operation::Alter));
+    let describe = Permission::Cluster(Operation::Describe);
+    let alter = Permission::Cluster(Operation::Alter);
     let get = Route::get("/scavenge", "Get the running or the last scavenge", describe);
     let post = Route::post("/scavenge", "Start freeing the space of deleted events", alter).audited("start_scavenge");
     let delete = Route::delete("/scavenge", "Stop the running scavenge", alter).audited("stop_scavenge");

@@ -47,7 +47,8 @@ impl Gossip for Service {
             .clone()
             .or_else(asked)
             .unwrap_or_else(|| Endpoint { host: "127.0.0.1".to_owned(), port: PORT_DEFAULT });
-        let (status, infos) = (self.shard.status().borrow().clone(), self.shard.member_infos());
+        let status = self.shard.status().borrow().clone();
+        let infos = self.shard.member_infos();
         let state = |id, leads| match status.members.iter().find(|member| member.id == id) {
             _ if leads => VNodeState::Leader,
             Some(member) if member.role == Role::Learner => VNodeState::ReadOnlyReplica,

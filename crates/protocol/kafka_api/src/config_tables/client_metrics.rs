@@ -52,7 +52,8 @@ pub(crate) fn patterns(text: &str) -> Result<Vec<(String, Regex)>, String> {
     let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let pattern = |item: &str| {
         let (name, pattern) = item.split_once('=').ok_or_else(|| format!("Illegal client matching pattern: {item}"))?;
-        let (name, pattern) = (name.trim(), pattern.trim());
+        let name = name.trim();
+        let pattern = pattern.trim();
         if !MATCHED.contains(&name) {
             return Err(format!("Illegal client matching pattern: {item}"));
         }

@@ -45,8 +45,8 @@ impl Filter {
         check_enabled(broker)?;
         let resource_type = unless_any(self.resource_type, resource_type)?;
         let pattern = if self.pattern == MATCH { None } else { unless_any(self.pattern, pattern)? };
-        let (operation, permission) =
-            (unless_any(self.operation, operation)?, unless_any(self.permission, permission)?);
+        let operation = unless_any(self.operation, operation)?;
+        let permission = unless_any(self.permission, permission)?;
         let has_name = |acl: &Acl, name: &str| if self.pattern == MATCH { acl.covers(name) } else { acl.name == name };
         let matches = |acl: &&Acl| {
             resource_type.map_or(is_known_to_kafka(&acl.resource_type), |asked| asked == acl.resource_type)

@@ -26,7 +26,8 @@ pub(super) async fn handle(
 ) -> AddPartitionsToTxnResponse {
     if caller.version < BATCHED_FROM {
         let id = &request.v3_and_below_transactional_id;
-        let (producer_id, epoch) = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
+        let producer_id = request.v3_and_below_producer_id;
+        let epoch = request.v3_and_below_producer_epoch;
         let producer = transactional::producer(id, producer_id, epoch);
         let results = add(broker, caller, producer, false, request.v3_and_below_topics).await;
         return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);

@@ -22,7 +22,8 @@ const LEVEL_0_FROM: i16 = 4;
 const FEATURES_EPOCH: i64 = 0;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ApiVersionsRequest) -> ApiVersionsResponse {
-    let (name, version) = (&request.client_software_name, &request.client_software_version);
+    let name = &request.client_software_name;
+    let version = &request.client_software_version;
     if caller.version >= SOFTWARE_FROM {
         if !(is_software_text(name) && is_software_text(version)) {
             return refusal(ErrorCode::InvalidRequest);

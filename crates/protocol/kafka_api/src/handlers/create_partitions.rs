@@ -71,7 +71,8 @@ fn plan(
 ) -> Result<(TopicId, i32), Refusal> {
     caller.authorize(Operation::Alter, Resource::topic(&asked.name))?;
     let topic = TopicRef::Name(asked.name.0.clone()).find(catalog)?;
-    let (options, cluster) = (&broker.options, Cluster::of(broker));
+    let options = &broker.options;
+    let cluster = Cluster::of(broker);
     let current = topic.partitions;
     let refuse = |message| Err(Refusal::new(ErrorCode::InvalidPartitions, message));
     match asked.count {

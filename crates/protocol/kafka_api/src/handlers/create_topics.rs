@@ -114,7 +114,8 @@ fn plan(
         return Err(invalid_name(format!("Topic '{name}' collides with existing topic: {other}")));
     }
     let configs = configs(broker, &asked.configs)?;
-    let (options, cluster) = (&broker.options, Cluster::of(broker));
+    let options = &broker.options;
+    let cluster = Cluster::of(broker);
     let partitions = partitions(options, &cluster, asked)?;
     if partitions > options.topic_partitions_max {
         let message = format!("a topic may have at most {} partitions here", options.topic_partitions_max);

@@ -22,7 +22,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteAcls
         let current = broker.shards.of_metadata().catch_up().await;
         allowed = current.map_err(|error| Refusal::new(ErrorCode::NotController, error.to_string()));
     }
-    let (mut by_filter, mut matches) = (Vec::new(), 0);
+    let mut by_filter = Vec::new();
+    let mut matches = 0;
     for asked in request.filters {
         let found = allowed.clone().and_then(|()| acl::filter!(asked).find(broker));
         matches += found.as_ref().map_or(0, Vec::len);

@@ -42,7 +42,8 @@ pub(super) async fn handle(
 
 fn described(broker: &Broker, topic: &Topic, indexes: impl IntoIterator<Item = i32>) -> DescribeLogDirsTopic {
     let partition = |index| {
-        let (main, id) = (broker.shards.of_topic(topic.id), topic.partition(index)?);
+        let main = broker.shards.of_topic(topic.id);
+        let id = topic.partition(index)?;
         if main.placement(id).is_some_and(|placement| main.replica(placement.shard).is_none()) {
             return None;
         }

@@ -27,7 +27,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQu
     let cluster = Cluster::seen_from(broker, &caller.arrival);
     let shard = broker.shards.of_metadata();
     let end = |last: Lsn| i64::try_from(last.0 + 1).unwrap_or(i64::MAX);
-    let (applied, own) = (shard.applied(), shard.status().borrow().member);
+    let applied = shard.applied();
+    let own = shard.status().borrow().member;
     let states = |role| {
         let members = shard.members().into_iter().filter(move |member| member.role == role);
         members.map(|member| {

@@ -140,7 +140,8 @@ macro_rules! handle_if_allowed {
         if allowed.is_ok() {
             super::$module::handle($broker, $caller, $request).await
         } else {
-            let (mut response, denial) = (empty_response(&$request), super::refusal::code_and_text(&allowed));
+            let mut response = empty_response(&$request);
+            let denial = super::refusal::code_and_text(&allowed);
             response.error_code = denial.0;
             $(response.$message = denial.1;)?
             response
@@ -170,7 +171,8 @@ macro_rules! call_handler {
         $broker.refresh($head.row.key()).await;
         let request = $request;
         let handled = busy(async { handle_if_allowed!($rule, $module, $broker, $caller, request) }).await;
-        let (mut response, throttle_ms) = (handled.output, $broker.throttle_request($caller, handled.busy));
+        let mut response = handled.output;
+        let throttle_ms = $broker.throttle_request($caller, handled.busy);
         response.throttle_time_ms = throttle_ms as i32;
         Ok(Answer::from(wire::encode($head.correlation_id, $head.version, &response)?).throttled(throttle_ms))
     }};
@@ -189,7 +191,8 @@ macro_rules! call_handler {
 
 macro_rules! call_with_own_codec {
     ($module:ident, $broker:ident, $caller:ident, $head:ident, $body:ident) => {{
-        let (request, mut out) = (read($head, &$body, $module::decode)?, wire::Writer::new(true));
+        let request = read($head, &$body, $module::decode)?;
+        let mut out = wire::Writer::new(true);
         let handled = busy($module::handle($broker, $caller, request, &mut out)).await;
         let throttle_ms = $broker.throttle_request($caller, handled.busy);
         let response = wire::streams::response($head.correlation_id, throttle_ms, &out.split());

@@ -86,8 +86,11 @@ pub(super) async fn answer(
 /// Records the response size and processing time, and returns the throttle time. A throttled client gets no records, so
 /// their bytes are not counted.
 fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u32 {
-    let (catalog, now_ms) = (broker.shards.catalog(), broker.monotonic_ms());
-    let (quotas, client, bytes) = (&broker.quotas, caller.quota_client(), bytes as f64);
+    let catalog = broker.shards.catalog();
+    let now_ms = broker.monotonic_ms();
+    let quotas = &broker.quotas;
+    let client = caller.quota_client();
+    let bytes = bytes as f64;
     let of_bytes = quotas.record(&catalog, Measure::Fetch, client, bytes, now_ms);
     let throttle_ms = of_bytes.max(quotas.record_request(&catalog, client, busy, now_ms));
     if throttle_ms > 0 {

@@ -89,7 +89,8 @@ fn merge(with_members: Vec<ListedGroup>, with_offsets: Vec<(GroupId, String)>) -
         })
         .collect();
     for group in with_members {
-        let (kind, state) = (group.kind, group.state);
+        let kind = group.kind;
+        let state = group.state;
         let known = groups.entry(group.group).or_insert_with(|| Known { kind, state, protocol_type: String::new() });
         known.kind = kind;
         known.state = state;

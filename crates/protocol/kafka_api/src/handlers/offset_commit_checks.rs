@@ -61,7 +61,8 @@ fn to_commit(broker: &Broker, partition: PartitionId, asked: AskedOffset) -> Res
     if metadata.len() > broker.options.offset_metadata_bytes_max {
         return Err(ErrorCode::OffsetMetadataTooLarge);
     }
-    let (offset, leader_epoch) = (Offset(asked.offset), asked.leader_epoch);
+    let offset = Offset(asked.offset);
+    let leader_epoch = asked.leader_epoch;
     Ok(OffsetToCommit { partition, offset, leader_epoch, metadata: metadata.to_string() })
 }
 

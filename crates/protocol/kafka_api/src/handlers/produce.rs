@@ -165,7 +165,8 @@ async fn check_request(
         _ => Some(ErrorCode::InvalidRequiredAcks),
     };
 
-    let (mut waiting, now) = (Waiting::new(request.acks), TimestampMs(shard.clock().record_time_ms()));
+    let mut waiting = Waiting::new(request.acks);
+    let now = TimestampMs(shard.clock().record_time_ms());
     for asked in &request.topic_data {
         let named = if caller.version >= BY_ID_FROM {
             TopicRef::Id(asked.topic_id)
@@ -301,7 +302,8 @@ impl Waiting {
             return;
         }
 
-        let (shard, mut commands) = (self.shard(broker), std::mem::take(&mut self.commands));
+        let shard = self.shard(broker);
+        let mut commands = std::mem::take(&mut self.commands);
         for length in std::mem::take(&mut self.parts.earlier) {
             let part: Vec<_> = commands.drain(..length).collect();
             match shard.propose_all(part).await {
@@ -357,7 +359,8 @@ pub(crate) fn answer(
     });
 
     pipeline.next_request();
-    let (mut first_error, mut hints) = (None, LeaderHints::new(broker, arrival));
+    let mut first_error = None;
+    let mut hints = LeaderHints::new(broker, arrival);
     let mut responses = Vec::with_capacity(topics.len());
     for TopicSlots { topic, partitions: slots } in topics {
         let mut partitions = Vec::with_capacity(slots.len());

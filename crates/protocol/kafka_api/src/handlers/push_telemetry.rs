@@ -16,7 +16,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: PushTeleme
         bytes: request.metrics.len(),
     };
     let catalog = broker.shards.catalog();
-    let (instance, now_ms) = (request.client_instance_id, broker.monotonic_ms());
+    let instance = request.client_instance_id;
+    let now_ms = broker.monotonic_ms();
     let judged = broker.telemetry.push(catalog.dynamic_configs(), instance, &caller.as_client(), push, now_ms);
     if judged.is_ok() {
         broker.meter.pushed(request.metrics.len());

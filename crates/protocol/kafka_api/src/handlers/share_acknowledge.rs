@@ -31,7 +31,8 @@ pub(super) async fn answer(
 ) -> Result<Answer, RequestError> {
     let group = request.group_id.clone().unwrap_or_default();
     let handled = busy(handle(broker, caller, request, renews)).await;
-    let (mut response, throttle_ms) = (handled.output, broker.throttle_request(caller, handled.busy));
+    let mut response = handled.output;
+    let throttle_ms = broker.throttle_request(caller, handled.busy);
     response.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
     let mut answer = wire::encode(correlation_id, LIBRARY_VERSION, &response)?;
     if caller.version > LIBRARY_VERSION {

@@ -45,7 +45,8 @@ pub(super) async fn answer(
 /// Records the response size and processing time, and returns the throttle time. Acquired records are sent even when
 /// throttled, because they are locked for this member.
 fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u32 {
-    let (catalog, now_ms) = (broker.shards.catalog(), broker.monotonic_ms());
+    let catalog = broker.shards.catalog();
+    let now_ms = broker.monotonic_ms();
     let of_bytes = broker.quotas.record(&catalog, Measure::Fetch, caller.quota_client(), bytes as f64, now_ms);
     of_bytes.max(broker.quotas.record_request(&catalog, caller.quota_client(), busy, now_ms))
 }

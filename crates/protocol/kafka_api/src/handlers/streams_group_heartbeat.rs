@@ -67,7 +67,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: Request, o
 }
 
 fn configs(broker: &Broker, group: &GroupId) -> StreamsConfigs {
-    let (own, defaults) = (broker.shards.of_group(group).group_configs(group), &broker.options.groups);
+    let own = broker.shards.of_group(group).group_configs(group);
+    let defaults = &broker.options.groups;
     let number =
         |name: &str, default: u64| own.get(name).and_then(|value| value.trim().parse().ok()).unwrap_or(default);
     StreamsConfigs {

@@ -47,7 +47,8 @@ fn the_documentation_lists_the_same_apis_and_versions() {
             super::dispatch::Api::Library(key) => format!("{key:?}"),
             own => format!("{own:?}"),
         };
-        let (first, last) = (row.first_version, row.last_version);
+        let first = row.first_version;
+        let last = row.last_version;
         let expected = if first == last { format!("{api} {first}") } else { format!("{api} {first}–{last}") };
         let index = documented.iter().position(|entry| *entry == expected);
         documented.remove(index.unwrap_or_else(|| panic!("docs/reference/kafka.md does not list {expected}")));

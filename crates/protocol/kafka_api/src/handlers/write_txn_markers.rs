@@ -57,7 +57,8 @@ async fn abort(
         let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?;
         topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?
     };
-    let (producer, epoch) = (ProducerId(marker.producer_id.0), ProducerEpoch(marker.producer_epoch));
+    let producer = ProducerId(marker.producer_id.0);
+    let epoch = ProducerEpoch(marker.producer_epoch);
     let command = SweepTransaction::Hanging { partition, producer, epoch };
     // Clients send this to the partition's leader, so it may have to be forwarded.
     let aborted = match broker.shards.of_topic(partition.topic).propose(command).await {

@@ -28,7 +28,8 @@ fn of_alice(client_id: &str) -> QuotaClient<'_> {
 
 #[test]
 fn a_client_without_a_quota_is_not_throttled() {
-    let (catalog, quotas) = (Catalog::default(), Quotas::default());
+    let catalog = Catalog::default();
+    let quotas = Quotas::default();
     assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("a"), 1e12, 0), 0);
     assert_eq!(quotas.window_max(&catalog, Measure::Fetch, of_alice("a")), None);
 }
@@ -36,7 +37,8 @@ fn a_client_without_a_quota_is_not_throttled() {
 /// Eleven seconds are measured, of which ten are whole: 1,000 B/s grant 10,000 bytes at once, and each further one a millisecond.
 #[test]
 fn beyond_the_quota_one_waits_until_the_rate_has_come_down() {
-    let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
+    let mut catalog = Catalog::default();
+    let quotas = Quotas::default();
     set(&mut catalog, &all_clients(), PRODUCER_BYTE_RATE, "1000");
     let record = |bytes: f64, at| quotas.record(&catalog, Measure::Produce, of_alice("a"), bytes, at);
     assert_eq!(record(10_000.0, 0), 0);
@@ -51,7 +53,8 @@ fn beyond_the_quota_one_waits_until_the_rate_has_come_down() {
 
 #[test]
 fn a_reverted_value_does_not_count() {
-    let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
+    let mut catalog = Catalog::default();
+    let quotas = Quotas::default();
     set(&mut catalog, &all_clients(), CONSUMER_BYTE_RATE, "100");
     assert_eq!(quotas.window_max(&catalog, Measure::Fetch, of_alice("a")), Some(1_000));
     assert_eq!(quotas.record(&catalog, Measure::Fetch, of_alice("a"), 3_000.0, 0), 20_000);
@@ -64,7 +67,8 @@ fn the_most_specific_quota_holds() {
     let quota =
         |catalog: &Catalog| Quotas::default().window_max(catalog, Measure::Produce, of_alice("a")).unwrap() / 10;
     let mut catalog = Catalog::default();
-    let (user, client) = (|| Some(Name::of("alice")), || Some(Name::of("a")));
+    let user = || Some(Name::of("alice"));
+    let client = || Some(Name::of("a"));
     // From the least specific to the most.
     let entities = [
         entity(None, Some(Name::Default)),
@@ -87,11 +91,13 @@ fn the_most_specific_quota_holds() {
 
 #[test]
 fn clients_of_a_user_share_its_quota_and_client_ids_have_each_their_own() {
-    let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
+    let mut catalog = Catalog::default();
+    let quotas = Quotas::default();
     set(&mut catalog, &entity(Some(Name::Default), None), PRODUCER_BYTE_RATE, "10");
     assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("a"), 100.0, 0), 0);
     assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("b"), 1.0, 0), 100);
-    let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
+    let mut catalog = Catalog::default();
+    let quotas = Quotas::default();
     set(&mut catalog, &all_clients(), PRODUCER_BYTE_RATE, "10");
     assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("a"), 100.0, 0), 0);
     assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("b"), 100.0, 0), 0);
@@ -99,7 +105,8 @@ fn clients_of_a_user_share_its_quota_and_client_ids_have_each_their_own() {
 
 #[test]
 fn requests_hold_back_for_a_window_at_most() {
-    let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
+    let mut catalog = Catalog::default();
+    let quotas = Quotas::default();
     set(&mut catalog, &all_clients(), REQUEST_PERCENTAGE, "1");
     let busy = std::time::Duration::from_secs(60);
     assert_eq!(quotas.record_request(&catalog, of_alice("a"), busy, 0), 1_000);
@@ -107,7 +114,8 @@ fn requests_hold_back_for_a_window_at_most() {
 
 #[test]
 fn a_connection_too_many_is_held_and_not_counted() {
-    let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
+    let mut catalog = Catalog::default();
+    let quotas = Quotas::default();
     let ip = "10.0.0.1".parse().unwrap();
     set(&mut catalog, &Entity { ip: Some(Name::Default), ..Entity::default() }, CONNECTION_CREATION_RATE, "1");
     for _ in 0..10 {
@@ -120,7 +128,8 @@ fn a_connection_too_many_is_held_and_not_counted() {
 
 #[test]
 fn any_number_of_client_ids_takes_bounded_room() {
-    let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
+    let mut catalog = Catalog::default();
+    let quotas = Quotas::default();
     set(&mut catalog, &all_clients(), PRODUCER_BYTE_RATE, "10");
     for number in 0..=SENSORS_MAX as u64 {
         quotas.record(&catalog, Measure::Produce, of_alice(&number.to_string()), 1.0, number / 10);

@@ -63,8 +63,10 @@ fn a_client_may_call_once_per_interval_or_after_a_change() {
 
 #[test]
 fn invalid_pushes_are_refused() {
-    let (catalog, telemetry) = (Catalog::default(), Telemetry::default());
-    let (configs, client) = (catalog.dynamic_configs(), client("x"));
+    let catalog = Catalog::default();
+    let telemetry = Telemetry::default();
+    let configs = catalog.dynamic_configs();
+    let client = client("x");
     let id = telemetry.subscribe(configs, ONE, &client, 0).unwrap().id;
     let judge = |push, now_ms| telemetry.push(configs, ONE, &client, push, now_ms);
     let compressed = Push { is_known_compression: false, ..push(id) };
@@ -80,7 +82,8 @@ fn invalid_pushes_are_refused() {
 
 #[test]
 fn any_number_of_clients_takes_bounded_room() {
-    let (catalog, telemetry) = (Catalog::default(), Telemetry::default());
+    let catalog = Catalog::default();
+    let telemetry = Telemetry::default();
     for number in 0..CLIENTS_MAX as u128 + 2 {
         let _ =
             telemetry.subscribe(catalog.dynamic_configs(), Uuid::from_u128(number + 9), &client("x"), number as u64);

@@ -69,7 +69,8 @@ impl<'a> Reader<'a> {
     pub fn fields<T>(&mut self, fields: impl FnOnce(&mut Self) -> Read<T>) -> Read<T> {
         let value = fields(self)?;
         for _ in 0..self.varint()? {
-            let (_tag, size) = (self.varint()?, self.varint()?);
+            let _tag = self.varint()?;
+            let size = self.varint()?;
             self.left.split_off(..size).ok_or(LayoutError::Short { field: "the tagged fields" })?;
         }
         Ok(value)

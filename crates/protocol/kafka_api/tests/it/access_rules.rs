@@ -19,12 +19,13 @@ const DENIED: i16 = 29;
 /// Returns the clients of admin and alice, and the ids of the topics `mine` and `secret`. Alice may read the first, and
 /// the group `g`.
 async fn start() -> (Node, Client, Client, [Uuid; 2]) {
-    let (dir, access) =
-        (tempfile::tempdir().expect("a directory"), AccessOptions { audit: true, ..Default::default() });
+    let dir = tempfile::tempdir().expect("a directory");
+    let access = AccessOptions { audit: true, ..Default::default() };
     let node = Node::start_in(dir, Options { auto_create_topics: true, ..options() }, access).await;
     node.create_users().await;
     node.set_acls([Resource::topic("mine"), Resource::group("g")].map(|on| on.allow("alice", Read)).into()).await;
-    let (mut admin, alice) = (node.sign_in("admin").await, node.sign_in("alice").await);
+    let mut admin = node.sign_in("admin").await;
+    let alice = node.sign_in("alice").await;
     let ids = [admin.create_topic("mine", 1, &[]).await, admin.create_topic("secret", 1, &[]).await];
     (node, admin, alice, ids)
 }

@@ -35,7 +35,8 @@ async fn every_api_needs_exactly_the_documented_rights() {
     for keys in [0..76, 76..i16::MAX] {
         let node = Node::start(options()).await;
         node.create_users().await;
-        let (id, name) = (daybook_types::TopicId(requests::TOPIC_ID), daybook_types::TopicName::new(requests::TOPIC));
+        let id = daybook_types::TopicId(requests::TOPIC_ID);
+        let name = daybook_types::TopicName::new(requests::TOPIC);
         let topic = CreateTopic { id, name: name.unwrap(), partitions: 4, configs: Vec::new() };
         node.log.handle().propose(topic).await.unwrap().unwrap();
         let mut probe = Probe { admin: node.sign_in("admin").await, alice: node.sign_in("alice").await, node };
@@ -124,7 +125,8 @@ impl Probe {
 
     /// Creates what a sample needs to reach all its checks.
     async fn prepare(&mut self, row: &Row) {
-        let (admin, group) = (&mut self.admin, GroupId(text(requests::GROUP)));
+        let admin = &mut self.admin;
+        let group = GroupId(text(requests::GROUP));
         match row.name {
             "delete_topics" if !admin.topic_names().await.contains(&"unknown".to_owned()) => {
                 admin.create_topic("unknown", 1, &[]).await;

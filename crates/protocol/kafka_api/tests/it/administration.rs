@@ -85,7 +85,8 @@ async fn broker_configs_apply_to_topics_and_survive_a_restart() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;
     client.create_topic("t", 1, &[]).await;
-    let (one, all) = ((BROKER, "0"), (BROKER, ""));
+    let one = (BROKER, "0");
+    let all = (BROKER, "");
     assert_eq!(alter(&mut client, all, &[("message.max.bytes", SET, Some("100"))]).await, 0);
     let big = batch(&[&[7; 100]]);
     assert_eq!(client.produce("t", 0, big.clone()).await.error_code, MESSAGE_TOO_LARGE);

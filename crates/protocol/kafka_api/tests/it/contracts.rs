@@ -30,7 +30,8 @@ async fn a_producer_that_asks_for_less_waits_for_the_stage_of_the_topic() {
 #[tokio::test]
 async fn commits_are_fsynced_if_one_of_their_topics_requires_it() {
     let node = Node::start(options()).await;
-    let (mut client, shard) = (node.connect().await, node.log.handle());
+    let mut client = node.connect().await;
+    let shard = node.log.handle();
 
     for stage in [Stage::Applied, Stage::Durable] {
         let name = stage.name();
@@ -39,7 +40,8 @@ async fn commits_are_fsynced_if_one_of_their_topics_requires_it() {
 
         let init = InitProducerIdRequest::default().with_transactional_id(Some(text(name).into()));
         let given = client.call(3, &init.with_transaction_timeout_ms(600_000)).await;
-        let (id, epoch) = (ProducerId(given.producer_id.0), ProducerEpoch(given.producer_epoch));
+        let id = ProducerId(given.producer_id.0);
+        let epoch = ProducerEpoch(given.producer_epoch);
         let producer = TransactionalProducer { transactional_id: TransactionalId::new(name), id, epoch };
         let add = AddToTransaction {
             producer: producer.clone(),

@@ -83,7 +83,8 @@ async fn a_batch_is_limited_by_its_size_after_expansion() {
 #[tokio::test]
 async fn compressed_batches_do_not_block_other_producers() {
     let node = Node::start(options()).await;
-    let (mut slow, mut other) = (node.connect().await, node.connect().await);
+    let mut slow = node.connect().await;
+    let mut other = node.connect().await;
     slow.create_topic("t", 1, &[("cleanup.policy", "compact")]).await;
 
     let mut request = produce_request("t", 0, with_empty_headers(2_000_000));

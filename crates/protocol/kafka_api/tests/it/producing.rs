@@ -348,7 +348,8 @@ async fn a_connection_loses_no_request_when_it_changes_threads() {
 #[tokio::test]
 async fn a_gap_behind_a_refused_request_does_not_make_the_producer_raise_its_epoch() {
     let node = Node::start(options()).await;
-    let (replica, mut client) = (node.log.add_data_shard(daybook_types::ShardId(1)).await, node.connect().await);
+    let replica = node.log.add_data_shard(daybook_types::ShardId(1)).await;
+    let mut client = node.connect().await;
     client.create_topic("t", 1, &[]).await;
     assert_eq!(client.produce("t", 0, numbered(7, 0)).await.error_code, 0);
 

@@ -140,7 +140,8 @@ async fn a_session_ends_unless_it_is_renewed() {
     node.create_users().await;
     let mut renewing = connect(&node, SaslMechanism::ScramSha256, "admin", "admin-password").await.unwrap();
     let mut expiring = node.sign_in("admin").await;
-    let (topic_id, records) = (TopicId(expiring.create_topic("t", 1, &[]).await), batch(&[b"x"]));
+    let topic_id = TopicId(expiring.create_topic("t", 1, &[]).await);
+    let records = batch(&[b"x"]);
     let batches = [PartitionBatch { topic: "t", topic_id, partition: PartitionIndex(0), records: &records }];
     // One request is always in flight, also during the renewal.
     renewing.send_produce(Acks::All, 1000, &batches).await.unwrap();

@@ -51,7 +51,8 @@ async fn leader_epoch(client: &mut Client) -> i32 {
 #[tokio::test]
 async fn only_plain_topics_are_spread_by_default() {
     let node = Node::start(options()).await;
-    let (_replica, mut client) = (node.log.add_data_shard(ShardId(1)).await, node.connect().await);
+    let _replica = node.log.add_data_shard(ShardId(1)).await;
+    let mut client = node.connect().await;
     client.create_topic("plain", 1, &[]).await;
     client.create_topic("kept", 1, &[("daybook.spread", "false")]).await;
     client.create_topic("events", 1, &[("daybook.streams", "true")]).await;
@@ -124,17 +125,21 @@ async fn a_topic_that_is_spread_later_keeps_its_records_and_gets_a_higher_epoch(
 #[tokio::test]
 async fn an_offset_that_the_replica_has_not_placed_is_not_out_of_range() {
     let node = Node::start(options()).await;
-    let (main, shard) = (node.log.handle(), ShardId(1));
-    let (_replica, mut client) = (node.log.add_data_shard(shard).await, node.connect().await);
+    let main = node.log.handle();
+    let shard = ShardId(1);
+    let _replica = node.log.add_data_shard(shard).await;
+    let mut client = node.connect().await;
     client.create_topic("t", 1, &[]).await;
     client.produce("t", 0, batch(&[b"a", b"b"])).await;
 
     // Fetches now read a shard that has not opened the partition, and then one that has only its first record.
-    let (real, behind) = (main.replica(shard).unwrap(), TestShard::start().await);
+    let real = main.replica(shard).unwrap();
+    let behind = TestShard::start().await;
     main.set_replica(shard, Some(Replica { handle: behind.handle(), ..real.clone() }));
     let unopened = fetch(&mut client, fetch_request("t", &[(0, 2)])).await;
 
-    let (partition, name) = (node.partition("t", 0), daybook_types::TopicName::new("t").unwrap());
+    let partition = node.partition("t", 0);
+    let name = daybook_types::TopicName::new("t").unwrap();
     let create = daybook_command::CreateTopic { id: partition.topic, name, partitions: 1, configs: Vec::new() };
     behind.handle().propose(create).await.unwrap().unwrap();
     behind.handle().propose(AppendBatch { partition, batch: batch(&[b"a"]) }).await.unwrap().unwrap();

@@ -127,7 +127,8 @@ async fn a_panic_ends_only_its_own_connection() {
 #[tokio::test]
 async fn shutdown_closes_the_port_and_waits_for_open_connections() {
     let server = Server::start(2, 2 * LONG, false).await;
-    let (addr, mut client) = (server.addr, server.connect(Some(SERVED)).await);
+    let addr = server.addr;
+    let mut client = server.connect(Some(SERVED)).await;
     let drained = tokio::spawn(server.stop_accepting().await.drain());
     assert!(TcpStream::connect(addr).await.is_err());
     assert_echoes(&mut client).await;

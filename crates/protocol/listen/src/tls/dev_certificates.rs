@@ -71,7 +71,8 @@ pub fn write_dev_certificates(directory: &Path, hosts: &[String], users: &[Strin
 }
 
 fn existing_ca_key(directory: &Path) -> Result<Option<KeyPair>, TlsError> {
-    let (path, key) = (directory.join("ca.crt"), directory.join("ca.key"));
+    let path = directory.join("ca.crt");
+    let key = directory.join("ca.key");
     if !path.exists() {
         return Ok(None);
     }

@@ -65,7 +65,8 @@ async fn ask(stream: &mut Option<Stream>, byte: u8) -> Option<char> {
 
 #[tokio::test]
 async fn both_sides_verify_certificates() {
-    let (ours, other) = (certificates(), certificates());
+    let ours = certificates();
+    let other = certificates();
     for is_strict in [false, true] {
         let options = TlsOptions::of_dev_directory(ours.path());
         let tls =
@@ -87,7 +88,8 @@ async fn both_sides_verify_certificates() {
 
 #[tokio::test]
 async fn changed_files_take_effect_together_and_leave_connections_open() {
-    let (old, new) = (certificates(), certificates());
+    let old = certificates();
+    let new = certificates();
     let tls = ServerTls::load(TlsOptions::of_dev_directory(old.path())).unwrap();
     let address = listen(Transport { tls: Some(tls.clone()), ..Transport::default() }).await;
     let replace = |file: &str| fs::copy(new.path().join(file), old.path().join(file)).unwrap();

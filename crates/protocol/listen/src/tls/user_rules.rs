@@ -57,7 +57,8 @@ impl FromStr for UserRules {
     fn from_str(text: &str) -> Result<Self, InvalidRule> {
         let syntax = Regex::new(RULE_SYNTAX).expect("the pattern is valid");
         let group = Regex::new(r"\$([0-9]+)").expect("the pattern is valid");
-        let (mut rules, mut rest) = (Vec::new(), text.trim());
+        let mut rules = Vec::new();
+        let mut rest = text.trim();
         while !rest.is_empty() {
             let invalid = |cause: String| InvalidRule { rule: rest.to_owned(), cause };
             let parts = syntax

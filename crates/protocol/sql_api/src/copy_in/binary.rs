@@ -29,7 +29,9 @@ impl Splitter for Tuples {
             self.has_begun = true;
         }
 
-        let (mut columns, mut fields, mut rows) = (vec![Vec::new(); self.columns.len()], Vec::new(), 0);
+        let mut columns = vec![Vec::new(); self.columns.len()];
+        let mut fields = Vec::new();
+        let mut rows = 0;
         while !rest.is_empty() && rows < BATCH_ROWS_MAX && input.len() - rest.len() < BATCH_BYTES {
             let count = rest.first_chunk().map(|count| i16::from_be_bytes(*count));
             if self.has_ended || count.is_some_and(|count| count != -1 && count as usize != columns.len()) {

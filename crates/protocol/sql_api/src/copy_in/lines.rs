@@ -27,7 +27,8 @@ impl Splitter for Lines {
         let mut columns: Vec<_> =
             self.names.iter().map(|_| BinaryBuilder::with_capacity(capacity / 8, capacity)).collect();
 
-        let (mut bytes, mut rows) = (0, 0);
+        let mut bytes = 0;
+        let mut rows = 0;
         while bytes < input.len().min(BATCH_BYTES) && rows < BATCH_ROWS_MAX {
             let rest = &input[bytes..];
             self.has_ended |= matches!(rest, [b'\\', b'.', b'\n' | b'\r', ..]) || is_last && rest == b"\\.";
@@ -69,7 +70,8 @@ impl Lines {
 
     /// Appends the fields of a line, and returns its length. An incomplete line can leave some of its fields.
     fn line(&mut self, input: &[u8], is_last: bool, columns: &mut [BinaryBuilder]) -> Result<Option<usize>, String> {
-        let (mut start, mut count) = (0, 0);
+        let mut start = 0;
+        let mut count = 0;
         loop {
             let Some((length, is_plain)) = self.field(&input[start..]) else { return Ok(None) };
             let (field, rest) = input[start..].split_at(length);

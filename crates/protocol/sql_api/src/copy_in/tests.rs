@@ -20,7 +20,8 @@ fn formats() -> [CopyLines; 3] {
 /// Passes `step` more bytes each time.
 fn read(input: &[u8], format: &CopyLines, step: usize) -> Result<Vec<Row>, RowError> {
     let mut lines = lines::Lines::new(&["a", "b"].map(|name| Field::new(name, DataType::Utf8, true)), format);
-    let (mut start, mut rows) = (0, Vec::new());
+    let mut start = 0;
+    let mut rows = Vec::new();
     for end in (0..input.len()).step_by(step).chain([input.len()]) {
         let split = lines.split(&input[start..end], end == input.len())?;
         start += split.bytes;

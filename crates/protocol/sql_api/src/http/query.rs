@@ -109,7 +109,8 @@ async fn execute(mut session: Session, request: SqlRequest) -> Result<SqlResult,
         run(&mut session, "SET daybook.rebuild = on").await?;
     }
 
-    let (mut result, mut notices) = (SqlResult::default(), Vec::new());
+    let mut result = SqlResult::default();
+    let mut notices = Vec::new();
     for (at, statement) in statements.iter().enumerate() {
         session.set_pipelined(at + 1 < statements.len());
         let parameters = bind(&mut session, statement, &request.parameters).await?;
@@ -186,7 +187,8 @@ impl SqlResult {
             .fields()
             .iter()
             .map(|field| SqlColumn { name: field.name().clone(), r#type: type_of_field(field).name().to_owned() });
-        let (mut result, mut count) = (Self { columns: columns.collect(), ..Self::default() }, 0);
+        let mut result = Self { columns: columns.collect(), ..Self::default() };
+        let mut count = 0;
         while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
             result.add(&schema, &batch, limit, zone).map_err(|error| sql_error(&error))?;
             count += batch.num_rows();

@@ -53,14 +53,16 @@ fn binary_items(
         Some(i32::from_be_bytes(*word))
     };
     let dimensions = word().ok_or_else(invalid)?;
-    let (_has_null, _element_oid) = (word().ok_or_else(invalid)?, word().ok_or_else(invalid)?);
+    let _has_null = word().ok_or_else(invalid)?;
+    let _element_oid = word().ok_or_else(invalid)?;
     if dimensions == 0 {
         return Ok(Vec::new());
     }
     if dimensions != 1 {
         return Err(unsupported(pg_type));
     }
-    let (length, _first_index) = (word().ok_or_else(invalid)?, word().ok_or_else(invalid)?);
+    let length = word().ok_or_else(invalid)?;
+    let _first_index = word().ok_or_else(invalid)?;
     // Each item has a four-byte length prefix, which bounds the number of items.
     let length = usize::try_from(length).ok().filter(|length| *length <= bytes.len() / 4).ok_or_else(invalid)?;
     let mut items = Vec::with_capacity(length);

@@ -72,7 +72,9 @@ pub async fn reset(
         None => None,
     };
 
-    let (applied, id, planner) = (!reset.dry_run, GroupId::new(&name), (api.clone(), client.clone()));
+    let applied = !reset.dry_run;
+    let id = GroupId::new(&name);
+    let planner = (api.clone(), client.clone());
     let (group, changes) = blocking(move || reset.plan(&planner.0, &planner.1, &id, topic)).await??;
     if !applied {
         return Ok(Json(ResetResult { applied, changes }));
@@ -112,7 +114,8 @@ impl GroupReset {
 
         let mut changes = Vec::new();
         for id in partitions {
-            let (topic, from) = (group.topic_name(id).to_owned(), group.offsets.get(&id).copied().flatten());
+            let topic = group.topic_name(id).to_owned();
+            let from = group.offsets.get(&id).copied().flatten();
             client.authorize(Operation::Read, Resource::topic(&topic))?;
             changes.push(OffsetChange { topic, partition: id.index.0, from, to: self.target(api, id, from)? });
         }
@@ -122,7 +125,8 @@ impl GroupReset {
 
     fn target(&self, api: &TopicApi, id: PartitionId, from: Option<i64>) -> Result<i64, Problem> {
         let ends = api.ends(id);
-        let (start, end) = (ends.start_offset.0, ends.end_offset.0);
+        let start = ends.start_offset.0;
+        let end = ends.end_offset.0;
 
         let wanted = match (self.to, self.value) {
             (ResetTarget::Earliest, _) => start,

@@ -38,8 +38,9 @@ pub struct Member {
 
 impl VisibleGroup {
     pub fn read(api: &TopicApi, client: &Identity, id: &GroupId) -> Result<Self, Problem> {
-        let (shard, catalog, coordinator) =
-            (api.shards.of_group(id), api.shards.catalog(), api.coordinators.groups.get()?);
+        let shard = api.shards.of_group(id);
+        let catalog = api.shards.catalog();
+        let coordinator = api.coordinators.groups.get()?;
         let mut group = Self {
             id: id.clone(),
             exists: false,
@@ -111,7 +112,8 @@ impl VisibleGroup {
             self.offsets.entry(*partition).or_default();
         }
 
-        let (host, assigned) = (host.trim_start_matches('/').to_owned(), Vec::from_iter(assigned));
+        let host = host.trim_start_matches('/').to_owned();
+        let assigned = Vec::from_iter(assigned);
         self.members.push(Member { id: id.to_owned(), client_id: client_id.to_owned(), host, assigned });
     }
 

@@ -117,8 +117,8 @@ pub async fn stream(
         .resize(BUFFERED_BYTES_MAX)
         .map_err(|_| Problem::too_many_requests("this user has too many open reads of records; close some"))?;
 
-    let (mut stopping, codecs) =
-        (api.stopping.clone(), Codecs::new(api.shards.of_metadata().clone(), client.0.clone()));
+    let mut stopping = api.stopping.clone();
+    let codecs = Codecs::new(api.shards.of_metadata().clone(), client.0.clone());
     let scan = in_turn(move || Scan::new(api, topic, selection, codecs)).await?;
 
     let (sender, mut chunks) = mpsc::channel(1);
@@ -185,7 +185,8 @@ pub async fn in_turn<T: Send + 'static>(
 
 impl Scan {
     fn new(api: TopicApi, topic: Arc<Topic>, mut selection: Selection, codecs: Codecs) -> Result<Self, Problem> {
-        let (records_left, cursor) = (selection.limit()?, selection.cursor()?);
+        let records_left = selection.limit()?;
+        let cursor = selection.cursor()?;
         selection.search = selection.search.map(|text| text.to_lowercase());
 
         let merge = open(&api, &topic, selection.partition, selection.start()?, &cursor)?;
@@ -215,7 +216,8 @@ impl Scan {
     fn step(&mut self) -> Result<(Vec<u8>, Option<Watch>), Problem> {
         let idle = if self.selection.follow && self.merge.is_finished() { self.extend()? } else { None };
 
-        let (mut lines, deadline) = (Vec::new(), Instant::now() + STEP_TIME);
+        let mut lines = Vec::new();
+        let deadline = Instant::now() + STEP_TIME;
         while !self.merge.is_finished()
             && self.records_left > 0
             && lines.len() < STEP_BYTES
@@ -241,7 +243,8 @@ impl Scan {
 
     /// Adds the records and partitions that are new. The watch begins first, so that it misses nothing.
     fn extend(&mut self) -> Result<Option<Watch>, Problem> {
-        let (catalog, partition) = (self.api.shards.catalog(), self.selection.partition);
+        let catalog = self.api.shards.catalog();
+        let partition = self.selection.partition;
         let topic = catalog.topic_by_id(self.topic.id).ok_or_else(|| unknown_topic(self.topic.name.as_str()))?;
         let watch = self.api.shards.of_topic(topic.id).watch(&select_partitions(topic, partition)?);
 
@@ -275,7 +278,8 @@ fn open(
     let mut ranges = Vec::new();
     for id in select_partitions(topic, partition)? {
         let ends = api.ends(id);
-        let (first, end) = (ends.start_offset.0, ends.stable_offset.0);
+        let first = ends.start_offset.0;
+        let end = ends.stable_offset.0;
         let position = match (cursor.get(&id.index.0), start) {
             (Some(&offset), _) | (None, Start::Offset(offset)) => offset,
             (None, Start::Backwards) => end,

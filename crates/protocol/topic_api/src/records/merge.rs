@@ -76,7 +76,8 @@ impl Merge {
         let Some(Reverse((_, at))) = self.turns.pop() else { return Ok(None) };
         let window_bytes = WINDOW_BYTES.min(BUFFERED_BYTES_MAX / (self.turns.len() + 1));
         let reader = &mut self.readers[at];
-        let (before, found) = (reader.offsets(), reader.buffer.pop_front());
+        let before = reader.offsets();
+        let found = reader.buffer.pop_front();
 
         if let Some(found) = &found {
             reader.pass(found.record.offset.0..found.record.offset.0 + 1, self.is_backwards);
@@ -125,7 +126,8 @@ impl PartitionReader {
             result => result?,
         };
 
-        let (bytes, is_partial) = (records.iter().map(Found::bytes).sum(), reached < wanted.end);
+        let bytes = records.iter().map(Found::bytes).sum();
+        let is_partial = reached < wanted.end;
         if is_partial || bytes > window_bytes {
             self.window = (length / 2).max(1);
         } else if bytes <= window_bytes / 2 {
@@ -167,7 +169,8 @@ impl Found {
 /// The first records in `wanted`, and the offset up to which they are complete. That is always after `wanted.start`.
 fn read(shard: &ShardClient, partition: PartitionId, wanted: Range<i64>) -> Result<(Vec<Found>, i64), QueryError> {
     let fetched = shard.batches(partition, Offset(wanted.start)..Offset(wanted.end))?;
-    let (mut decoded, mut reached) = (DecodedRecords::default(), fetched.next_offset.0);
+    let mut decoded = DecodedRecords::default();
+    let mut reached = fetched.next_offset.0;
 
     for batch in batches(fetched.batches) {
         let (header, bytes) = batch?;

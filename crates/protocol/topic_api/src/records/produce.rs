@@ -137,17 +137,19 @@ impl Encoder {
         now_ms: i64,
     ) -> Result<(Vec<i32>, TopicProduceData), Problem> {
         let without_key = (REQUESTS.fetch_add(1, Ordering::Relaxed) % topic.partitions as u32) as i32;
-        let (mut builders, mut partitions) = (BTreeMap::new(), Vec::new());
+        let mut builders = BTreeMap::new();
+        let mut partitions = Vec::new();
 
         for (at, record) in records.into_iter().enumerate() {
             let mut encode = |data| self.encode(data).map_err(|problem| problem.with("record", at));
-            let (key, value) = (encode(record.key)?, encode(record.value)?);
+            let key = encode(record.key)?;
+            let value = encode(record.value)?;
             let headers = record.headers.into_iter().map(|header| Ok((header.name.into(), encode(header.value)?)));
             let headers = headers.collect::<Result<Vec<_>, Problem>>()?;
 
             let of_key = key.as_ref().map(|key| partition_of_key(key, topic.partitions).0);
-            let (partition, time_ms) =
-                (record.partition.or(of_key).unwrap_or(without_key), record.timestamp_ms.unwrap_or(now_ms));
+            let partition = record.partition.or(of_key).unwrap_or(without_key);
+            let time_ms = record.timestamp_ms.unwrap_or(now_ms);
             select_partitions(topic, Some(partition))?;
             if time_ms < 0 {
                 return Err(Problem::unprocessable(format!("timestamp_ms is {time_ms}, but must not be negative")));

@@ -11,7 +11,8 @@ fn admits_one(limit: &FailureLimit, clients: [(&str, &str); 2]) -> bool {
 
 #[test]
 fn failures_block_one_user_at_one_address_until_they_are_forgotten() {
-    let (start, address) = (Instant::now(), IpAddr::from([10, 0, 0, 1]));
+    let start = Instant::now();
+    let address = IpAddr::from([10, 0, 0, 1]);
     let limit = FailureLimit::new(3, start);
     assert_eq!((0..100).filter(|_| limit.admits(address, "a", true, start)).count(), 3);
     assert!(!admits_one(&limit, [("10.0.0.1", "a"), ("::ffff:10.0.0.1", "a")]));

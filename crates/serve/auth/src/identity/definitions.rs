@@ -49,7 +49,8 @@ impl Identity {
     /// The change that gives a new definition to the current user. It belongs in the command that creates `name`. `None`
     /// if the server is the owner: for the node itself, on an open node, and before the rules have owners.
     pub fn ownership_of(&self, name: &str) -> Option<DefinitionChange> {
-        let (state, is_acting) = (self.access().state(), self.0.role.is_some());
+        let state = self.access().state();
+        let is_acting = self.0.role.is_some();
         let is_server = !is_acting && self.is_unrestricted_in(&state);
         if is_server || self.access().0.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
             return None;

@@ -14,7 +14,8 @@ async fn the_first_user_is_an_administrator_from_loopback_and_closes_the_node() 
     assert!(!exposed.anonymous(FROM).allows(Operation::Describe, Resource::CLUSTER));
 
     let access = Access::open(shard.handle());
-    let (local, remote) = (access.anonymous(access.internal().origin()), access.anonymous(FROM));
+    let local = access.anonymous(access.internal().origin());
+    let remote = access.anonymous(FROM);
     let first = PutUser { administrator: Some(true), must_exist: None, ..new_password("admin") };
     assert!(matches!(remote.put_user(first.clone()).await, Err(ChangeError::FirstUser)));
     assert!(matches!(local.put_user(PutUser::new("bob")).await, Err(ChangeError::FirstUser)));
@@ -80,7 +81,9 @@ async fn deleting_a_user_removes_its_grants_and_keeps_its_denials() {
 #[tokio::test]
 async fn a_decision_is_not_reused_for_other_rules_or_operations() {
     let (_shard, access) = secured(AccessOptions::default()).await;
-    let (bob, topic, operations) = (bob(&access).await, Resource::topic("t"), [Operation::Read, Operation::Write]);
+    let bob = bob(&access).await;
+    let topic = Resource::topic("t");
+    let operations = [Operation::Read, Operation::Write];
     for granted in operations.repeat(2) {
         let before = access.state().acls().cloned().collect();
         access.internal().alter_acls(before, vec![topic.allow("bob", granted)]).await.unwrap();

@@ -51,7 +51,8 @@ async fn the_rules_of_a_role_apply_to_its_members() {
 #[tokio::test]
 async fn owners_and_grants_give_privileges_until_they_change() {
     let (shard, access) = with_roles().await;
-    let (shard, bob) = (shard.handle(), bob(&access).await);
+    let shard = shard.handle();
+    let bob = bob(&access).await;
     let change = async |changes| shard.propose(ChangeDefinitions { expected: vec![], changes }).await.unwrap().unwrap();
     let table = || shard.definitions().get("t").cloned().unwrap();
 
@@ -61,7 +62,8 @@ async fn owners_and_grants_give_privileges_until_they_change() {
     assert_eq!(access.owner_of(&table()).roles(), ["staff"]);
     assert!(shard.has_access_rules());
 
-    let (grantee, privileges) = (Grantee::Named("staff".into()), vec![Privilege::Select]);
+    let grantee = Grantee::Named("staff".into());
+    let privileges = vec![Privilege::Select];
     let changes = vec![
         DefinitionChange::SetOwner { name: "t".into(), owner: None, must_exist: false },
         DefinitionChange::Grant { name: "t".into(), grantee, privileges, must_exist: true },

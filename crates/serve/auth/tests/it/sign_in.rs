@@ -98,7 +98,8 @@ impl daybook_world::Clock for ManualClock {
 
 #[tokio::test]
 async fn a_token_ends_at_its_expiry_or_revocation_and_cannot_renew_itself() {
-    let (clock, lifetime) = (Arc::new(ManualClock::default()), Duration::from_millis(10));
+    let clock = Arc::new(ManualClock::default());
+    let lifetime = Duration::from_millis(10);
     let (_shard, access) = secured(AccessOptions { clock: clock.clone(), ..AccessOptions::default() }).await;
     let new = bob(&access).await.create_token("bob", lifetime).await.unwrap();
     assert_eq!(access.sign_in_bearer(FROM, &format!("dbk_{}_guess", new.id)).await.unwrap_err(), SignInError::Invalid);

@@ -210,7 +210,8 @@ fn pick_records(shard: &ShardHandle, places: &[(PartitionId, Offset)]) -> Result
 }
 
 fn pick_within(mut picker: RecordPicker<'_>, places: &[(PartitionId, Offset)]) -> Result<Vec<PickedRecord>, ReadError> {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for (partition, offset) in places {
         let Some(picked) = picker.pick(*partition, *offset)? else { break };
         if let PickedRecord::Found(record) = &picked {
@@ -231,7 +232,8 @@ fn find_events(
     from: Position,
     max: usize,
 ) -> Result<Option<(Vec<Located>, Position)>, QueryError> {
-    let (mut found, mut next) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut next = None;
     for event in shard.streams().located(from, Order::Ascending, INDEX_ENTRIES).map_err(failed)? {
         next = Some(Position(event.position.0 + 1));
         if event.topic == Some(id.topic) && event.partition == id.index {

@@ -42,7 +42,8 @@ impl<'a> Orders<'a> {
 
     /// Runs until it is cancelled.
     pub async fn run(&mut self) {
-        let (mut applied, mut backoff) = (self.link.replica.watch_applied(), backoff());
+        let mut applied = self.link.replica.watch_applied();
+        let mut backoff = backoff();
         loop {
             match self.step(&mut applied).await {
                 Ok(true) => backoff.reset(),
@@ -114,7 +115,8 @@ impl<'a> Orders<'a> {
     /// Publishes the answer to the oldest order. Never returns if there is none.
     async fn receive(&mut self) -> Result<(), Interrupted> {
         let Some((end, pending)) = self.in_flight.front_mut() else { return std::future::pending().await };
-        let (end, result) = (*end, pending.await.map(|applied| applied.answer));
+        let end = *end;
+        let result = pending.await.map(|applied| applied.answer);
         self.in_flight.pop_front();
 
         match result {

@@ -94,7 +94,8 @@ impl Stager {
 
     /// `None` if the relay has ended.
     async fn admit(&self, bytes: usize) -> Option<(OwnedSemaphorePermit, OwnedRwLockReadGuard<()>)> {
-        let (mut is_open, mut progress) = (self.0.is_open.clone(), self.0.replica.stage_progress());
+        let mut is_open = self.0.is_open.clone();
+        let mut progress = self.0.replica.stage_progress();
         is_open.wait_for(|is_open| *is_open).await.ok()?;
 
         let room = async {

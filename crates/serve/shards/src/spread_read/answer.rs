@@ -67,7 +67,8 @@ impl ShardHandle {
         let wait = async { while !holds() && applied.changed().await.is_ok() {} };
         let mut wait = pin!(tokio::task::unconstrained(wait));
 
-        let (waker, deadline) = (Waker::from(Arc::new(Unpark(thread::current()))), Instant::now() + LAG_WAIT_MAX);
+        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        let deadline = Instant::now() + LAG_WAIT_MAX;
         while wait.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
             let Some(left) = deadline.checked_duration_since(Instant::now()) else { return false };
             thread::park_timeout(left);

@@ -28,11 +28,13 @@ impl EventStore {
     pub async fn scavenge_when_requested(&self, mut finished: Lsn, remember: impl Fn(Lsn)) {
         self.scavenger.done.send_replace(Scavenged { ended: finished, finished });
         let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
-        let (mut pause, mut ran_at) = (backoff.next_pause(), Instant::now());
+        let mut pause = backoff.next_pause();
+        let mut ran_at = Instant::now();
         loop {
             sleep(CHECK_INTERVAL).await;
             let state = self.scavenger.report.borrow().as_ref().map(|report| report.state.clone());
-            let (done, requested) = (self.scavenges_done(), self.shard.scavenge_requested());
+            let done = self.scavenges_done();
+            let requested = self.shard.scavenge_requested();
             if done.finished > finished {
                 backoff.reset();
                 (finished, pause) = (done.finished, backoff.next_pause());
@@ -84,7 +86,8 @@ impl Run {
 
 /// One sentence for each other member that has not confirmed the last request.
 pub(super) fn still_stored(shard: &ShardHandle) -> Vec<String> {
-    let (infos, reports) = (shard.member_infos(), shard.member_reports());
+    let infos = shard.member_infos();
+    let reports = shard.member_reports();
     let describe = |node| {
         let done = reports.get(&node).map(|report| report.scavenged).unwrap_or_default();
         let until = match infos.scavenge_requested {

@@ -122,8 +122,8 @@ impl Group {
     }
 
     fn update_member(&mut self, id: &MemberId, protocols: Protocols, request: &JoinRequest, waiter: WaiterId) {
-        let (session_timeout_ms, rebalance_timeout_ms) =
-            (duration_ms(request.session_timeout_ms), duration_ms(request.rebalance_timeout_ms));
+        let session_timeout_ms = duration_ms(request.session_timeout_ms);
+        let rebalance_timeout_ms = duration_ms(request.rebalance_timeout_ms);
         self.member_list.update(id, protocols, session_timeout_ms, rebalance_timeout_ms);
         if let Some(displaced) = self.member_list.await_join(id, waiter) {
             self.refuse_join(displaced, GroupError::RebalanceInProgress, id.clone());

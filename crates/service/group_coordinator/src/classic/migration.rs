@@ -59,7 +59,8 @@ impl Group {
         group.protocol_type = Some(CONSUMER_PROTOCOL.into());
         group.state = GroupState::Stable;
         for member in given.members {
-            let (id, assignment) = (member.id.clone(), member.assignment.clone());
+            let id = member.id.clone();
+            let assignment = member.assignment.clone();
             group.member_list.add(Member::new(id.clone(), &member.into_request(given.group.clone())));
             group.member_list.assign(&id, assignment);
             group.touch(&id, now);

@@ -280,7 +280,8 @@ impl World {
 
     /// Checks that the changes which the group marked are enough to restore all of it.
     fn restored(&self, records: &Records) -> ConsumerGroup {
-        let (id, group) = (GroupId::new("g"), &self.group);
+        let id = GroupId::new("g");
+        let group = &self.group;
         let restored = ConsumerGroup::restore(id, records, group.settings.clone(), &self.topics, self.now).unwrap();
         assert_eq!((restored.epoch, restored.target_epoch), (group.epoch, group.target_epoch));
         assert_eq!((&restored.members, &restored.topics), (&group.members, &group.topics));

@@ -131,7 +131,8 @@ impl WriteQueue {
 
     fn next_proposal(&self) -> Option<Vec<Command>> {
         let queued = self.queued.lock();
-        let (mut commands, mut bytes) = (Vec::new(), 0);
+        let mut commands = Vec::new();
+        let mut bytes = 0;
         for write in &queued.writes {
             commands.push(write.command.clone());
             bytes += write.bytes();

@@ -42,7 +42,9 @@ enum Preference {
 
 impl<'a> Plan<'a> {
     fn new(members: &[&'a Member]) -> Self {
-        let (mut process_of, mut threads, mut processes) = (Vec::new(), Vec::new(), HashMap::new());
+        let mut process_of = Vec::new();
+        let mut threads = Vec::new();
+        let mut processes = HashMap::new();
         let mut previous: HashMap<_, Vec<_>> = HashMap::new();
         for (index, member) in members.iter().enumerate() {
             let process = *processes.entry(&member.process).or_insert(threads.len());
@@ -53,7 +55,8 @@ impl<'a> Plan<'a> {
                 previous.entry(task).or_default().push((index, *role));
             }
         }
-        let (process_load, targets) = (vec![0; threads.len()], vec![Tasks::new(); members.len()]);
+        let process_load = vec![0; threads.len()];
+        let targets = vec![Tasks::new(); members.len()];
         Self { process_of, threads, process_load, previous, placed: HashMap::new(), targets }
     }
 

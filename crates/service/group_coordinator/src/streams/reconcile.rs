@@ -33,7 +33,8 @@ impl StreamsGroup {
         if self.epoch == self.target_epoch || (is_recent && self.members.len() > 1) {
             return;
         }
-        let (mut stateful, mut stateless) = (Vec::new(), Vec::new());
+        let mut stateful = Vec::new();
+        let mut stateless = Vec::new();
         for (id, count) in &self.task_counts {
             let has_state = self.topology.0.get(id).is_some_and(|part| !part.changelogs.is_empty());
             let tasks = if has_state { &mut stateful } else { &mut stateless };
@@ -70,7 +71,8 @@ impl StreamsGroup {
         if member.epoch != self.target_epoch {
             member.previous_epoch = std::mem::replace(&mut member.epoch, self.target_epoch);
         }
-        let (mut free, process) = (member.target.clone(), member.process.clone());
+        let mut free = member.target.clone();
+        let process = member.process.clone();
         for holder in self.members.values() {
             for (task, held) in holder.holds() {
                 if holder.process == process || (held.role == Role::Active && free.get(task) == Some(&Role::Active)) {

@@ -84,7 +84,8 @@ impl World {
         let answer = self.send(self.request(client));
         let state = &mut self.clients[client];
         *state = answer.map(|answer| (answer.epoch, answer.assignment.unwrap_or(state.1.clone()))).unwrap_or_default();
-        let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
+        let mut active = BTreeSet::new();
+        let mut in_process = BTreeSet::new();
         for (client, (_, owned)) in self.clients.iter().enumerate() {
             for (task, role) in owned {
                 assert!(*role == Role::Standby || active.insert(task), "{task:?} is active twice");

@@ -70,7 +70,8 @@ impl Stage {
     }
 
     fn group(&mut self) -> &mut ConsumerGroup {
-        let (settings, now) = (self.settings.clone(), self.now);
+        let settings = self.settings.clone();
+        let now = self.now;
         self.group.get_or_insert_with(|| ConsumerGroup::new(GroupId::new("g"), Arc::new(settings), now))
     }
 
@@ -109,7 +110,9 @@ impl Stage {
             "old-join" => return self.old_join(plain[0], &options),
             "old-sync" => return self.old_sync(plain[0]),
             "old-beat" => {
-                let (claim, now, topics) = (self.claim(plain[0]), self.now, self.topics.clone());
+                let claim = self.claim(plain[0]);
+                let now = self.now;
+                let topics = self.topics.clone();
                 let outcome = self.group().heartbeat_classic(&claim, &topics, now);
                 return vec![outcome.map_or_else(|error| format!("refused: {error:?}"), |()| "ok".into())];
             }
@@ -179,7 +182,8 @@ impl Stage {
             heartbeat_interval_ms: None,
         };
         what(&mut request);
-        let (topics, now) = (self.topics.clone(), self.now);
+        let topics = self.topics.clone();
+        let now = self.now;
         match self.group().heartbeat(&request, &topics, &mut NoIds, now) {
             Err(error) => vec![format!("refused: {error:?}")],
             Ok(answer) => {
@@ -243,7 +247,8 @@ impl Stage {
             member_id_first: true,
             knows_skip_assignment: true,
         };
-        let (topics, now) = (self.topics.clone(), self.now);
+        let topics = self.topics.clone();
+        let now = self.now;
         match self.group().join_classic(&request, &topics, &mut NoIds, now) {
             Err(refused) => vec![format!("refused: {:?}", refused.error)],
             Ok(joined) => {
@@ -267,7 +272,8 @@ impl Stage {
             protocol_name: None,
             assignments: Vec::new(),
         };
-        let (topics, now) = (self.topics.clone(), self.now);
+        let topics = self.topics.clone();
+        let now = self.now;
         match self.group().sync_classic(&request, &topics, now) {
             Err(error) => vec![format!("refused: {error:?}")],
             Ok(synced) => vec![format!("has {}", shown_assignment(&synced.assignment))],
@@ -350,7 +356,8 @@ fn parse(partition: &str) -> PartitionId {
 /// Version, topics with their partitions, no user data; names of one letter.
 fn shown_assignment(bytes: &[u8]) -> String {
     let number = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
-    let (mut at, mut list) = (6, Vec::new());
+    let mut at = 6;
+    let mut list = Vec::new();
     for _ in 0..number(2) {
         let topic = bytes[at + 2] as char;
         let count = number(at + 3);

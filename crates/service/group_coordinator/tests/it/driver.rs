@@ -93,7 +93,8 @@ async fn two_members_share_a_generation() {
     let coordinator = start(Settings::default());
     let begun = Instant::now();
     let (first, second) = tokio::join!(coordinator.join(join_request("g")), coordinator.join(join_request("g")));
-    let (first, second) = (first.unwrap(), second.unwrap());
+    let first = first.unwrap();
+    let second = second.unwrap();
     // The second came during the first delay, so there was another.
     assert_eq!(begun.elapsed(), Duration::from_millis(1_000));
     assert_eq!(first.generation, second.generation);

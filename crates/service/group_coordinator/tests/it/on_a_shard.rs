@@ -85,7 +85,8 @@ async fn a_coordinator_of_an_earlier_term_cannot_commit() {
     let commit = offset(&log, "g", "t").await;
     let transactional = in_transaction(&log, commit.clone()).await;
     // This coordinator is never stopped, like one that is slow to notice the end of its term.
-    let (fenced, catalog) = (log.fenced(log.leads().unwrap().term), log.catalog());
+    let fenced = log.fenced(log.leads().unwrap().term);
+    let catalog = log.catalog();
     let propose: Propose = Box::new(move |commands| {
         let fenced = fenced.clone();
         Box::pin(async move { fenced.propose_all(commands).await })
@@ -106,7 +107,8 @@ async fn a_stored_group_above_a_lowered_size_limit_shrinks() {
     let shard = TestShard::start().await;
     let (services, coordinator) = serve(&shard, settings());
     let (first, second) = tokio::join!(coordinator.join(join_request("g")), coordinator.join(join_request("g")));
-    let (first, second) = (first.unwrap(), second.unwrap());
+    let first = first.unwrap();
+    let second = second.unwrap();
     coordinator.sync(sync_request("g", &first, &[])).await.unwrap();
     services.stop().await;
     let (_services, coordinator) = serve(&shard, Settings { group_size_max: 1, ..settings() });

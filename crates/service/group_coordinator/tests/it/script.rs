@@ -92,7 +92,8 @@ impl Stage {
             "sync" => self.sync(&words),
             "heartbeat" => {
                 let claim = self.claim(words[0], &words[1..]);
-                let (now, outcome) = (self.now, words[0]);
+                let now = self.now;
+                let outcome = words[0];
                 vec![format!("{outcome} {}", shown(self.group().heartbeat(&claim, now)))]
             }
             "commit" => self.commit(&words),

@@ -88,7 +88,8 @@ fn leaders(layout: &Layout) -> Vec<usize> {
 #[test]
 fn new_shards_are_even_and_need_no_move() {
     for racks in ["aaa", "aaaaaa", "aabbcc", "abcabcabc", "abcdefghi"] {
-        let (layout, members) = (cluster(racks, 18), racks.len());
+        let layout = cluster(racks, 18);
+        let members = racks.len();
         assert_eq!((replicas(&layout), leaders(&layout)), (vec![54 / members; members], vec![18 / members; members]));
         assert_eq!(layout.next_plans(), []);
     }

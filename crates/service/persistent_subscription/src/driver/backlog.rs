@@ -36,7 +36,8 @@ pub struct Backlog {
 
 /// The backlog of each stored subscription. On a follower, `running` is `None`, and the stored checkpoints are used.
 pub async fn backlogs(store: &EventStore, running: Option<Subscriptions>) -> Vec<(Definition, Backlog)> {
-    let (mut all, deadline) = (Vec::new(), Instant::now() + WAIT_MAX);
+    let mut all = Vec::new();
+    let deadline = Instant::now() + WAIT_MAX;
     for (_, body) in store.shard().subscriptions() {
         let Ok((progress, definition)) = stored_format::decode(&body) else { continue };
         let name = definition.name();

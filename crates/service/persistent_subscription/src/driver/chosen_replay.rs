@@ -52,13 +52,15 @@ impl Subscriptions {
         let ParkedState { stream, waiting, end, .. } = self.parked_state(name).await?;
         let from = from.clamp(waiting, end);
 
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         for link in stream.links(from..end.min(from.saturating_add(max as u64))).await? {
             let metadata: Value =
                 link.metadata.as_ref().and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
             let added = metadata["added"].as_str().and_then(|text| DateTime::parse_from_rfc3339(text).ok());
             let parked_at = added.map_or(link.recorded, |time| TimestampMs(time.timestamp_millis()));
-            let (number, reason) = (number_of(&link), metadata["reason"].as_str().map(str::to_owned));
+            let number = number_of(&link);
+            let reason = metadata["reason"].as_str().map(str::to_owned);
 
             let item = follow(&self.inner.store, link).await?;
             bytes += item.bytes();

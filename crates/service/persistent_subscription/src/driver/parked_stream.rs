@@ -92,8 +92,8 @@ impl Parked {
     pub async fn links(&self, mut versions: Range<u64>) -> Result<Vec<Recorded>, ReadError> {
         let mut links = Vec::new();
         while !versions.is_empty() {
-            let (from, max) =
-                (StreamFrom::Version(StreamVersion(versions.start)), (versions.end - versions.start) as usize);
+            let from = StreamFrom::Version(StreamVersion(versions.start));
+            let max = (versions.end - versions.start) as usize;
             let page = self.store.read_stream(&self.stream, from, Direction::Forwards, max).await?;
             versions.start = page.next.map_or(versions.end, |next| next.0);
             links.extend(page.events);

@@ -56,7 +56,9 @@ async fn stress(strategy: ConsumerStrategy, seed: u64) {
     let mut reached = None;
     for round in 0..4 {
         let consumers = (0..4).map(|number| {
-            let (node, name, accepted) = (node.subscriptions.clone(), name.clone(), accepted.clone());
+            let node = node.subscriptions.clone();
+            let name = name.clone();
+            let accepted = accepted.clone();
             let rng = TestRng(seed * 1000 + round * 10 + number);
             tokio::spawn(async move { misbehave(&node, &name, &accepted, rng).await })
         });

@@ -319,7 +319,8 @@ async fn a_change_drops_consumers_and_keeps_progress() {
     node.until(&name, |info| info.in_flight == 1).await;
     node.subscriptions.update(definition(Settings { max_subscriber_count: 2, ..settings })).await.unwrap();
     assert_eq!(patiently(consumer.recv()).await, Err(Ended::Dropped));
-    let (one, _other) = (node.join(&name, 10).await, node.join(&name, 10).await);
+    let one = node.join(&name, 10).await;
+    let _other = node.join(&name, 10).await;
     assert_eq!(types(&take(&one, 1).await), ["b"]);
     assert_eq!(node.info(&name).await.definition.settings.max_subscriber_count, 2);
 

@@ -126,7 +126,8 @@ impl Shape {
     fn future_segments(&self, retention: &Retention) -> (f64, f64) {
         let used = self.segments.last().map_or(0.0, |segment| segment.bytes);
         let when_full = self.memory_start + (retention.segment_bytes - used) / self.bytes_per_offset;
-        let (mut remaining, mut duration) = (retention.segment_age - self.open_age, retention.segment_age);
+        let mut remaining = retention.segment_age - self.open_age;
+        let mut duration = retention.segment_age;
         if retention.expires_between_checkpoints() {
             remaining = remaining.min(retention.checkpoints.next);
             duration = duration.min(retention.checkpoints.period);

@@ -28,7 +28,8 @@ pub(crate) struct HoldTrack {
 impl HoldTrack {
     /// Returns `distance` with the hold, and with the worse of both statuses.
     pub fn note(&mut self, hold: Hold, mut distance: Distance, timing: Timing) -> Distance {
-        let (bytes, bytes_max) = (hold.bytes as f64, hold.bytes_max as f64);
+        let bytes = hold.bytes as f64;
+        let bytes_max = hold.bytes_max as f64;
         self.growth.note(timing.now, bytes, timing);
         if hold.is_lost {
             self.lost_until = timing.now + timing.stall;

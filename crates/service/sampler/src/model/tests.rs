@@ -28,9 +28,13 @@ fn timing(now: i64) -> Timing {
 
 /// Returns the samples, and the time of the first loss. `capacity` gives the records that can be read in each second.
 fn simulate(setup: Setup, duration: i64, capacity: impl Fn(i64) -> i64) -> (Vec<(i64, Distance)>, Option<i64>) {
-    let (mut files, mut samples) = (Vec::new(), Vec::new());
-    let (mut cursor, mut measured) = (Cursor::default(), Capacity::default());
-    let (mut start, mut read, mut committed) = (Offset(0), 0, (0, 0));
+    let mut files = Vec::new();
+    let mut samples = Vec::new();
+    let mut cursor = Cursor::default();
+    let mut measured = Capacity::default();
+    let mut start = Offset(0);
+    let mut read = 0;
+    let mut committed = (0, 0);
 
     for now in 1..=duration {
         let end = now * WRITE_RATE;
@@ -74,8 +78,10 @@ fn append(files: &mut Vec<SegmentEnds>, second: i64, setup: Setup) {
 }
 
 fn measure(cursor: &mut Cursor, setup: Setup, files: &[SegmentEnds], now: i64, (at, offset): (i64, i64)) -> Distance {
-    let (timing, lag) = (timing(now), (now * WRITE_RATE - offset) as f64);
-    let (age, reached) = ((lag > 0.0).then_some(lag / WRITE_RATE as f64), Some(at as f64));
+    let timing = timing(now);
+    let lag = (now * WRITE_RATE - offset) as f64;
+    let age = (lag > 0.0).then_some(lag / WRITE_RATE as f64);
+    let reached = Some(at as f64);
     cursor
         .note(Reading { activity: Activity::Consuming, position: offset, reached, total: offset as f64, age }, timing);
 
@@ -97,7 +103,8 @@ fn measure(cursor: &mut Cursor, setup: Setup, files: &[SegmentEnds], now: i64, (
 }
 
 fn shape(setup: Setup, files: &[SegmentEnds], now: i64) -> Shape {
-    let (end, memory_start) = (now * WRITE_RATE, (now - now % setup.checkpoint) * WRITE_RATE);
+    let end = now * WRITE_RATE;
+    let memory_start = (now - now % setup.checkpoint) * WRITE_RATE;
     let segment = |file: &SegmentEnds| Segment {
         base: file.base_offset.0 as f64,
         next: file.next_offset.0 as f64,

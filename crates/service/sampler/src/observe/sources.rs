@@ -26,7 +26,8 @@ fn observe(shards: &Shards, control: &dyn SourceControl, name: &str, flows: &mut
         SourceState::Promoted => return None,
     };
 
-    let (catalog, mut total) = (shards.catalog(), 0_u64);
+    let catalog = shards.catalog();
+    let mut total = 0_u64;
     let topics = BTreeSet::from_iter(status.tables.iter().map(|table| &table.topic));
     for topic in topics.into_iter().filter_map(|topic| catalog.topic(topic)) {
         let ends = topic.partition_ids().filter_map(|id| shards.of_topic(topic.id).partition(id));

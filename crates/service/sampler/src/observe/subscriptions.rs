@@ -20,7 +20,8 @@ pub(crate) fn subscriptions(
 }
 
 fn observe(store: &EventStore, definition: &Definition, backlog: &Backlog, flows: &mut Vec<Flow>) -> Observation {
-    let (name, source) = (definition.name().to_string(), &definition.source);
+    let name = definition.name().to_string();
+    let source = &definition.source;
     let stream = if let Source::Stream(stream) = source { StreamName::new(stream).ok() } else { None };
     let scope = match source {
         Source::Category(category) => EventScope::Category(category),
@@ -51,7 +52,8 @@ fn observe(store: &EventStore, definition: &Definition, backlog: &Backlog, flows
 }
 
 fn in_stream(store: &EventStore, topic: &str, stream: &StreamName, backlog: &Backlog) -> Option<Counted> {
-    let (index, name) = (store.shard().streams(), stream.as_str().as_bytes());
+    let index = store.shard().streams();
+    let name = stream.as_str().as_bytes();
     let topic = store.shard().catalog().topic(topic)?.id;
     let unread = index.stream(topic, name).ok()??.next.0.saturating_sub(backlog.next);
     if unread <= backlog.uncertainty {

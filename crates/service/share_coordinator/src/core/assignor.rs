@@ -39,7 +39,8 @@ impl Shares {
 
     /// Keeps previous assignments, up to an even share.
     fn keep(&mut self, wanted: &BTreeMap<MemberId, Assignment>, before: &BTreeMap<MemberId, Assignment>) {
-        let (members, partitions) = (self.by_member.len(), self.load.len());
+        let members = self.by_member.len();
+        let partitions = self.load.len();
         if members == 0 || partitions == 0 {
             return;
         }

@@ -108,7 +108,8 @@ impl Window {
     pub fn restore(state: &SharePartitionState) -> Self {
         let mut delivery_state = DeliveryState::new(number(state.start));
         for run in &state.runs {
-            let (first, last) = (number(run.first), number(run.last));
+            let first = number(run.first);
+            let last = number(run.last);
             delivery_state.open_below(first);
             if run.is_done {
                 delivery_state.pass(last.saturating_add(1));
@@ -321,7 +322,9 @@ impl Window {
     fn check(&self, by: &MemberId, acknowledgements: &[Acknowledgement]) -> Result<(), AckError> {
         let mut after = 0;
         for Acknowledgement { first, last, ack_types } in acknowledgements {
-            let (first, last, count) = (*first, *last, ack_types.len() as u64);
+            let first = *first;
+            let last = *last;
+            let count = ack_types.len() as u64;
             if first < after || last < first || count == 0 || (count > 1 && last - first != count - 1) {
                 return Err(AckError::Malformed);
             }

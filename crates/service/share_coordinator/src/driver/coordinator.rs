@@ -50,7 +50,8 @@ impl ShareCoordinator {
             return Err(ShareError::InvalidGroupId);
         }
 
-        let (settings, now) = (&self.delivery.inner.settings, self.timer.now());
+        let settings = &self.delivery.inner.settings;
+        let now = self.timer.now();
         let session_timeout_ms = self.delivery.inner.group_settings(group).session_timeout_ms;
         let rules = GroupRules { members_max: settings.members_max, session_timeout_ms };
 
@@ -71,7 +72,8 @@ impl ShareCoordinator {
 
     /// Returns the next deadline. Records that a member holds on other nodes are released when their locks expire.
     fn expire_members(&self, now: MonotonicMs) -> Option<MonotonicMs> {
-        let (mut groups, mut gone) = (self.groups.lock(), Vec::new());
+        let mut groups = self.groups.lock();
+        let mut gone = Vec::new();
         for (id, group) in groups.iter_mut() {
             let expired = group.expire(&|name| self.topic(name), now);
             gone.extend(expired.into_iter().map(|member| SessionKey { group: id.clone(), member }));

@@ -95,7 +95,8 @@ impl Inner {
 
     /// `None` if the records are finished without letters.
     fn letter_builder(&self, share: &SharePartition) -> Result<Option<LetterBuilder>, ShareError> {
-        let (catalog, configs) = (self.shard.catalog(), self.shard.group_configs(&share.group));
+        let catalog = self.shard.catalog();
+        let configs = self.shard.group_configs(&share.group);
         let Some(source) = catalog.topic_by_id(share.partition.topic) else { return Ok(None) };
         // A group that reads its own letters would otherwise write them again without end.
         let Some(name) = dead_letter_topic(&configs).filter(|name| *name != source.name.as_str()) else {
@@ -134,7 +135,8 @@ impl LetterBuilder {
     fn build(&self, mut records: Vec<Undeliverable>) -> Result<(Vec<Undeliverable>, Option<AppendBatch>), ReadError> {
         let mut picker = RecordPicker::new(&self.shard, EXPANDED_BYTES_MAX);
         let mut batch = BatchBuilder::new(Compression::None);
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
 
         for record in &records {
             let Some(picked) = picker.pick(self.source, record.offset)? else { break };

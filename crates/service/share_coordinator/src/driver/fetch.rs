@@ -216,7 +216,8 @@ impl Inner {
             return Ok(ReadBatches::default());
         }
 
-        let (is_hot, committed_in) = (holder.is_hot(partition, first), settings.read_committed.then_some(log));
+        let is_hot = holder.is_hot(partition, first);
+        let committed_in = settings.read_committed.then_some(log);
         let limits = Limits { end: number(end), records_max: ask.records_max, bytes_max, at_least_one };
         let read = move || read_spans(&holder, partition, &spans, limits, committed_in.as_deref());
         let looked =

@@ -135,7 +135,8 @@ impl SharePartition {
     /// write from its effect in memory.
     pub fn store(self: Arc<Self>, inner: &Arc<Inner>) -> JoinHandle<Result<(), ShareError>> {
         let discarded = self.discarded.load(Ordering::Relaxed);
-        let (inner, asked) = (Arc::clone(inner), self.with(|window| window.revision()));
+        let inner = Arc::clone(inner);
+        let asked = self.with(|window| window.revision());
         tokio::spawn(async move {
             inner.write_dead_letters(&self).await;
 
@@ -182,7 +183,8 @@ impl SharePartition {
     ) -> Result<(), ShareError> {
         self.check_leads(inner)?;
 
-        let (main, LeadingTerm { shard, term }) = (&inner.shard, self.leading);
+        let main = &inner.shard;
+        let LeadingTerm { shard, term } = self.leading;
         let put = PutSharePartition { group: self.group.clone(), partition: self.partition, only_if, state };
         let (read_at, letters) = letters.unzip();
         let read_at = read_at.unwrap_or_default();
@@ -204,7 +206,8 @@ impl SharePartition {
             Reset::Latest => Ok(ends.end_offset),
             Reset::ByDuration(before_ms) => {
                 let at = inner.shard.clock().now_ms().saturating_sub(i64::try_from(before_ms).unwrap_or(i64::MAX));
-                let (shard, partition) = (inner.shard.clone(), self.partition);
+                let shard = inner.shard.clone();
+                let partition = self.partition;
                 let look = move || shard.offset_for_timestamp(partition, TimestampMs(at.max(0)));
                 let found = tokio::task::spawn_blocking(look).await.map_err(|_| ShareError::Lost)??;
                 Ok(found.map_or(ends.end_offset, |(offset, _)| offset))
@@ -225,7 +228,8 @@ impl Inner {
         }
 
         let mut partitions = self.partitions.lock();
-        let (key, leading) = ((group.clone(), partition), self.shard.leads_partition(partition)?);
+        let key = (group.clone(), partition);
+        let leading = self.shard.leads_partition(partition)?;
         if let Some(found) = partitions.get(&key).filter(|found| found.leading == leading) {
             return Ok(Arc::clone(found));
         }

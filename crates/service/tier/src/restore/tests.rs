@@ -24,7 +24,8 @@ impl StateMachine for Recorder {
 
 #[test]
 fn a_replay_does_not_forget_aborted_transactions_whose_records_it_still_has() {
-    let (dir, (sender, applied)) = (tempfile::tempdir().unwrap(), mpsc::channel());
+    let dir = tempfile::tempdir().unwrap();
+    let (sender, applied) = mpsc::channel();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
     let kv = Arc::new(Store::open(&dir.path().join("index"), daybook_kv::Options::default()).unwrap());
     let mut replay = Replay::open(&disk, Path::new(""), kv, Box::new(Recorder(sender))).unwrap();

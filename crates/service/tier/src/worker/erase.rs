@@ -60,7 +60,8 @@ impl Worker {
     /// `reason` applies to the erasures that are not done.
     pub(crate) fn report_erasures(&self, reason: &str) {
         if self.tier.shard == MAIN {
-            let (place, reason) = (PLACE.to_owned(), reason.to_owned());
+            let place = PLACE.to_owned();
+            let reason = reason.to_owned();
             let report = PlaceReport { place, done: self.erased.done, reason, ..PlaceReport::default() };
             self.main.report_places(PLACE.to_owned(), vec![report]);
         }
@@ -108,7 +109,8 @@ impl Worker {
 
     /// A new leader takes one of its own, because it holds the chunks of its last point.
     fn take_clean_point(&mut self, marks: &Marks, mut cleaned: Lsn) -> Result<(), TierError> {
-        let (marked, released) = (marks.last_clean(|_| true), marks.last(Fact::Released(self.tier.owner)));
+        let marked = marks.last_clean(|_| true);
+        let released = marks.last(Fact::Released(self.tier.owner));
         let known = self.erased.own_point.max(marked.min(released));
         if cleaned <= known || (self.tier.shard == MAIN && self.tier.views.get().is_none()) {
             return Ok(());

@@ -29,13 +29,16 @@ pub(super) struct ClosedFile {
 impl Worker {
     /// The closed files on the local disk, oldest first. Also reports where the segments are.
     pub(super) fn closed_files(&self) -> Result<Vec<ClosedFile>, TierError> {
-        let (mut files, mut bucket_only_bytes, now) = (Vec::new(), 0, self.shard.clock().now_ms());
+        let mut files = Vec::new();
+        let mut bucket_only_bytes = 0;
+        let now = self.shard.clock().now_ms();
         for topic in self.shard.catalog().topics() {
             // The negative values, which mean no limit of their own, are not parsed.
             let limit = |name: &str| topic.configs.get(name)?.trim().parse::<u64>().ok();
             let expired_before = limit("local.retention.ms").map(|age| now.saturating_sub_unsigned(age));
             for partition in topic.partition_ids().filter_map(|id| self.shard.files().get(id)) {
-                let (mut bytes_after, mut offsets) = (partition.bytes(), TieredOffsets::default());
+                let mut bytes_after = partition.bytes();
+                let mut offsets = TieredOffsets::default();
                 for segment in partition.closed_segments() {
                     bytes_after = bytes_after.saturating_sub(segment.data_bytes);
                     let is_expired = expired_before.is_some_and(|time| segment.max_timestamp.0 < time)
@@ -47,7 +50,8 @@ impl Worker {
                             offsets.uploaded_to = segment.next_offset;
                         }
                         if let Some(file) = if_exists(fs::metadata(&path))? {
-                            let (partition, written) = (Arc::clone(&partition), file.modified()?);
+                            let partition = Arc::clone(&partition);
+                            let written = file.modified()?;
                             files.push(ClosedFile {
                                 path,
                                 bytes,

@@ -62,7 +62,8 @@ impl Worker {
             return Err(TierError::DataShardsChanged);
         }
 
-        let (began, interval) = (Instant::now(), Duration::from_millis(self.tier.options.interval_ms));
+        let began = Instant::now();
+        let interval = Duration::from_millis(self.tier.options.interval_ms);
         for ((shard, first), last) in before.iter().zip(after.values()) {
             while !positions::is_restorable(&self.tier.bucket_of(*shard), *first..=*last)? {
                 if began.elapsed() > DATA_SHARD_WAIT_MAX + 2 * interval {
@@ -96,7 +97,9 @@ impl Worker {
         }
         let id = PointId { entry, time: TimestampMs(self.shard.clock().now_ms()) };
 
-        let (mut point, mut numbers, mut files) = (RestorePoint::default(), Vec::new(), Vec::new());
+        let mut point = RestorePoint::default();
+        let mut numbers = Vec::new();
+        let mut files = Vec::new();
         for (path, bytes) in pinned.files() {
             let chunks = if_exists(read_list(&chunk_list_path(&path)))?.unwrap_or_default();
             if chunks.iter().map(Chunk::bytes).sum::<u64>() != bytes {

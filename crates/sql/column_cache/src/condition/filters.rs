@@ -200,7 +200,8 @@ fn operand(expr: &Expr, schema: &Schema) -> Option<Operand> {
             return if let [(_, value)] = &when_then_expr[..] { operand(value, schema) } else { None };
         }
         Expr::Cast(cast) => {
-            let (inner, to) = (operand(&cast.expr, schema)?, cast.field.data_type());
+            let inner = operand(&cast.expr, schema)?;
+            let to = cast.field.data_type();
             let steps = steps_of_cast(&inner.data_type, to)?;
             (inner, to.clone(), steps)
         }

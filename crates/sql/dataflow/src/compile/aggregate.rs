@@ -49,7 +49,8 @@ impl Compiler<'_> {
 
         let keys = self.expressions(&groups, schema)?;
         let key_codec = self.codec_of(&keys, schema.inner())?;
-        let (mut extremes, mut folds) = (Vec::new(), Vec::new());
+        let mut extremes = Vec::new();
+        let mut folds = Vec::new();
         let calls = linear_calls
             .into_iter()
             .map(|call| match Fold::of(&call.function.func) {

@@ -24,10 +24,12 @@ impl Compiler<'_> {
         append_only: bool,
         folds: &mut Vec<FoldCall>,
     ) -> Result<Call, CompileError> {
-        let (schema, input) = (aggregate.input.schema(), call.params.args[0].clone().unalias());
+        let schema = aggregate.input.schema();
+        let input = call.params.args[0].clone().unalias();
         let order = &call.params.order_by;
 
-        let (mut columns, mut fields) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut fields = Vec::new();
         for key in order.iter().take_while(|key| key.expr.clone().unalias() != input) {
             let options = SortOptions::new(!key.asc, key.nulls_first);
             fields.push(SortField::new_with_options(key.expr.get_type(schema)?, options));

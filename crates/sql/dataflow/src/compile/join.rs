@@ -16,7 +16,8 @@ use crate::operator::not_in::NotIn;
 
 impl Compiler<'_> {
     pub(super) fn join(&mut self, join: &Join) -> Result<usize, CompileError> {
-        let (left, right) = (self.plan(&join.left)?, self.plan(&join.right)?);
+        let left = self.plan(&join.left)?;
+        let right = self.plan(&join.right)?;
         let output = Arc::clone(join.schema.inner());
         let key = self.join_key(join, left, right);
         let about = NodeDescription::new("Join", detail(join));
@@ -112,7 +113,8 @@ impl Compiler<'_> {
     }
 
     fn join_lineage(&self, join: &Join, left: usize, right: usize) -> Result<Lineage, CompileError> {
-        let (of_left, of_right) = (&self.nodes[left].lineage, &self.nodes[right].lineage);
+        let of_left = &self.nodes[left].lineage;
+        let of_right = &self.nodes[right].lineage;
         let mut conditions = of_left.expressions(join.on.iter().map(|(key, _)| key), join.left.schema())?;
         conditions.extend(of_right.expressions(join.on.iter().map(|(_, key)| key), join.right.schema())?);
 
@@ -130,7 +132,8 @@ impl Compiler<'_> {
     }
 
     fn join_key(&self, join: &Join, left: usize, right: usize) -> Option<Vec<usize>> {
-        let (left_key, right_key) = (self.nodes[left].key.clone(), self.nodes[right].key.clone());
+        let left_key = self.nodes[left].key.clone();
+        let right_key = self.nodes[right].key.clone();
         match join.join_type {
             JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => left_key,
             JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark => right_key,

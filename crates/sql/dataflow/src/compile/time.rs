@@ -115,7 +115,9 @@ impl Compiler<'_> {
         input: usize,
     ) -> Result<usize, CompileError> {
         let SessionCalls { keys, time_column, gap_us, is_end } = calls;
-        let (schema, output, of_input) = (window.input.schema(), Arc::clone(window.schema.inner()), &self.nodes[input]);
+        let schema = window.input.schema();
+        let output = Arc::clone(window.schema.inner());
+        let of_input = &self.nodes[input];
         let reads_time = |reader: &Projection| {
             reader
                 .expr
@@ -143,15 +145,16 @@ impl Compiler<'_> {
         };
 
         let parameters = of_input.lineage.expressions(&window.window_expr, schema)?;
-        let (key, lineage) =
-            (of_input.key.clone(), self.lineage(format!("sessions {merges_rows}"), parameters, &[input], &output));
+        let key = of_input.key.clone();
+        let lineage = self.lineage(format!("sessions {merges_rows}"), parameters, &[input], &output);
         let about = NodeDescription::new("Sessions", list(&window.window_expr));
         Ok(self.add(sessions, vec![input], output, key, lineage, about))
     }
 
     /// Compiles an aggregate that deletes the groups of closed windows.
     pub(super) fn closing_aggregate(&mut self, aggregate: &Aggregate, input: usize) -> Result<usize, CompileError> {
-        let (node, schema) = (self.aggregate(aggregate, input)?, aggregate.input.schema());
+        let node = self.aggregate(aggregate, input)?;
+        let schema = aggregate.input.schema();
         let watermarks = self.watermarks_of(&aggregate.group_expr, schema, input);
 
         self.close_windows(node, &aggregate.group_expr, schema, &watermarks)?;

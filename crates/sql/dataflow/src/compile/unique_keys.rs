@@ -69,7 +69,8 @@ fn of_filter(filter: &Filter, sources: Sources<'_>) -> Vec<Key> {
 
 /// A side keeps its keys if each of its rows has at most one match.
 fn of_join(join: &Join, sources: Sources<'_>) -> Vec<Key> {
-    let (left, right) = (keys(&join.left, sources), keys(&join.right, sources));
+    let left = keys(&join.left, sources);
+    let right = keys(&join.right, sources);
     match join.join_type {
         JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => return left,
         JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark => return right,

@@ -60,8 +60,8 @@ pub(super) fn collect(
         for (number, failed) in std::mem::take(&mut nodes[at].failed_rows).into_iter().enumerate() {
             let input = nodes[at].node.inputs[number];
             let Some(change) = changes[input].as_ref().filter(|_| !failed.is_empty()) else { continue };
-            let (origins, is_permanent) =
-                (origins(nodes, input, changes, context)?, nodes[input].node.finality.is_append_only());
+            let origins = origins(nodes, input, changes, context)?;
+            let is_permanent = nodes[input].node.finality.is_append_only();
 
             for (index, error) in failed {
                 let failure = Failure::new(error, &change.rows.slice(index, 1), change.weights[index])?;
@@ -101,7 +101,8 @@ fn origins(
     }
 
     // No row has the weight 0.
-    let (mut known, mut numbered) = (vec![None], Vec::new());
+    let mut known = vec![None];
+    let mut numbered = Vec::new();
     for (number, input) in nodes[at].node.inputs.clone().into_iter().enumerate() {
         let rows = changes[input].as_ref().unwrap_or(&nodes[at].nothing[number]).rows.clone();
         let numbers = known.len()..known.len() + rows.num_rows();

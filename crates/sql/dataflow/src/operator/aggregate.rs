@@ -45,7 +45,8 @@ impl Operator for Aggregate {
         let first = context.first;
         let changes = Changes::new(self, inputs[0])?;
         let mut columns = self.calls.iter().map(|call| Column::new(&call.kind)).collect::<Vec<_>>();
-        let (mut keys, mut weights) = (Arena::default(), Vec::new());
+        let mut keys = Arena::default();
+        let mut weights = Vec::new();
         for (group, key) in changes.keys.iter().enumerate() {
             let before = self.values_or_failure(key, first, -1, &mut columns)?;
             self.change(key, group, &changes)?;
@@ -224,12 +225,14 @@ impl Changes {
         for (group, weight) in of_row.iter().zip(&input.weights) {
             rows[*group as usize] += weight;
         }
-        let (mut sums, mut values) = (Vec::new(), Vec::new());
+        let mut sums = Vec::new();
+        let mut values = Vec::new();
         for call in &aggregate.calls {
             sums.push(call.sums(input, &of_row, keys.len())?);
             values.push(call.values(input, &aggregate.extremes, &aggregate.folds)?);
         }
-        let (mut first_member, mut next_member) = (Vec::new(), Vec::new());
+        let mut first_member = Vec::new();
+        let mut next_member = Vec::new();
         if values.iter().any(Option::is_some) {
             (first_member, next_member) = (vec![None; keys.len()], vec![None; input.len()]);
             for (index, group) in of_row.iter().enumerate().rev() {

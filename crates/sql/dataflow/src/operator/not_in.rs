@@ -38,7 +38,8 @@ enum Values {
 impl Operator for NotIn {
     fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         let before = self.values()?;
-        let (left, right) = (Keyed::new(&self.left, inputs[0])?, Keyed::new(&self.right, inputs[1])?);
+        let left = Keyed::new(&self.left, inputs[0])?;
+        let right = Keyed::new(&self.right, inputs[1])?;
         for index in 0..right.input.len() {
             let weight = right.input.weights[index];
             self.totals.update(ROWS, |total| total.add(&[], weight))?;
@@ -94,7 +95,9 @@ impl NotIn {
         rows: &mut Rows,
     ) -> Result<(), DataflowError> {
         for index in 0..left.input.len() {
-            let (key, row, weight) = (left.keys.row(index), left.rows.row(index), left.input.weights[index]);
+            let key = left.keys.row(index);
+            let row = left.rows.row(index);
+            let weight = left.input.weights[index];
             let visible = match values {
                 Values::None => true,
                 Values::SomeNull => false,

@@ -51,7 +51,8 @@ impl Recompute {
     }
 
     fn run_together(&mut self, keys: &[&[u8]], sign: i64) -> Result<ZBatch, DataflowError> {
-        let (mut rows, mut weights) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut weights = Vec::new();
         for key in keys {
             for (row, tally) in self.rows.get(key)?.into_iter().flat_map(Group::iter) {
                 rows.push(Box::<[u8]>::from(row));

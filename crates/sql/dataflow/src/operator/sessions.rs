@@ -65,9 +65,11 @@ impl Operator for Sessions {
         }
         let encoded = self.codec.encode(&columns)?;
 
-        let (mut changes, mut output) = (Vec::with_capacity(input.len()), Output::default());
+        let mut changes = Vec::with_capacity(input.len());
+        let mut output = Output::default();
         for (index, time) in times.iter().enumerate() {
-            let (row, weight) = (encoded.row(index), input.weights[index]);
+            let row = encoded.row(index);
+            let weight = input.weights[index];
             match time {
                 Some(time) => changes.push((keys.row(index), TimedRow { first: time, last: time, row, weight })),
                 None => output.push(row, weight, None),
@@ -128,7 +130,8 @@ impl Sessions {
         changes: &[(&'k [u8], TimedRow<'_>)],
         output: &mut Output<'k>,
     ) -> Result<usize, StateError> {
-        let (key, gap_us) = (changes[0].0, self.gap_us);
+        let key = changes[0].0;
+        let gap_us = self.gap_us;
         let (stored, weights, count) = self.neighbors(changes)?;
         let changes = changes[..count].iter().map(|(_, change)| *change);
 
@@ -153,8 +156,12 @@ impl Sessions {
 
     /// The stored rows that no gap separates from the first change, their weights, and the number of such changes.
     fn neighbors(&mut self, changes: &[(&[u8], TimedRow<'_>)]) -> Result<(Arena, Vec<i64>, usize), StateError> {
-        let ((key, TimedRow { first: time, .. }), gap_us) = (changes[0], self.gap_us);
-        let (mut rows, mut weights, mut first, mut last) = (Arena::default(), Vec::new(), time, time);
+        let (key, TimedRow { first: time, .. }) = changes[0];
+        let gap_us = self.gap_us;
+        let mut rows = Arena::default();
+        let mut weights = Vec::new();
+        let mut first = time;
+        let mut last = time;
         self.rows.descend(key, Some(&time_prefix(time)), |found| {
             let row = TimedRow::decode(found.row, found.weight);
             let is_near = is_near(row.last, first, gap_us);

@@ -35,7 +35,8 @@ pub(crate) enum SourceKind {
 
 impl SourceOperator {
     pub fn take_in(&mut self, input: Input) -> Result<ZBatch, DataflowError> {
-        let (columns, schema) = (&self.columns, &self.schema);
+        let columns = &self.columns;
+        let schema = &self.schema;
         let project = |rows: &RecordBatch| {
             let columns = columns.iter().map(|column| rows.column(*column).clone()).collect();
             batch_of(schema, columns, rows.num_rows())
@@ -158,7 +159,8 @@ fn merge(
     kept: impl Fn(usize) -> bool,
     codec: &RowCodec,
 ) -> Result<Box<[u8]>, DataflowError> {
-    let (row, before) = (rows.slice(index, 1), codec.decode([before])?);
+    let row = rows.slice(index, 1);
+    let before = codec.decode([before])?;
     let column = |(at, before): (usize, ArrayRef)| if kept(at) { before } else { row.column(at).clone() };
     let columns: Vec<_> = before.into_iter().enumerate().map(column).collect();
     Ok(codec.encode(&columns)?.row(0).into())

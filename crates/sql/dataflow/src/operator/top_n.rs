@@ -57,7 +57,9 @@ struct NumberedRows {
 
 impl Operator for TopN {
     fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
-        let (input, selection, append_only) = (inputs[0], self.selection, self.append_only);
+        let input = inputs[0];
+        let selection = self.selection;
+        let append_only = self.append_only;
         let partitions = self.partition_codec.encode(&evaluate(&self.partition, input)?)?;
         let rows = self.encode(input)?;
 
@@ -161,7 +163,9 @@ impl Selection {
     fn read(self, group: &Group, selected: &mut NumberedRows) -> i64 {
         selected.clear();
 
-        let (mut passed, mut place, mut peers) = (0, -1, None);
+        let mut passed = 0;
+        let mut place = -1;
+        let mut peers = None;
         for (row, tally) in group.iter().filter(|(_, tally)| tally.weight > 0) {
             let sort_key = self.numbering.has_ties().then(|| ordered_row::sort_key(row));
             if sort_key.is_none() || sort_key != peers {
@@ -198,7 +202,8 @@ impl NumberedRows {
 
     /// Both lists must be in ascending order.
     fn push_difference(&mut self, before: &Self, after: &Self) {
-        let (mut old, mut new) = (0, 0);
+        let mut old = 0;
+        let mut new = 0;
         loop {
             let (row, order) = match (before.get(old), after.get(new)) {
                 (Some(one), Some(other)) => (one.min(other), one.cmp(&other)),

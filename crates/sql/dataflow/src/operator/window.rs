@@ -158,7 +158,8 @@ impl Window {
 
         let mut partitions: Vec<ChangedPartition<'_>> = Vec::new();
         for equal in changes.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
-            let ((key, row, _), weight) = (equal[0], equal.iter().map(|(_, _, weight)| weight).sum::<i64>());
+            let (key, row, _) = equal[0];
+            let weight = equal.iter().map(|(_, _, weight)| weight).sum::<i64>();
             if weight == 0 {
                 continue;
             }
@@ -240,7 +241,8 @@ impl Window {
             value.clear();
             equal.clone().for_each(|at| varint::put_bytes(&mut value, results.get(run.result_of(at))));
 
-            let (row, before) = (runs.row(equal.start), runs.value(equal.start));
+            let row = runs.row(equal.start);
+            let before = runs.value(equal.start);
             if before != value {
                 let same = copies(before).zip(copies(&value)).take_while(|(old, new)| old == new).count();
                 copies(before).skip(same).for_each(|results| output.push(row, results, -1));
@@ -266,7 +268,8 @@ impl Window {
         let earliest = [&[VALID], &time_prefix(watermark)[..]].concat();
 
         for key in keys.iter() {
-            let (mut walk, mut first_needed) = (self.reach.backward(&earliest), earliest.clone());
+            let mut walk = self.reach.backward(&earliest);
+            let mut first_needed = earliest.clone();
             self.rows.descend(key, Some(&earliest), |stored| {
                 let is_needed = walk.next(ordered_row::sort_key(stored.row)).is_some();
                 if is_needed {

@@ -22,7 +22,9 @@ impl Deletions {
         partition: i32,
         is_final: &dyn Fn(i64, i64) -> bool,
     ) -> Result<(), StateError> {
-        let (queue, mut due, mut first_kept) = (partition.to_be_bytes(), Arena::default(), None);
+        let queue = partition.to_be_bytes();
+        let mut due = Arena::default();
+        let mut first_kept = None;
         self.0.ascend(&queue, &[], |deletion| {
             match due.len() < FORGOTTEN_MAX && is_final(split_time(deletion.row).0, split_time(deletion.value).0) {
                 true => due.push(deletion.row),

@@ -90,7 +90,8 @@ impl Group {
             return;
         }
 
-        let (mut room, mut excess) = (weight, Vec::new());
+        let mut room = weight;
+        let mut excess = Vec::new();
         for (row, tally) in self.iter() {
             let kept = tally.weight.min(room);
             room -= kept;

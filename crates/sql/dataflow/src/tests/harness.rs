@@ -271,7 +271,8 @@ impl Harness {
     fn input(&self, table: usize, changes: Vec<Change>) -> Input {
         let schema = &self.schemas[table];
         if self.keyed[table] {
-            let (mut rows, mut keys) = (Vec::new(), Vec::new());
+            let mut rows = Vec::new();
+            let mut keys = Vec::new();
             for change in changes {
                 let Change::Key { key, row, offset } = change else { panic!("a row of a keyed table") };
                 let row = row.map(|row| {
@@ -291,7 +292,8 @@ impl Harness {
             }
             return Input::Keyed { rows: batch(schema, &rows), keys };
         }
-        let (mut rows, mut weights) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut weights = Vec::new();
         for change in changes {
             let Change::Row(row, weight) = change else { panic!("a key of a plain table") };
             rows.push(row);

@@ -67,7 +67,9 @@ fn row(nullable: bool) -> impl Strategy<Value = Row> {
     let maybe = move |of: BoxedStrategy<ScalarValue>, none: ScalarValue| {
         (prop::bool::weighted(null), of).prop_map(move |(null, value)| if null { none.clone() } else { value }).boxed()
     };
-    let (id, k, n) = (0i64..6, 0i32..4, -2i64..6);
+    let id = 0i64..6;
+    let k = 0i32..4;
+    let n = -2i64..6;
     (
         id.prop_map(|id| ScalarValue::Int64(Some(id))),
         maybe(k.prop_map(|k| ScalarValue::Int32(Some(k))).boxed(), ScalarValue::Int32(None)),

@@ -8,7 +8,8 @@ use super::harness::{Harness, row, schema};
 fn an_outer_join_survives_a_side_that_empties_and_fills_again() {
     for kind in ["LEFT", "RIGHT", "FULL"] {
         let mut harness = Harness::new(&format!("SELECT a.id, a.n, b.id, b.n FROM a {kind} JOIN b ON a.k = b.k"));
-        let (left, other) = (row(1, Some(1), None, Some(10)), row(2, Some(1), None, Some(20)));
+        let left = row(1, Some(1), None, Some(10));
+        let other = row(2, Some(1), None, Some(20));
         let rights = [row(7, Some(1), None, Some(70)), row(8, Some(1), None, Some(80)), row(9, Some(2), None, None)];
         harness.insert(0, left.clone()).insert(0, other).check();
         for right in &rights {

@@ -23,7 +23,9 @@ const DROPPED_BITS: u32 = f64::MANTISSA_DIGITS - 7;
 
 /// Takes a rounded value and the fraction. The dataflow recognizes this function by its name.
 pub(super) fn aggregate() -> Arc<AggregateUDF> {
-    let (result, state, new) = (Arc::new(Float64), Arc::new(vec![Binary]), Arc::new(accumulator));
+    let result = Arc::new(Float64);
+    let state = Arc::new(vec![Binary]);
+    let new = Arc::new(accumulator);
     Arc::new(create_udaf("approx_percentile", vec![Float64, Float64], result, Volatility::Immutable, new, state))
 }
 

@@ -16,7 +16,8 @@ use crate::failure;
 pub fn spread(name: &str) -> Arc<AggregateUDF> {
     let empty =
         Moments { is_sample: !name.ends_with("_pop"), is_root: name.starts_with("stddev"), ..Moments::default() };
-    let (name, state) = (format!("float_{name}"), Arc::new(vec![Float64; 3]));
+    let name = format!("float_{name}");
+    let state = Arc::new(vec![Float64; 3]);
     let function = create_udaf(
         &name,
         vec![Float64],

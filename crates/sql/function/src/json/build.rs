@@ -16,7 +16,8 @@ pub(super) const TABLE: Table = &[
     ("variadic_json_build_object(asjson[]) json; variadic_jsonb_build_object(asjson[]) jsonb", object),
     ("json_object(text[]) json; jsonb_object(text[]) jsonb", |row| of_strings(row, row.texts(0))),
     ("json_object(text[], text[]) json; jsonb_object(text[], text[]) jsonb", |row| {
-        let (keys, values) = (row.texts(0), row.texts(1));
+        let keys = row.texts(0);
+        let values = row.texts(1);
         if keys.len() != values.len() {
             return Err(SqlError::new(
                 sqlstate::ARRAY_SUBSCRIPT_ERROR,

@@ -12,7 +12,8 @@ use crate::overloads::{Answer, Row, Table};
 pub(super) const TABLE: Table = &[
     ("jsonb_concat(jsonb, jsonb) jsonb", |row| Ok(parse(row.text(0))?.and(parse(row.text(1))?).into())),
     ("jsonb_delete(jsonb, text) jsonb; jsonb_delete(jsonb, text[]) jsonb", |row| {
-        let (mut value, keys) = (parse(row.text(0))?, HashSet::<&str>::from_iter(row.texts(1).into_iter().flatten()));
+        let mut value = parse(row.text(0))?;
+        let keys = HashSet::<&str>::from_iter(row.texts(1).into_iter().flatten());
         match &mut value {
             Json::Object(fields) => fields.retain(|(name, _)| !keys.contains(&**name)),
             Json::Array(items) => items.retain(|item| !matches!(item, Json::String(text) if keys.contains(&**text))),

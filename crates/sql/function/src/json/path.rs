@@ -65,12 +65,14 @@ type Flow<T = ()> = Result<T, Stop>;
 type Emit<'e> = &'e mut dyn FnMut(&Json<'_>) -> Flow;
 
 fn run<T>(row: &Row<'_>, evaluate: &mut dyn FnMut(Scope<'_>, &Value) -> Flow<T>) -> Answer<Option<T>> {
-    let (root, path, variables) =
-        (&parse(row.text(0))?, cached(&PATH, row.text(1), syntax::parse)?, &parse(row.text(2))?);
+    let root = &parse(row.text(0))?;
+    let path = cached(&PATH, row.text(1), syntax::parse)?;
+    let variables = &parse(row.text(2))?;
     if !matches!(variables, Json::Object(_)) {
         return Err(SqlError::invalid_parameter("the variables of a JSON path must be an object"));
     }
-    let (is_lax, work) = (path.is_lax, &Cell::new(0));
+    let is_lax = path.is_lax;
+    let work = &Cell::new(0);
     match evaluate(Scope { root, variables, current: root, last: 0, is_lax, skips_missing: is_lax, work }, &path.value)
     {
         Err(Stop::Error(error)) => Err(*error),
@@ -132,10 +134,8 @@ impl Scope<'_> {
                 })
             }
             Value::Arithmetic(left, operator, right) => {
-                let (left, right) = (
-                    self.number(left, true, sqlstate::SINGLETON_SQL_JSON_ITEM_REQUIRED)?,
-                    self.number(right, true, sqlstate::SINGLETON_SQL_JSON_ITEM_REQUIRED)?,
-                );
+                let left = self.number(left, true, sqlstate::SINGLETON_SQL_JSON_ITEM_REQUIRED)?;
+                let right = self.number(right, true, sqlstate::SINGLETON_SQL_JSON_ITEM_REQUIRED)?;
                 let result = match operator {
                     '+' => Ok(left.plus(&right)),
                     '-' => Ok(left.minus(&right)),
@@ -305,7 +305,8 @@ impl Scope<'_> {
         unwraps_right: bool,
         test: &dyn Fn(&Json<'_>, &Json<'_>) -> Option<bool>,
     ) -> Flow<Option<bool>> {
-        let (left, right) = (self.operands(left, true)?, self.operands(right, unwraps_right)?);
+        let left = self.operands(left, true)?;
+        let right = self.operands(right, unwraps_right)?;
         self.spend(left.len() * right.len() * STEP_WORK)?;
         let mut result = Some(false);
         for pair in left.iter().flat_map(|left| right.iter().map(move |right| test(left, right))) {

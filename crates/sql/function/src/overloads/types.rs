@@ -173,7 +173,8 @@ impl Type {
 
     /// Converts values of this type.
     pub fn convert(&self, values: &ArrayRef, wanted: &Self, zone: &str) -> Result<ArrayRef> {
-        let (actual, target) = (Self::of(values.data_type()), wanted.data_type(zone));
+        let actual = Self::of(values.data_type());
+        let target = wanted.data_type(zone);
         match (self, wanted) {
             _ if actual == Self::Null => Ok(new_null_array(&target, values.len())),
             (Self::Array(given), Self::Array(wanted)) => {
@@ -204,8 +205,10 @@ fn with_items(lists: &ArrayRef, change: impl Fn(&ArrayRef) -> Result<ArrayRef>, 
 }
 
 fn json_texts(values: &ArrayRef, zone: &str) -> Result<ArrayRef> {
-    let (cells, zone) = (cells(values)?, Zone::named(zone));
-    let (mut texts, mut text) = (StringBuilder::new(), BytesMut::new());
+    let cells = cells(values)?;
+    let zone = Zone::named(zone);
+    let mut texts = StringBuilder::new();
+    let mut text = BytesMut::new();
     for row in 0..values.len() {
         text.clear();
         write_json(&mut text, &cells, row, zone).map_err(|error| exec_datafusion_err!("{error}"))?;

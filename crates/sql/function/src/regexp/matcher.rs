@@ -134,10 +134,8 @@ impl Node {
             Self::Either(_) => format!("(?:{})", parts.join("|")),
             Self::Group(..) => format!("({})", parts[0]),
             Self::Repeat { min, max, is_greedy, .. } => {
-                let (max, lazy) = (
-                    max.map(|max| max.to_string()).unwrap_or_default(),
-                    if *is_greedy == Some(false) { "?" } else { "" },
-                );
+                let max = max.map(|max| max.to_string()).unwrap_or_default();
+                let lazy = if *is_greedy == Some(false) { "?" } else { "" };
                 format!("(?:{}){{{min},{max}}}{lazy}", parts[0])
             }
             Self::Reference(_) => "(?s:.*?)".to_owned(),
@@ -268,7 +266,8 @@ impl Matcher<'_> {
                 self.divide(item, start, end)
             }
             Node::Reference(number) => Ok(self.groups[*number].is_some_and(|(from, to)| {
-                let (earlier, own) = (&self.text[from..to], &self.text[start..end]);
+                let earlier = &self.text[from..to];
+                let own = &self.text[start..end];
                 earlier == own || self.pattern.ignores_case && earlier.to_lowercase() == own.to_lowercase()
             })),
             Node::Sequence(items) => self.divide_all(items, start, end),

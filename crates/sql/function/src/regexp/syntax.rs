@@ -149,9 +149,11 @@ impl<'a> Syntax<'a> {
     }
 
     fn either(&mut self, depth: usize) -> Result<Node> {
-        let (mut branches, mut items) = (Vec::new(), Vec::new());
+        let mut branches = Vec::new();
+        let mut items = Vec::new();
         // A back reference cannot refer to a group in another branch.
-        let (outer, mut hidden) = (self.closed.len(), Vec::new());
+        let outer = self.closed.len();
+        let mut hidden = Vec::new();
         loop {
             self.skip_comments();
             if depth > DEPTH_MAX || self.repetitions + self.groups + self.atoms.len() > REPETITIONS_MAX {
@@ -185,7 +187,8 @@ impl<'a> Syntax<'a> {
             return Ok(Some(Node::Look { item, is_ahead: !start.contains('<'), is_negated: start.contains('!') }));
         }
         let (start, end) = if self.anchors_lines { ("(?m:^)", "(?m:$)") } else { ("^", "$") };
-        let (word_start, word_end) = (r"\b{start}", r"\b{end}");
+        let word_start = r"\b{start}";
+        let word_end = r"\b{end}";
         let all = [
             ("^", start),
             ("$", end),
@@ -214,7 +217,8 @@ impl<'a> Syntax<'a> {
             '(' if self.eat("?:") || self.looks > 0 => return self.enclosed(depth),
             '(' => {
                 self.groups += 1;
-                let (number, item) = (self.groups, self.enclosed(depth)?);
+                let number = self.groups;
+                let item = self.enclosed(depth)?;
                 self.closed.push(number);
                 return Ok(Node::Group(number, Box::new(item)));
             }
@@ -332,7 +336,9 @@ pub(super) fn of_similar((pattern, escape): (&str, &str)) -> Result<String> {
             "invalid escape string: it must be empty or one character",
         ));
     }
-    let (mut out, mut brackets, mut characters) = ("^(?:".to_owned(), 0, pattern.chars());
+    let mut out = "^(?:".to_owned();
+    let mut brackets = 0;
+    let mut characters = pattern.chars();
     let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
     while let Some(character) = characters.next() {
         match character {

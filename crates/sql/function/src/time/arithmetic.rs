@@ -140,7 +140,8 @@ fn later(time: i64, span: Span, zone: Zone) -> Option<i64> {
         let today = zone.local(time).div_euclid(DAY_MICROS);
         let (year, month, day) = civil(today);
         let months = year * 12 + month - 1 + span.months;
-        let (year, month) = (months.div_euclid(12), months.rem_euclid(12) + 1);
+        let year = months.div_euclid(12);
+        let month = months.rem_euclid(12) + 1;
         time = days_later(time, days_since_1970(year, month, day.min(days_of_month(year, month))) - today)?;
     }
     if span.days != 0 {
@@ -175,7 +176,8 @@ fn age(row: &Row<'_>) -> Answer {
     let [start, end] = if sign < 0 { [0, 1] } else { [1, 0] }.map(|at| row.zone_of(at).local(row.int(at)));
     let [from, to] = [start, end].map(|time| civil(time.div_euclid(DAY_MICROS)));
     let micros = end.rem_euclid(DAY_MICROS) - start.rem_euclid(DAY_MICROS);
-    let (mut months, mut days) = ((to.0 - from.0) * 12 + to.1 - from.1, to.2 - from.2 + micros.div_euclid(DAY_MICROS));
+    let mut months = (to.0 - from.0) * 12 + to.1 - from.1;
+    let mut days = to.2 - from.2 + micros.div_euclid(DAY_MICROS);
     if days < 0 {
         (months, days) = (months - 1, days + days_of_month(from.0, from.1));
     }
@@ -196,7 +198,9 @@ fn bin(row: &Row<'_>, origin: i64) -> Answer {
 }
 
 fn series(row: &Row<'_>) -> Answer {
-    let (mut time, end, step) = (row.int(0), row.int(1), Span::of(row, 2));
+    let mut time = row.int(0);
+    let end = row.int(1);
+    let step = Span::of(row, 2);
     if step.length() == 0 {
         return Err(SqlError::invalid_parameter("step size cannot equal zero"));
     }
@@ -218,7 +222,9 @@ fn overlaps(row: &Row<'_>) -> Option<bool> {
         [Some(one), Some(other)] => Some((one.min(other), Some(one.max(other)))),
         [one, other] => Some((one.or(other)?, None)),
     };
-    let (one, other) = (period(0)?, period(2)?);
-    let (first, second) = (one.min(other), one.max(other));
+    let one = period(0)?;
+    let other = period(2)?;
+    let first = one.min(other);
+    let second = one.max(other);
     if second.0 < first.1? && first.0 != second.0 { Some(true) } else { second.1.map(|_| first.0 == second.0) }
 }

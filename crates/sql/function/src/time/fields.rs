@@ -113,11 +113,13 @@ fn grows(name: &str) -> bool {
 
 /// `None` if the type does not have the field.
 fn field(row: &Row<'_>, name: &str) -> Option<Ratio> {
-    let (cells, unit) = (row.cell(1).0, Unit::named(name));
+    let cells = row.cell(1).0;
+    let unit = Unit::named(name);
     if let Cells::Interval(_) = cells {
         return interval_field(Span::of(row, 1), name);
     }
-    let (time, zone) = (finite(row.int(1)).unwrap_or(0), row.zone_of(1));
+    let time = finite(row.int(1)).unwrap_or(0);
+    let zone = row.zone_of(1);
     let whole = match (cells, unit, name) {
         (Cells::Date(_), _, "epoch") => time * 86_400,
         (Cells::Date(_), _, "julian") => time + JULIAN_1970,
@@ -188,7 +190,8 @@ fn truncate(row: &Row<'_>, zone: Zone) -> Answer {
             Days(_) => days - iso_weekday(days) + 1,
             Months(size) => {
                 // Centuries and millennia begin with the year 1.
-                let (origin, (year, month, _)) = (if size >= 1200 { 12 } else { 0 }, civil(days));
+                let origin = if size >= 1200 { 12 } else { 0 };
+                let (year, month, _) = civil(days);
                 let months = (year * 12 + month - 1 - origin).div_euclid(size) * size + origin;
                 days_since_1970(months.div_euclid(12), months.rem_euclid(12) + 1, 1)
             }

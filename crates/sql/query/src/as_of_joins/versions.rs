@@ -24,13 +24,15 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
 
     let changes =
         LogicalPlanBuilder::scan(scan.table_name.clone(), provider_as_source(versions.changes), None)?.build()?;
-    let (all, width) = (columns(&changes), join.right.schema().fields().len());
+    let all = columns(&changes);
+    let width = join.right.schema().fields().len();
     let [record_key, version_time, partition, offset, exists] = std::array::from_fn(|at| all[2 * width + at].clone());
 
     // A change takes the values that it lacks from the previous one. A deletion lacks even the key columns.
-    let (same_row, order) =
-        ([record_key], [&version_time, &partition, &offset].map(|key| key.clone().sort(true, false)));
-    let (mut calls, mut values) = (Vec::new(), Vec::new());
+    let same_row = [record_key];
+    let order = [&version_time, &partition, &offset].map(|key| key.clone().sort(true, false));
+    let mut calls = Vec::new();
+    let mut values = Vec::new();
     for (at, field) in join.right.schema().fields().iter().enumerate() {
         let name = format!("version_value{at}");
         calls.push(latest_in(all[at].clone(), all[width + at].clone(), &same_row, &order)?.alias(&name));

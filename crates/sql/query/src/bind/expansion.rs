@@ -34,7 +34,8 @@ impl Lookups {
 
 /// Fails if planning `query` would reach the limit of [`Lookups`], but plans nothing. `view_of` returns the query of a plain view.
 pub fn check_expansion(query: Query, view_of: &dyn Fn(&str) -> Option<Query>) -> Result<(), SqlError> {
-    let (lookups, mut inputs) = (Lookups::default(), BTreeMap::new());
+    let lookups = Lookups::default();
+    let mut inputs = BTreeMap::new();
     let mut ahead = relation_names(query);
 
     while let Some(name) = ahead.pop() {

@@ -38,7 +38,8 @@ pub(crate) fn read_grouped_operands(plan: LogicalPlan) -> Result<LogicalPlan> {
 fn in_comparison(node: LogicalPlan, aggregate: &Aggregate) -> Result<LogicalPlan> {
     match node.inputs()[..] {
         [LogicalPlan::SubqueryAlias(own)] if own.alias.table() == IN_RELATION => {
-            let (names, keys) = (NamePreserver::new(&node), grouping_set_to_exprlist(&aggregate.group_expr)?);
+            let names = NamePreserver::new(&node);
+            let keys = grouping_set_to_exprlist(&aggregate.group_expr)?;
             let grouped = |part: Expr| {
                 let key = strip_outer_reference(part.clone());
                 if key == part || !keys.contains(&&key) {

@@ -58,7 +58,8 @@ impl ExprPlanner for Operators {
 
 /// The function for an operator on times or JSON. Only the typing pass can tell `jsonb` from `json` and text.
 fn function(op: &BinaryOperator, left: &Expr, kinds: &[DataType; 2]) -> Option<&'static str> {
-    let (has_time, has_array) = (kinds.iter().any(DataType::is_temporal), kinds.iter().any(DataType::is_nested));
+    let has_time = kinds.iter().any(DataType::is_temporal);
+    let has_array = kinds.iter().any(DataType::is_nested);
     Some(match op {
         Plus if has_time => "operator+",
         Minus if has_time => "operator-",

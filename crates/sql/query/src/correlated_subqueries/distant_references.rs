@@ -94,7 +94,8 @@ fn distant_columns(node: &LogicalPlan) -> Vec<Column> {
 
 /// Makes `node` read the current outer row from a copy, which is joined to its input.
 fn with_copy(node: LogicalPlan, outer: &Outer) -> Result<LogicalPlan> {
-    let (input, current) = (node.inputs()[0].clone(), outer.is_current());
+    let input = node.inputs()[0].clone();
+    let current = outer.is_current();
     let both = LogicalPlanBuilder::from(input.clone()).cross_join(outer.rows().clone())?;
     let names = NamePreserver::new(&node);
     let values = node.expressions().into_iter().map(|value| {

@@ -126,7 +126,8 @@ impl Outer {
         let Expr::OuterReferenceColumn(field, column) = expr else { return None };
         let at = self.columns.iter().position(|known| known == column)?;
         let copy = Column::new(Some(self.name.as_str()), key(self.number, at));
-        let (stored, kind) = (self.rows.schema().field(at), self.fields[at].data_type());
+        let stored = self.rows.schema().field(at);
+        let kind = self.fields[at].data_type();
         Some(if stored.data_type() == kind {
             read(Arc::clone(field), copy)
         } else {
@@ -237,7 +238,8 @@ impl Outer {
             return not_impl_err!("a correlated subquery cannot contain GROUPING SETS, CUBE or ROLLUP");
         }
         let input = LogicalPlanBuilder::from(self.with(&aggregate.input)?);
-        let (groups, values) = (self.all_inside(&aggregate.group_expr)?, self.all_inside(&aggregate.aggr_expr)?);
+        let groups = self.all_inside(&aggregate.group_expr)?;
+        let values = self.all_inside(&aggregate.aggr_expr)?;
         let mut columns = named(groups.into_iter().chain(values).collect(), &aggregate.schema);
         let groups: Vec<Expr> = columns.by_ref().take(aggregate.group_expr.len()).collect();
         let found = input.aggregate(self.own().chain(groups), columns)?.build()?;

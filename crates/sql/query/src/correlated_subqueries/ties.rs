@@ -22,7 +22,8 @@ pub(super) fn order_ties(plan: LogicalPlan) -> Result<LogicalPlan> {
     }
     let ordered = transform_plan(plan, &mut |node| {
         let Some(window) = correlated_limit(&node) else { return Ok(Transformed::no(node)) };
-        let (mut call, name) = (window.window_expr[0].clone().unalias(), window.window_expr[0].schema_name());
+        let mut call = window.window_expr[0].clone().unalias();
+        let name = window.window_expr[0].schema_name();
         if let Expr::WindowFunction(number) = &mut call {
             for column in columns(&window.input) {
                 if !is_key(&column) && !number.params.order_by.iter().any(|key| key.expr == column) {

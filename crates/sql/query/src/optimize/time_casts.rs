@@ -24,7 +24,8 @@ impl AnalyzerRule for TimeCasts {
         let zone = options.execution.time_zone.as_ref().map_or("UTC", |zone| zone.as_str());
         rewrite(plan, &|expr, schema| {
             let Expr::Cast(cast) = &expr else { return Ok(Transformed::no(expr)) };
-            let (from, to) = (Type::of_expr(&cast.expr, schema), Type::of(cast.field.data_type()));
+            let from = Type::of_expr(&cast.expr, schema);
+            let to = Type::of(cast.field.data_type());
             if from.is_temporal() && cast.field.data_type().is_numeric() {
                 return Err(failure(
                     sqlstate::CANNOT_COERCE,

@@ -81,7 +81,8 @@ impl CreateFunction {
             after_body: text[bytes.end..].to_owned(),
             body: text[bytes].to_owned(),
         };
-        let (name, scope) = (written_name.stored(), Scope::default());
+        let name = written_name.stored();
+        let scope = Scope::default();
         Ok(Self { name, written_name, or_replace, parameters, returns, body, scope, parts })
     }
 
@@ -225,7 +226,8 @@ fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body, Range<usize>), 
     }
     let returns = words.data_type()?;
 
-    let (mut select, mut is_strict) = (None, false);
+    let mut select = None;
+    let mut is_strict = false;
     while !words.is_end() {
         let start = words.byte();
         if select.is_none() && words.accept(&["RETURN"]) {
@@ -260,7 +262,9 @@ fn accept_option_without_effect(words: &mut TokenCursor<'_>) -> bool {
 
 /// Also returns the bytes of [`Parts::body`].
 fn aggregate(mut words: TokenCursor<'_>) -> Result<(DataType, Body, Range<usize>), SqlError> {
-    let (mut step, mut state, mut initial_value) = (None, None, None);
+    let mut step = None;
+    let mut state = None;
+    let mut initial_value = None;
     words.expect_token(&Token::LParen)?;
     loop {
         let option = words.identifier()?;

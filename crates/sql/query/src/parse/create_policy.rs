@@ -80,7 +80,8 @@ impl CreatePolicy {
         let current = |condition: &Option<PolicyCondition>| {
             condition.as_ref().map(|own| own.with_current_names(scope, &self.relation.name, relation.1)).transpose()
         };
-        let (using, check) = (current(&self.clauses.using)?, current(&self.clauses.check)?);
+        let using = current(&self.clauses.using)?;
+        let check = current(&self.clauses.check)?;
 
         let relation = QualifiedName { schema: Some(relation.0.to_owned()), name: relation.1.to_owned(), byte: 0 };
         Ok(Self {

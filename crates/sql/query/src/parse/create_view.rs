@@ -58,7 +58,8 @@ impl CreateView {
 
     /// A materialized view that the server creates for itself.
     pub fn materialized(name: &str, select: &StoredQuery) -> Result<Self, SqlError> {
-        let (head, name) = ("CREATE MATERIALIZED VIEW".to_owned(), quote_identifier(name));
+        let head = "CREATE MATERIALIZED VIEW".to_owned();
+        let name = quote_identifier(name);
         let parts = Parts { head, name, columns: None, options: BTreeMap::new(), query: select.text().to_owned() };
         Ok(Self::parse(&parts.printed())?.with_scope(select.scope().clone()))
     }
@@ -138,7 +139,8 @@ impl CreateView {
         let before = words.text[..start].chars().count();
         let select = select(&words);
         refuse_as_of(select).map_err(|error| error.moved_by(before))?;
-        let (query, all_options) = (select.to_owned(), options.clone());
+        let query = select.to_owned();
+        let all_options = options.clone();
         let parts = Box::new(Parts { head, name: name_text, columns: columns.clone(), options: all_options, query });
 
         // A line comment would hide the rest of an enclosing query.

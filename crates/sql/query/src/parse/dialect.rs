@@ -154,7 +154,8 @@ fn missing_prefix(parser: &mut Parser<'_>) -> Result<Option<Expr>, ParserError> 
     if matches!(&*first, "name" | "jsonpath") && is_string(1)
         || first == "interval" && *token(3) == Token::RParen && is_string(4)
     {
-        let (data_type, expr) = (parser.parse_data_type()?, Box::new(Expr::Value(parser.parse_value()?)));
+        let data_type = parser.parse_data_type()?;
+        let expr = Box::new(Expr::Value(parser.parse_value()?));
         return Ok(Some(Expr::Cast { kind: CastKind::Cast, expr, data_type, format: None }));
     }
     if first == "trim"

@@ -31,7 +31,8 @@ struct Level {
 
 /// Checks chain lengths on the tokens, before a tree is built.
 pub(crate) fn refuse_long(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
-    let (mut level, mut outer) = (Level::default(), Vec::new());
+    let mut level = Level::default();
+    let mut outer = Vec::new();
     for token in tokens {
         match &token.token {
             Token::LParen | Token::LBracket => outer.push(std::mem::take(&mut level)),
@@ -115,7 +116,8 @@ impl Pass for Balance {
 const DEPTH: usize = 16;
 
 fn balance(expr: &mut Expr, op: &BinaryOperator) {
-    let (mut depth, mut at) = (0, &*expr);
+    let mut depth = 0;
+    let mut at = &*expr;
     while let Expr::BinaryOp { left, op: other, .. } = at
         && other == op
     {

@@ -42,7 +42,8 @@ pub(super) fn replace_words(tokens: &mut Vec<TokenWithSpan>) -> bool {
 
     let words = Vec::from_iter(tokens.drain(..).filter(|word| !matches!(word.token, Token::Whitespace(_))));
     // For each open parenthesis, whether it has the arguments of a window.
-    let (mut open, mut rest) = (Vec::new(), &words[..]);
+    let mut open = Vec::new();
+    let mut rest = &words[..];
     while let [word, ..] = rest {
         let sees = |keywords: &[&str]| {
             rest.len() >= keywords.len()

@@ -28,7 +28,8 @@ struct Ordered {
 /// The rows of the largest scan. `None` if the joins keep their written order, because all scans are small or the size of one
 /// is unknown.
 pub(super) fn largest_scan(plan: &LogicalPlan) -> Option<usize> {
-    let (mut nodes, mut largest) = (0, 0);
+    let mut nodes = 0;
+    let mut largest = 0;
     let search = plan.apply_with_subqueries(|node| {
         nodes += 1;
         if let LogicalPlan::TableScan(scan) = node {

@@ -36,7 +36,8 @@ struct PlannedScan {
 
 /// Each provider is asked once, as DataFusion would ask it.
 pub(super) async fn plan(state: &SessionState, plan: LogicalPlan) -> Result<LogicalPlan> {
-    let (mut scans, mut has_joins) = (Vec::new(), false);
+    let mut scans = Vec::new();
+    let mut has_joins = false;
     let replaced = plan.transform_down_with_subqueries(|mut node| {
         has_joins |= matches!(node, LogicalPlan::Join(_));
         let LogicalPlan::TableScan(scan) = &mut node else { return Ok(Transformed::no(node)) };

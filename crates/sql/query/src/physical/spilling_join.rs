@@ -117,7 +117,8 @@ impl Join {
 
 impl Task {
     async fn build(self) -> Result<Built> {
-        let (left, right) = (self.join.input(JoinSide::Left), self.join.input(JoinSide::Right));
+        let left = self.join.input(JoinSide::Left);
+        let right = self.join.input(JoinSide::Right);
         let (partition, builders) =
             if self.join.is_partitioned { (self.partition, self.join.partitions()) } else { (0, 1) };
         let mut rows: Rows = left.execute(partition, Arc::clone(&self.context))?.boxed();

@@ -44,7 +44,8 @@ pub(super) fn rewrite(factor: &mut TableFactor, is_maintained: bool) -> Result<(
         // The parser takes `LATERAL unnest(…)` for an ordinary function.
         TableFactor::Function { name, args, alias, with_ordinality, .. } if last(name).as_deref() == Some("unnest") => {
             if let Some(array_exprs) = values(args) {
-                let (alias, with_ordinality) = (alias.take(), *with_ordinality);
+                let alias = alias.take();
+                let with_ordinality = *with_ordinality;
                 *factor = TableFactor::UNNEST {
                     array_exprs,
                     alias,
@@ -249,7 +250,8 @@ fn records(factor: &TableFactor) -> Option<TableFactor> {
         _ => return None,
     };
     let columns = alias.columns.iter().map(|column| {
-        let (name, data_type) = (&column.name, column.data_type.as_ref()?);
+        let name = &column.name;
+        let data_type = column.data_type.as_ref()?;
 
         let key = Value::SingleQuotedString(super::result_names::folded(name));
         let record = "json_record(daybook_record.daybook_record)";

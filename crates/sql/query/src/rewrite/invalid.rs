@@ -232,7 +232,8 @@ fn refuse_sets(node: &mut impl VisitMut, place: &str) -> Result<(), SqlError> {
 }
 
 fn check_recursion(named: &mut Cte) -> Result<(), SqlError> {
-    let (name, query) = (folded(&named.alias.name), &mut *named.query);
+    let name = folded(&named.alias.name);
+    let query = &mut *named.query;
     if (query.order_by.is_some() || query.limit_clause.is_some()) && reads(query, &name) {
         return Err(SqlError::unsupported("ORDER BY, LIMIT and OFFSET are not supported in a recursive query")
             .with_hint("put them in the query that reads it"));

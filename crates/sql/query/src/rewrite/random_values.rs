@@ -49,10 +49,12 @@ pub(super) fn check_numbered(factor: &mut TableFactor) -> Result<(), SqlError> {
 
 /// The planner computes the other items of a select list before it expands a set, so the rows would share their values.
 pub(super) fn check_beside_sets(select: &mut Select) -> Result<(), SqlError> {
-    let (mut has_set, mut has_random) = (false, false);
+    let mut has_set = false;
+    let mut has_random = false;
     for item in &mut select.projection {
         let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item else { continue };
-        let (mut is_set, mut is_random) = (false, false);
+        let mut is_set = false;
+        let mut is_random = false;
         visit_own_expressions(expr, &mut |part| {
             is_set |= row_function(part).is_some() || unnested(part).is_some();
             is_random |= is_random_call(part);

@@ -66,7 +66,8 @@ fn condition(expr: &Expr) -> Option<Expr> {
 }
 
 fn compare(left: &Expr, op: &BinaryOperator, right: &Expr) -> Option<Expr> {
-    let (left, right) = (columns(left)?, columns(right)?);
+    let left = columns(left)?;
+    let right = columns(right)?;
     if left.len() != right.len() {
         return None;
     }

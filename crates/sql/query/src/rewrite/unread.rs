@@ -26,7 +26,8 @@ struct ReadAll {
 impl Pass for ReadAll {
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
         let Some(mut with) = query.with.take() else { return ControlFlow::Continue(()) };
-        let (mut read, mut unread) = (HashSet::new(), Vec::new());
+        let mut read = HashSet::new();
+        let mut unread = Vec::new();
         add_relations(query, &mut read);
         for named in with.cte_tables.iter_mut().rev() {
             let name = folded(&named.alias.name);

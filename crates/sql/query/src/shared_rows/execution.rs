@@ -68,7 +68,8 @@ fn shared(id: usize, input: Plan, rows: Rows) -> Plan {
 
 async fn buffer(input: Plan, context: Arc<TaskContext>) -> SharedResult<Arc<Buffer>> {
     let memory = MemoryConsumer::new("SharedExec").register(context.memory_pool());
-    let (mut buffer, mut batches) = (Buffer { batches: Vec::new(), memory }, execute_stream(input, context)?);
+    let mut buffer = Buffer { batches: Vec::new(), memory };
+    let mut batches = execute_stream(input, context)?;
     while let Some(batch) = batches.try_next().await? {
         buffer.memory.try_grow(batch.get_array_memory_size())?;
         buffer.batches.push(batch);

@@ -47,7 +47,8 @@ fn numbered(plan: &LogicalPlan, elements: Elements, next: &mut i64) -> Result<(L
     };
     let branches = union.inputs.iter().map(|input| numbered(input, elements, next)).collect::<Result<Vec<_>>>()?;
     let keys: Vec<_> = branches.iter().flat_map(|(_, keys)| keys.clone()).collect();
-    let (mut inputs, mut before) = (Vec::new(), 0);
+    let mut inputs = Vec::new();
+    let mut before = 0;
     for (branch, own) in branches {
         let padded = |mut added: Vec<Expr>| {
             added.splice(1..1, vec![lit(ScalarValue::Null); before]);

@@ -24,7 +24,8 @@ const MARK: &str = "daybook_row_identity";
 pub(super) fn with_placeholder(plan: LogicalPlan) -> Result<(LogicalPlan, Vec<SortExpr>)> {
     let calls = [rank(), dense_rank()].into_iter().zip(unused_names("daybook_row", &plan));
     let calls = calls.map(|(call, name)| Ok(call.partition_by(vec![lit(MARK)]).build()?.alias(name)));
-    let (calls, width) = (calls.collect::<Result<_>>()?, plan.schema().fields().len());
+    let calls = calls.collect::<Result<_>>()?;
+    let width = plan.schema().fields().len();
     let plan = LogicalPlan::Window(Window::try_new(calls, Arc::new(plan))?);
     let keys = columns(&plan).into_iter().skip(width).map(|key| key.sort(true, false)).collect();
     Ok((plan, keys))
@@ -53,7 +54,8 @@ pub(crate) fn replace_placeholders(plan: LogicalPlan) -> Result<LogicalPlan> {
 
 fn computed(placeholder: &Window) -> Result<LogicalPlan> {
     let name = |plan: &LogicalPlan| unused_names("daybook_identity", plan).next().unwrap_or_default();
-    let (input, mut values) = (&*placeholder.input, columns(&placeholder.input));
+    let input = &*placeholder.input;
+    let mut values = columns(&placeholder.input);
     let width = values.len();
     let hash = row_hash(values.clone()).alias(name(input));
     let hashed = project(input.clone(), [values.clone(), vec![hash]].concat())?;

@@ -84,7 +84,8 @@ fn all_references_to_a_with_query_share_its_choice() {
 
 #[test]
 fn a_condition_on_one_reference_does_not_filter_the_others() {
-    let (all, none) = ("SELECT * FROM w", "SELECT * FROM w WHERE (SELECT max(a) FROM t) = 99");
+    let all = "SELECT * FROM w";
+    let none = "SELECT * FROM w WHERE (SELECT max(a) FROM t) = 99";
     for parts in [[all, none], [none, all]] {
         let query = format!("WITH w AS (SELECT a FROM t ORDER BY a LIMIT 1) {}", parts.join(" UNION ALL "));
         assert_eq!(rows(&query), ["1"], "{query}");

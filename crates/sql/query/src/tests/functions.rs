@@ -54,7 +54,8 @@ fn calls_that_would_give_another_answer_are_refused() {
 
 #[test]
 fn an_existing_view_can_compare_text_with_a_number() {
-    let (context, select) = (context("UTC"), "SELECT a FROM t WHERE b > 1");
+    let context = context("UTC");
+    let select = "SELECT a FROM t WHERE b > 1";
     assert_eq!(context.plan(select).unwrap_err().sqlstate, "42883");
     context.maintainable(select).unwrap();
 }

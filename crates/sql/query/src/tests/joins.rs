@@ -128,7 +128,8 @@ fn context(claim: Claim, partitions: usize, memory_bytes: usize) -> QueryContext
             ("k", column(&|id| (id % 50 != 9).then_some(id * 3 % keys)), true),
             ("hot", column(&|id| Some(if id % 100 == 3 { id } else { 1 })), true),
         ]);
-        let (rows, count) = (rows.unwrap(), count as usize);
+        let rows = rows.unwrap();
+        let count = count as usize;
         let batches = (0..count).step_by(BATCH_ROWS).map(|at| rows.slice(at, BATCH_ROWS.min(count - at)));
         let rows = MemTable::try_new(rows.schema(), vec![batches.collect()]).unwrap();
         names.tables.insert(name.to_owned(), Arc::new(Table { name, rows, count, claim }));
@@ -247,7 +248,8 @@ fn every_kind_of_join_continues_on_disk() {
 
 #[test]
 fn joins_without_keys_and_with_limits_continue_on_disk() {
-    let (ample, scarce) = (context(Claim::Nothing, 1, AMPLE_BYTES), context(Claim::Nothing, 1, 20_000));
+    let ample = context(Claim::Nothing, 1, AMPLE_BYTES);
+    let scarce = context(Claim::Nothing, 1, 20_000);
     for query in [
         "SELECT count(*) FROM large, small",
         "SELECT l.id, s.id FROM large l FULL JOIN small s ON l.id < s.k",

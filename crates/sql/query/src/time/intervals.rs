@@ -30,7 +30,8 @@ pub fn length_range_us(interval: &ScalarValue, day_variation_us: i64) -> Option<
         days.checked_mul(DAY_MICROS)?.checked_add(interval.nanoseconds / 1000)
     };
 
-    let (short, long) = (length(28)?, length(31)?);
+    let short = length(28)?;
+    let long = length(31)?;
     let variation_us = if interval.months == 0 && interval.days == 0 { 0 } else { day_variation_us };
     Some((short.min(long).checked_sub(variation_us)?, short.max(long).checked_add(variation_us)?))
 }

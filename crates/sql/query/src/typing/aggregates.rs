@@ -43,7 +43,8 @@ impl<'a> Calls<'a> {
 
     /// Adds what `call` needs, and returns its value in terms of the node's output.
     pub fn value(&mut self, call: Expr, column: &Column) -> Result<Expr> {
-        let (mut call, schema) = (call.unalias_nested().data, self.schema);
+        let mut call = call.unalias_nested().data;
+        let schema = self.schema;
         let is_window = matches!(call, Expr::WindowFunction(_));
         let nested = crate::correlated_subqueries::in_subqueries(&call);
         let is_local = call.any_column_refs() || nested.iter().any(|column| schema.has_column(column));

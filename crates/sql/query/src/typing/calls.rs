@@ -43,7 +43,8 @@ const DOUBLE_ONLY: &[&str] = &[
 
 /// Converts the arguments, or returns an expression that replaces the call.
 pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Option<Expr>> {
-    let (name, args) = (call.func.name(), &mut call.args);
+    let name = call.func.name();
+    let args = &mut call.args;
     let kinds: Vec<_> = args.iter().map(|value| type_of(value, schema)).collect();
     let widest = kinds.iter().filter_map(class).max();
     match name {
@@ -207,7 +208,8 @@ pub(super) fn as_text(value: &mut Expr, schema: &DFSchema) -> Result<()> {
 /// `greatest`, `least` or `nullif`.
 fn choice(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Expr> {
     let is_null_if = call.name() == "nullif" && call.args.iter().all(|value| !type_of(value, schema).is_nested());
-    let (mut all, mut result) = (operands(&mut call.args, schema), None);
+    let mut all = operands(&mut call.args, schema);
+    let mut result = None;
     match number_types(&mut all)? {
         // The result has the type of the first argument, unless only another class of number can be compared.
         Some(kinds) if is_null_if => {

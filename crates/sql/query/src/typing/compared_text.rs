@@ -160,7 +160,8 @@ pub(super) fn unify(column: &mut [Operand<'_>]) -> Result<()> {
 }
 
 fn function(call: &mut ScalarFunction, found: Comparison, schema: &DFSchema) -> Result<Option<Comparison>> {
-    let (name, values) = (call.func.name(), &mut operands(&mut call.args, schema)[..]);
+    let name = call.func.name();
+    let values = &mut operands(&mut call.args, schema)[..];
     let ignores_case = found.collation().is_some_and(|collation| !collation.is_binary());
     let is_special_search = (ignores_case || matches!(found, Comparison::Citext | Comparison::Opaque(_)))
         && (SEARCHING.iter().any(|part| name.contains(part)) || (ignores_case && name == "starts_with"));

@@ -32,7 +32,8 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
             return Ok(lit(ScalarValue::Decimal128(Some((*value).into()), 20, 0)));
         }
         Expr::Cast(own) => {
-            let (mut from, mut to) = (type_of(&own.expr, schema), own.field.data_type().clone());
+            let mut from = type_of(&own.expr, schema);
+            let mut to = own.field.data_type().clone();
             if *element(&to) == STAND_IN {
                 to = with_element(&to, &NUMERIC);
             }
@@ -250,7 +251,8 @@ pub(super) fn arithmetic(mut left: Expr, op: Operator, mut right: Expr, schema: 
         && let result @ DataType::Decimal128(..) = decimal(whole, scale)
         && (!is_constant || digits(&result) == Some((whole, scale)))
     {
-        let (left, right) = (convert(left, &decimal(a.0, a.1), schema)?, convert(right, &decimal(b.0, b.1), schema)?);
+        let left = convert(left, &decimal(a.0, a.1), schema)?;
+        let right = convert(right, &decimal(b.0, b.1), schema)?;
         return checked_operator(name, left, right, &result);
     }
     numeric_call(name, vec![left, right])

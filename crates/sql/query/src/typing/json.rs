@@ -138,10 +138,11 @@ pub(super) fn unify(operands: &mut [Operand<'_>]) {
 /// Annotates the elements that an unnest takes from annotated arrays.
 pub(super) fn unnested(plan: LogicalPlan) -> Result<LogicalPlan> {
     let LogicalPlan::Unnest(unnest) = &plan else { return Ok(plan) };
-    let (mut values, names) = (columns(&plan), Arc::clone(plan.schema()));
+    let mut values = columns(&plan);
+    let names = Arc::clone(plan.schema());
     for (at, list) in &unnest.list_type_columns {
-        let (array, value) =
-            (unnest.input.schema().field(*at), &mut values[names.index_of_column(&list.output_column)?]);
+        let array = unnest.input.schema().field(*at);
+        let value = &mut values[names.index_of_column(&list.output_column)?];
         match Type::of_field(array) {
             Type::Array(item) if item.is_json() => *value = with_type(take(value), &item),
             _ if uuids::is_annotated(array) => *value = uuid_input().call(vec![take(value)]),

@@ -21,7 +21,8 @@ pub(super) fn separated(expr: &Expr, schema: &DFSchema, typed: &dyn Fn(Expr) -> 
     Ok(match expr {
         Expr::Between(Between { expr: value, negated, low, high }) if is_mixed(value, [&**low, &**high], schema) => {
             check_repeatable(value, 2)?;
-            let (low, high) = (value.clone().gt_eq((**low).clone()), value.clone().lt_eq((**high).clone()));
+            let low = value.clone().gt_eq((**low).clone());
+            let high = value.clone().lt_eq((**high).clone());
             Some(negate(typed(low)?.and(typed(high)?), *negated))
         }
         Expr::InList(own)
@@ -57,7 +58,8 @@ fn quantified(arguments: &[Expr], schema: &DFSchema, typed: &dyn Fn(Expr) -> Res
     let [name, is_all, _, _, ..] = arguments else { return Ok(None) };
     let operators = [("=", Eq), ("<>", NotEq), ("<", Lt), ("<=", LtEq), (">", Gt), (">=", GtEq)];
     let Some((_, op)) = operators.into_iter().find(|(own, _)| lit(*own) == *name) else { return Ok(None) };
-    let (is_all, mut list) = (*is_all == lit(true), arguments[2..].to_vec());
+    let is_all = *is_all == lit(true);
+    let mut list = arguments[2..].to_vec();
     // Exact numbers compare alike in each of their types, and scans recognize them only without casts.
     if !list.iter().all(|item| matches!(kind(item, schema), Type::Int | Type::Numeric)) {
         let mut all = operands(&mut list, schema);

@@ -220,7 +220,8 @@ pub(super) fn alike(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
 }
 
 fn function(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
-    let (name, kinds) = (call.name(), call.args.iter().map(|value| kind(value, schema)).collect::<Vec<_>>());
+    let name = call.name();
+    let kinds = call.args.iter().map(|value| kind(value, schema)).collect::<Vec<_>>();
     check_texts(call, &kinds)?;
     let is_nested = kinds.iter().any(has_dimensions);
     match (name, &kinds[..]) {

@@ -19,7 +19,8 @@ pub(super) fn filter(mut node: Filter) -> Result<LogicalPlan> {
     if node.predicate.contains_outer() || !split_conjunction(&node.predicate).into_iter().any(is_sample) {
         return Ok(LogicalPlan::Filter(node));
     }
-    let (values, names) = (columns(&node.input), node.input.schema().columns());
+    let values = columns(&node.input);
+    let names = node.input.schema().columns();
     let mut terms = split_conjunction_owned(node.predicate);
     for term in terms.iter_mut().filter(|term| is_sample(term)) {
         precompute_random(&mut node.input, term)?;

@@ -111,7 +111,8 @@ impl Typing {
         let step = Arc::new(self.plan(step)?);
         self.recursive.pop();
         for (at, (start, next)) in first.schema().fields().iter().zip(step.schema().fields()).enumerate() {
-            let (start, next) = (element(start.data_type()), element(next.data_type()));
+            let start = element(start.data_type());
+            let next = element(next.data_type());
             if class(start).is_some() && class(next) > class(start)
                 || checks_width
                     && start.is_integer()

@@ -17,7 +17,8 @@ pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
     let Some(common) = elements.max_by_key(|kind| Type::of(kind)) else { return Ok(()) };
     let has_arrays = kinds.iter().any(|kind| kind.is_nested());
     for ((value, _), kind) in operands.iter_mut().zip(&kinds) {
-        let (from, to) = (Type::of(element(kind)), Type::of(common));
+        let from = Type::of(element(kind));
+        let to = Type::of(common);
         // Beside an array, a constant or a parameter can be an array or an element.
         if kind == common || kind.is_null() || has_arrays && (from == to || !element(kind).is_temporal()) {
             continue;

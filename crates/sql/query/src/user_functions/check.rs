@@ -23,7 +23,8 @@ impl CreateFunction {
             None => self.check_name(context)?,
         }
 
-        let (mut expansion, columns) = (Expansion::new(context), TextColumns::new(self.parameters.len()));
+        let mut expansion = Expansion::new(context);
+        let columns = TextColumns::new(self.parameters.len());
         let value = match &self.body {
             Body::Scalar { select, is_strict } => {
                 let column = |at: usize| Expr::Identifier(Ident::new(format!("c{at}")));
@@ -45,7 +46,8 @@ impl CreateFunction {
 
     /// A function with a built-in name would change the queries of other users.
     fn check_name(&self, context: &QueryContext) -> Result<(), SqlError> {
-        let (name, built_in) = (self.name_in_schema(), context.with_names(Arc::new(TextColumns::new(1))));
+        let name = self.name_in_schema();
+        let built_in = context.with_names(Arc::new(TextColumns::new(1)));
         let is_plain = name.starts_with(|c: char| c.is_ascii_lowercase())
             && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
         let written = if is_plain { name.to_owned() } else { quote_identifier(name) };

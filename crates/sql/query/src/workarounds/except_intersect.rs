@@ -39,7 +39,8 @@ fn counted(join: &Join) -> Result<LogicalPlan> {
         let numbered = Expr::Column(Column::from_name(number.schema_name().to_string())).alias(name);
         LogicalPlanBuilder::from(plan.clone()).window([number])?.project(columns.into_iter().chain([numbered]))?.build()
     };
-    let (left, right) = (side(&join.left, NUMBERS[0])?, side(&join.right, NUMBERS[1])?);
+    let left = side(&join.left, NUMBERS[0])?;
+    let right = side(&join.right, NUMBERS[1])?;
     let keys = |side: usize| {
         let of_side = join.on.iter().map(move |pair| if side == 0 { &pair.0 } else { &pair.1 });
         let columns = of_side.filter_map(|key| key.try_as_col().cloned());

@@ -32,7 +32,8 @@ impl OptimizerRule for NormalizedFirst {
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
         // The rule merges adjacent filters.
-        let (mut counts, mut node) = (HashMap::<Column, usize>::new(), &plan);
+        let mut counts = HashMap::<Column, usize>::new();
+        let mut node = &plan;
         while let LogicalPlan::Filter(filter) = node {
             for (column, ..) in split_conjunction(&filter.predicate).into_iter().filter_map(comparison) {
                 *counts.entry(column.clone()).or_default() += 1;

@@ -18,7 +18,8 @@ use crate::walk::plan::transform_plan;
 
 pub(crate) fn as_columns(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     transform_plan(plan, &mut |node| {
-        let (mut computed, mut values) = (Vec::new(), Vec::new());
+        let mut computed = Vec::new();
+        let mut values = Vec::new();
         let mut extract = |key: &mut Expr| {
             if is_nested(key) {
                 // The calls of one window must keep equal keys.
@@ -42,7 +43,8 @@ pub(crate) fn as_columns(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> 
         if computed.is_empty() {
             return Ok(Transformed::no(node));
         }
-        let (input, columns) = (node.inputs()[0], node.schema().columns());
+        let input = node.inputs()[0];
+        let columns = node.schema().columns();
         for (call, column) in values.iter_mut().zip(columns.iter().skip(input.schema().fields().len())) {
             *call = call.clone().alias(&column.name);
         }

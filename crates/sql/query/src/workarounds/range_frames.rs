@@ -27,7 +27,8 @@ impl PhysicalOptimizerRule for WaitForNullPeers {
     fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
         let replaced = plan.transform_up(|node| match node.downcast_ref::<BoundedWindowAggExec>() {
             Some(window) if window.window_expr().iter().any(|call| ends_early(call.get_window_frame())) => {
-                let (calls, is_partitioned) = (window.window_expr().to_vec(), !window.partition_keys().is_empty());
+                let calls = window.window_expr().to_vec();
+                let is_partitioned = !window.partition_keys().is_empty();
                 let whole = WindowAggExec::try_new(calls, Arc::clone(window.input()), is_partitioned)?;
                 Ok(Transformed::yes(Arc::new(whole) as Arc<dyn ExecutionPlan>))
             }

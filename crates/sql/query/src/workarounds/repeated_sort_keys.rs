@@ -26,7 +26,8 @@ pub(crate) const UNIQUE_SORT_KEYS: NodeRule = NodeRule("unique_sort_keys", |node
 
 fn without_repeated_keys(mut part: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let Expr::AggregateFunction(call) = &mut part else { return Ok(Transformed::no(part)) };
-    let (keys, mut seen) = (&mut call.params.order_by, HashSet::new());
+    let keys = &mut call.params.order_by;
+    let mut seen = HashSet::new();
     let before = keys.len();
     for key in take(keys) {
         if seen.insert(as_executed(key.expr.clone(), schema)?) {

@@ -158,8 +158,11 @@ impl Target<'_> {
         let mut decoder = relation.decoder(shard).map_err(CacheError::of_source)?;
         let mut writer = set.writer()?;
 
-        let (mut counts, mut latest, mut has_missed) = (RecordCounts::default(), TimestampMs::NONE, false);
-        let (rows_max, mut next) = (set.chunk_rows() as u64, offsets.start);
+        let mut counts = RecordCounts::default();
+        let mut latest = TimestampMs::NONE;
+        let mut has_missed = false;
+        let rows_max = set.chunk_rows() as u64;
+        let mut next = offsets.start;
         for _ in 0..READS_MAX {
             let end = offsets.end.min(next.plus((rows_max - counts.read) as i64));
             let mut visible = shard.visible_in(self.id, next..end, self.cut);
@@ -214,7 +217,8 @@ impl Target<'_> {
 
     fn merge(&self, first: &LogChunk, second: &LogChunk) -> Result<(), CacheError> {
         let TopicChunks { set, schema, .. } = self.chunks;
-        let (mut writer, columns) = (set.writer()?, Vec::from_iter(0..schema.fields().len()));
+        let mut writer = set.writer()?;
+        let columns = Vec::from_iter(0..schema.fields().len());
         for chunk in [first, second] {
             for rows in chunk.0.read(&columns)? {
                 writer.write(&rows.map_err(CacheError::of_source)?)?;

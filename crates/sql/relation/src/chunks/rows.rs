@@ -90,7 +90,8 @@ impl ChunkReader {
             let offsets = offsets.as_primitive_opt::<Int64Type>()?.values();
 
             let place = |offset: Offset| offsets.partition_point(|found| *found < offset.0);
-            let (first, end) = (place(self.left.start), place(self.left.end));
+            let first = place(self.left.start);
+            let end = place(self.left.end);
             let count = (end - first).min(rows_max.max(1));
             if count == 0 && end < offsets.len() {
                 break;

@@ -102,7 +102,8 @@ impl Omitted {
     }
 
     pub fn add_without_key(&mut self, rejected: &Rejected, is_lost: bool) {
-        let (first, reason) = (rejected.offset, &rejected.reason);
+        let first = rejected.offset;
+        let reason = &rejected.reason;
         let new = || WithoutKey { count: 0, first, reason: reason.clone(), last: first, has_lost: false };
         let known = self.without_key.entry(rejected.partition.index).or_insert_with(new);
 

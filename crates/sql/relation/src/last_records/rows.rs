@@ -56,7 +56,8 @@ impl LastRecords {
 
         let schema = self.relation.schema();
         let mut inherited = vec![Vec::new(); schema.fields().len()];
-        let (mut places, mut outcomes) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut outcomes = Vec::new();
         for records in keys {
             let place = parts.row(records.partition, &records.records[0].0);
             let reason = parts.inherit(records, schema, |column, from| {

@@ -39,7 +39,8 @@ impl CreateTable {
 
     /// The statement without its `UNIQUE` constraints, and those constraints.
     pub fn split_unique(&self) -> Result<(Self, Vec<UniqueConstraint>), SqlError> {
-        let (mut table, mut constraints) = (self.clone(), Vec::new());
+        let mut table = self.clone();
+        let mut constraints = Vec::new();
         while let Some((constraint, bytes, item)) = table.parts.layout.unique.first().cloned() {
             let bytes = item.map_or_else(|| table.with_space(&bytes), |item| table.with_comma(item));
             table = table.edited(vec![(bytes, String::new())])?;
@@ -52,7 +53,8 @@ impl CreateTable {
     ///
     /// If old records can have other values in the field with its name, it gets a field with a number.
     pub fn with_column(&self, column: &str) -> Result<Self, SqlError> {
-        let (old, new) = (&self.definition, self.with_item(column)?.with_named_checks()?);
+        let old = &self.definition;
+        let new = self.with_item(column)?.with_named_checks()?;
         let at = old.columns.len();
         let Some((added, layout)) = new.definition.columns.get(at).zip(new.parts.layout.columns.get(at)) else {
             return Ok(new);
@@ -73,7 +75,8 @@ impl CreateTable {
 
     /// `at` is an index into the columns. The caller must first remove the constraints that use the column.
     pub fn without_column(&self, at: usize) -> Result<Self, SqlError> {
-        let (table, column) = (&self.definition, &self.definition.columns[at]);
+        let table = &self.definition;
+        let column = &self.definition.columns[at];
         let is_in_key = table.primary_key.contains(&at)
             || matches!(column.place, ColumnOrigin::Key(_))
             || table.envelope == Envelope::Debezium && table.primary_key.is_empty();
@@ -107,7 +110,8 @@ impl CreateTable {
     }
 
     pub fn with_nullable(&self, at: usize, nullable: bool) -> Result<Self, SqlError> {
-        let (column, layout) = (&self.definition.columns[at], &self.parts.layout.columns[at]);
+        let column = &self.definition.columns[at];
+        let layout = &self.parts.layout.columns[at];
         if nullable && self.definition.primary_key.contains(&at) {
             let message = format!("column \"{}\" is in a primary key", column.name);
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));

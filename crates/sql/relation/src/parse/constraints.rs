@@ -29,7 +29,8 @@ impl Body {
         start: usize,
         is_item: bool,
     ) -> Result<(), SqlError> {
-        let (at, ahead) = (cursor.position(), cursor.remaining());
+        let at = cursor.position();
+        let ahead = cursor.remaining();
         if self.checks.len() == CHECKS_MAX {
             return Err(SqlError::syntax(format!("a table can have at most {CHECKS_MAX} CHECK constraints")).at(at));
         }

@@ -22,9 +22,11 @@ pub(super) fn read(
     table: &str,
     parts: &mut Parts,
 ) -> Result<(String, Option<Box<OwnTopic>>), SqlError> {
-    let (at, mut configs) = (cursor.position(), BTreeMap::new());
+    let at = cursor.position();
+    let mut configs = BTreeMap::new();
     if cursor.accept(&["WITH"]) {
-        let (mut whole, mut of_topic) = (cursor.clone(), Vec::new());
+        let mut whole = cursor.clone();
+        let mut of_topic = Vec::new();
         cursor.expect_token(&Token::LParen)?;
         while configs.is_empty() || cursor.accept_token(&Token::Comma) {
             let start = cursor.byte();
@@ -74,7 +76,9 @@ pub(super) fn row_options(cursor: &mut TokenCursor<'_>) -> Result<BTreeMap<Strin
 
 /// Reads the text of the expression after `DEFAULT`.
 pub(super) fn default(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
-    let (start, mut end, mut depth) = (cursor.byte(), None, 0_usize);
+    let start = cursor.byte();
+    let mut end = None;
+    let mut depth = 0_usize;
     while let Some(word) = cursor.peek() {
         let is_any = |keywords: &[&str]| keywords.iter().any(|keyword| is_keyword(&word.token, keyword));
         match word.token {

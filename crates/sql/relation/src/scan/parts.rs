@@ -108,7 +108,8 @@ impl PartScan {
         offsets: Range<Offset>,
         chunks: &[LogChunk],
     ) -> Offset {
-        let (shard, mut start) = (&self.table.shard, offsets.start);
+        let shard = &self.table.shard;
+        let mut start = offsets.start;
         for chunk in chunks {
             if chunk.offsets.start > start {
                 break;
@@ -200,7 +201,9 @@ impl Part for LogPart {
     }
 
     fn read_source(&self, columns: &[usize]) -> Result<Batches, DataFusionError> {
-        let (scan, id, columns) = (Arc::clone(&self.scan), self.id(), columns.to_vec());
+        let scan = Arc::clone(&self.scan);
+        let id = self.id();
+        let columns = columns.to_vec();
         let table = &self.scan.table;
         table.check_history(&[id.partition.topic])?;
 
@@ -214,7 +217,9 @@ impl Part for LogPart {
             Ok(decoded.rows.project(&columns)?)
         });
 
-        let (scan, offsets, cut) = (Arc::clone(&self.scan), self.offsets.clone(), self.cut.clone());
+        let scan = Arc::clone(&self.scan);
+        let offsets = self.offsets.clone();
+        let cut = self.cut.clone();
         let end = std::iter::once_with(move || {
             if let Some(chunks) = scan.table.chunks.get(&id.partition.topic) {
                 chunks.note_scanned(id.partition, offsets, &cut);
@@ -237,7 +242,8 @@ impl Part for UncommittedPart {
     fn read_source(&self, columns: &[usize]) -> Result<Batches, DataFusionError> {
         let RelationTable { relation, shard, uncommitted, .. } = &self.0.table;
         let mut decoder = relation.decoder(shard).map_err(external)?;
-        let (uncommitted, columns) = (uncommitted.clone(), columns.to_vec());
+        let uncommitted = uncommitted.clone();
+        let columns = columns.to_vec();
 
         let batches = (0..).map_while(move |number| uncommitted.as_ref()?.batch(number));
         Ok(Box::new(batches.map(move |batch| {

@@ -132,12 +132,14 @@ fn end(log: &mut Log, producer: TransactionalProducer, commits: bool) {
 
 #[tokio::test]
 async fn a_scan_of_chunks_has_the_rows_and_counts_of_every_cut() {
-    let (mut log, mut cuts) = (Log::new(&[("t", 1)]), Vec::new());
+    let mut log = Log::new(&[("t", 1)]);
+    let mut cuts = Vec::new();
     let cached = Cached::new(table(TABLE), "t", CacheOptions::immediate(4));
     append(&mut log, 0..3);
     cuts.push(log.shard.cut());
 
-    let (committed, aborted) = (begin(&mut log, "first", [3, 4]), begin(&mut log, "second", [-1, -2]));
+    let committed = begin(&mut log, "first", [3, 4]);
+    let aborted = begin(&mut log, "second", [-1, -2]);
     append(&mut log, 5..7);
     cuts.push(log.shard.cut());
     assert_eq!(cached.compare(&log, &log.shard.cut(), &[]).await, (vec![0, 1, 2, 5, 6], 2));
@@ -229,7 +231,8 @@ fn a_view_gets_only_the_chunks_without_rejected_records() {
     cached.chunks(&log).begin_read();
     trim(&mut log, 1);
 
-    let (partition, cut) = (log.partition("t", 0), log.shard.cut());
+    let partition = log.partition("t", 0);
+    let cut = log.shard.cut();
     let mut ranges = cached.chunks(&log).ranges(partition, Offset(0), cut.partition(partition).unwrap());
     let shown = ranges.iter().map(|(offsets, rows)| (offsets.start.0..offsets.end.0, rows.is_some()));
     assert_eq!(Vec::from_iter(shown), [(0..1, false), (1..4, true), (4..8, false), (8..12, true)]);
@@ -261,7 +264,8 @@ async fn a_scan_that_begins_within_a_partition_finds_the_positions_of_its_events
 
     let cached = Cached::new(Relation::events(Some("events_b")), "events_b", CacheOptions::immediate(2048));
     let since = ScalarValue::TimestampMicrosecond(Some(3_498_000), Some("UTC".into()));
-    let (cut, filters) = (log.shard.cut(), [col("time").gt_eq(lit(since))]);
+    let cut = log.shard.cut();
+    let filters = [col("time").gt_eq(lit(since))];
     let expected = Vec::from_iter([4998, 4999].into_iter().chain(5500..6000));
     for (uses_chunks, from_log) in [(false, 502), (true, 0)] {
         let (scanned, decoded) = cached.scan(&log, (&cut, POSITION), &filters, uses_chunks).await;

@@ -56,7 +56,8 @@ fn binary_formats_give_the_rows_of_their_json() {
 
 #[test]
 fn only_wanted_strings_become_text() {
-    let (mut wanted, mut slots) = (WantedPaths::default(), [Slot::default(); 5]);
+    let mut wanted = WantedPaths::default();
+    let mut slots = [Slot::default(); 5];
     for (slot, name) in ["id", "amount", "at", "rate", "customer"].into_iter().enumerate() {
         wanted.add(&JsonPath::field(name), slot);
     }

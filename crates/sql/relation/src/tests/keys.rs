@@ -11,7 +11,8 @@ use crate::decode::Decoded;
 use crate::{Change, LastRecords, TableDefinition};
 
 fn last_records(sql: &str) -> LastRecords {
-    let (table, log) = (TableDefinition::parse(sql).unwrap(), super::log::Log::new(&[]));
+    let table = TableDefinition::parse(sql).unwrap();
+    let log = super::log::Log::new(&[]);
     LastRecords::open(&table, partition(0).topic, &log.shard, None).unwrap()
 }
 
@@ -83,7 +84,8 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
     let plain =
         |op: &str, before: &str, after: &str| format!(r#"{{"before": {before}, "after": {after}, "op": "{op}"}}"#);
     let wrapped = |payload: &str| format!(r#"{{"schema": {{"type": "struct"}}, "payload": {payload}}}"#);
-    let (one, two) = (r#"{"id": 1, "name": "a"}"#, r#"{"id": 2, "name": "b"}"#);
+    let one = r#"{"id": 1, "name": "a"}"#;
+    let two = r#"{"id": 2, "name": "b"}"#;
     let values = [
         plain("r", "null", one),
         wrapped(&plain("c", "null", two)),

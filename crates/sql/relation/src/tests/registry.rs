@@ -33,7 +33,8 @@ impl Log {
 
     /// The ids must be used in order. Each is also the version.
     fn register(&mut self, subject: &str, id: u8, text: &str) {
-        let (guid, schema) = (TopicId::from_bytes([id; 16]).0, Arc::new(Schema::new(SchemaType::Avro, text)));
+        let guid = TopicId::from_bytes([id; 16]).0;
+        let schema = Arc::new(Schema::new(SchemaType::Avro, text));
         self.change(
             subject,
             SubjectChange::Register(NewVersion { version: SchemaVersion(id.into()), id: None, guid, schema }),
@@ -60,7 +61,8 @@ impl Log {
 
     /// The rows, and then the reasons for the other records.
     fn read(&self, table: &TableDefinition) -> Vec<String> {
-        let (id, cut) = (self.partition("t", 0), self.shard.cut());
+        let id = self.partition("t", 0);
+        let cut = self.shard.cut();
         let chunks = self.shard.visible(id, &PartitionCut::default(), cut.partition(id).unwrap());
         let records: Vec<_> = chunks.flat_map(|chunk| chunk.unwrap().records).collect();
 
@@ -135,7 +137,8 @@ fn keys_have_schemas_too() {
 
 #[test]
 fn a_prefix_is_never_guessed() {
-    let (mut log, list) = (Log::new(&[("t", 1)]), r#"{"type": "array", "items": "int"}"#);
+    let mut log = Log::new(&[("t", 1)]);
+    let list = r#"{"type": "array", "items": "int"}"#;
     let schema = format!(
         r#"{{"type": "record", "name": "R", "fields": [{{"name": "a", "type": "int"}}, {{"name": "b", "type": {list}}}]}}"#
     );

@@ -11,9 +11,11 @@ pub(super) fn erasures(names: &SessionNames) -> SystemTable {
     let mut fields = vec![bigint("lsn"), time("requested_at"), text("requested_by"), text("topic"), text("fields")];
     fields.extend([bigint("node"), text("place"), text("state"), text("reason")]);
 
-    let (shared, identity) = (Arc::clone(&names.shared), names.privileges.identity.clone());
+    let shared = Arc::clone(&names.shared);
+    let identity = names.privileges.identity.clone();
     SystemTable::new(fields, move || {
-        let (erasures, mut rows) = (shared.shard.erasures(), Vec::new());
+        let erasures = shared.shard.erasures();
+        let mut rows = Vec::new();
         let optional = |value: String| ScalarValue::Utf8((!value.is_empty()).then_some(value));
 
         for erasure in erasures.iter().filter(|erasure| erasure.parent.is_none() && identity.is_administrator()) {

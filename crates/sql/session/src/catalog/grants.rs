@@ -14,7 +14,8 @@ use crate::statement::ObjectClass;
 pub(super) fn grants(names: &SessionNames) -> SystemTable {
     let names = names.clone();
     SystemTable::new(["grantee", "privilege", "kind", "name", "creator"].map(text).into(), move || {
-        let (definitions, identity) = (names.listed_definitions(), &names.privileges.identity);
+        let definitions = names.listed_definitions();
+        let identity = &names.privileges.identity;
         let sees_all = identity.allows(Operation::Describe, Resource::CLUSTER);
         let is_own = |grantee: &Grantee| sees_all || grantee.name().is_none_or(|name| identity.has_role(name));
         let is_visible = |each: &Definition| {
@@ -39,7 +40,8 @@ pub(super) fn grants(names: &SessionNames) -> SystemTable {
         for each in default_grants(&definitions).iter().filter(|each| sees_all || identity.has_role(&each.creator)) {
             let kind = format!("new {}", each.class.word());
             rows.extend(each.privileges.iter().map(|privilege| {
-                let (grantee, schema) = (texts(each.grantee.to_string()), each.schema.as_deref().into());
+                let grantee = texts(each.grantee.to_string());
+                let schema = each.schema.as_deref().into();
                 vec![grantee, texts(privilege.name()), texts(&kind), schema, texts(&each.creator)]
             }));
         }
@@ -62,20 +64,22 @@ pub(super) fn table_privileges(names: &SessionNames, includes_public: bool) -> S
     let names = names.clone();
     SystemTable::new(fields.map(text).into(), move || {
         let names = names.now();
-        let (roles, identity) = (Roles::of(&names), &names.privileges.identity);
+        let roles = Roles::of(&names);
+        let identity = &names.privileges.identity;
         let relations = names.definitions.all().filter(|each| each.kind.is_relation() && !is_internal(each));
 
         let mut rows = Vec::new();
         for relation in relations.filter(|each| names.privileges.sees(each)) {
-            let (owner, (schema, name)) =
-                (roles.owner(Some(relation.stored())), names.definitions.split_name(&relation.name));
+            let owner = roles.owner(Some(relation.stored()));
+            let (schema, name) = names.definitions.split_name(&relation.name);
             let mut grants = relation.grants.clone();
             grants.entry(Grantee::Named(owner.to_owned())).or_default().extend(ObjectClass::Relation.privileges());
 
             let is_own = |grantee: &Grantee| grantee.name().map_or(includes_public, |name| identity.has_role(name));
             for (grantee, granted) in grants.iter().filter(|(grantee, _)| identity.owns(relation) || is_own(grantee)) {
                 let yes_or_no = |flag: bool| if flag { "YES" } else { "NO" };
-                let (shown, is_grantable) = (grantee.to_string(), yes_or_no(grantee.name() == Some(owner)));
+                let shown = grantee.to_string();
+                let is_grantable = yes_or_no(grantee.name() == Some(owner));
                 rows.extend(granted.iter().map(|privilege| {
                     let has_hierarchy = yes_or_no(*privilege == Privilege::Select);
                     let row = [owner, &shown, "daybook", schema, name, privilege.name(), is_grantable, has_hierarchy];

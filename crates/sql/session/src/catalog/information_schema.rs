@@ -322,7 +322,8 @@ fn views(names: &SessionNames) -> SystemTable {
 
 fn schemata(names: &SessionNames) -> SystemTable {
     let fields = ["catalog_name", "schema_name", "schema_owner", "default_character_set_name", "sql_path"];
-    let (schemas, roles) = (super::schemas(names), super::pg::Roles::of(names));
+    let schemas = super::schemas(names);
+    let roles = super::pg::Roles::of(names);
     let definitions = Arc::clone(&names.definitions);
     SystemTable::new(fields.iter().map(|name| text(name)).collect(), move || {
         let owner = |name: &str| texts(roles.owner(definitions.schema(name).map(|found| &**found)));

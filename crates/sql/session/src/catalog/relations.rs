@@ -105,7 +105,9 @@ pub(crate) fn relation(names: &SessionNames, schema: Option<&str>, name: &str) -
         Some(definition) => names.privileges.sees(definition).then(|| defined(names, definition)).flatten(),
         None => match names.system(schema, name)? {
             Some((schema_name, Named::Table(table))) => {
-                let (name, kind, columns) = (name.to_owned(), RelationKind::System, table.schema());
+                let name = name.to_owned();
+                let kind = RelationKind::System;
+                let columns = table.schema();
                 Some(RelationInfo {
                     schema_name,
                     name,

@@ -115,7 +115,8 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
         bigint("rejected_rows"),
         text("rejected_reason"),
     ];
-    let (privileges, counting) = (privileges.clone(), Arc::clone(&privileges.shared));
+    let counting = Arc::clone(&privileges.shared);
+let privileges = privileges.clone();
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
         for (name, status) in statuses(&privileges) {
@@ -210,7 +211,8 @@ fn wait_schema() -> SchemaRef {
 
 /// Reports for each topic the SQL table that rejects the most rows.
 fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> bool) -> Result<(), SqlError> {
-    let (definitions, applied) = (shared.definitions(), shared.shard.applied());
+    let definitions = shared.definitions();
+    let applied = shared.shard.applied();
     let by_topic: HashMap<_, _> = rows.iter().enumerate().rev().map(|(at, row)| (row[TOPIC].to_string(), at)).collect();
     for table in definitions.of_kind(DefinitionKind::Table) {
         let Some(row) = by_topic.get(&table.table()?.topic).and_then(|at| rows.get_mut(*at)) else { continue };

@@ -40,7 +40,8 @@ pub(super) fn tables(names: &SessionNames) -> SystemTable {
     fields.extend([bigint("cache_bytes"), bigint("cache_rows"), float("cache_coverage")]);
     assert_eq!(fields.len(), STATUS_COLUMNS.end);
 
-    let (names, of_status) = (names.unchecked(), names.unchecked());
+    let of_status = names.unchecked();
+let names = names.unchecked();
     let unknown = fields[STATUS_COLUMNS].iter().map(|field| ScalarValue::try_from(field.data_type()));
     let unknown = Vec::from_iter(unknown.map(|null| null.unwrap_or(ScalarValue::Null)));
 
@@ -99,7 +100,8 @@ fn declaration(names: &SessionNames, definitions: &SqlCatalog, table: &CatalogIt
 }
 
 fn add_status(names: &SessionNames, rows: &mut [Row]) -> Result<(), SqlError> {
-    let (sample, definitions) = (sample(&names.shared)?, names.listed_definitions());
+    let sample = sample(&names.shared)?;
+    let definitions = names.listed_definitions();
     let readers = sample.readers.iter().filter(|reader| reader.kind == ReaderKind::Table);
     let distances: HashMap<_, _> = readers.map(|table| (table.name.as_str(), table.distance)).collect();
 

@@ -23,7 +23,8 @@ pub(super) fn topics(privileges: &Privileges) -> SystemTable {
         bigint("bytes"),
         text("configs"),
     ];
-    let (shared, privileges) = (Arc::clone(&privileges.shared), privileges.clone());
+    let shared = Arc::clone(&privileges.shared);
+    let privileges = privileges.clone();
     SystemTable::new(fields, move || {
         let catalog = shared.shard.catalog();
         let sizes = shared.shard.partition_sizes(catalog.topics().flat_map(|topic| topic.partition_ids()).collect());
@@ -32,7 +33,8 @@ pub(super) fn topics(privileges: &Privileges) -> SystemTable {
             .topics()
             .filter(|topic| privileges.allows_topic(Operation::Describe, topic.name.as_str()))
             .map(|topic| {
-                let (mut records, mut bytes) = (0, Some(0));
+                let mut records = 0;
+                let mut bytes = Some(0);
                 for (ends, size) in topic.partition_ids().filter_map(|id| sizes.get(&id)) {
                     records += ends.end_offset.0 - ends.start_offset.0;
                     bytes = bytes.zip(*size).map(|(sum, size)| size.saturating_add(sum));
@@ -66,7 +68,8 @@ pub(super) fn partitions(privileges: &Privileges) -> SystemTable {
         float("write_bytes_rate"),
     ];
     let engine = Arc::clone(&privileges.shared);
-    let (shared, privileges) = (Arc::clone(&privileges.shared), privileges.clone());
+    let shared = Arc::clone(&privileges.shared);
+    let privileges = privileges.clone();
     SystemTable::new(fields, move || {
         let catalog = shared.shard.catalog();
         let sizes = shared.shard.partition_sizes(catalog.topics().flat_map(|topic| topic.partition_ids()).collect());

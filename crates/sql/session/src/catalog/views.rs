@@ -45,7 +45,8 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
         boolean("rebuildable"),
         text("owner"),
     ];
-    let (shared, names) = (Arc::clone(&names.shared), names.unchecked());
+    let shared = Arc::clone(&names.shared);
+    let names = names.unchecked();
     SystemTable::new(fields, move || {
         let definitions = names.listed_definitions();
         let views = definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| names.privileges.sees(view));
@@ -156,7 +157,8 @@ pub(super) fn indexes(names: &SessionNames) -> SystemTable {
     let mut fields = vec![text("name"), text("view"), text("columns"), boolean("ready"), text("comment")];
     fields.extend([boolean("is_unique"), bigint("bytes")]);
 
-    let (names, of_sizes) = (names.unchecked(), names.unchecked());
+    let of_sizes = names.unchecked();
+let names = names.unchecked();
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
         for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
@@ -183,7 +185,8 @@ pub(super) fn indexes(names: &SessionNames) -> SystemTable {
 
 /// The size reveals the number of rows, so it is hidden like that number.
 fn index_bytes(names: &SessionNames, row: &Row) -> Option<u64> {
-    let (privileges, definitions) = (&names.privileges, names.shared.definitions());
+    let privileges = &names.privileges;
+    let definitions = names.shared.definitions();
     let relation = definitions.get(row[1].try_as_str()??).filter(|relation| privileges.sees(relation))?;
     if is_restricted(&privileges.identity, relation) || privileges.stop_reason(relation, &definitions).is_some() {
         return None;
@@ -234,7 +237,8 @@ pub(super) fn errors(names: &SessionNames) -> SystemTable {
 }
 
 fn failing_row(shared: &Shared, view: &str, row: FailingRow) -> Row {
-    let (catalog, record) = (shared.shard.catalog(), row.record.as_ref());
+    let catalog = shared.shard.catalog();
+    let record = row.record.as_ref();
     let topic = record.and_then(|record| catalog.topic_by_id(record.partition.topic));
     vec![
         texts(view),

@@ -12,7 +12,8 @@ pub(super) fn watermarks(privileges: &Privileges) -> SystemTable {
     let privileges = privileges.committed();
     SystemTable::new(vec![text("name"), time("watermark")], move || {
         let shard = &privileges.shared.shard;
-        let (definitions, catalog) = (privileges.shared.definitions(), shard.catalog());
+        let definitions = privileges.shared.definitions();
+        let catalog = shard.catalog();
         let tables = definitions
             .of_kind(DefinitionKind::Table)
             .filter(|table| privileges.allows(Operation::Read, &privileges.readable(table)))

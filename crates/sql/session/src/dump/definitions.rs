@@ -66,7 +66,8 @@ impl Dump<'_> {
     /// The topics that definitions read, unless a table, a mirror or the server creates them.
     pub(super) fn topics(&mut self) {
         let all = self.definitions;
-        let (mut read, mut own) = (BTreeSet::new(), BTreeSet::new());
+        let mut read = BTreeSet::new();
+        let mut own = BTreeSet::new();
         for item in all.all() {
             own.extend(item.own_topic());
             read.extend(item.binding().into_iter().flat_map(|binding| binding.topics.named.keys()).map(String::as_str));
@@ -97,7 +98,8 @@ impl Dump<'_> {
 
     /// The indexes, the options of a table, the positions of sequences, the switches of row security and the comments.
     pub(super) fn details(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
-        let (all, name) = (self.definitions, self.name_of(item));
+        let all = self.definitions;
+        let name = self.name_of(item);
         let indexes = item.indexes();
         for (index, definition) in &indexes {
             let index = quote_identifier(all.split_name(index).1);

@@ -36,7 +36,9 @@ impl Session {
             AlterAction::SetOptions(options) if found.kind == DefinitionKind::View => {
                 let view = found.view()?.with_options(&options)?;
                 self.refuse_new_option(&view)?;
-                let (kind, text, uses) = (found.kind, found.text_with(view.text(), found.scope()), found.uses.clone());
+                let kind = found.kind;
+                let text = found.text_with(view.text(), found.scope());
+                let uses = found.uses.clone();
                 Change::Alter(daybook_command::AlterDefinition { kind, name, text, uses })
             }
             AlterAction::SetOptions(options)

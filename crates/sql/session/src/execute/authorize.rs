@@ -45,7 +45,8 @@ impl Session {
                 _ => Ok(()),
             },
             Kind::ExplainView(name) => {
-                let (name, privileges) = (&name.stored(), privileges.committed());
+                let name = &name.stored();
+                let privileges = privileges.committed();
                 privileges.authorize(Operation::Read, Resource::view(name))?;
                 match self.shared.definitions().get(name) {
                     Some(found) if is_internal(found) => Ok(()),

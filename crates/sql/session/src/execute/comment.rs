@@ -19,7 +19,8 @@ use crate::{Answer, SqlError};
 impl Session {
     /// The name must be resolved.
     pub(super) async fn comment(&mut self, Comment { target, name, text }: &Comment) -> Result<Answer, SqlError> {
-        let (name, definitions) = (name.stored(), self.definitions());
+        let name = name.stored();
+        let definitions = self.definitions();
         let found = self.commented_definition(target, &name)?;
         self.authorize_comment(&found)?;
 
@@ -85,7 +86,8 @@ impl Session {
 
     /// The rules for views do not apply to sources and connections.
     fn authorize_comment(&self, definition: &CatalogItem) -> Result<(), SqlError> {
-        let (identity, resource) = (&self.privileges.identity, resource_of(definition));
+        let identity = &self.privileges.identity;
+        let resource = resource_of(definition);
         if is_temporary(&definition.name)
             || identity.owns(definition) && !identity.denies(Operation::Alter, &[resource])
         {

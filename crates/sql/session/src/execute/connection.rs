@@ -125,7 +125,8 @@ impl Session {
         let dropped = |found: &CatalogItem| {
             DefinitionChange::Drop(DropDefinition { kind: found.kind, name: found.name.clone(), cascade: false })
         };
-        let (mut expected, mut changes) = (vec![version_of(stored)], Vec::new());
+        let mut expected = vec![version_of(stored)];
+        let mut changes = Vec::new();
         for sink in users.iter().filter(|user| user.kind == DefinitionKind::Sink) {
             expected.push(version_of(sink));
             changes.push(dropped(sink));

@@ -74,7 +74,8 @@ impl Session {
         let kept_rows =
             self.shared.shard.catalog().topic(&table.topic).and_then(|topic| notice_of_kept_rows(&table, topic));
         let text = stored_text(statement.text(), &table.scope);
-        let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
+        let name = table.name.clone();
+        let if_not_exists = table.if_not_exists;
         refuse_system_name(&name)?;
         let uses = self.uses_of_table(&table);
         let relation = Relation::table(table);
@@ -219,7 +220,8 @@ impl Session {
         tag: &str,
         notice: Option<String>,
     ) -> Result<Answer, SqlError> {
-        let (name, kind) = (create.name.clone(), create.kind);
+        let name = create.name.clone();
+        let kind = create.kind;
         match self.change(Change::Create(create)).await? {
             Ok(_) => {
                 let is_applied =
@@ -319,7 +321,8 @@ impl Session {
     where
         C: Proposable<Answer = Result<T, DefinitionRefusal>> + Clone,
     {
-        let (identity, changes) = (self.privileges.identity.clone(), self.audited_changes(command.clone().into()));
+        let identity = self.privileges.identity.clone();
+        let changes = self.audited_changes(command.clone().into());
         let shard = self.shared.shard.acknowledging(self.settings.stage());
         let recorded = tokio::spawn(async move {
             let applied = shard.propose(command).await;

@@ -14,7 +14,8 @@ impl Session {
     pub(super) async fn create_function(&mut self, function: &CreateFunction) -> Result<Answer, SqlError> {
         refuse_system_name(&function.name)?;
 
-        let (kind, name) = (DefinitionKind::Function, CreateFunction::definition_name(&function.name));
+        let kind = DefinitionKind::Function;
+        let name = CreateFunction::definition_name(&function.name);
         let replaced = self.definitions().get(&name).filter(|found| function.or_replace && found.kind == kind).cloned();
         let replaced = replaced.map(|found| found.function().cloned()).transpose()?;
 
@@ -24,7 +25,8 @@ impl Session {
         self.authorize_inputs(names.uses().reads)?;
 
         let tag = if function.is_aggregate() { "CREATE AGGREGATE" } else { "CREATE FUNCTION" };
-        let (text, uses) = (stored_text(&function.text(), function.scope()), names.uses().definitions);
+        let text = stored_text(&function.text(), function.scope());
+        let uses = names.uses().definitions;
         match replaced {
             Some(_) => self.alter(AlterDefinition { kind, name, text, uses }, tag).await,
             None => self.create(CreateDefinition { kind, name, text, uses }, false, tag, None).await,

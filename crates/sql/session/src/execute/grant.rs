@@ -49,7 +49,8 @@ pub(crate) struct RuleChange {
 
 impl Session {
     pub(super) async fn grant(&mut self, grant: &Grant) -> Result<Answer, SqlError> {
-        let (revokes, users) = (grant.revokes, Vec::from_iter(grant.users.iter().map(|user| self.role_named(user))));
+        let revokes = grant.revokes;
+        let users = Vec::from_iter(grant.users.iter().map(|user| self.role_named(user)));
         let mut tag = if revokes { "REVOKE" } else { "GRANT" };
         // Also with stale reads: REVOKE must find the rules that another member has just created.
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
@@ -228,7 +229,9 @@ impl Session {
         let principals: BTreeSet<String> = users.iter().map(|user| Acl::principal_of(user)).collect();
         let names: BTreeSet<&String> = rules.names.iter().filter(|_| !rules.operations.is_empty()).collect();
         let is_revoked = |operation| rules.operations.iter().any(|named| [Operation::All, operation].contains(named));
-        let (mut remove, mut create, mut remaining) = (Vec::new(), Vec::new(), None);
+        let mut remove = Vec::new();
+        let mut create = Vec::new();
+        let mut remaining = None;
         for acl in self.shared.access.state().acls() {
             let is_own = principals.contains(&acl.principal);
             let is_relevant = acl.permission == Permission::Allow

@@ -105,7 +105,8 @@ impl Session {
         index: &IndexDefinition,
     ) -> Result<String, SqlError> {
         self.check_indexable(relation, index)?;
-        let (draft, definitions) = (self.draft(), self.definitions());
+        let draft = self.draft();
+        let definitions = self.definitions();
         let (schema, relation_name) = definitions.split_name(&relation.name);
 
         let checks = relation.table().ok().filter(|_| index.kind == IndexKind::Constraint).map(|table| &table.checks);
@@ -134,7 +135,8 @@ impl Session {
     }
 
     fn check_indexable(&self, relation: &CatalogItem, index: &IndexDefinition) -> Result<(), SqlError> {
-        let (kind, name) = (relation.kind, &relation.name);
+        let kind = relation.kind;
+        let name = &relation.name;
         refuse_placed_unique(index)?;
         if index.parts.len() > PARTS_MAX {
             let message = format!("an index can have at most {PARTS_MAX} columns");

@@ -73,7 +73,9 @@ impl Session {
         alter: &AlterDefinition,
     ) -> Result<Vec<DefinitionChange>, SqlError> {
         let claimed = self.claim(old)?.map(|_| self.privileges.identity.current_user().to_owned());
-        let (text, uses, owner) = (alter.text.clone(), alter.uses.clone(), claimed.clone().or(old.owner.clone()));
+        let text = alter.text.clone();
+        let uses = alter.uses.clone();
+        let owner = claimed.clone().or(old.owner.clone());
 
         let new = Definition { text, uses, owner, ..old.stored().clone() };
         self.check_owner_rights(&Arc::new(CatalogItem::new(new)), &self.definitions())?;

@@ -28,7 +28,8 @@ impl Session {
         match statement {
             OwnerStatement::Alter(alter) => self.alter_owner(alter).await,
             OwnerStatement::Reassign { owners, to } => {
-                let (owners, to) = (self.authorized_owners(owners)?, self.authorized_owner(to)?);
+                let owners = self.authorized_owners(owners)?;
+                let to = self.authorized_owner(to)?;
                 self.give(self.owned_by(&owners), to).await.map(|()| done("REASSIGN OWNED"))
             }
             OwnerStatement::Drop { owners, cascade } => {
@@ -66,7 +67,9 @@ impl Session {
 
     /// Only a user who could see the definition learns that it does not exist.
     fn definition_to_give(&self, alter: &AlterOwner) -> Result<Arc<CatalogItem>, SqlError> {
-        let (definitions, schema, written) = (self.definitions(), alter.name.schema.as_deref(), &alter.name.name);
+        let definitions = self.definitions();
+        let schema = alter.name.schema.as_deref();
+        let written = &alter.name.name;
         let name = match alter.kind {
             DefinitionKind::Schema => format!("{}.", alter.name.stored()),
             DefinitionKind::Connection => connection_name(&alter.name.stored()),
@@ -117,7 +120,8 @@ impl Session {
             draft.annotate(change.clone()).map_err(|error| self.draft_error(error))?;
         }
 
-        let (all, mut warnings) = (Arc::clone(draft.definitions()), Vec::new());
+        let all = Arc::clone(draft.definitions());
+        let mut warnings = Vec::new();
         for new in given.iter().filter_map(|each| all.get(&each.name)).filter(|new| !is_internal(new)) {
             if let Some(loss) = own_loss(&self.shared, new, &all) {
                 let message = format!("{} has stopped: {}", described(new), loss.reason(new, false));
@@ -204,7 +208,8 @@ impl Session {
 
     /// The name of an owner as which the user may act. `None` is the server.
     pub(super) fn authorized_owner(&self, owner: &RoleName) -> Result<Option<String>, SqlError> {
-        let (name, access) = (self.role_named(owner), &self.shared.access);
+        let name = self.role_named(owner);
+        let access = &self.shared.access;
         if name == "*" {
             let error = SqlError::new(sqlstate::UNDEFINED_OBJECT, "PUBLIC cannot own an object");
             return Err(error.with_hint("name a user or a role"));
@@ -240,8 +245,10 @@ impl Session {
 
     /// The name in a certificate or a token need not be stored. A misspelled name must not become an owner.
     fn is_known(&self, name: &str) -> bool {
-        let (state, definitions) = (self.shared.access.state(), self.definitions());
-        let (principal, grantee) = (Acl::principal_of(name), Grantee::Named(name.to_owned()));
+        let state = self.shared.access.state();
+        let definitions = self.definitions();
+        let principal = Acl::principal_of(name);
+        let grantee = Grantee::Named(name.to_owned());
         let mut all = definitions.all_with_public_schema();
 
         state.knows(name)

@@ -184,7 +184,8 @@ impl Session {
     }
 
     async fn commit_alone(&mut self, change: Change) -> Result<Outcome, SqlError> {
-        let (outcome, pending) = (self.defer(change)?, self.take_pending(0));
+        let outcome = self.defer(change)?;
+        let pending = self.take_pending(0);
         self.commit_pending(pending).await.map(|()| outcome)
     }
 
@@ -252,15 +253,16 @@ impl Session {
 
         self.check_temporary_definitions(draft.definitions())?;
         self.follow_sequences(&change, draft.definitions());
-        let (annotations, allows_data_loss) =
-            (draft.changes().skip(own_changes).cloned().collect(), self.settings.allows_data_loss());
+        let annotations = draft.changes().skip(own_changes).cloned().collect();
+        let allows_data_loss = self.settings.allows_data_loss();
         self.transaction.pending.push(Pending { change, annotations, draft, allows_data_loss });
         self.publish_pending();
         Ok(Ok(dropped))
     }
 
     fn follow_sequences(&self, change: &Change, after: &SqlCatalog) {
-        let (mut sequences, earlier) = (self.at.sequences.lock(), self.transaction.pending.len());
+        let mut sequences = self.at.sequences.lock();
+        let earlier = self.transaction.pending.len();
         match change {
             Change::Create(create) => {
                 after.get(&create.name).into_iter().for_each(|new| sequences.begin_table(new, earlier))
@@ -342,7 +344,8 @@ impl Session {
             self.refuse_dropped_loss(&changes).await?;
         }
 
-        let (replacements, mut building) = (draft.replacements(), None);
+        let replacements = draft.replacements();
+        let mut building = None;
         self.add_topic_changes(&draft, &mut rows)?;
         if rows.replaces_topics() {
             // Their input exists only after the commit, so they are built then.

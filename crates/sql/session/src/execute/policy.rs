@@ -114,7 +114,8 @@ impl Session {
         relation: &CatalogItem,
         action: &PolicyAction,
     ) -> Result<Vec<DefinitionChange>, SqlError> {
-        let (kind, definitions) = (DefinitionKind::Policy, self.definitions());
+        let kind = DefinitionKind::Policy;
+        let definitions = self.definitions();
         let described = |policy: &str| format!("policy \"{policy}\" for table \"{}\"", relation.name);
         let existing = |policy: &str| {
             let unknown = || SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("{} does not exist", described(policy)));
@@ -127,9 +128,11 @@ impl Session {
 
         Ok(match action {
             PolicyAction::Create(policy) => {
-                let (name, policy) = (unused(&policy.name)?, self.resolved_policy(relation, policy)?);
+                let name = unused(&policy.name)?;
+                let policy = self.resolved_policy(relation, policy)?;
                 let grants = self.grants_of_policy(&name, policy.clauses.roles.as_deref());
-                let (text, uses) = (policy.text(&[]), self.check_policy(relation, &policy)?);
+                let text = policy.text(&[]);
+                let uses = self.check_policy(relation, &policy)?;
                 [vec![DefinitionChange::Create(CreateDefinition { kind, name, text, uses })], grants].concat()
             }
             PolicyAction::Alter { name, clauses } => self.altered_policy(relation, existing(name)?, clauses)?,
@@ -168,7 +171,9 @@ impl Session {
         new.clauses.using = new.clauses.using.take().or_else(|| old.clauses.using.clone());
         new.clauses.check = new.clauses.check.take().or_else(|| old.clauses.check.clone());
 
-        let (name, text, uses) = (&stored.name, new.text(&[]), self.check_policy(relation, &new)?);
+        let name = &stored.name;
+        let text = new.text(&[]);
+        let uses = self.check_policy(relation, &new)?;
         let alter = AlterDefinition { kind: stored.kind, name: name.clone(), text, uses };
         let mut changes = vec![DefinitionChange::Alter(alter)];
         if clauses.roles.is_some() {
@@ -190,7 +195,8 @@ impl Session {
 
     /// Plans the conditions as they will be stored. Returns the definitions that they use, beginning with `relation`.
     fn check_policy(&mut self, relation: &CatalogItem, policy: &CreatePolicy) -> Result<Vec<String>, SqlError> {
-        let (context, names) = (self.context(), Arc::new(self.names().inspecting().qualified()));
+        let context = self.context();
+        let names = Arc::new(self.names().inspecting().qualified());
         let without_position = |error| SqlError { position: None, ..error };
 
         for condition in CreatePolicy::parse(&policy.text(&[])).map_err(without_position)?.clauses.conditions() {
@@ -230,7 +236,8 @@ impl Session {
     /// The reasons why `relation` can be less protected than the author of the statement expects.
     fn warnings_after(&self, action: &PolicyAction, relation: &CatalogItem) -> Vec<SqlError> {
         let warning = |message: String| SqlError::new(sqlstate::WARNING, message);
-        let (name, definitions) = (&relation.name, self.definitions());
+        let name = &relation.name;
+        let definitions = self.definitions();
         match action {
             PolicyAction::Switch(switches) if switches.contains(&(ROW_SECURITY_KEY, true)) => {}
             PolicyAction::Create(_) | PolicyAction::Alter { .. } if !has_row_security(relation) => {

@@ -283,14 +283,16 @@ impl Session {
 
         let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
         self.report_rejected(&planned);
-        let (reports, shows_counts) = (self.at.take_reports(), planned.uses.restricted.is_empty());
+        let reports = self.at.take_reports();
+        let shows_counts = planned.uses.restricted.is_empty();
         let rows = omitted_records::after_rows(rows, reports, shows_counts, &self.at.notices, &self.privileges);
         let rows = (Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout));
         Ok((planned, rows))
     }
 
     fn past_read(&self, is_rebuild: bool) -> PastRead {
-        let (shard, relations) = (self.shared.shard.clone(), self.at.scanned.lock().clone());
+        let shard = self.shared.shard.clone();
+        let relations = self.at.scanned.lock().clone();
         let notices = self.settings.partial_history().then(|| self.notices());
         PastRead { shard, cut: self.at.cut(), relations, is_rebuild, notices }
     }

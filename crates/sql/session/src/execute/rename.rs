@@ -27,7 +27,9 @@ const OPERATIONS: [Operation; 4] = [Operation::Read, Operation::Alter, Operation
 
 impl Session {
     pub(super) async fn rename_definition(&mut self, rename: &Rename) -> Result<Answer, SqlError> {
-        let (Rename { tag, kind, .. }, name, to) = (rename, rename.name.stored(), rename.to.stored());
+        let Rename { tag, kind, .. } = rename;
+        let name = rename.name.stored();
+        let to = rename.to.stored();
         if matches!(kind, DefinitionKind::Sink | DefinitionKind::Source) {
             self.refuse_in_transaction(tag)?;
         }

@@ -121,7 +121,8 @@ impl Session {
 
     /// A table that owns its topic is meant to be dropped with its data.
     fn refuse_dropped_rows(&self, table: &CatalogItem) -> Result<(), SqlError> {
-        let (shard, name) = (&self.shared.shard, &table.table()?.topic);
+        let shard = &self.shared.shard;
+        let name = &table.table()?.topic;
         let topic = shard.catalog().topic(name).filter(|_| table.own_topic().is_none()).map(|topic| topic.id);
         if topic.is_none_or(|topic| shard.topic_history(topic).trimmed <= table.created) {
             return Ok(());
@@ -145,7 +146,8 @@ impl Session {
     }
 
     async fn wait_until_built(&mut self, Replacement { view: name, create, .. }: &Replacement) -> Result<(), SqlError> {
-        let (shard, views) = (self.shared.shard.clone(), self.shared.views.clone());
+        let shard = self.shared.shard.clone();
+        let views = self.shared.views.clone();
         let dropped = || refusal(&daybook_command::DefinitionRefusal::Changed { name: create.name.clone() });
         let view = views.view(&create.name).ok_or_else(dropped)?;
         if view.is_elsewhere() {
@@ -270,8 +272,8 @@ impl Drop for Building {
             expected: vec![expected],
             changes: vec![replacement.removal()],
         };
-        let (removals, shard): (Vec<_>, _) =
-            (self.expected().zip(&self.replacements).map(removal).collect(), self.shard.clone());
+        let removals: Vec<_> = self.expected().zip(&self.replacements).map(removal).collect();
+        let shard = self.shard.clone();
 
         // If this fails, they remain until they are dropped or the statement is repeated.
         if !removals.is_empty() {

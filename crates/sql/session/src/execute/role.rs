@@ -46,7 +46,8 @@ impl Session {
     /// A dump has this form. The notices tell its reader which users do not have their former passwords.
     async fn create_missing_role(&mut self, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
         self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        let (state, is_user) = (self.shared.access.state(), options.can_log_in == Some(true));
+        let state = self.shared.access.state();
+        let is_user = options.can_log_in == Some(true);
 
         let notice = if state.knows(&name) && state.is_role(&name) != is_user {
             Some(format!("role \"{name}\" already exists, skipping"))
@@ -111,7 +112,8 @@ impl Session {
 
     async fn drop_roles(&mut self, names: &[String], if_exists: bool) -> Result<Answer, SqlError> {
         self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        let (state, identity) = (self.shared.access.state(), &self.privileges.identity);
+        let state = self.shared.access.state();
+        let identity = &self.privileges.identity;
         if names.iter().any(|name| name == identity.name() || name == identity.current_user()) {
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped")
                 .with_hint("connect as another user"));
@@ -175,7 +177,8 @@ impl Session {
 
     /// Checks a new value of the setting `role`, and keeps its identity for [`Self::follow_role`].
     pub(super) fn prepare_role(&mut self, role: &str) -> Result<(), SqlError> {
-        let (own, access) = (&self.backend.identity, &self.shared.access);
+        let own = &self.backend.identity;
+        let access = &self.shared.access;
         let is_known = access.state().knows(role);
         // On an open node, a client chooses its name freely.
         if role == "none" || role == own.name() || (access.is_open() && !is_known) {

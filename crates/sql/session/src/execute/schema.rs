@@ -23,7 +23,9 @@ impl Session {
         if_not_exists: bool,
     ) -> Result<Answer, SqlError> {
         let schema = &schema.map_or_else(|| self.role_named(owner.unwrap_or(&RoleName::Current)), str::to_owned);
-        let (kind, name, definitions) = (DefinitionKind::Schema, format!("{schema}."), self.definitions());
+        let kind = DefinitionKind::Schema;
+        let name = format!("{schema}.");
+        let definitions = self.definitions();
         if schema_exists(&definitions, schema) {
             let error = refusal(&DefinitionRefusal::Exists { kind, name });
             let notice = Some(format!("{}, skipping", error.message));
@@ -40,7 +42,9 @@ impl Session {
 
     /// Checks the name of a new schema, and the right to create it.
     pub(super) fn schema_definition(&self, schema: &str) -> Result<CreateDefinition, SqlError> {
-        let (kind, name, definitions) = (DefinitionKind::Schema, format!("{schema}."), self.definitions());
+        let kind = DefinitionKind::Schema;
+        let name = format!("{schema}.");
+        let definitions = self.definitions();
         self.privileges.authorize(Operation::Create, Resource::view(&name))?;
         refuse_system_name(schema)?;
 

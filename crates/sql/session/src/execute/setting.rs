@@ -148,7 +148,9 @@ impl Session {
     }
 
     fn show_all(&self) -> Answer {
-        let (mut names, mut values, mut abouts) = (vec![], vec![], vec![]);
+        let mut names = vec![];
+        let mut values = vec![];
+        let mut abouts = vec![];
         for (name, value, about) in self.settings.all() {
             names.push(Some(name.to_owned()));
             values.push(Some(self.shown(name).unwrap_or_else(|_| value.to_owned())));

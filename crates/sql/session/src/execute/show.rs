@@ -84,7 +84,8 @@ impl Session {
 
         let rows = relation.columns.fields().iter().enumerate().map(|(at, field)| {
             let (oid, _, modifier) = pg_type(field);
-            let (is_nullable, is_key) = (yes_or_no(field.is_nullable()), yes_or_no(relation.key.contains(&at)));
+            let is_nullable = yes_or_no(field.is_nullable());
+            let is_key = yes_or_no(relation.key.contains(&at));
             vec![field.name().clone(), type_name(oid, modifier), is_nullable, is_key]
         });
         Ok(rows.collect())

@@ -102,7 +102,8 @@ impl Session {
                 verified(&control.verify(name, *repair).await?)
             }
             SinkAction::Wait { token, timeout } => {
-                let (started, timeout) = (Instant::now(), timeout.unwrap_or(self.settings.wait()));
+                let started = Instant::now();
+                let timeout = timeout.unwrap_or(self.settings.wait());
                 let lsn = self.awaited_lsn(name, token, parameters, timeout).await?;
                 waited(lsn, self.wait_for_sink(name, lsn, started, timeout).await?.parked_rows)
             }
@@ -129,7 +130,8 @@ impl Session {
         sink: &SinkDefinition,
         condition: Option<DefinitionChange>,
     ) -> Result<Vec<String>, SqlError> {
-        let (sink, definitions) = (sink.with_new_id(), self.definitions());
+        let sink = sink.with_new_id();
+        let definitions = self.definitions();
         refuse_system_name(&sink.name)?;
         if (sink.is_changelog() || sink.input.has_several_tables()) && !self.shared.views.stores_attributes() {
             return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
@@ -205,7 +207,8 @@ impl Session {
             uses,
         };
 
-        let (mut warnings, mut owners) = (Vec::new(), Vec::new());
+        let mut warnings = Vec::new();
+        let mut owners = Vec::new();
         if has_new_options {
             self.check_sink(sink)?;
             owners = self.check_new_text(stored, &alter)?;

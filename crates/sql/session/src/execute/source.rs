@@ -105,7 +105,9 @@ impl Session {
         let mut notices = self.source_control()?.examine(source, true).await?;
         notices.extend(source.has_stored_secret().then(|| STORED_SECRET.to_owned()));
 
-        let (kind, name, text) = (DefinitionKind::Source, source.name.clone(), source.text());
+        let kind = DefinitionKind::Source;
+        let name = source.name.clone();
+        let text = source.text();
         let mut changes = vec![DefinitionChange::Create(CreateDefinition { kind, name, text, uses })];
         if with_tables {
             let (tables, created) = self.missing_tables(source).await?;
@@ -120,7 +122,8 @@ impl Session {
 
     /// Waits until the source captures all new changes. Returns a notice if it does not yet.
     async fn wait_for_source(&mut self, name: &str) -> Result<Option<String>, SqlError> {
-        let (control, started) = (self.source_control()?, Instant::now());
+        let control = self.source_control()?;
+        let started = Instant::now();
         while started.elapsed() < self.settings.wait() {
             let status = control.status(name).unwrap_or_default();
             if status.state != SourceState::Connecting {
@@ -136,7 +139,8 @@ impl Session {
 
     async fn alter_source(&mut self, name: &str, alteration: &Alteration) -> Result<Notices, SqlError> {
         let (before, altered) = self.defined_source(name)?;
-        let (source, mut notices) = (before.altered(alteration)?, Vec::new());
+        let source = before.altered(alteration)?;
+        let mut notices = Vec::new();
         self.check_release_of_options(&source)?;
         let uses = self.uses_of_source(&source)?;
         match alteration {
@@ -174,7 +178,8 @@ impl Session {
 
     /// Waits as long as the source works, and for `daybook.wait_ms` while it retries.
     async fn wait_for_promotion(&mut self, name: &str) -> Result<(), SqlError> {
-        let (control, mut failing) = (self.source_control()?, Duration::ZERO);
+        let control = self.source_control()?;
+        let mut failing = Duration::ZERO;
         let incomplete = |cause: &str| {
             SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("source {name} is not promoted: {cause}"))
         };
@@ -200,7 +205,8 @@ impl Session {
 
     /// Keeps the data that the source wrote. If its database is unreachable, an operator must clean up there.
     pub(super) async fn drop_source(&mut self, name: &str) -> Result<Notices, SqlError> {
-        let ((source, _), control) = (self.defined_source(name)?, self.source_control()?);
+        let (source, _) = self.defined_source(name)?;
+        let control = self.source_control()?;
         self.refuse_sink_of_source(name)?;
         let drop = DropDefinition { kind: DefinitionKind::Source, name: name.to_owned(), cascade: false };
         match self.propose(drop).await? {

@@ -79,7 +79,8 @@ impl Session {
                         format!("the limit of {SAVEPOINTS_MAX} savepoints has been reached"),
                     ));
                 }
-                let (pending, inputs) = (self.transaction.pending.len(), self.transaction.inputs.len());
+                let pending = self.transaction.pending.len();
+                let inputs = self.transaction.inputs.len();
                 let writes = self.at.writes.lock().as_ref().map(Writes::savepoint).unwrap_or_default();
                 let settings = self.settings_at_end.clone().map(|at_end| (self.settings.clone(), at_end));
                 let temporary = self.at.temporary.rows.lock().savepoint();

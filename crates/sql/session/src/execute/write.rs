@@ -216,7 +216,8 @@ impl Session {
             return Ok(cut.clone());
         }
 
-        let (wanted, notices) = (self.wanted(None, &[]).await?, self.notices());
+        let wanted = self.wanted(None, &[]).await?;
+        let notices = self.notices();
         let limit = WaitLimit::new(self.settings.wait(), &notices);
         find(&self.shared.shard, &Uses::default(), wanted, limit, 0).await?;
         Ok(self.transaction.snapshot.insert(self.shared.shard.cut()).clone())

@@ -95,7 +95,8 @@ impl Store for Bucket {
     }
 
     fn list(&self, pattern: &Pattern) -> io::Result<Vec<Found>> {
-        let (mut objects, mut files) = (self.objects.list(Some(&self.key(&pattern.base)?)), Vec::new());
+        let mut objects = self.objects.list(Some(&self.key(&pattern.base)?));
+        let mut files = Vec::new();
         while let Some(object) = self.wait(objects.try_next())? {
             // Some tools create an empty object for each directory.
             if object.size > 0 && pattern.matches(object.location.as_ref()) {

@@ -78,7 +78,8 @@ pub(super) fn check_fits(sampled: &str, found: &str) -> Result<(), SqlError> {
         return Ok(());
     }
 
-    let (sampled, found) = (sampled.to_lowercase(), found.to_lowercase());
+    let sampled = sampled.to_lowercase();
+    let found = found.to_lowercase();
     let message = format!("a value has the type {found}, but the sample of its column had the type {sampled}");
     Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message))
 }
@@ -93,7 +94,8 @@ pub(super) fn sample(
     let is_sampled = |at: usize| options.samples_all_files || at < SAMPLED_FILES || at + SAMPLED_FILES >= files.len();
     let sampled = Vec::from_iter((0..files.len()).filter(|at| is_sampled(*at)).map(|at| &files[at]));
 
-    let (mut types, mut rows) = (ColumnTypes::default(), 0_u64);
+    let mut types = ColumnTypes::default();
+    let mut rows = 0_u64;
     for file in &sampled {
         let found = with_path("read", &place.shown(&file.path), || {
             if options.format != FileFormat::Parquet {

@@ -145,7 +145,8 @@ fn search(
         let entry = entry?;
         let name = entry.file_name().to_string_lossy();
         let next = pattern.step(progress, &name);
-        let (is_match, continues) = (pattern.is_match(next), pattern.continues(next));
+        let is_match = pattern.is_match(next);
+        let continues = pattern.continues(next);
         if matches!(&*name, "." | "..") || !(is_match || continues) {
             continue;
         }

@@ -40,7 +40,8 @@ pub(super) fn unmarked(text: &str) -> (Notation, &str) {
 
 /// The texts for a column. In one of the type `json` or `jsonb`, a string has its quotes.
 pub(super) fn column_texts(marked: &StringArray, is_json: bool) -> StringArray {
-    let (mut texts, mut quoted) = (StringBuilder::new(), BytesMut::new());
+    let mut texts = StringBuilder::new();
+    let mut quoted = BytesMut::new();
     for text in marked {
         match text.map(unmarked) {
             Some((Notation::JsonString, contents)) if is_json => {

@@ -91,7 +91,8 @@ impl CsvOptions {
                 Err(SqlError::invalid_parameter(format!("the {name} must be a single byte, and not a line break")))
             }
         };
-        let (delimiter, quote) = (byte("delimiter")?, byte("quote")?.unwrap_or(b'"'));
+        let delimiter = byte("delimiter")?;
+        let quote = byte("quote")?.unwrap_or(b'"');
         if delimiter == Some(quote) {
             return Err(SqlError::invalid_parameter("the delimiter and the quote must be different"));
         }

@@ -83,7 +83,8 @@ pub(super) fn has_wildcards(path: &str) -> bool {
 
 /// After a mismatch, only the last `*` takes another character, so the time is not exponential.
 fn name_matches(wanted: &str, name: &str) -> bool {
-    let (mut wanted, mut name) = (wanted.chars(), name.chars());
+    let mut wanted = wanted.chars();
+    let mut name = name.chars();
     let mut last_star = None;
     loop {
         match wanted.next() {

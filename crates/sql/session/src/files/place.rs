@@ -57,7 +57,8 @@ impl Place {
         connection: Option<&str>,
         access: Access,
     ) -> Result<Self, SqlError> {
-        let (shared, options) = (&privileges.shared, &privileges.shared.options.files);
+        let shared = &privileges.shared;
+        let options = &privileges.shared.options.files;
         // An open transaction must not keep a privilege that was revoked.
         let stored = connection.map(|name| privileges.usable_connection(&shared.definitions(), name)).transpose()?;
         let connection = stored.as_deref().map(|stored| stored.connection()).transpose()?;

@@ -101,7 +101,8 @@ impl FileScanExec {
             EmissionType::Incremental,
             Boundedness::Bounded,
         );
-        let (budget, metrics) = (Budget::new(table.memory_bytes_max), ExecutionPlanMetricsSet::new());
+        let budget = Budget::new(table.memory_bytes_max);
+        let metrics = ExecutionPlanMetricsSet::new();
         let scan = Scan { table, projection, schema, condition, compared, files, threads, budget, metrics };
         Ok(Self { scan: Arc::new(scan), properties: Arc::new(properties) })
     }
@@ -152,7 +153,8 @@ impl ExecutionPlan for FileScanExec {
 
     fn execute(&self, thread: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let mut rows = RecordBatchReceiverStreamBuilder::new(Arc::clone(&self.scan.schema), BATCHES_IN_FLIGHT_MAX);
-        let (scan, sender) = (Arc::clone(&self.scan), rows.tx());
+        let scan = Arc::clone(&self.scan);
+        let sender = rows.tx();
         rows.spawn_blocking(move || {
             let send = |batch: RecordBatch| sender.blocking_send(Ok(batch)).is_ok();
             let worker = Worker { scan: &scan, thread, send: &send };

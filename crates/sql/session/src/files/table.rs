@@ -73,7 +73,8 @@ impl FileTable {
         }
         let columns = columns::typed(&list)?;
 
-        let (mut inside, mut of_paths) = (Vec::new(), HashMap::new());
+        let mut inside = Vec::new();
+        let mut of_paths = HashMap::new();
         let names = columns::column_names(list.iter().map(|(name, _)| name.as_str()))?;
         for (at, name) in names.into_iter().enumerate() {
             if let Some((_, texts)) = path_texts.iter().find(|(own, _)| *own == name) {

@@ -54,7 +54,8 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
     let object_at = columns.len().saturating_sub(object.arguments());
 
     let oids_of = |at: usize, object| (!is_text(args.arg_fields[at].data_type())).then(|| names_by_oid(names, object));
-    let (users, objects) = (oids_of(0, Object::Role), oids_of(object_at, object));
+    let users = oids_of(0, Object::Role);
+    let objects = oids_of(object_at, object);
     let caller = &names.privileges.identity;
 
     let answer = |row: Vec<&str>| {

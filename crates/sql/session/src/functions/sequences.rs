@@ -154,7 +154,8 @@ fn wait_for<T>(names: &SessionNames, work: impl Future<Output = Result<T, SqlErr
 
 /// `text` is the name or the OID of a sequence whose table the user can see.
 fn find(names: &SessionNames, text: &str) -> Result<Sequence, SqlError> {
-    let (number, name) = (text.parse::<i32>().ok(), parse_name(text).ok());
+    let number = text.parse::<i32>().ok();
+    let name = parse_name(text).ok();
     let path = names.search_path();
     let is_meant = |sequence: &Sequence| {
         let stored = sequence.name();

@@ -91,7 +91,8 @@ fn for_stored_result(owner: &Privileges, definition: &CatalogItem, all: &Arc<Sql
 
     let catalog = Arc::clone(all);
     let functions: FindFunction = Arc::new(move |name: &str| catalog.get(name)?.function().ok().cloned());
-    let (mut ahead, mut seen) = (vec![definition], BTreeSet::new());
+    let mut ahead = vec![definition];
+    let mut seen = BTreeSet::new();
     while let Some(reader) = ahead.pop() {
         let has_invoker_rights = reader.view().is_ok_and(|view| view.has_invoker_rights);
         let is_own = has_invoker_rights || reader.name == definition.name;
@@ -194,7 +195,8 @@ fn for_sink(owner: &Privileges, sink: &SinkDefinition) -> Option<String> {
 
 /// A writer creates its topic if that does not exist. With a `format`, it also uses the registry.
 fn for_output(owner: &Privileges, topic: &str, format: Option<&String>) -> Option<String> {
-    let (identity, catalog) = (&owner.identity, owner.shared.shard.catalog());
+    let identity = &owner.identity;
+    let catalog = owner.shared.shard.catalog();
     let existing = catalog.topic(topic);
     let mut needed = [Operation::Write].into_iter().chain(existing.is_none().then_some(Operation::Create));
     if let Some(operation) = needed.find(|operation| !identity.allows(*operation, Resource::topic(topic))) {

@@ -131,7 +131,8 @@ impl Privileges {
             }
             _ => &[Operation::Write],
         };
-        let (topic, names) = (Resource::topic(&definition.topic), [Resource::view(&table.name)]);
+        let topic = Resource::topic(&definition.topic);
+        let names = [Resource::view(&table.name)];
 
         let by_rules = needed.iter().all(|operation| self.identity.allows(*operation, topic));
         let is_passed_on = |operation: &Operation| {
@@ -175,7 +176,8 @@ impl Privileges {
 
     /// The definition whose owner and grants apply to `name`.
     pub fn definition(&self, name: &str) -> Option<Arc<CatalogItem>> {
-        let (committed, basis) = (self.shared.definitions(), self.basis.lock());
+        let committed = self.shared.definitions();
+        let basis = self.basis.lock();
         let draft = match &*basis {
             Basis::Committed => return committed.get(name).cloned(),
             Basis::Stored(all) => return all.get(name).cloned(),
@@ -279,7 +281,8 @@ impl Privileges {
 
     /// The definition of the schema that has, or would have, the object `name`.
     fn schema_of(&self, name: &str) -> Option<Arc<Definition>> {
-        let (committed, basis) = (self.shared.definitions(), self.basis.lock());
+        let committed = self.shared.definitions();
+        let basis = self.basis.lock();
         let draft = match &*basis {
             Basis::Committed => return schema_in(&committed, name).cloned(),
             Basis::Stored(all) => return schema_in(all, name).cloned(),

@@ -50,7 +50,9 @@ impl SessionNames {
             return Ok(rows);
         }
 
-        let (context, user, name) = (&self.policy_context, &self.privileges.identity, &relation.name);
+        let context = &self.policy_context;
+        let user = &self.privileges.identity;
+        let name = &relation.name;
         let policies = policies_for(user, context.owner.as_ref(), &self.definitions, relation);
         self.note_all_rows(name, context.owner.is_none());
         let Some(policies) = policies else { return Ok(rows) };
@@ -78,7 +80,8 @@ impl SessionNames {
         let mut inside = self.qualified();
         inside.policy_context.enclosing.push(entered);
 
-        let (alias, condition) = (self.definitions.split_name(name).1.to_owned(), access.condition(&policies)?);
+        let alias = self.definitions.split_name(name).1.to_owned();
+        let condition = access.condition(&policies)?;
         Ok(Named::Filtered(Box::new(RowFilter { rows, alias, condition, names: resolver(inside) })))
     }
 

@@ -122,7 +122,8 @@ impl Session {
     }
 
     fn resolved_sink(&self, sink: &SinkDefinition, relations: &[QualifiedName]) -> SinkDefinition {
-        let (path, mut sink) = (self.search_path(), sink.clone());
+        let path = self.search_path();
+        let mut sink = sink.clone();
         match (&mut sink.input, relations) {
             (SinkInput::Relation(name), [written]) => *name = path.existing(written, false),
             (SinkInput::Tables(names), [_, ..]) => *names = path.all_existing(relations, false).into_iter().collect(),

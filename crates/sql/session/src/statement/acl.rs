@@ -22,7 +22,8 @@ impl AclStatement {
     pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let drops = words.identifier()? == "drop";
         words.expect("ACL")?;
-        let (permission, operation) = (keyword(&mut words)?, keyword(&mut words)?);
+        let permission = keyword(&mut words)?;
+        let operation = keyword(&mut words)?;
         words.expect("ON")?;
         let resource_type = keyword(&mut words)?;
         let pattern = if words.accept(&["PREFIX"]) { PatternType::Prefixed } else { PatternType::Literal };

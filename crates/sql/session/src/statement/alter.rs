@@ -56,7 +56,8 @@ impl Alter {
         words.accept(&["ONLY"]);
         let written_name = words.name()?;
         let (action, new_schema) = if words.accept(&["SET", "SCHEMA"]) {
-            let (byte, schema) = (words.byte(), words.identifier()?);
+            let byte = words.byte();
+            let schema = words.identifier()?;
             words.expect_end()?;
             (AlterAction::Rename { to: stored_name(Some(&schema), &written_name.name) }, Some((schema, byte)))
         } else {

@@ -71,7 +71,8 @@ impl TableAction {
         }
 
         let is_constraint = !words.accept(&["COLUMN"]) && words.accept(&["CONSTRAINT"]);
-        let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.identifier()?);
+        let if_exists = words.accept(&["IF", "EXISTS"]);
+        let name = words.identifier()?;
         let cascade = !words.accept(&["RESTRICT"]) && words.accept(&["CASCADE"]);
         Ok(if is_constraint {
             Self::DropConstraint { name, if_exists }
@@ -93,7 +94,8 @@ fn is_constraint_next(words: &TokenCursor<'_>) -> bool {
 fn add_column(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
     words.accept(&["COLUMN"]);
     let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
-    let (start, column) = (words.byte(), words.identifier()?);
+    let start = words.byte();
+    let column = words.identifier()?;
     take(words, |words| words.peek().is_some_and(|word| word.token == Token::Comma));
     Ok(TableAction::AddColumn { if_not_exists, column, definition: words.text_since(start).to_owned() })
 }
@@ -135,7 +137,8 @@ fn alter_column(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
             .at(words.position()));
     }
 
-    let (needs_value, value) = (words.accept(&["WITH"]), words.integer());
+    let needs_value = words.accept(&["WITH"]);
+    let value = words.integer();
     if needs_value && value.is_none() {
         return Err(words.unexpected("a whole number"));
     }

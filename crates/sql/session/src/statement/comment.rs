@@ -79,7 +79,8 @@ fn part(words: &mut TokenCursor<'_>) -> Result<(CommentTarget, QualifiedName), S
 
 /// `[[database.]schema.]relation.column`.
 fn column(words: &mut TokenCursor<'_>) -> Result<(CommentTarget, QualifiedName), SqlError> {
-    let (all, at) = (words.remaining(), words.position());
+    let all = words.remaining();
+    let at = words.position();
     let mut column = words.identifier()?;
     while words.accept_token(&Token::Period) {
         column = words.identifier()?;

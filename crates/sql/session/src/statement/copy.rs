@@ -41,8 +41,10 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         return copy_out(QueryStatement::from_text(text).map_err(|error| error.moved_by(before))?, words);
     }
 
-    let (start, table) = (words.byte(), words.qualified_name()?);
-    let (name, columns) = (&words.text[start..words.byte()], column_names(&mut words));
+    let start = words.byte();
+    let table = words.qualified_name()?;
+    let name = &words.text[start..words.byte()];
+    let columns = column_names(&mut words);
     if !words.accept(&["FROM"]) {
         let columns =
             columns.map(|names| names.iter().map(|name| daybook_text::quoted(name)).collect::<Vec<_>>().join(", "));
@@ -88,7 +90,8 @@ impl Options {
     fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.accept(&["WITH"]);
 
-        let (is_list, mut options) = (words.accept_token(&Token::LParen), BTreeMap::new());
+        let is_list = words.accept_token(&Token::LParen);
+        let mut options = BTreeMap::new();
         while if is_list { options.is_empty() || words.accept_token(&Token::Comma) } else { !words.is_end() } {
             let name = words.identifier()?;
             words.accept(&["AS"]);

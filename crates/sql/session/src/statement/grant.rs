@@ -110,7 +110,8 @@ impl Grant {
 
     pub fn parse_defaults(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.expect_all(&["ALTER", "DEFAULT", "PRIVILEGES"])?;
-        let (mut creators, mut schemas) = (vec![RoleName::Current], Vec::new());
+        let mut creators = vec![RoleName::Current];
+        let mut schemas = Vec::new();
         loop {
             if words.accept(&["FOR", "ROLE"]) || words.accept(&["FOR", "USER"]) {
                 creators = RoleName::parse_list(&mut words)?;
@@ -161,7 +162,8 @@ impl Grant {
 
 impl Objects {
     fn new(class: ObjectClass, written: &[String]) -> Result<Self, SqlError> {
-        let (mut privileges, mut operations) = (Vec::new(), Vec::new());
+        let mut privileges = Vec::new();
+        let mut operations = Vec::new();
         let has_rules = matches!(class, ObjectClass::Relation | ObjectClass::Function);
         for word in written {
             match word.parse().ok().filter(|privilege| class.privileges().contains(privilege)) {

@@ -37,7 +37,8 @@ pub(super) fn create_index(mut words: TokenCursor<'_>, kind: IndexKind) -> Resul
     words.expect_end()?;
 
     let action = AlterAction::CreateIndex { if_not_exists, index, definition: IndexDefinition { parts, kind, label } };
-    let (tag, name) = ("CREATE INDEX", written_name.stored());
+    let tag = "CREATE INDEX";
+    let name = written_name.stored();
     Ok(Kind::Alter(Alter { tag, kind: None, if_exists: false, name, written_name, action, new_schema: None }))
 }
 
@@ -79,7 +80,8 @@ pub(super) fn label(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
 pub(super) fn drop_index(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect_all(&["DROP", "INDEX"])?;
     words.accept(&["CONCURRENTLY"]);
-    let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.name()?);
+    let if_exists = words.accept(&["IF", "EXISTS"]);
+    let name = words.name()?;
 
     words.accept_any(&["CASCADE", "RESTRICT"]);
     words.expect_end()?;
@@ -100,7 +102,9 @@ pub(super) fn index_parts(words: &mut TokenCursor<'_>) -> Result<Vec<IndexPart>,
 }
 
 fn part(words: &mut TokenCursor<'_>) -> Result<IndexPart, SqlError> {
-    let (at, start, ahead) = (words.position(), words.byte(), words.remaining());
+    let at = words.position();
+    let start = words.byte();
+    let ahead = words.remaining();
     let is_open = |words: &TokenCursor<'_>| words.peek().is_some_and(|word| word.token == Token::LParen);
     if !is_open(words) {
         let name = words.dotted()?;

@@ -52,7 +52,8 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
     target.expect("USING")?;
     let join = Join::parse(&mut words)?;
 
-    let (mut writes, mut earlier) = (Vec::new(), Vec::<(Candidates, Option<Expr>)>::new());
+    let mut writes = Vec::new();
+    let mut earlier = Vec::<(Candidates, Option<Expr>)>::new();
     while earlier.is_empty() || !words.is_end() {
         if words.sees(&["RETURNING"]) {
             return Err(SqlError::unsupported("MERGE cannot have RETURNING").with_hint("use INSERT, UPDATE or DELETE"));
@@ -123,7 +124,8 @@ impl Join {
 
         // The source can be a join, so the condition follows the last ON.
         let all = until(&mut words.clone(), NEXT_CLAUSE);
-        let (mut rest, mut source) = (TokenCursor::new(words.text, all), None);
+        let mut rest = TokenCursor::new(words.text, all);
+        let mut source = None;
         loop {
             until(&mut rest, &[&["ON"]]);
             let before = &all[..all.len() - rest.remaining().len()];

@@ -46,7 +46,8 @@ impl OwnerStatement {
             Self::Reassign { owners, to: RoleName::parse(&mut words)? }
         } else if words.accept(&["DROP", "OWNED"]) {
             words.expect("BY")?;
-            let (owners, cascade) = (RoleName::parse_list(&mut words)?, words.sees(&["CASCADE"]));
+            let owners = RoleName::parse_list(&mut words)?;
+            let cascade = words.sees(&["CASCADE"]);
             words.accept_any(&["CASCADE", "RESTRICT"]);
             Self::Drop { owners, cascade }
         } else {

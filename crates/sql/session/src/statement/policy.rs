@@ -44,7 +44,8 @@ impl PolicyStatement {
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         if words.sees(&["CREATE", "POLICY"]) {
             let policy = CreatePolicy::parse_words(words)?;
-            let (relation, action) = (policy.relation.clone(), PolicyAction::Create(policy));
+            let relation = policy.relation.clone();
+            let action = PolicyAction::Create(policy);
             return Ok(Some(Self { tag: "CREATE POLICY", relation, if_exists: false, action }));
         }
 

@@ -43,7 +43,8 @@ impl RoleStatement {
         let verb = words.identifier()?;
         let is_user = words.identifier()? == "user";
         if verb == "drop" {
-            let (if_exists, names) = (words.accept(&["IF", "EXISTS"]), list(&mut words, name)?);
+            let if_exists = words.accept(&["IF", "EXISTS"]);
+            let names = list(&mut words, name)?;
             return words.expect_end().map(|()| Self::Drop { if_exists, names });
         }
 

@@ -82,7 +82,8 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         words.expect("POSITION")?;
         Show::SourcePosition { source, position: words.literal()? }
     } else if words.accept(&["SHOW", "CREATE"]) {
-        let (object, (schema, name)) = (object(&mut words), words.qualified_name()?);
+        let object = object(&mut words);
+        let (schema, name) = words.qualified_name()?;
         Show::Create { object, schema, name }
     } else {
         return setting::parse(words);

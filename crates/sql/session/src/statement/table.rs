@@ -94,7 +94,8 @@ impl Like {
     }
 
     fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
-        let (source, mut options) = (words.name()?, Vec::new());
+        let source = words.name()?;
+        let mut options = Vec::new();
         while words.sees(&["INCLUDING"]) || words.sees(&["EXCLUDING"]) {
             let is_included = words.sees(&["INCLUDING"]);
             words.advance();

@@ -191,7 +191,8 @@ fn constant(text: &str, mut tokens: &[SpannedToken]) -> Option<(Form, Option<Box
     }
 
     let mut words = TokenCursor::new(text, tokens);
-    let (is_negative, string) = (words.accept_token(&Token::Minus), words.peek_string());
+    let is_negative = words.accept_token(&Token::Minus);
+    let string = words.peek_string();
     let form = match &words.advance()?.token {
         Token::Number(digits, false) if digits.parse::<f64>().is_ok() => {
             Form::Number(if is_negative { format!("-{digits}") } else { digits.clone() })
@@ -331,7 +332,9 @@ fn clause<'a>(words: &mut TokenCursor<'a>, keyword: &str, ends: &[&[&str]]) -> O
 
 /// Also stops at a parenthesis that it has not opened.
 pub(super) fn take<'a>(words: &mut TokenCursor<'a>, is_end: impl Fn(&TokenCursor<'a>) -> bool) -> &'a [SpannedToken] {
-    let (all, mut depth, mut continues) = (words.remaining(), 0_usize, false);
+    let all = words.remaining();
+    let mut depth = 0_usize;
+    let mut continues = false;
     while let Some(word) = words.peek().filter(|_| depth > 0 || continues || !is_end(words)) {
         match word.token {
             Token::LParen | Token::LBracket => depth += 1,

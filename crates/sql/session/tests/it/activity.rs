@@ -89,7 +89,8 @@ async fn the_sessions_of_a_user_share_its_limits() {
     add_administrator(&node).await;
     admin.done("GRANT SELECT ON spend TO PUBLIC").await;
     for (query, max) in limits {
-        let (mut first, mut second) = (user(&node, "ann"), user(&node, "ann"));
+        let mut first = user(&node, "ann");
+        let mut second = user(&node, "ann");
         declare(&mut first, query, max).await;
         assert_eq!(second.answer(query, &[]).await.unwrap_err().sqlstate, "53400");
         user(&node, "bob").answer(query, &[]).await.unwrap();

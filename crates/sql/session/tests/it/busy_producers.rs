@@ -75,7 +75,8 @@ impl ShardConnection for Gated {
         };
         let waiting = step.and_then(|step| Some((step, self.gate.lock().take()?)));
 
-        let (shard, gate) = (self.shard.clone(), Arc::clone(&self.gate));
+        let shard = self.shard.clone();
+        let gate = Arc::clone(&self.gate);
         Box::pin(async move {
             if let Some((step, test)) = waiting {
                 let (answer, answered) = oneshot::channel();
@@ -105,7 +106,8 @@ impl Busy {
 
     /// Increments row 1. A producer writes row 9 before each step, and `meanwhile` runs before the step `at`.
     async fn increment(&self, at: Step, meanwhile: impl AsyncFn(&mut Client)) -> Result<(), &'static str> {
-        let (mut client, mut other) = (self.node.client(), self.node.client());
+        let mut client = self.node.client();
+        let mut other = self.node.client();
         client.done("BEGIN; UPDATE t SET n = n + 1 WHERE id = 1").await;
 
         let (sender, mut steps) = mpsc::unbounded_channel();

@@ -68,7 +68,8 @@ async fn a_replacement_switches_all_readers_at_one_lsn() {
     let (node, topic, mut client) = Node::with_orders().await;
     client.done("CREATE MATERIALIZED VIEW most AS SELECT max(n) AS most FROM spend").await;
     let both = "SELECT n, most FROM spend, most WHERE customer = 'ann'";
-    let (mut reader, mut subscriber) = (node.client(), node.client());
+    let mut reader = node.client();
+    let mut subscriber = node.client();
     assert_eq!(reader.rows(&format!("BEGIN; {both}")).await, ["2|2"]);
     let mut changes = stream(&mut subscriber, "SUBSCRIBE spend").await;
     take(&mut changes, 2).await;

@@ -69,8 +69,10 @@ async fn explained(client: &mut Client, condition: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chunks_are_skipped_only_if_no_row_matches() {
-    let (plain, cached) = (Node::start().await, Node::with_cache(CacheOptions::immediate(2)).await);
-    let (mut plain, mut cached) = (filled(&plain).await, filled(&cached).await);
+    let plain = Node::start().await;
+    let cached = Node::with_cache(CacheOptions::immediate(2)).await;
+    let mut plain = filled(&plain).await;
+    let mut cached = filled(&cached).await;
     assert_eq!(cached.sorted("SELECT * FROM t").await, plain.sorted("SELECT * FROM t").await);
 
     let mut conditions = Vec::from_iter(SKIPPING.into_iter().chain(["s IS NULL", "a IS NOT NULL"]).map(str::to_owned));

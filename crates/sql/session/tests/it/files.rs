@@ -27,7 +27,8 @@ impl Lake {
 
     async fn with_options(change: impl FnOnce(&mut SqlOptions)) -> Self {
         let parent = tempfile::tempdir().unwrap();
-        let (lake, data) = (parent.path().join("lake"), parent.path().join("data"));
+        let lake = parent.path().join("lake");
+        let data = parent.path().join("data");
         [&lake, &data].into_iter().try_for_each(std::fs::create_dir).unwrap();
 
         let policy = ConnectorPolicy { directory: Some(lake), ..ConnectorPolicy::default() };

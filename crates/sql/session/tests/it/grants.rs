@@ -15,7 +15,8 @@ const FROM: Origin = Origin { protocol: "sql", address: std::net::IpAddr::V4(std
 
 /// Each line is `USER: STATEMENTS`, optionally with `=>` and the sorted rows or the SQLSTATE. A user keeps its session.
 async fn run(node: &Node, script: &str) {
-    let (mut clients, mut wrong) = (BTreeMap::new(), Vec::new());
+    let mut clients = BTreeMap::new();
+    let mut wrong = Vec::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (name, rest) = line.split_once(": ").unwrap();
         let (text, expected) = rest.split_once(" =>").map_or((rest, None), |(text, rows)| (text, Some(rows.trim())));

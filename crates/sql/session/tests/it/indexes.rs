@@ -117,7 +117,8 @@ async fn expressions_lists_and_prefixes_need_no_physical_plan() {
     let (_node, mut client) = with_people().await;
     client.done("SET TIME ZONE 'Asia/Tokyo'").await;
 
-    let (none, mut unused) = (Vec::<ScalarValue>::new, Vec::new());
+    let none = Vec::<ScalarValue>::new;
+    let mut unused = Vec::new();
     for (rest, parameters, index) in [
         ("WHERE lower(email) = $1", vec!["u7@x".into()], "lower(email)"),
         ("WHERE lower(email) IN ('u7@x', 'u8@x', NULL) ORDER BY id", none(), "lower(email)"),
@@ -150,7 +151,8 @@ async fn expressions_lists_and_prefixes_need_no_physical_plan() {
 async fn a_join_looks_up_the_partners_of_few_rows() {
     let (_node, mut client) = with_people().await;
     let few = "(VALUES (7::BIGINT, 'u7@x'), (8, 'u7@x'), (5000000000, 'none'), (NULL, NULL)) AS few (id, email)";
-    let (key, email) = ("Key scan on people (id)", "Index scan on people (lower(email))");
+    let key = "Key scan on people (id)";
+    let email = "Index scan on people (lower(email))";
 
     let mut wrong = Vec::new();
     for (from, scan) in [

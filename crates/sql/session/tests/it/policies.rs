@@ -48,7 +48,8 @@ async fn statements_have_the_results_of_the_script() {
     server.done("GRANT CREATE ON SINK copy TO ann").await;
     server.done("GRANT CREATE, WRITE ON TOPIC copy TO ann").await;
 
-    let (mut clients, mut differences) = (BTreeMap::new(), Vec::new());
+    let mut clients = BTreeMap::new();
+    let mut differences = Vec::new();
     for line in include_str!("policies.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (name, rest) = line.split_once(": ").unwrap();
         let (statement, expected) = rest.split_once(" =>").map_or((rest, None), |(text, end)| (text, Some(end.trim())));
@@ -94,7 +95,8 @@ async fn a_subscription_has_the_rows_of_its_user_until_the_policies_change() {
 async fn a_policy_with_a_subquery_is_followed_but_has_no_history() {
     let (node, _, mut admin) = secured().await;
     admin.done(PROTECT).await;
-    let (mut bob, past) = (user(&node, "bob"), format!("SELECT id FROM orders AS OF LSN {}", node.shard.applied()));
+    let mut bob = user(&node, "bob");
+    let past = format!("SELECT id FROM orders AS OF LSN {}", node.shard.applied());
     assert_eq!(bob.sorted(&past).await, ["2"]);
 
     admin.done("CREATE TABLE agents (name text PRIMARY KEY, customer text); GRANT SELECT ON agents TO bob").await;

@@ -162,7 +162,8 @@ async fn catalogs_and_errors_reveal_no_names() {
         );
     }
     assert_eq!(bob.rows("SELECT to_regclass('orders')").await, ["NULL"]);
-    let (existing, missing) = (bob.error("SELECT * FROM orders").await, bob.error("SELECT * FROM absent").await);
+    let existing = bob.error("SELECT * FROM orders").await;
+    let missing = bob.error("SELECT * FROM absent").await;
     assert_eq!(format!("{existing:?}").replace("orders", "absent"), format!("{missing:?}"));
     let misspelled = bob.error("SELECT * FROM ordres").await;
     assert!(misspelled.sqlstate == "42P01" && !misspelled.hint.unwrap().contains("orders"));
@@ -288,7 +289,8 @@ async fn no_expression_of_a_reader_sees_the_rows_behind_a_security_barrier() {
         )
         .await;
     admin.done("GRANT ALL ON open, a, b TO bob; GRANT CREATE ON ma, mb TO bob").await;
-    let (mut bob, probe) = (user(&node, "bob"), "length(customer) / (id - 8)");
+    let mut bob = user(&node, "bob");
+    let probe = "length(customer) / (id - 8)";
     assert_eq!(bob.error(&format!("SELECT id FROM open WHERE {probe} < 9")).await.sqlstate, "22012");
     let count = bob.rows("SELECT id FROM open").await.len();
     for view in ["a", "b"] {

@@ -75,7 +75,8 @@ async fn the_past_has_the_removed_rows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_group_needs_consent_and_a_subscription_ends() {
     let node = Node::start().await;
-    let (mut client, mut subscriber) = (node.client(), node.client());
+    let mut client = node.client();
+    let mut subscriber = node.client();
     client.done(FACTS).await;
     let mut changes = stream(&mut subscriber, "SUBSCRIBE (SELECT max(id) FROM facts)").await;
     take(&mut changes, 1).await;

@@ -197,7 +197,8 @@ async fn dependents_read_the_relation_that_takes_the_name_in_the_same_transactio
 async fn a_subscription_continues_until_another_view_takes_the_name() {
     let (node, topic, mut admin) = secured().await;
     admin.done("GRANT SELECT ON spend TO ann").await;
-    let (mut ann, mut other) = (user(&node, "ann"), node.client());
+    let mut ann = user(&node, "ann");
+    let mut other = node.client();
     let mut direct = stream(&mut ann, "SUBSCRIBE (SELECT n FROM spend)").await;
     let mut joined = stream(&mut other, "SUBSCRIBE (SELECT n FROM spend JOIN orders USING (customer))").await;
     take(&mut direct, 2).await;

@@ -143,7 +143,8 @@ async fn catalogs_show_schemas() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_reads_any_topic() {
     let node = Node::start().await;
-    let (topic, mut client) = (node.topic("any").await, node.client());
+    let topic = node.topic("any").await;
+    let mut client = node.client();
     let select = r#"SELECT partition, "offset", key, value, headers, length(value_bytes) FROM records('any')"#;
     client.done(&format!("CREATE MATERIALIZED VIEW raw AS {select}")).await;
 

@@ -78,7 +78,8 @@ async fn chunks_follow_changes_of_definitions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_and_its_view_get_new_chunks_after_an_erasure() {
     let node = Node::with_cache(CacheOptions::immediate(2)).await;
-    let (topic, mut client) = (node.topic("orders").await, node.client());
+    let topic = node.topic("orders").await;
+    let mut client = node.client();
     client.done(ORDERS).await;
     client.done(NAMES).await;
     for (id, customer) in [(1, "ann"), (2, "bob"), (3, "eve")] {

@@ -92,7 +92,8 @@ async fn a_view_loses_a_row_that_a_new_column_makes_invalid() {
 #[tokio::test]
 async fn a_table_and_its_views_identify_a_row_by_the_decoded_key() {
     let node = Node::start().await;
-    let (topic, mut client) = (node.topic("accounts").await, node.client());
+    let topic = node.topic("accounts").await;
+    let mut client = node.client();
     client
         .done("CREATE TABLE accounts (id INT PRIMARY KEY FROM KEY '$.id', n INT) FROM TOPIC accounts ENVELOPE UPSERT")
         .await;

@@ -60,7 +60,8 @@ async fn retain_is_set_altered_and_checked() {
 #[tokio::test]
 async fn after_a_compaction_as_of_is_exact_within_retain_and_refused_before() {
     let node = Node::start().await;
-    let (topic, mut client) = (compacted_topic(&node, "orders").await, node.client());
+    let topic = compacted_topic(&node, "orders").await;
+    let mut client = node.client();
     client.done(&format!("{ORDERS} WITH (retain = '3 changes')")).await;
     client.rows("SELECT * FROM orders").await;
 
@@ -88,8 +89,10 @@ async fn after_a_compaction_as_of_is_exact_within_retain_and_refused_before() {
 async fn row_versions_has_each_version_with_its_period_until_an_erasure() {
     let (node, topic, mut client) = Node::with_orders().await;
     client.rows("SELECT * FROM orders").await;
-    let (added, changed) = (node.order(topic, 7, "eve", "1").await, node.order(topic, 7, "eve", "2").await);
-    let (deleted, again) = (node.append(topic, "7", None).await, node.order(topic, 7, "eve", "1").await);
+    let added = node.order(topic, 7, "eve", "1").await;
+    let changed = node.order(topic, 7, "eve", "2").await;
+    let deleted = node.append(topic, "7", None).await;
+    let again = node.order(topic, 7, "eve", "1").await;
     client.rows("SELECT * FROM orders").await;
     trim(&node, topic).await;
 
@@ -141,7 +144,8 @@ async fn the_history_survives_added_and_dropped_columns() {
 #[tokio::test]
 async fn only_the_current_version_has_a_field_that_was_written_before_its_column() {
     let node = Node::start().await;
-    let (topic, mut client) = (node.topic("t").await, node.client());
+    let topic = node.topic("t").await;
+    let mut client = node.client();
     client.done("CREATE TABLE t (id INT PRIMARY KEY, n INT) FROM TOPIC t ENVELOPE UPSERT").await;
     client.rows("SELECT * FROM t").await;
     let first = node.append(topic, "1", Some(r#"{"id": 1, "n": 1, "note": "old"}"#)).await;
@@ -158,7 +162,8 @@ async fn only_the_current_version_has_a_field_that_was_written_before_its_column
 #[tokio::test]
 async fn row_versions_says_why_the_history_is_short() {
     let node = Node::start().await;
-    let (topic, mut client) = (node.topic("t").await, node.client());
+    let topic = node.topic("t").await;
+    let mut client = node.client();
     let columns = "(id INT PRIMARY KEY, n INT)";
     client.done(&format!("CREATE TABLE t {columns} FROM TOPIC t ENVELOPE UPSERT WITH (retain = '1 change')")).await;
     client.rows("SELECT * FROM t").await;
@@ -183,7 +188,8 @@ async fn row_versions_needs_the_rights_of_the_table_and_applies_its_policies() {
     admin.rows("SELECT * FROM orders").await;
     node.order(topic, 1, "bob", "7").await;
 
-    let (mut ann, versions) = (user(&node, "ann"), "SELECT customer, amount FROM row_versions(orders) WHERE id = 1");
+    let mut ann = user(&node, "ann");
+    let versions = "SELECT customer, amount FROM row_versions(orders) WHERE id = 1";
     assert_eq!(ann.error(versions).await.sqlstate, "42501");
     admin.done("GRANT SELECT ON orders, spend TO ann").await;
     assert_eq!(ann.sorted(versions).await, ["ann|10.50", "bob|7.00"]);
@@ -231,7 +237,8 @@ async fn create_table_says_when_its_topic_has_lost_records() {
 #[tokio::test]
 async fn a_table_without_a_key_stores_equal_rows_and_their_versions() {
     let node = Node::start().await;
-    let (topic, mut client) = (node.topic("visits").await, node.client());
+    let topic = node.topic("visits").await;
+    let mut client = node.client();
     client.done("CREATE TABLE visits (page TEXT) FROM TOPIC visits ENVELOPE DEBEZIUM").await;
     let mut change = async |value: &str| {
         client.rows("SELECT * FROM visits").await;

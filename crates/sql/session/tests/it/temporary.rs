@@ -106,7 +106,8 @@ async fn nothing_permanent_depends_on_a_temporary_object() {
 #[tokio::test(flavor = "multi_thread")]
 async fn they_belong_to_one_session_and_never_reach_the_log() {
     let node = Node::with_rules(RulesVersion::INITIAL).await;
-    let (mut first, mut second) = (node.client(), node.client());
+    let mut first = node.client();
+    let mut second = node.client();
     run_in(
         &mut first,
         "CREATE TEMP TABLE a AS SELECT 1 AS n; CREATE TEMP VIEW v AS SELECT n FROM a; SELECT * FROM v => 1",
@@ -128,7 +129,8 @@ async fn they_belong_to_one_session_and_never_reach_the_log() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_the_log_refuses_also_undoes_the_temporary_changes() {
     let node = Node::start().await;
-    let (mut first, mut second) = (node.client(), node.client());
+    let mut first = node.client();
+    let mut second = node.client();
     first.done("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE a (n int)").await;
     first.done("BEGIN; INSERT INTO a VALUES (1); CREATE TEMP TABLE b (n int); INSERT INTO t VALUES (1)").await;
     second.done("INSERT INTO t VALUES (1)").await;
@@ -170,7 +172,8 @@ async fn the_sessions_of_a_user_share_one_limit_and_free_their_space() {
     node.sql.access().internal().put_user(administrator).await.unwrap();
 
     let fill = "CREATE TEMP TABLE a AS SELECT repeat('x', 100000) AS x FROM generate_series(1, 20)";
-    let (mut first, mut second) = (user(&node, "ann"), user(&node, "ann"));
+    let mut first = user(&node, "ann");
+    let mut second = user(&node, "ann");
     first.done(fill).await;
     assert_eq!(first.rows("SELECT sum(length(x)) FROM a").await, ["2000000"]);
     assert_eq!(second.error(fill).await.sqlstate, "53400");
@@ -217,7 +220,8 @@ async fn an_erasure_frees_the_rows_of_an_idle_session_before_it_is_reported() {
 
     let copy = "CREATE TEMP TABLE a AS SELECT repeat(customer, 30000) AS x FROM orders, generate_series(1, 20)";
     let fill = "CREATE TEMP TABLE a AS SELECT repeat('x', 100000) AS x FROM generate_series(1, 20)";
-    let (mut idle, mut other) = (user(&node, "ann"), user(&node, "ann"));
+    let mut idle = user(&node, "ann");
+    let mut other = user(&node, "ann");
     idle.done(copy).await;
     idle.done("BEGIN; INSERT INTO a VALUES (''); TRUNCATE a").await;
     assert_eq!(other.error(fill).await.sqlstate, "53400");

@@ -163,7 +163,8 @@ async fn definitions_follow_postgresql() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_sql_writes_the_topic() {
     let node = with_users().await;
-    let (mut client, partition) = (node.client(), partition(&node));
+    let mut client = node.client();
+    let partition = partition(&node);
     let refused = node.shard.propose(AppendBatch { partition, batch: batch() }).await.unwrap();
     assert!(matches!(refused, Err(AppendRefusal::ReadOnly(ReadOnlyTopic::SqlOnly { .. }))), "{refused:?}");
 

@@ -28,7 +28,8 @@ async fn outcome(client: &mut Client, text: &str) -> String {
 
 /// Each line is `statements => outcome`. Those that begin with `B:` run in a second session.
 pub async fn run(node: &Node, script: &str) {
-    let (mut clients, mut wrong) = ([node.client(), node.client()], Vec::new());
+    let mut clients = [node.client(), node.client()];
+    let mut wrong = Vec::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")) {
         let (text, expected) = line.split_once(" =>").unwrap();
         let found = outcome(&mut clients[usize::from(text.starts_with("B:"))], text.trim_start_matches("B:")).await;

@@ -9,7 +9,8 @@ fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
         sql_type: "INT".to_owned(),
         ..SourceColumn::default()
     };
-    let (name, columns) = (TableName::parse("t").unwrap(), columns.iter().map(column).collect());
+    let name = TableName::parse("t").unwrap();
+    let columns = columns.iter().map(column).collect();
     UpstreamTable { oid: 1, name, topic: "x".to_owned(), columns, warning: None }
 }
 

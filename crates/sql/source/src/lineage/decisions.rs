@@ -84,7 +84,8 @@ impl DatabaseSource {
 
     /// Why capturing the table would publish what is withheld, with the statements that decide.
     pub fn withholding_obstacle(&self, table: &TableFacts) -> Option<SqlError> {
-        let (source, name) = (quoted(&self.name), &table.name);
+        let source = quoted(&self.name);
+        let name = &table.name;
         let excluded = self.options().text("exclude_tables").into_iter().map(str::to_owned).chain([name.to_string()]);
         let exclude = self.statement_to_set("exclude_tables", excluded);
 

@@ -138,7 +138,8 @@ impl Lineage {
 
     pub(super) fn forget_oldest(&mut self) {
         // The newest entry for a name in the options always remains.
-        let (mut kept, mut names) = (0, BTreeSet::new());
+        let mut kept = 0;
+        let mut names = BTreeSet::new();
         self.followed.reverse();
         self.followed.retain(|entry| {
             let is_origin = entry.table == entry.origin && names.insert((entry.origin.clone(), entry.listed.clone()));
@@ -221,7 +222,8 @@ impl<'a> Catalog<'a> {
     }
 
     fn descendants(&self, id: u32) -> BTreeSet<u32> {
-        let (mut found, mut pending) = (BTreeSet::new(), vec![id]);
+        let mut found = BTreeSet::new();
+        let mut pending = vec![id];
         while let Some(parent) = pending.pop() {
             pending.extend(self.children.get(&parent).into_iter().flatten().filter(|child| found.insert(**child)));
         }

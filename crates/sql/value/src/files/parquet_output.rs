@@ -27,7 +27,9 @@ pub type Refusals = BTreeMap<usize, String>;
 
 /// The result still contains the refused rows.
 pub fn stored_rows(rows: &RecordBatch) -> Result<(RecordBatch, Refusals), EncodeError> {
-    let (mut fields, mut arrays, mut refusals) = (Vec::new(), Vec::new(), Refusals::new());
+    let mut fields = Vec::new();
+    let mut arrays = Vec::new();
+    let mut refusals = Refusals::new();
     for (field, array) in rows.schema_ref().fields().iter().zip(rows.columns()) {
         let cells = Cells::of(field, array)?;
         let (array, refused) = convert_cells(&cells, array.len())?;
@@ -87,7 +89,8 @@ fn convert_cells(cells: &Cells, count: usize) -> Result<(ArrayRef, Refusals), Ar
             Arc::new(ListArray::try_new(element, lists.offsets().clone(), items, lists.nulls().cloned())?)
         }
         Cells::Struct(records, parts) if !parts.is_empty() => {
-            let (mut fields, mut arrays) = (Vec::new(), Vec::new());
+            let mut fields = Vec::new();
+            let mut arrays = Vec::new();
             for (name, part) in parts {
                 let (array, refused) = convert_cells(part, count)?;
                 refusals.extend(refused);
@@ -111,7 +114,9 @@ fn out_of_range(days: impl Iterator<Item = Option<i64>>) -> Refusals {
 }
 
 fn texts(cells: &Cells, count: usize, refusals: &mut Refusals) -> ArrayRef {
-    let (mut texts, mut text, zone) = (StringBuilder::new(), BytesMut::new(), Zone::named("UTC"));
+    let mut texts = StringBuilder::new();
+    let mut text = BytesMut::new();
+    let zone = Zone::named("UTC");
     for row in 0..count {
         if cells.is_null(row) {
             texts.append_null();

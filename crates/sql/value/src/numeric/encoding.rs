@@ -57,7 +57,8 @@ impl Numeric {
         bytes.clear();
         bytes.extend_from_slice(&[class; DIGITS_AT]);
 
-        let (mut scale, mut is_plain) = (None, text.len() <= SCALE_MAX as usize);
+        let mut scale = None;
+        let mut is_plain = text.len() <= SCALE_MAX as usize;
         for (at, byte) in unsigned.bytes().enumerate() {
             match byte {
                 b'0' if bytes.len() == DIGITS_AT => {}
@@ -172,7 +173,8 @@ impl fmt::Display for Numeric {
             Infinite(_) => write!(f, "{sign}Infinity"),
             Finite(digits, 0) => write!(f, "{digits}"),
             Finite(digits, scale) => {
-                let (digits, scale) = (digits.magnitude().to_string(), *scale as usize);
+                let digits = digits.magnitude().to_string();
+                let scale = *scale as usize;
                 let digits = "0".repeat((scale + 1).saturating_sub(digits.len())) + &digits;
                 let (whole, fraction) = digits.split_at(digits.len() - scale);
                 write!(f, "{sign}{whole}.{fraction}")

@@ -149,8 +149,11 @@ impl Numeric {
             _ => return Ok(self.clone()),
         };
         let precise = guarded(places.saturating_add((self.to_f64().max(0.0) * LOG10_E) as i32))?;
-        let (one, reduced) = (unit(precise), shifted(digits, precise - scale, Nearest) >> HALVINGS);
-        let (mut sum, mut term, mut index) = (BigInt::ZERO, one.clone(), 0_u32);
+        let one = unit(precise);
+        let reduced = shifted(digits, precise - scale, Nearest) >> HALVINGS;
+        let mut sum = BigInt::ZERO;
+        let mut term = one.clone();
+        let mut index = 0_u32;
         while term != BigInt::ZERO {
             sum += &term;
             index += 1;
@@ -169,7 +172,8 @@ fn ln_series(number: BigInt, one: &BigInt) -> BigInt {
     let root = (0..ROOTS).fold(number, |number, _| (number * one).sqrt());
     let mut power = (&root - one) * one / (&root + one);
     let square = &power * &power / one;
-    let (mut sum, mut index) = (BigInt::ZERO, 1_u32);
+    let mut sum = BigInt::ZERO;
+    let mut index = 1_u32;
     while power != BigInt::ZERO {
         sum += &power / index;
         power = power * &square / one;

@@ -84,7 +84,8 @@ impl NumericSum {
             bytes.split_off(..N)?.try_into().ok()
         }
         let parts = (0..u16::from_le_bytes(take(bytes)?)).map(|_| {
-            let (class, count) = (i16::from_le_bytes(take(bytes)?).into(), i64::from_le_bytes(take(bytes)?));
+            let class = i16::from_le_bytes(take(bytes)?).into();
+            let count = i64::from_le_bytes(take(bytes)?);
             let length = u32::from_le_bytes(take(bytes)?) as usize;
             let total = BigInt::from_signed_bytes_le(bytes.split_off(..length)?);
             (class >= MINUS_INFINITY).then_some(Part { class, count, total })

@@ -34,7 +34,8 @@ fn the_fast_paths_for_text_agree_with_the_general_ones() {
         assert_eq!(direct, text.parse::<Numeric>().and_then(|number| number.encode()), "{text}");
 
         if direct.is_ok() {
-            let (cells, mut out) = (crate::Cells::AnyNumeric(vec![Some(number(text))]), bytes::BytesMut::new());
+            let cells = crate::Cells::AnyNumeric(vec![Some(number(text))]);
+            let mut out = bytes::BytesMut::new();
             crate::write_text(&mut out, &cells, 0, crate::Zone::UTC).unwrap();
             assert_eq!(out, number(text).to_string());
         }

@@ -104,7 +104,8 @@ impl HeldStore {
 impl Piece {
     pub fn of(change: &Arc<Change>) -> Self {
         let Change { lsn, time, after, skips_lsns, .. } = **change;
-        let (is_empty, bytes) = (change.batch.is_empty(), bytes_of(change).max(PIECE_BYTES_MIN));
+        let is_empty = change.batch.is_empty();
+        let bytes = bytes_of(change).max(PIECE_BYTES_MIN);
         Self { lsn, time, after, skips_lsns, is_empty, rows: Some(Arc::clone(change)), place: None, bytes }
     }
 }
@@ -124,7 +125,8 @@ impl HeldChanges {
             let number = key.try_get_u64().map_err(|_| malformed())?;
             let (lsn, time, after, skips_lsns) = decode_head(&mut value).ok_or_else(malformed)?;
             let row_bytes = value.try_get_u64().map_err(|_| malformed())? as usize;
-            let (is_empty, bytes) = (row_bytes == 0, row_bytes.max(PIECE_BYTES_MIN));
+            let is_empty = row_bytes == 0;
+            let bytes = row_bytes.max(PIECE_BYTES_MIN);
 
             let place = Some((opening, number));
             held.stored = if held.pieces.is_empty() { number } else { held.stored.start }..number + 1;

@@ -47,7 +47,8 @@ impl Window {
         for entry in table.scan(&[]) {
             let (_, mut value) = entry.map_err(lost)?;
             let (lsn, time, after, skips_lsns) = decode_head(&mut value).ok_or_else(malformed)?;
-            let (place, bytes) = (Some(held.place_in_window(lsn)), ENTRY_OVERHEAD_BYTES + value.len());
+            let place = Some(held.place_in_window(lsn));
+            let bytes = ENTRY_OVERHEAD_BYTES + value.len();
             changes.push(Piece { lsn, time, after, skips_lsns, is_empty: value.is_empty(), rows: None, place, bytes });
         }
 
@@ -111,13 +112,15 @@ pub(super) fn encode_change(change: &Change, rows: &EncodedRows) -> Vec<u8> {
 
 /// Takes the fields `lsn`, `time`, `after` and `skips_lsns`.
 pub(super) fn decode_head(bytes: &mut Bytes) -> Option<(Lsn, TimestampMs, Lsn, bool)> {
-    let (lsn, time) = (Lsn(bytes.try_get_u64().ok()?), TimestampMs(bytes.try_get_i64().ok()?));
+    let lsn = Lsn(bytes.try_get_u64().ok()?);
+    let time = TimestampMs(bytes.try_get_i64().ok()?);
     Some((lsn, time, Lsn(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()? != 0))
 }
 
 pub(super) fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change> {
     let (lsn, time, after, skips_lsns) = decode_head(&mut bytes)?;
-    let (mut rows, mut weights) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut weights = Vec::new();
     while !bytes.is_empty() {
         weights.push(bytes.try_get_i64().ok()?);
         let length = bytes.try_get_u32().ok()? as usize;

@@ -115,7 +115,8 @@ pub(super) fn entries(segments: &[Bytes]) -> impl Iterator<Item = LogEntry<'_>> 
 fn entries_of(mut segment: &[u8]) -> impl Iterator<Item = LogEntry<'_>> {
     std::iter::from_fn(move || {
         let weight = segment.try_get_i64().ok()?;
-        let (place_bytes, row_bytes) = (segment.try_get_u32().ok()?, segment.try_get_u32().ok()?);
+        let place_bytes = segment.try_get_u32().ok()?;
+        let row_bytes = segment.try_get_u32().ok()?;
         let place = segment.split_off(..place_bytes as usize)?;
         Some(LogEntry { place, row: segment.split_off(..row_bytes as usize)?, weight })
     })

@@ -158,7 +158,8 @@ impl RangeChunks {
         bits: &BooleanBufferBuilder,
     ) -> Result<HashMap<i32, Matches>, CacheError> {
         let bit_of = |hash: i32| (hash as usize % FILTER_BITS / 64, 1_u64 << (hash as usize % 64));
-        let (mut matches, mut filter) = (HashMap::<i32, Matches>::new(), [0_u64; FILTER_BITS / 64]);
+        let mut matches = HashMap::<i32, Matches>::new();
+        let mut filter = [0_u64; FILTER_BITS / 64];
         for (row, count) in removed {
             let hash = hash_of(row);
             matches.entry(hash).or_default().removed += *count as usize;
@@ -222,7 +223,8 @@ pub(super) fn selected(batches: Batches, bits: BooleanBuffer) -> Batches {
 pub(super) fn in_batches(rows: Vec<(Bytes, i64)>) -> impl Iterator<Item = Vec<Bytes>> {
     let mut copies = rows.into_iter().flat_map(|(row, count)| std::iter::repeat_n(row, count as usize));
     std::iter::from_fn(move || {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < BATCH_ROWS
             && bytes < BATCH_BYTES
             && let Some(row) = copies.next()

@@ -228,7 +228,8 @@ impl Shared {
         drop(guard);
 
         let keys = large.into_iter().filter_map(|(mut entries, count)| {
-            let ((first, _), (last, _)) = (entries.next()?.ok()?, entries.next_back()?.ok()?);
+            let (first, _) = entries.next()?.ok()?;
+            let (last, _) = entries.next_back()?.ok()?;
             Some(keys_between(&first, &last, count))
         });
         keys.flatten().collect()
@@ -244,7 +245,8 @@ impl Shared {
         let ends = [changed().min_by_key(|(place, _)| *place), changed().max_by_key(|(place, _)| *place)];
         let ends = ends.into_iter().flatten().map(|(place, rows)| (Bytes::copy_from_slice(place), rows.clone()));
         let mut ends: Vec<(Bytes, Rows)> = ends.collect();
-        let (codec, mut stored) = (Arc::clone(&kept.codec), kept.result.stored_range(&[], &[u8::MAX]));
+        let codec = Arc::clone(&kept.codec);
+        let mut stored = kept.result.stored_range(&[], &[u8::MAX]);
         drop(guard);
 
         ends.extend([stored.next(), stored.next_back()].into_iter().flatten().flatten());
@@ -262,7 +264,8 @@ fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &
 
     let mut planned = Vec::new();
     for index in 0..ranges.all.len() {
-        let (places, range) = (ranges.places(index), &mut ranges.all[index]);
+        let places = ranges.places(index);
+        let range = &mut ranges.all[index];
         let rows = range.row_count();
         if let Some((chunks, log)) = range.chunks.and_then(|ids| chunks.find(ids)).zip(range.log.as_mut()) {
             planned.push(Planned { places, rows, cached: Some((chunks, log.share())) });
@@ -335,7 +338,8 @@ impl RangeRows {
         let patch = cached.chunks.patch.as_ref().map(|patch| patch.read(columns)).transpose()?;
         let patch = patch.map(|rows| selected(rows, resolved.remaining.patch.clone()));
 
-        let (codec, columns) = (Arc::clone(&self.codec), columns.to_vec());
+        let codec = Arc::clone(&self.codec);
+        let columns = columns.to_vec();
         let decode = move |rows: Vec<Bytes>| -> Result<RecordBatch, DataFusionError> {
             Ok(codec.decode(rows.iter().map(|row| &row[..]))?.project(&columns)?)
         };
@@ -360,20 +364,22 @@ impl RangeRows {
         let opened = if let Source::Store(first) = &self.source { first.lock().take() } else { None };
         let snapshot = opened.map_or_else(|| self.open_store(), Ok)?;
 
-        let (view, columns) = (Arc::clone(&self.view), columns.to_vec());
+        let view = Arc::clone(&self.view);
+        let columns = columns.to_vec();
         Ok(Box::new(snapshot.map(move |rows| rows?.project(&columns).map_err(|error| view.unreadable(error)))))
     }
 
     fn open_store(&self) -> Result<Snapshot, SnapshotError> {
-        let (view, places) = (&self.view, std::slice::from_ref(&self.places));
+        let view = &self.view;
+        let places = std::slice::from_ref(&self.places);
         let kept = view.kept.read();
         let kept = view.readable(kept.as_ref(), self.at)?;
         if !Arc::ptr_eq(&kept.codec, &self.codec) {
             return Err(view.changed_during_scan());
         }
 
-        let (entries, later) =
-            (open_ranges(&kept.result, places).remove(0), view.later_in(kept, self.at, places)?.remove(0));
+        let entries = open_ranges(&kept.result, places).remove(0);
+        let later = view.later_in(kept, self.at, places)?.remove(0);
         Ok(Snapshot::of_entries(view, kept, self.at, entries, later))
     }
 
@@ -409,7 +415,8 @@ impl Part for QueryPart {
 
     /// Only the first column of the key is known without reading all rows.
     fn estimate(&self, column: usize) -> ColumnStatistics {
-        let (view, mut statistics) = (&self.rows.view, ColumnStatistics::new_unknown());
+        let view = &self.rows.view;
+        let mut statistics = ColumnStatistics::new_unknown();
         let Some(key) = view.key.as_deref().filter(|key| key.first() == Some(&column)) else { return statistics };
 
         if let Some(kept) = view.kept.read().as_ref().filter(|_| key.len() == 1) {
@@ -422,7 +429,8 @@ impl Part for QueryPart {
     }
 
     fn read_source(&self, columns: &[usize]) -> Result<Batches, DataFusionError> {
-        let (name, explain) = (self.rows.view.name(), self.explain);
+        let name = self.rows.view.name();
+        let explain = self.explain;
         let failed = move |error| DataFusionError::External(Box::new(explain(&name, error)));
         let batches = self.rows.read_store(columns).map_err(&failed)?;
         self.with_schema(Box::new(batches.map(move |rows| rows.map_err(&failed))), columns)

@@ -72,7 +72,8 @@ fn range_of(ranges: &[Places], place: &[u8]) -> Option<usize> {
 /// An entry of `changed` replaces the stored one with the same key.
 fn merged(stored: Entries, mut changed: Vec<(Bytes, Rows)>) -> Entries {
     changed.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
-    let (mut stored, mut changed) = (stored.peekable(), changed.into_iter().peekable());
+    let mut stored = stored.peekable();
+    let mut changed = changed.into_iter().peekable();
     Box::new(std::iter::from_fn(move || {
         let order = match (stored.peek(), changed.peek()) {
             (Some(Ok((old, _))), Some((new, _))) => old.cmp(new),

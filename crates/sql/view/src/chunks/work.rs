@@ -82,7 +82,8 @@ impl RelationChunks {
             return Ok(Progress::More);
         }
 
-        let (label, rows) = (ChunkLabel::of_base(), writer.rows());
+        let label = ChunkLabel::of_base();
+        let rows = writer.rows();
         let lsn = *shared.lsn.borrow();
         set.replace(&[], vec![writer.finish(&label, lsn)?])?;
         self.ranges.lock().install(index, ChunkIds { base: label.id, patch: None }, rows, start.segments, end);
@@ -112,7 +113,10 @@ impl RelationChunks {
         entries: Entries,
         rows_max: usize,
     ) -> Result<Option<Bytes>, CacheError> {
-        let (mut pending, mut bytes, mut count, mut end) = (Vec::new(), 0, 0, None);
+        let mut pending = Vec::new();
+        let mut bytes = 0;
+        let mut count = 0;
+        let mut end = None;
         for entry in entries {
             let (place, rows) = entry.map_err(CacheError::of_source)?;
             let copies: i64 = rows.iter().map(|(_, copies)| copies).sum();
@@ -170,7 +174,8 @@ impl RelationChunks {
         }
         self.write_rows(&mut writer, changes.added)?;
 
-        let (label, rows) = (ChunkLabel::of_patch(&remaining.base), remaining.base.count_set_bits() + writer.rows());
+        let label = ChunkLabel::of_patch(&remaining.base);
+        let rows = remaining.base.count_set_bits() + writer.rows();
         let lsn = *shared.lsn.borrow();
         set.replace(&[], vec![writer.finish(&label, lsn)?])?;
         self.ranges.lock().install(index, ChunkIds { patch: Some(label.id), ..ids }, rows, segments.len(), None);

@@ -54,7 +54,8 @@ impl Draft {
 
         let (create, _) = old.create_table()?.with_column(column)?.split_unique()?;
         let text = old.text_with(create.text(), old.scope());
-        let (before, mut after) = (old.table()?, create.definition);
+        let before = old.table()?;
+        let mut after = create.definition;
         let added = after.columns.pop();
         after.checks.truncate(before.checks.len());
         if added.as_ref().is_none_or(|added| !added.nullable || added.default.is_some()) || after != *before {
@@ -200,7 +201,8 @@ impl Draft {
     /// were checked against the earlier indexes, fail.
     fn note_unique_change(&mut self, name: &str) -> Result<(), DraftError> {
         let table = self.prepare_kind(name, DefinitionKind::Table)?;
-        let (topic, key) = (&table.table()?.topic, SQL_ONLY_TOPIC_KEY.to_owned());
+        let topic = &table.table()?.topic;
+        let key = SQL_ONLY_TOPIC_KEY.to_owned();
         let value = indexes_of(&table).any(|(_, index)| index.is_unique()).then(|| topic.clone());
 
         self.store_again(&table)?;

@@ -37,7 +37,8 @@ impl Draft {
             return Err(DefinitionRefusal::NeedsUpgrade.into());
         }
 
-        let (before, old) = (Arc::clone(&self.definitions), self.get(name)?);
+        let before = Arc::clone(&self.definitions);
+        let old = self.get(name)?;
         self.move_to(&old, to)?;
         if old.kind == DefinitionKind::MaterializedView || old.is_stored_table() {
             self.refuse_duplicate_indexes(&*self.get(to)?)?;
@@ -194,7 +195,8 @@ impl Draft {
         };
 
         // An error that both forms have, and that is not about a name, was not caused by the rename.
-        let (error, shown_error) = (error_of(query), error_of(&query.spelled()));
+        let error = error_of(query);
+        let shown_error = error_of(&query.spelled());
         error.filter(|error| is_about_name(error) || shown_error.is_none()).or(shown_error.filter(is_about_name))
     }
 }
@@ -207,7 +209,8 @@ impl FormerName {
 
     /// If another relation has taken the name: the current name of the former one, and the name.
     fn succession(&self, definitions: &SqlCatalog) -> Option<(String, String)> {
-        let (former, successor) = (definitions.by_id(self.relation)?, definitions.get(&self.name)?);
+        let former = definitions.by_id(self.relation)?;
+        let successor = definitions.get(&self.name)?;
         let is_taken = self.passes_users && successor.id != former.id && successor.kind.is_relation();
         is_taken.then(|| (former.name.clone(), self.name.clone()))
     }

@@ -60,14 +60,16 @@ impl Draft {
         let view = self.prepare(name)?;
         let old = Binding::of(&view);
 
-        let (replaces, first_origin) = (old.state().map(str::to_owned), Some(old.bound_at()));
+        let replaces = old.state().map(str::to_owned);
+        let first_origin = Some(old.bound_at());
         let new = Binding { origin: None, switched: None, replaces, first_origin, ..old };
         self.store(&view, new.text(view.text_without_binding()), view.uses.clone())
     }
 
     /// `purpose` becomes a part of the temporary names.
     pub(crate) fn replacements_for(&self, purpose: &str) -> Vec<Replacement> {
-        let (mut names_in_log, mut replacements) = (self.names_in_log(), Vec::new());
+        let mut names_in_log = self.names_in_log();
+        let mut replacements = Vec::new();
 
         for view in self.definitions.inputs_first().iter().filter(|view| view.kind == DefinitionKind::MaterializedView)
         {
@@ -125,7 +127,8 @@ impl Draft {
 
     /// Fails if such a replacement would lack the rows whose records are gone.
     pub(super) fn refuse_incomplete_replacements(&self) -> Result<(), SqlError> {
-        let (shard, mut views) = (self.views.shard(), Vec::new());
+        let shard = self.views.shard();
+        let mut views = Vec::new();
         if self.definitions.all().any(|each| each.kind == DefinitionKind::Table && each.altered == UNCOMMITTED) {
             views = self.replacements();
         }

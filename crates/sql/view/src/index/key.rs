@@ -95,7 +95,8 @@ impl IndexKey {
     pub fn describe(&self, rows: &RecordBatch, row: usize) -> String {
         let row = rows.slice(row, 1);
         let text = |part: &Arc<KeyPart>| {
-            let ((values, field), mut text) = (&part.shown, BytesMut::new());
+            let (values, field) = &part.shown;
+            let mut text = BytesMut::new();
             let cells = Cells::of(field, &values.evaluate(&row).ok()?.into_array(1).ok()?).ok()?;
             write_text(&mut text, &cells, 0, Zone::UTC).ok()?;
             Some(String::from_utf8_lossy(&text).into_owned())
@@ -185,7 +186,8 @@ impl KeyPart {
     }
 
     fn plan(schema: &SchemaRef, part: &IndexPart) -> Result<Self, SqlError> {
-        let (context, value) = (context_of_rows(schema), parse_expression(&part.sql())?);
+        let context = context_of_rows(schema);
+        let value = parse_expression(&part.sql())?;
         let columns = DFSchema::try_from(Arc::clone(schema)).map_err(to_sql_error)?;
 
         let plan =

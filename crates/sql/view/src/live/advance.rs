@@ -64,7 +64,8 @@ impl Live<'_> {
             return;
         }
 
-        let (from, time) = (self.input.position().lsn, self.input.position().time);
+        let from = self.input.position().lsn;
+        let time = self.input.position().time;
         self.runner.shared.inherit_failures(&self.upstreams(), from, lsn.max(from));
         if lsn > from {
             self.input.reach(lsn, time);
@@ -280,7 +281,8 @@ impl Live<'_> {
         step.reservation.get_or_insert_with(|| self.runner.memory.begin_large_step());
         let bytes_max = self.runner.memory.step_bytes_max() / 2;
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes();
-        let (definition, options) = (&self.runner.definition, &self.runner.options);
+        let definition = &self.runner.definition;
+        let options = &self.runner.options;
         // A step in parts ends the retained history, so one that the option `retain` covers gets more memory.
         let retained_bytes = if definition.keeps_every_lsn { definition.retain.bytes } else { 0 };
         let retained_bytes = retained_bytes.min(options.memory_bytes_max / 4);
@@ -300,7 +302,8 @@ impl Live<'_> {
         self.output.publish_part(goal, step, self.input.position().lsn, self.phase)?;
         self.phase = self.phase.within_step();
 
-        let (done, of) = (step.done.min(step.of), step.of);
+        let done = step.done.min(step.of);
+        let of = step.of;
         self.runner.shared.set_state(match self.phase {
             Phase::Building => ViewState::Backfilling { done, of },
             Phase::Exact | Phase::Between => ViewState::CatchingUp { done, of },
@@ -321,7 +324,8 @@ impl Live<'_> {
             self.state.note(Unstored::OnlyCopy);
         }
 
-        let (after, lsn) = (self.input.position().lsn, goal.cut.lsn);
+        let after = self.input.position().lsn;
+        let lsn = goal.cut.lsn;
         self.output.note_failures(lsn)?;
         shared.inherit_failures(&self.upstreams(), after, lsn);
         self.input.reach(lsn, goal.cut.time);

@@ -451,7 +451,8 @@ impl<'a> LiveInput<'a> {
     /// repeat its steps, it skips only up to there.
     pub fn first_repeatable_lsn(&self, phase: Phase) -> Option<Lsn> {
         let is_known = |lsn| self.runner.shard.cut_at(Lsn(lsn)).is_some();
-        let (mut unknown, mut known) = (self.position.lsn.0, self.opened_at.0);
+        let mut unknown = self.position.lsn.0;
+        let mut known = self.opened_at.0;
         if !phase.is_exact() || !self.repeats_steps() || is_known(unknown) || !is_known(known) {
             return None;
         }
@@ -473,7 +474,8 @@ impl<'a> LiveInput<'a> {
     /// After a crash, a table can be before the steps that the log knows. If it keeps every LSN, it finds them in the
     /// stored history of cuts: first the last cut without new records, and then the one after it.
     fn next_stored_cut(&self, phase: Phase) -> Option<Cut> {
-        let (shard, from) = (&self.runner.shard, self.position.lsn);
+        let shard = &self.runner.shard;
+        let from = self.position.lsn;
         let last = self.opened_at.min(shard.applied());
         let can_step = phase.is_exact() && from >= *self.runner.readable_from.lock();
         if !self.runner.definition.keeps_every_lsn || !can_step || from >= last {
@@ -488,7 +490,8 @@ impl<'a> LiveInput<'a> {
             cut_near(lsn).is_some_and(|cut| cut.partitions().any(|(id, to)| self.position.partition(id) != *to))
         };
 
-        let (mut without, mut with) = (from.0, if has_records(from.0 + 1) { from.0 + 1 } else { last.0 });
+        let mut without = from.0;
+        let mut with = if has_records(from.0 + 1) { from.0 + 1 } else { last.0 };
         while with - without > 1 {
             let middle = without.midpoint(with);
             if has_records(middle) { with = middle } else { without = middle }

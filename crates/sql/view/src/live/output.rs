@@ -160,7 +160,8 @@ impl<'a> LiveOutput<'a> {
             self.runner.shared.hold_large_step(after);
         }
 
-        let (lsn, batch) = (goal.cut.lsn, changes.batch.clone());
+        let lsn = goal.cut.lsn;
+        let batch = changes.batch.clone();
         let change = Arc::new(Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch });
         let mut kept = self.apply(&changes)?;
         if !phase.is_exact() {

@@ -207,7 +207,8 @@ impl Live<'_> {
     /// One cut for each LSN up to `last` at which an input changed. `None` if they are unknown or too many. If the view must
     /// not skip any, it lowers `last` instead.
     fn steps_up_to(&self, last: &mut Lsn, spans: &[Span], cuts: Option<Vec<Cut>>) -> Option<Vec<Cut>> {
-        let (cuts, steps_max) = (cuts?, self.runner.options.steps_behind_max);
+        let cuts = cuts?;
+        let steps_max = self.runner.options.steps_behind_max;
         let mut steps: BTreeMap<Lsn, Cut> =
             cuts.into_iter().filter(|cut| cut.lsn <= *last).map(|cut| (cut.lsn, cut)).collect();
 

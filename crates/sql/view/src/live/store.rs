@@ -53,7 +53,8 @@ impl<'a> Live<'a> {
 
         let LoadedCheckpoint { position, progress, topics, rejected } =
             found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
-        let (lsn, phase) = (position.lsn, progress.phase);
+        let lsn = position.lsn;
+        let phase = progress.phase;
         let table = StoredTable::open(runner, &tables, &meta, &position)?;
         let input = LiveInput::open(runner, (&tables, &meta), position, phase)?;
         if !is_new && !input.upstreams().can_continue() {

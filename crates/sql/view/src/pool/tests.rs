@@ -11,11 +11,14 @@ use super::Pool;
 fn blocked_jobs_do_not_starve_others_and_idle_jobs_hold_no_thread() {
     let pool = Pool::start().unwrap();
     let count = pool.0.cores + 8;
-    let (all_running, resume) = (Arc::new(Barrier::new(count + 1)), watch::Sender::new(()));
+    let all_running = Arc::new(Barrier::new(count + 1));
+    let resume = watch::Sender::new(());
     let (report, accounts) = std::sync::mpsc::channel();
 
     let spawn = |number: usize| {
-        let (all_running, mut resumed, report) = (Arc::clone(&all_running), resume.subscribe(), report.clone());
+        let all_running = Arc::clone(&all_running);
+        let mut resumed = resume.subscribe();
+        let report = report.clone();
         let account = Account::open(Owner::View { id: 1, name: number.to_string(), is_planning: false });
         pool.spawn(account.clone(), async move {
             all_running.wait();

@@ -70,7 +70,8 @@ fn a_member_without_views_is_not_awaited() {
 
 #[test]
 fn the_last_restore_point_of_the_leader_must_have_a_record() {
-    let (own, leader) = (member(stored(30)), member(stored(10)));
+    let own = member(stored(30));
+    let leader = member(stored(10));
     let copies = Copies { has_bucket: true, ..copies(3, 0) };
     own.set_in_bucket(own.own());
     assert_eq!(held(&own, &[&leader], &copies), 0);

@@ -175,7 +175,8 @@ impl KeyedView {
     /// The rows from `cursor` on, in batches of up to `rows_max`. Their LSN is at least `lsn_min`: the latest, or for a
     /// changelog the earliest that is retained.
     pub fn scan(&self, lsn_min: Lsn, cursor: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
-        let (shared, latest) = (&self.view.shared, self.latest(lsn_min)?);
+        let shared = &self.view.shared;
+        let latest = self.latest(lsn_min)?;
         if self.is_changelog() {
             let oldest = shared.kept.read().as_ref().map_or(latest, |kept| kept.window.oldest());
             if let Ok(snapshot) = self.view.scan_from(oldest.max(lsn_min).max(shared.named_since()), cursor, rows_max) {
@@ -321,7 +322,8 @@ impl KeyedView {
 
         let guard = shared.kept.read();
         let kept = self.readable(guard.as_ref(), at)?;
-        let (mut found, mut bytes) = (Found { later: self.changes_after(kept, at)?.collect(), ..Found::default() }, 0);
+        let mut found = Found { later: self.changes_after(kept, at)?.collect(), ..Found::default() };
+        let mut bytes = 0;
         while found.counts.len() < keys.num_rows() && bytes < LOOKUP_BYTES {
             let place = places.place(found.counts.len());
             let rows = if self.uses_index {

@@ -112,7 +112,8 @@ impl CommonColumns {
             |piece: &Piece| window.load(piece, &old_store).map(|rows| rows.expect("a closed table keeps its changes"));
         let retained = || window.after(window.oldest()).into_iter().flatten();
 
-        let (mut oldest, mut shortened) = (window.oldest(), window.shortened);
+        let mut oldest = window.oldest();
+        let mut shortened = window.shortened;
         for piece in retained() {
             if !self.keeps_meaning || self.converted(&load(piece)?.batch, codec, result)?.is_none() {
                 (oldest, shortened) = (piece.lsn, Some(Shortened { time: piece.time, cause: ShortenedBy::Columns }));
@@ -133,7 +134,8 @@ impl CommonColumns {
             }
         }
 
-        let (mut batch, mut bytes) = (TablesBatch::default(), 0);
+        let mut batch = TablesBatch::default();
+        let mut bytes = 0;
         for piece in retained().filter(|piece| piece.lsn > oldest) {
             let rows = self.converted(&load(piece)?.batch, codec, result)?.expect("the changes after `oldest` fit");
             if !rows.is_empty() || piece.skips_lsns {
@@ -182,7 +184,8 @@ impl CommonColumns {
             return Ok(None);
         }
 
-        let (encoded, wanted) = (codec.encode(rows).map_err(cannot_encode)?, self.encode_common(rows)?);
+        let encoded = codec.encode(rows).map_err(cannot_encode)?;
+        let wanted = self.encode_common(rows)?;
         let mut chosen = Vec::<Box<[u8]>>::new();
         for index in 0..rows.num_rows() {
             let current = result.get(&encoded.place(index)).map_err(state_failed)?;

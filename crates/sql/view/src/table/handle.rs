@@ -32,7 +32,8 @@ impl TableHandle {
     pub async fn reach(&self, lsn: Lsn) -> Result<(), SnapshotError> {
         let shared = &self.rows.shared;
         shared.stop_at(lsn);
-        let (mut seen, mut worked_at) = (self.rows.lsn(), Instant::now());
+        let mut seen = self.rows.lsn();
+        let mut worked_at = Instant::now();
         loop {
             seen.borrow_and_update();
             let reached = shared.readable(shared.kept.read().as_ref(), lsn).map(drop);
@@ -58,7 +59,8 @@ impl TableHandle {
     /// Discards the rows, and builds them from the topic, which must have all their records. Returns when the old rows
     /// are no longer readable.
     pub async fn rebuild(&self) {
-        let (shared, started) = (&self.rows.shared, Instant::now());
+        let shared = &self.rows.shared;
+        let started = Instant::now();
         shared.wants_rebuild.store(true, Ordering::Release);
         shared.interest.wake(Lsn(0));
         while shared.wants_rebuild.load(Ordering::Acquire) && started.elapsed() < OPENING_MAX {

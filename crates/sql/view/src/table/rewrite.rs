@@ -49,7 +49,8 @@ impl Runner {
 
         let old = open_tables(self)?;
         let meta = old.table(META).map_err(state_failed)?;
-        let (identity, stored) = (TableIdentity::read(&meta)?, read_meta(self, &meta)?);
+        let identity = TableIdentity::read(&meta)?;
+        let stored = read_meta(self, &meta)?;
         drop(meta);
 
         let applied = self.shard.applied();
@@ -107,7 +108,8 @@ impl Runner {
         let mut common = earlier.map(|earlier| CommonColumns::new(&earlier, table, &self.shared.schema)).transpose()?;
 
         let old_records = LastRecords::open(table, identity.topic, &self.shard, Some(&old)).map_err(relation_failed)?;
-        let (mut keys, erasures) = (old_records.keys(), is_erased.then_some(&*erasures));
+        let mut keys = old_records.keys();
+        let erasures = is_erased.then_some(&*erasures);
         while let Some((changes, rejected)) =
             new.records.copy_keys(&old_records, &mut keys, erasures).map_err(relation_failed)?
         {
@@ -197,7 +199,8 @@ impl Rewritten<'_> {
         progress: Progress,
         shortened: Option<Shortened>,
     ) -> Result<(), RunError> {
-        let (mut batch, meta) = (TablesBatch::default(), self.tables.table(META).map_err(state_failed)?);
+        let mut batch = TablesBatch::default();
+        let meta = self.tables.table(META).map_err(state_failed)?;
         for entry in old.table(META).map_err(state_failed)?.scan(&[]) {
             let (key, value) = entry.map_err(lost)?;
             if ![CHUNKS, OLDEST, REJECTED, SHORTENED].contains(&&key[..]) {

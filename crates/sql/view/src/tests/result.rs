@@ -23,7 +23,8 @@ fn batch(rows: &[(i64, String)]) -> RecordBatch {
 
 /// The rows of a result with their multiplicities.
 fn contents(result: &ResultRows) -> BTreeMap<Vec<u8>, i64> {
-    let (mut found, mut in_memory) = (BTreeMap::new(), Vec::new());
+    let mut found = BTreeMap::new();
+    let mut in_memory = Vec::new();
     result.for_each_in_memory(|place, rows| {
         in_memory.push(place.to_vec());
         found.extend(rows.iter().map(|(row, count)| (row.to_vec(), *count)));

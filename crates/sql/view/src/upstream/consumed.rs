@@ -25,7 +25,8 @@ impl ConsumedRows {
     }
 
     pub fn add(&mut self, row: Bytes, weight: i64) {
-        let (hash, bytes) = (hash_of(&row), ENTRY_OVERHEAD_BYTES + row.len());
+        let hash = hash_of(&row);
+        let bytes = ENTRY_OVERHEAD_BYTES + row.len();
         let (_, change) = self.changed.entry(hash).or_insert_with(|| {
             self.dirty_bytes += bytes;
             (row, 0)
@@ -40,7 +41,8 @@ impl ConsumedRows {
 
     /// All rows with their counts, unaffected by later changes.
     pub fn scan(&self) -> impl Iterator<Item = Result<(Bytes, i64), RunError>> + use<> {
-        let (mut stored, mut changed) = (self.table.scan(&[]).fuse(), self.changed.clone());
+        let mut stored = self.table.scan(&[]).fuse();
+        let mut changed = self.changed.clone();
 
         std::iter::from_fn(move || {
             let Some(entry) = stored.next() else { return changed.pop_first().map(|(_, row)| Ok(row)) };

@@ -20,7 +20,9 @@ impl Views {
 impl Inner {
     /// Blocks.
     pub(super) fn start_column_cache(&self) {
-        let (cache, shard, definitions) = (&self.options.column_cache, self.shard.clone(), self.definitions.clone());
+        let cache = &self.options.column_cache;
+        let shard = self.shard.clone();
+        let definitions = self.definitions.clone();
         if cache.options().disk_bytes_max == 0 {
             return;
         }

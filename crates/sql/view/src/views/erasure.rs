@@ -60,12 +60,14 @@ struct Proposals {
 
 /// Runs until it is cancelled.
 pub(super) async fn follow_erasures(inner: Weak<Inner>, shard: ShardClient) {
-    let (mut erasures, mut definitions) = (shard.watch_erasures(), shard.watch_definitions());
+    let mut erasures = shard.watch_erasures();
+    let mut definitions = shard.watch_definitions();
     if erasures.wait_for(|erasures| erasures.last_lsn() > Lsn(0)).await.is_err() {
         return;
     }
 
-    let (mut remembered, mut changed_at) = (Remembered::default(), Instant::now());
+    let mut remembered = Remembered::default();
+    let mut changed_at = Instant::now();
     while let Some(inner) = inner.upgrade() {
         let round = tokio::task::spawn_blocking(move || (Views { inner }.erasure_round(&mut remembered), remembered));
         let proposals;
@@ -81,7 +83,8 @@ pub(super) async fn follow_erasures(inner: Weak<Inner>, shard: ShardClient) {
         }
 
         let pause = if changed_at.elapsed() < BUSY_FOR { BUSY_PAUSE } else { IDLE_PAUSE };
-        let (erased, defined) = (pin!(erasures.changed()), pin!(definitions.changed()));
+        let erased = pin!(erasures.changed());
+        let defined = pin!(definitions.changed());
         match tokio::time::timeout(pause, select(erased, defined)).await {
             Ok(Either::Left((Err(_), _)) | Either::Right((Err(_), _))) => return,
             Ok(_) => changed_at = Instant::now(),
@@ -178,10 +181,12 @@ impl Views {
 
     /// Stops those that have read erased records. Returns whether one of them is still running.
     fn end_temporary_views(&self, survey: &Survey) -> bool {
-        let (temporary, mut is_running) = (self.inner.running.lock().temporary.clone(), false);
+        let temporary = self.inner.running.lock().temporary.clone();
+        let mut is_running = false;
         for (started, view) in temporary {
             let Some(view) = view.upgrade().filter(|view| !view.is_stopped()) else { continue };
-            let (topics, links) = (Vec::from_iter(view.about.lock().names.keys().copied()), view.links());
+            let topics = Vec::from_iter(view.about.lock().names.keys().copied());
+            let links = view.links();
             let mut rebuilds = links.upstreams.iter().filter_map(|link| survey.views.get(&link.name)?.rebuilt_at);
 
             if topics.iter().any(|topic| survey.erasures.last_of(*topic) > started) || rebuilds.any(|at| at > started) {
@@ -205,7 +210,8 @@ impl Views {
 /// The tables that can have stored erased records. `reported` has the places of the previous round.
 fn table_places(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<PlaceReport> {
     let of_table = |table: &SurveyedView| {
-        let (last, name) = (table.last.as_ref()?.lsn, format!("rows of table {}", table.definition.name));
+        let last = table.last.as_ref()?.lsn;
+        let name = format!("rows of table {}", table.definition.name);
         // An idle table would notice the erasure only at its next tick.
         table.shared.request(last);
 

@@ -120,7 +120,8 @@ impl Inner {
             }
 
             if let Some(old) = binding.replaces.as_ref().and_then(|state| by_state.remove(state)) {
-                let (since, at) = (old.shared.named_since(), binding.switched.unwrap_or(view.altered));
+                let since = old.shared.named_since();
+                let at = binding.switched.unwrap_or(view.altered);
                 let role = Role::Replaced { since, at, successor: Arc::clone(&running.shared) };
                 old.shared.set_links(Links { role, ..Links::clone(&old.shared.links()) });
                 set.replaced.push((Instant::now(), old));
@@ -346,7 +347,8 @@ impl Inner {
     ) -> Result<(Planned, Compiled), SqlError> {
         let planner = Planner::new(Arc::clone(definitions), basis.shapes.clone());
         let (view, compiled) = if view.is_stored_table() {
-            let (name, select) = (view.name.clone(), view.statement().to_owned());
+            let name = view.name.clone();
+            let select = view.statement().to_owned();
             let default = self.options.table_retain;
             let retain = retain_of(view).and_then(|text| default.parse(text).ok());
             let table = ViewDefinition {
@@ -369,7 +371,8 @@ impl Inner {
             )
         };
 
-        let (shape, inputs) = (Arc::new(compiled.shape()?), compiled.inputs.clone());
+        let shape = Arc::new(compiled.shape()?);
+        let inputs = compiled.inputs.clone();
         let results = compiled.views.iter().map(|input| input.name.clone()).collect();
         Ok((Planned { basis, view, shape, inputs, stored_tables: compiled.stored_tables(), results }, compiled))
     }
@@ -411,7 +414,8 @@ impl Set {
         let reduced_inputs =
             inputs.filter_map(|(at, input)| Some((at, reduced(input, binding, definitions)?))).collect();
         let sinks = sinks_of(&shared.name(), definitions).map(|(name, _)| name.clone()).collect();
-        let (definitions, upstreams) = (Arc::clone(definitions.stored()), upstreams.collect());
+        let definitions = Arc::clone(definitions.stored());
+        let upstreams = upstreams.collect();
         Links { id: None, definitions, upstreams, sinks, indexes, reduced_inputs, role, origin }
     }
 

@@ -77,7 +77,8 @@ impl Views {
     pub fn building_member(&self, name: &str) -> Option<NodeId> {
         let state = state_name(&self.inner.running.lock().views.get(name)?.dir);
         let shard = &self.inner.shard;
-        let (reports, leader) = (shard.member_reports(), shard.leader().map(|leader| leader.node));
+        let reports = shard.member_reports();
+        let leader = shard.leader().map(|leader| leader.node);
 
         let is_done = |view: &ViewReport| view.is_live || view.is_stalled;
         shard.member_nodes().iter().copied().filter(|node| *node != shard.node()).find(|node| {

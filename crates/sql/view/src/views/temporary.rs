@@ -30,7 +30,8 @@ impl Views {
         restrict: crate::compiled::Restrict<'_>,
         check: &dyn Fn(&LogicalPlan) -> Result<(), SqlError>,
     ) -> Result<TemporaryView, SqlError> {
-        let (started, definitions) = (self.inner.shard.applied(), self.definitions());
+        let started = self.inner.shard.applied();
+        let definitions = self.definitions();
         let (compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
         check(&compiled.plan)?;
 

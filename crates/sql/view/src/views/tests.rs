@@ -20,7 +20,8 @@ fn a_view_advances_and_is_read_while_another_is_planned() {
     let text = |name: &str| format!("CREATE MATERIALIZED VIEW {name} AS SELECT count(*) FROM events()");
     let checked = views.check(&CreateView::parse(&text("any")).unwrap()).unwrap();
     let create = async |name: &str| -> Lsn {
-        let (kind, text) = (DefinitionKind::MaterializedView, checked.text(&text(name)));
+        let kind = DefinitionKind::MaterializedView;
+        let text = checked.text(&text(name));
         let create = CreateDefinition { kind, name: name.to_owned(), text, uses: vec![] };
         log.handle().submit_all(vec![Command::from(create)]).await.unwrap().await.unwrap().lsn
     };

@@ -22,7 +22,8 @@ fn the_slowest_active_partition_determines_the_watermark() {
 
 #[test]
 fn an_idle_table_follows_the_clock_only_if_it_declares_that_and_had_a_record() {
-    let (declared, partitions) = (Watermark { idle_us: Some(1), ..CLAUSE }, [(Some(200), IDLE), (Some(100), IDLE)]);
+    let declared = Watermark { idle_us: Some(1), ..CLAUSE };
+    let partitions = [(Some(200), IDLE), (Some(100), IDLE)];
 
     assert_eq!(watermark_us(CLAUSE, &partitions, None, NOW_US), Some(195));
     assert_eq!(watermark_us(declared, &partitions, None, NOW_US), Some(995));

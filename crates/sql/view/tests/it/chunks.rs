@@ -93,7 +93,8 @@ impl Scans {
     /// Compares the rows with at least this amount, or all. Returns how many rows the scan has read from the store.
     async fn compare(&mut self, name: &str, at: Lsn, amount_min: Option<i64>) -> usize {
         let relation = self.relation(name).await;
-        let (expected, parts) = (relation.snapshot(at), relation.scan_parts(at, THREADS));
+        let expected = relation.snapshot(at);
+        let parts = relation.scan_parts(at, THREADS);
         assert_eq!(expected.is_ok(), parts.is_ok(), "{name} at {at}");
         let (Ok(expected), Ok(parts)) = (expected, parts) else { return 0 };
 
@@ -161,7 +162,8 @@ fn delete_files(dir: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn scans_equal_the_store_through_random_changes_and_restarts() {
     const RELATIONS: [&str; 3] = ["items", "copies", "pairs"];
-    let (mut scans, mut random) = (Scans::start().await, Random(58));
+    let mut scans = Scans::start().await;
+    let mut random = Random(58);
     scans.node.view(COPIES).await;
     scans.node.view(PAIRS).await;
 

@@ -27,7 +27,8 @@ impl RemoteReplicas for Unreachable {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_stays_open_during_a_short_outage_and_misses_no_step() {
-    let (node, shard) = (Node::start(options()).await, ShardId(1));
+    let node = Node::start(options()).await;
+    let shard = ShardId(1);
     let _replica = node.log.add_data_shard(shard).await;
     let orders = node.topic("orders", 2).await;
     node.table(ORDERS).await;
@@ -37,7 +38,8 @@ async fn a_view_stays_open_during_a_short_outage_and_misses_no_step() {
     let changes = vec![("daybook.spread".into(), Some("true".into()))];
     node.shard.propose(AlterTopicConfigs { id: orders, changes }).await.unwrap().unwrap();
     node.shard.propose(PlanShard { shard, generation: 1, nodes: vec![NodeId(1)] }).await.unwrap().unwrap();
-    let ((refused, mut reads), registered) = (watch::channel(0), node.shard.replica(shard));
+    let (refused, mut reads) = watch::channel(0);
+    let registered = node.shard.replica(shard);
     node.shard.set_remote(Arc::new(Unreachable(refused)));
     node.shard.set_replica(shard, None);
 

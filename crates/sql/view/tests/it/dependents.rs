@@ -157,7 +157,8 @@ async fn an_index_equals_a_scan_at_every_lsn_and_after_a_crash() {
         let mut scanned = texts(&view.snapshot(lsn).unwrap());
         scanned.retain(|row| row.starts_with("ann"));
 
-        let (key, equal) = (&IndexKey::new(&view.schema(), &index.parts).unwrap(), ScalarValue::from("ANN"));
+        let key = &IndexKey::new(&view.schema(), &index.parts).unwrap();
+        let equal = ScalarValue::from("ANN");
         let equal = vec![equal.to_array().unwrap()];
         let range = KeyRange { key, equal, from: None, to: None, first: None, rows_max: 100 };
         let mut found = texts(&[view.range(lsn, &range).unwrap().unwrap()]);
@@ -191,7 +192,8 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
     change(&node, |draft| draft.rename("pages", "titles").unwrap()).await;
     assert_eq!(node.rows("seen").await, ["3"]);
 
-    let (name, text) = ("titles".to_owned(), captured("titles", "BIGINT"));
+    let name = "titles".to_owned();
+    let text = captured("titles", "BIGINT");
     node.propose(AlterDefinition { kind: DefinitionKind::Table, name, text, uses: vec![] }.into()).await;
     assert!(node.stalled("seen").await.contains("its state is kept"));
 }

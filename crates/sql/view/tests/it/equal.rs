@@ -24,7 +24,8 @@ async fn node() -> Node {
 #[tokio::test(flavor = "multi_thread")]
 async fn through_upserts_deletions_and_reinsertions() {
     let node = node().await;
-    let (orders, clicks) = (node.topic_id("orders"), node.topic_id("clicks"));
+    let orders = node.topic_id("orders");
+    let clicks = node.topic_id("clicks");
     let from = node.shard.applied();
     node.append(orders, 0, &[("1", Some(&order("ada", 10))), ("2", Some(&order("ada", 5)))]).await;
     node.append(orders, 1, &[("3", Some(&order("bob", 7)))]).await;

@@ -159,7 +159,8 @@ impl Node {
         partition: i32,
         pairs: &[Pair<'_>],
     ) -> Lsn {
-        let (id_, epoch): (ProducerId, ProducerEpoch) = (transactional.producer.id, transactional.producer.epoch);
+        let id_: ProducerId = transactional.producer.id;
+        let epoch: ProducerEpoch = transactional.producer.epoch;
         let next = transactional.sequences.entry(id(topic, partition)).or_default();
         let sequence = *next;
         *next += pairs.len() as i32;
@@ -242,7 +243,8 @@ impl Node {
         let handle = self.views.view(view).unwrap();
         let now = self.shard.applied();
         handle.wait(now, TEST_TIMEOUT).await.unwrap();
-        let (mut last, mut changes) = (None, 0);
+        let mut last = None;
+        let mut changes = 0;
         for lsn in from.0..=now.0 {
             let expected = self.batch(view, Lsn(lsn)).await;
             assert_eq!(texts(&handle.snapshot(Lsn(lsn)).unwrap()), expected, "{view} at LSN {lsn}");

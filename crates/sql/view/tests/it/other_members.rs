@@ -38,7 +38,8 @@ async fn wait_for_count(node: &Node, count: &str) {
 async fn the_view_is_corrected_and_its_subscriptions_end() {
     let node = Node::start(options()).await;
     for member in [node.shard.node(), OTHER] {
-        let (version, rules_max) = (String::new(), RulesVersion::LATEST);
+        let version = String::new();
+        let rules_max = RulesVersion::LATEST;
         node.propose(
             PutMember(MemberInfo {
                 node: member,

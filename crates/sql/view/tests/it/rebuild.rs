@@ -45,7 +45,8 @@ async fn with_layout(node: Node, layout: &[u8]) -> (Node, Bytes) {
     let mut previous = None;
     let replace = async |node: &Node| {
         let tables = Tables::open(&state_dir(node), TablesOptions::default()).unwrap();
-        let (table, mut batch) = (tables.table("dataflow").unwrap(), TablesBatch::default());
+        let table = tables.table("dataflow").unwrap();
+        let mut batch = TablesBatch::default();
         previous = table.get(b"plan").unwrap();
         batch.put(&table, b"plan", layout.to_vec()).unwrap();
         tables.commit(batch, true).unwrap();

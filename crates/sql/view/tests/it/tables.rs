@@ -196,7 +196,8 @@ async fn a_large_transaction_is_applied_in_parts_that_survive_a_crash() {
     let from = node.views.view("spend").unwrap().latest();
 
     // Each batch is larger than a chunk of a read. The other transaction is open during the commit.
-    let (mut large, mut other) = (node.transactional("large").await, node.transactional("other").await);
+    let mut large = node.transactional("large").await;
+    let mut other = node.transactional("other").await;
     node.append_in(&mut other, topic, 0, &[("9", Some(&order("joe", 9)))]).await;
     let padding = " ".repeat(600_000);
     for (key, amount) in [("1", 5), ("3", 6), ("1", 7)] {
@@ -219,7 +220,8 @@ async fn a_large_transaction_is_applied_in_parts_that_survive_a_crash() {
 async fn a_view_continues_a_large_step_after_a_crash() {
     let options = ViewOptions { chunk_records: 1, dirty_bytes_max: 1, live_dirty_bytes_max: usize::MAX, ..options() };
     let (node, topic) = with_spend(options).await;
-    let (mut large, padding) = (node.transactional("large").await, " ".repeat(600_000));
+    let mut large = node.transactional("large").await;
+    let padding = " ".repeat(600_000);
     for key in ["1", "3", "4"] {
         node.append_in(&mut large, topic, 0, &[(key, Some(&(order("ann", 5) + &padding)))]).await;
     }
@@ -279,7 +281,8 @@ async fn history_leaves_the_memory_and_stays_readable() {
     }
 
     // The view needs changes that were on disk when they left the history.
-    let (rows, from) = (node.rows("spend").await, expected[0].0);
+    let rows = node.rows("spend").await;
+    let from = expected[0].0;
     let node = node.kill_views(async |_| {}).await;
     assert_eq!(node.rows("spend").await, rows);
     assert!(node.views.view("spend").unwrap().status().oldest <= from);
@@ -327,7 +330,8 @@ async fn a_cut_is_unreadable_after_a_compaction_of_its_open_transaction() {
     node.end(&producer, true).await;
     node.propose(CompactedTo { partition: id(topic, 0), to: Offset(2), done_to: Offset(0) }.into()).await;
 
-    let (shard, cut) = (daybook_shards::ShardClient::from(node.shard.clone()), node.shard.cut_at(open).unwrap());
+    let shard = daybook_shards::ShardClient::from(node.shard.clone());
+    let cut = node.shard.cut_at(open).unwrap();
     let mut records = shard.visible(id(topic, 0), &PartitionCut::default(), cut.partition(id(topic, 0)).unwrap());
     assert!(matches!(records.next(), Some(Err(VisibleError::Compacted { .. }))));
 }

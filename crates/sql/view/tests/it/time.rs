@@ -124,7 +124,8 @@ async fn a_transaction_is_judged_at_its_commit_also_after_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_enter_and_leave_at_the_lsn_that_moves_the_clock() {
     let node = node().await;
-    let (topic, other) = (node.topic_id("t"), node.topic("other", 1).await);
+    let topic = node.topic_id("t");
+    let other = node.topic("other", 1).await;
     node.view("CREATE MATERIALIZED VIEW stored AS SELECT * FROM keyed").await;
     let views = [
         ("recent", "SELECT n FROM t WHERE at BETWEEN now() - INTERVAL '20 ms' AND now()"),

@@ -95,7 +95,8 @@ impl ShardState {
 
     /// Places as many decisions as possible. `None` unless the replica then has exactly the partitions of this state.
     fn place_pending(&self, shard: ShardId, replica: &mut Self) -> Option<()> {
-        let (queue, placed) = (self.queue(shard), replica.counters.placed.0);
+        let queue = self.queue(shard);
+        let placed = replica.counters.placed.0;
         let order = queue.lock();
         let Range { start, end } = order.decisions.numbers();
         (start..=end).contains(&placed).then_some(())?;
@@ -116,7 +117,8 @@ impl ShardState {
 
     /// Replaces the decisions that one of the shards has lost.
     fn align_topics(&mut self, shard: ShardId, replica: &mut Self) -> Option<Vec<Mismatch>> {
-        let (catalog, lsn) = (self.derived.catalog(), replica.applied);
+        let catalog = self.derived.catalog();
+        let lsn = replica.applied;
         let own: BTreeSet<_> = self.partitions.keys().copied().filter(|id| self.shard_of(*id) == Some(shard)).collect();
         let own_in = |topic: &Topic| topic.partition_ids().filter(|id| own.contains(id)).collect::<Vec<_>>();
 

@@ -56,7 +56,8 @@ impl ShardState {
         shard: ShardId,
         staged: &StagedHeader,
     ) -> Result<(Appended, u64), AppendRefusal> {
-        let (id, batch) = (staged.partition, Offered::Staged(&staged.header));
+        let id = staged.partition;
+        let batch = Offered::Staged(&staged.header);
         self.check_writer([id], None)?;
 
         let context = self.derived.catalog.read().topic_by_id(id.topic).map(|topic| circumstances(at, time, topic));

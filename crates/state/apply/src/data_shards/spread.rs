@@ -23,13 +23,15 @@ impl ShardState {
         name: &TopicName,
         configs: &BTreeMap<String, String>,
     ) -> Result<bool, TopicRefusal> {
-        let (is_spread, is_set) = (self.is_spread(id), configs.contains_key(SPREAD_CONFIG));
+        let is_spread = self.is_spread(id);
+        let is_set = configs.contains_key(SPREAD_CONFIG);
         if !(is_spread || is_set) {
             return Ok(false);
         }
 
         let catalog = self.derived.catalog();
-        let (before, after) = (catalog.topic_by_id(id), catalog.settings_of(configs));
+        let before = catalog.topic_by_id(id);
+        let after = catalog.settings_of(configs);
         let begins = !is_spread && after.spread;
         if !(is_spread || begins) {
             return Ok(false);

@@ -120,7 +120,8 @@ impl Cluster {
 
 /// Completes the first plan of a shard of [`Cluster`].
 fn report(shard: ShardId, term: u64) -> ReportShard {
-    let (leader, nodes) = (MemberId { node: NodeId(1), incarnation: shard.0 }, vec![NodeId(1)]);
+    let leader = MemberId { node: NodeId(1), incarnation: shard.0 };
+    let nodes = vec![NodeId(1)];
     ReportShard { shard, term: Term(term), leader, voters: nodes.clone(), in_sync: nodes, completed: 1 }
 }
 

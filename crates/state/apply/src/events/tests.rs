@@ -86,11 +86,13 @@ fn based_at(offset: i64, batch: &[u8]) -> Bytes {
 
 #[test]
 fn a_key_that_cannot_name_a_stream_is_refused_and_not_found() {
-    let (mut fixture, max) = (Fixture::new(), STREAM_KEY_BYTES_MAX);
+    let mut fixture = Fixture::new();
+    let max = STREAM_KEY_BYTES_MAX;
     assert_eq!(fixture.produce(batch(&[1, max + 1], &[])), Err(AppendRefusal::KeyTooLong { bytes: max + 1, max }));
     assert_eq!(fixture.produce(batch(&[max], &[])).unwrap().base_offset, Offset(0));
 
-    let (index, topic) = (fixture.state.streams.index(), TopicId::default());
+    let index = fixture.state.streams.index();
+    let topic = TopicId::default();
     let names = [max - 1, max, 70_000].map(|length| vec![b'k'; length]);
     assert_eq!(names.each_ref().map(|name| index.stream(topic, name).unwrap().is_some()), [false, true, false]);
     assert_eq!(names.map(|after| index.streams(topic, &after, 10).unwrap().len()), [1, 0, 0]);
@@ -98,7 +100,8 @@ fn a_key_that_cannot_name_a_stream_is_refused_and_not_found() {
 
 #[test]
 fn an_earlier_record_with_such_a_key_becomes_an_event_without_a_stream() {
-    let (mut fixture, records) = (Fixture::new(), batch(&[70_000, 1], &[]));
+    let mut fixture = Fixture::new();
+    let records = batch(&[70_000, 1], &[]);
     fixture.set_streams(false);
     fixture.produce(records.clone()).unwrap();
     fixture.set_streams(true);

@@ -14,7 +14,9 @@ fn change(lsn: u64) -> (PartitionId, PartitionCut) {
 
 #[test]
 fn old_steps_are_coarser_and_restarts_change_nothing() {
-    let (mut history, mut restarted, mut stored) = (History::default(), History::default(), BTreeMap::new());
+    let mut history = History::default();
+    let mut restarted = History::default();
+    let mut stored = BTreeMap::new();
     for lsn in 1..=ENTRIES {
         for history in [&mut history, &mut restarted] {
             history.note(Lsn(lsn), TimestampMs(10 * lsn as i64), vec![change(lsn)], &|_| true);

@@ -58,7 +58,8 @@ impl Kind for DefinitionsKind {
 /// The keys in the space `meta`, each with its value unless that is the initial one.
 fn single_values(definitions: &Definitions) -> [(&'static str, Option<Bytes>); 2] {
     let initial = Definitions::default();
-    let (public, former_names) = (definitions.public_schema(), definitions.former_names());
+    let public = definitions.public_schema();
+    let former_names = definitions.former_names();
     [
         (PUBLIC_SCHEMA_KEY, (public != initial.public_schema()).then(|| public.encode())),
         (FORMER_NAMES_KEY, (former_names != initial.former_names()).then(|| former_names.encode())),

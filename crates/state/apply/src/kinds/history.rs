@@ -26,7 +26,8 @@ impl Kind for HistoryKind {
     }
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
-        let (mut history, mut removals) = (state.derived.history.write(), state.derived.removals.write());
+        let mut history = state.derived.history.write();
+        let mut removals = state.derived.removals.write();
         scan(kv, Space::History, |(key, which): (Bytes, u8), value| {
             let mut key = Reader::new(key);
             if which == BLOCK {

@@ -48,7 +48,9 @@ impl Kind for PartitionsKind {
             aborted.entry(id).or_default().push(AbortedTransaction::decode(value)?);
             Ok(())
         })?;
-        let (mut partitions, mut compactions, mut placements) = (Vec::new(), HashMap::new(), HashMap::new());
+        let mut partitions = Vec::new();
+        let mut compactions = HashMap::new();
+        let mut placements = HashMap::new();
         scan(kv, Space::Partitions, |(id, which): (PartitionId, u8), value| {
             if which == STATE {
                 partitions.push((id, StoredPartition::decode(value)?));

@@ -88,7 +88,9 @@ impl Key for WatermarkKey {
 
     fn take_last(key: &mut &[u8]) -> Option<Self> {
         let mut number = || take_array(key).map(u64::from_be_bytes);
-        let (lsn, clause, created) = (Lsn(number()?), number()?, Lsn(number()?));
+        let lsn = Lsn(number()?);
+        let clause = number()?;
+        let created = Lsn(number()?);
         Some(Self(WatermarkId { created, topic: TopicId::take_last(key)?, clause }, lsn))
     }
 }

@@ -71,7 +71,8 @@ fn commit(offset: i64) -> CommitOffsets {
 
 #[test]
 fn fillers_cover_the_offsets_without_records() {
-    let (mut fixture, far) = (Fixture::new(), 22 + i64::from(i32::MAX));
+    let mut fixture = Fixture::new();
+    let far = 22 + i64::from(i32::MAX);
     fixture.append(&[10, 20], far + 1).unwrap();
 
     fixture.0.partitions[&PartitionId::default()].log().look(|tail| {
@@ -114,7 +115,9 @@ fn copied_offsets_stay_within_the_partition_and_yield_to_clients() {
 
 #[test]
 fn other_writers_are_refused_until_the_source_is_promoted_or_dropped() {
-    let (partition, batch, id) = (PartitionId::default(), two_records_at(0), TopicId::default());
+    let partition = PartitionId::default();
+    let batch = two_records_at(0);
+    let id = TopicId::default();
     let append = AppendBatch { partition, batch: batch.clone() };
     let transactional_id = TransactionalId::new("x");
     let writes: [Command; 6] = [
@@ -149,13 +152,15 @@ fn a_topic_cannot_be_deleted_while_its_source_would_not_copy_it_again() {
     let import = vec![(MIRROR_CONFIG.into(), "s".into()), ("daybook.streams".into(), "true".into())];
     let topics =
         [(1, "complete", vec![]), (2, "copying", vec![]), (3, "imported", import)].map(|(id, name, configs)| {
-            let (id, name) = (TopicId::from_bytes([id; 16]), TopicName::new(name).unwrap());
+            let id = TopicId::from_bytes([id; 16]);
+            let name = TopicName::new(name).unwrap();
             fixture.apply(CreateTopic { id, name, partitions: 1, configs }).unwrap();
             id
         });
 
     let step = |step| AdvanceSource { source: "other".into(), step, ..AdvanceSource::default() };
-    let (complete, copying) = (vec!["complete".into()], vec!["copying".into()]);
+    let complete = vec!["complete".into()];
+    let copying = vec!["copying".into()];
     fixture.apply(AdvanceCopies { complete, copying, step: step(1) }).unwrap();
     for id in topics {
         assert!(matches!(fixture.apply(DeleteTopic { id }), Err(TopicRefusal::Captured { .. })));

@@ -21,7 +21,8 @@ fn limit(all: &Watermarks, offset: i64, producer: Option<i64>) -> Option<i64> {
 
 #[test]
 fn a_record_is_judged_when_it_becomes_visible() {
-    let (mut all, open) = (Watermarks::default(), [(ProducerId(7), Offset(5))]);
+    let mut all = Watermarks::default();
+    let open = [(ProducerId(7), Offset(5))];
     for (at, open) in [(10, &open[..]), (20, &open), (30, &[])] {
         assert!(advance(&mut all, at, open, 0, 0));
     }

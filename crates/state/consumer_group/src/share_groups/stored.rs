@@ -22,9 +22,11 @@ pub fn encode_share_partition(state: &SharePartitionState) -> Bytes {
 
 pub fn decode_share_partition(bytes: Bytes) -> Result<SharePartitionState, DecodeError> {
     daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-        let (epoch, start) = (from.i32()?, Offset(from.i64()?));
+        let epoch = from.i32()?;
+        let start = Offset(from.i64()?);
         let runs = from.list_to_end(|from| {
-            let (first, last) = (Offset(from.i64()?), Offset(from.i64()?));
+            let first = Offset(from.i64()?);
+            let last = Offset(from.i64()?);
             Ok(ShareRun { first, last, is_done: from.bool()?, deliveries: from.u16()? })
         })?;
         Ok(SharePartitionState { epoch, start, runs })

@@ -31,7 +31,8 @@ impl Definitions {
 
     /// Fails if any definition depends on itself. [`Self::check_vacated`] misses that if a `Move` has followed the `Rename`.
     pub fn check_no_cycle(&self) -> Result<(), DefinitionRefusal> {
-        let (mut begun, mut done) = (BTreeSet::new(), BTreeSet::new());
+        let mut begun = BTreeSet::new();
+        let mut done = BTreeSet::new();
         let mut ahead: Vec<_> = self.all().map(|each| (&each.name, false)).collect();
 
         while let Some((name, has_inputs)) = ahead.pop() {

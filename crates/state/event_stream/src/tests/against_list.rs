@@ -169,7 +169,8 @@ impl Fixture {
 
     fn check_order(&self, from: Position) {
         let index = self.streams.index();
-        let (mut at, mut seen) = (from, Vec::new());
+        let mut at = from;
+        let mut seen = Vec::new();
         loop {
             let found = index.located(at, Order::Ascending, 7).expect("readable");
             let Some(last) = found.last() else { break };
@@ -186,7 +187,8 @@ impl Fixture {
             );
             assert_eq!(located.version, listed.stream.as_ref().map(|(_, version)| *version));
         }
-        let (mut at, mut back) = (from, Vec::new());
+        let mut at = from;
+        let mut back = Vec::new();
         loop {
             let found = index.located(at, Order::Descending, 7).expect("readable");
             let Some(last) = found.last() else { break };

@@ -144,7 +144,8 @@ fn aborted_transactions_are_listed_where_they_matter() {
     write(&mut partition, &transactional(1, 0, 2, 1)).unwrap();
     end(&mut partition, 2, 0, false);
     end(&mut partition, 1, 0, true);
-    let (first, second) = ((1, 0, 3), (2, 2, 5));
+    let first = (1, 0, 3);
+    let second = (2, 2, 5);
     assert_eq!(aborted(&partition, 0, 7), [first, second]);
     assert_eq!(aborted(&partition, 0, 2), [first]);
     // In the middle of a batch, and at the marker.
@@ -298,7 +299,8 @@ fn a_transaction_ends_in_all_partitions_at_one_moment() {
         partition.end_transaction(ProducerId(1), ProducerEpoch(0), true, at(9))
     };
     let unseen: Vec<_> = partitions.iter_mut().map(end).collect();
-    let (first, second) = (partitions[0].log(), partitions[1].log());
+    let first = partitions[0].log();
+    let second = partitions[1].log();
     let showing = second.look(|tail| {
         assert_eq!(tail.stable, Offset(0));
         let showing = std::thread::spawn(move || show(&unseen));

@@ -52,7 +52,8 @@ proptest! {
         grace in 1..100_000i64,
     ) {
         let mut compaction = Compaction::default();
-        let (mut offset, mut time) = (0, 0);
+        let mut offset = 0;
+        let mut time = 0;
         let mut passed = Vec::new();
         for (records, pause) in steps {
             offset += records;

@@ -70,7 +70,9 @@ pub async fn run(
     let begin = Instant::now() + Duration::from_secs_f64(span.warmup_seconds);
     let end = begin + Duration::from_secs_f64(span.seconds);
     let tasks: Vec<_> = all.into_iter().map(|connection| tokio::spawn(connection.run(events, begin, end))).collect();
-    let (mut records, mut answered, mut batch_bytes) = (0, Latencies::new(), 0);
+    let mut records = 0;
+    let mut answered = Latencies::new();
+    let mut batch_bytes = 0;
     for task in tasks {
         let (appends, latencies, bytes) = task.await??;
         records += appends * u64::from(events);

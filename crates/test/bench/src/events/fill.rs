@@ -40,7 +40,9 @@ pub async fn run(
     let watch = UsageMonitor::start(bench.pid)?;
     let begin = Instant::now();
     let in_flight = (EVENTS_IN_FLIGHT / batch_events as usize).clamp(1, BATCHES_IN_FLIGHT_MAX);
-    let (mut sent, mut waiting, mut batch_bytes) = (0, 0, 0);
+    let mut sent = 0;
+    let mut waiting = 0;
+    let mut batch_bytes = 0;
     while sent < total || waiting > 0 {
         if sent < total && waiting < in_flight {
             let count = u64::from(batch_events).min(total - sent);

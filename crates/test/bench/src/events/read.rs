@@ -39,7 +39,8 @@ pub async fn run(session: &Session, bench: &EventsBench, arguments: &EventsRead)
     let end = begin + Duration::from_secs_f64(span.seconds);
     let start = |reader| tokio::spawn(read(reader, bench.topic.clone(), arguments.clone(), begin..end));
     let tasks: Vec<_> = connected.into_iter().map(start).collect();
-    let (mut records, mut answered) = (0, Latencies::new());
+    let mut records = 0;
+    let mut answered = Latencies::new();
     for task in tasks {
         let (reads, latencies) = task.await??;
         records += reads;
@@ -62,7 +63,8 @@ async fn read(
 ) -> anyhow::Result<(u64, Latencies)> {
     let EventsRead { streams, streams_per_request, events, .. } = arguments;
     let expected = events as usize * usize::from(streams_per_request);
-    let (mut reads, mut answered) = (0, Latencies::new());
+    let mut reads = 0;
+    let mut answered = Latencies::new();
     loop {
         let name = |_| fill::name(&topic, rand::rng().random_range(0..streams));
         let names: Vec<_> = (0..streams_per_request).map(name).collect();

@@ -99,7 +99,8 @@ impl HttpReader {
         while self.response.len() - body_start < length {
             self.read_more().await?;
         }
-        let (status, body) = (head.lines().next().unwrap_or_default(), &self.response[body_start..]);
+        let status = head.lines().next().unwrap_or_default();
+        let body = &self.response[body_start..];
         ensure!(status.starts_with("http/1.1 200"), "{status}: {}", String::from_utf8_lossy(body));
         Ok(body)
     }

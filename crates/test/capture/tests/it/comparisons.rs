@@ -61,7 +61,8 @@ async fn queries_and_views_compare_as_postgres_does() {
         OF_EACH_TYPE.iter().flat_map(|sql| types.map(|(column, value)| sql.replace('@', column).replace('?', value)));
     let mut wrong = Vec::new();
     for sql in queries.chain(OTHERS.iter().map(ToString::to_string)) {
-        let (found, expected) = (try_rows(&pair.here, &sql).await, rows(&pair.there, &sql).await);
+        let found = try_rows(&pair.here, &sql).await;
+        let expected = rows(&pair.there, &sql).await;
         if found.as_ref().ok() != Some(&expected) {
             wrong.push(format!("{sql}: {found:?}, expected {expected:?}"));
         }

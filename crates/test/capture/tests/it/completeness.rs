@@ -79,9 +79,11 @@ async fn a_source_that_does_not_run_is_reported() {
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn every_member_reports_a_copy_and_a_pause() {
-    let (postgres, data) = (Postgres::start(&[]), tempfile::tempdir().unwrap());
+    let postgres = Postgres::start(&[]);
+    let data = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(Launch::on(data.path()), 3);
-    let (there, here) = (upstream(&postgres).await, daybook(cluster.member(cluster.leader())).await);
+    let there = upstream(&postgres).await;
+    let here = daybook(cluster.member(cluster.leader())).await;
     let expect = async |notices: &[&str]| {
         for member in cluster.members() {
             expect_notices(member, "SELECT * FROM t", notices).await;

@@ -13,7 +13,8 @@ async fn a_source_follows_its_connection_and_is_recreated_by_a_dump() {
             launch
         })
         .await;
-    let (here, address) = (&pair.here, pair.postgres.connection());
+    let here = &pair.here;
+    let address = pair.postgres.connection();
     pair.create_source("").await;
     rows(here, "CREATE TABLE copy (n bigint) FROM SOURCE shop TABLE t").await;
     rows(here, &format!("CREATE CONNECTION db TO POSTGRES (connection = '{address}')")).await;

@@ -103,7 +103,8 @@ pub async fn catch_up(upstream: &Client, daybook: &Client) {
             .await
             .remove(0);
         let mut parts = status.split('|');
-        let (state, lsn) = (parts.next().unwrap(), parts.next().unwrap());
+        let state = parts.next().unwrap();
+        let lsn = parts.next().unwrap();
         if state == "streaming" && number(lsn) >= number(&target) {
             return;
         }
@@ -178,7 +179,8 @@ impl Pair {
         let postgres = Postgres::start(&[]);
         let data = tempfile::tempdir().unwrap();
         let server = adjust(Launch::on(data.path())).start().unwrap();
-        let (there, here) = (upstream(&postgres).await, daybook(&server).await);
+        let there = upstream(&postgres).await;
+        let here = daybook(&server).await;
         rows(&there, &format!("SET timezone = 'UTC'; {setup}")).await;
         Self { there, here, server, data, postgres }
     }

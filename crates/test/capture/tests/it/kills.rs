@@ -37,7 +37,8 @@ async fn check_balance(here: &Client) {
 /// Asserts that Daybook's tables equal PostgreSQL's. With `by_records`, also checks the tables that a Kafka client
 /// reconstructs from the topics.
 async fn compare(server: &Server, postgres: &Postgres, by_records: bool) {
-    let (there, here) = (upstream(postgres).await, daybook(server).await);
+    let there = upstream(postgres).await;
+    let here = daybook(server).await;
     catch_up(&there, &here).await;
     check_balance(&here).await;
     for (table, columns) in TABLES {
@@ -96,7 +97,8 @@ async fn tables_match_after_either_side_is_killed() {
         compare(&server, &postgres, false).await;
     }
     compare(&server, &postgres, true).await;
-    let (there, here) = (upstream(&postgres).await, daybook(&server).await);
+    let there = upstream(&postgres).await;
+    let here = daybook(&server).await;
     let history = "SELECT count(*) FROM pgbench_history";
     let records = "SELECT records FROM daybook.topics WHERE name = 'shop.public.pgbench_history'";
     assert_eq!(rows(&here, records).await, rows(&there, history).await, "a table without a key has each row once");
@@ -106,14 +108,17 @@ async fn tables_match_after_either_side_is_killed() {
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_gets_the_slot_of_a_frozen_one() {
-    let (postgres, data) = (Postgres::start(&["wal_sender_timeout=0"]), tempfile::tempdir().unwrap());
+    let postgres = Postgres::start(&["wal_sender_timeout=0"]);
+    let data = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(Launch::on(data.path()).set("wal.segment_bytes", "1MiB"), 3);
-    let (there, here) = (upstream(&postgres).await, daybook(cluster.member(cluster.leader())).await);
+    let there = upstream(&postgres).await;
+    let here = daybook(cluster.member(cluster.leader())).await;
     rows(&there, "CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)").await;
     rows(&here, &create_source(&postgres, "")).await;
     catch_up(&there, &here).await;
 
-    let (frozen, frozen_at) = (cluster.take(cluster.leader()), std::time::Instant::now());
+    let frozen = cluster.take(cluster.leader());
+    let frozen_at = std::time::Instant::now();
     frozen.signal(rustix::process::Signal::STOP);
     rows(&there, "INSERT INTO items VALUES (2)").await;
     let here = daybook(cluster.member(cluster.leader())).await;

@@ -72,9 +72,11 @@ async fn queries_subscriptions_and_sinks_include_the_last_commit() {
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_waits_too_and_explains_a_copy_and_a_pause() {
-    let (postgres, data) = (Postgres::start(&[]), tempfile::tempdir().unwrap());
+    let postgres = Postgres::start(&[]);
+    let data = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(Launch::on(data.path()), 3);
-    let (there, leader) = (upstream(&postgres).await, daybook(cluster.member(cluster.leader())).await);
+    let there = upstream(&postgres).await;
+    let leader = daybook(cluster.member(cluster.leader())).await;
     rows(&there, "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE other (id int PRIMARY KEY)").await;
     rows(&leader, &(create_source(&postgres, "") + " FOR ALL TABLES")).await;
     rows(&leader, WITHOUT_HEARTBEAT).await;

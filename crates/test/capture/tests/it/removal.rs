@@ -66,7 +66,8 @@ fn files_with(text: &str, directory: &Path) -> String {
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scavenge_removes_former_passwords_from_every_member() {
-    let (postgres, data) = (Postgres::start(&[]), tempfile::tempdir().unwrap());
+    let postgres = Postgres::start(&[]);
+    let data = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(Launch::on(data.path()), 3);
     let leader = cluster.member(cluster.leader());
     let here = daybook(leader).await;

@@ -33,7 +33,8 @@ async fn views_sinks_and_rules_continue_after_every_object_was_renamed() {
     wait_for_sinks(&pair, "").await;
 
     let ids = "SELECT id FROM daybook.definitions WHERE kind <> 'schema'";
-    let (before, mut states) = (rows(&pair.here, ids).await, pair.view_directories());
+    let before = rows(&pair.here, ids).await;
+    let mut states = pair.view_directories();
     let written = record_counts(&pair).await;
     rows(&pair.here, "CREATE SCHEMA draft").await;
     for name in RELATIONS {

@@ -12,7 +12,8 @@ async fn a_source_lives_from_create_to_drop() {
     let postgres = Postgres::start(&[]);
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
-    let (there, here) = (upstream(&postgres).await, daybook(&server).await);
+    let there = upstream(&postgres).await;
+    let here = daybook(&server).await;
     there
         .batch_execute(
             "CREATE TABLE orders (id int PRIMARY KEY, total numeric(10, 2), note text, tags text[], doc jsonb, at timestamptz);
@@ -75,7 +76,8 @@ async fn a_second_copy_of_an_outbox_repeats_no_event_of_a_long_stream() {
     let postgres = Postgres::start(&[]);
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
-    let (there, here) = (upstream(&postgres).await, daybook(&server).await);
+    let there = upstream(&postgres).await;
+    let here = daybook(&server).await;
     let create = "CREATE TABLE outbox (id serial PRIMARY KEY, aggregatetype text DEFAULT 'order',
                   aggregateid text DEFAULT '7', type text DEFAULT 'Noted', payload text)";
     there.batch_execute(create).await.unwrap();
@@ -116,7 +118,8 @@ async fn a_node_without_sources_does_not_use_or_drop_the_slot() {
     let postgres = Postgres::start(&[]);
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
-    let (there, here) = (upstream(&postgres).await, daybook(&server).await);
+    let there = upstream(&postgres).await;
+    let here = daybook(&server).await;
     there.batch_execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
     here.batch_execute(&create_source(&postgres, "")).await.unwrap();
     here.batch_execute("CREATE TABLE t FROM SOURCE shop TABLE t").await.unwrap();
@@ -143,7 +146,8 @@ async fn one_statement_creates_the_source_and_all_tables_or_nothing() {
     let postgres = Postgres::start(&[]);
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
-    let (there, here) = (upstream(&postgres).await, daybook(&server).await);
+    let there = upstream(&postgres).await;
+    let here = daybook(&server).await;
     let table =
         |name: &str, id: u32| format!("CREATE TABLE {name} (id int PRIMARY KEY); INSERT INTO {name} VALUES ({id});");
     let tables = table("t", 1) + &table("\"My Sales\".t", 2) + &table("other.t", 3);

@@ -21,7 +21,8 @@ fn a_producer_makes_its_topic() {
 
 #[test]
 fn a_consumer_makes_its_topic_only_if_it_may() {
-    let (allowed, forbidden) = (unique("auto-consumed"), unique("not-auto-consumed"));
+    let allowed = unique("auto-consumed");
+    let forbidden = unique("not-auto-consumed");
     let eager = consumer(shared(), &[("allow.auto.create.topics", "true"), ("auto.offset.reset", "earliest")]);
     // Use assign, because librdkafka never requests the creation of subscribed topics.
     assign(&eager, &allowed, &[(0, Offset::Beginning)]);

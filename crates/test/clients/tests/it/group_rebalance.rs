@@ -205,8 +205,9 @@ impl Member {
         let is_leaving = Arc::new(AtomicBool::new(false));
         let (leaving, has_left) = channel();
         std::thread::spawn({
-            let (name, group_history, is_leaving) =
-                (name.to_owned(), Arc::clone(group_history), Arc::clone(&is_leaving));
+            let name = name.to_owned();
+            let group_history = Arc::clone(group_history);
+            let is_leaving = Arc::clone(&is_leaving);
             move || {
                 while !is_leaving.load(Ordering::Relaxed) {
                     match consumer.poll(Duration::from_millis(50)) {
@@ -240,7 +241,8 @@ struct Flow {
 impl Flow {
     fn into(topic: &str) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
-        let (topic, told) = (topic.to_owned(), Arc::clone(&is_over));
+        let topic = topic.to_owned();
+        let told = Arc::clone(&is_over);
         let thread = std::thread::spawn(move || {
             let producer = producer(shared(), &[("enable.idempotence", "true")]);
             let mut written = 0;

@@ -59,7 +59,8 @@ fn topics_by_the_hundred() {
     let mut read: HashMap<(String, i32), i64> = HashMap::new();
     for count in 0..total {
         let message = consumer.poll(TEST_TIMEOUT).unwrap_or_else(|| panic!("{count} of {total} came")).unwrap();
-        let (topic, partition) = (message.topic().to_owned(), message.partition());
+        let topic = message.topic().to_owned();
+        let partition = message.partition();
         let expected = format!("{topic}/{partition}/{}", message.offset());
         assert_eq!(message.payload(), Some(expected.as_bytes()));
         let next = read.entry((topic, partition)).or_insert(0);

@@ -37,19 +37,28 @@ fn sync(group: &str, generation: i32, member: &str) -> Vec<u8> {
 fn join_and_vanish(group: &str, topic: &str) {
     let mut stream = connect(shared());
     let mut answer = call(&mut stream, &join(group, "", topic));
-    let (_throttle_ms, code) = (answer.i32(), answer.i16());
+    let _throttle_ms = answer.i32();
+    let code = answer.i16();
     assert_eq!(code, MEMBER_ID_REQUIRED);
-    let (_generation, _protocol, _leader, member) = (answer.i32(), answer.string(), answer.string(), answer.string());
+    let _generation = answer.i32();
+    let _protocol = answer.string();
+    let _leader = answer.string();
+    let member = answer.string();
 
     let mut answer = call(&mut stream, &join(group, &member, topic));
-    let (_throttle_ms, code) = (answer.i32(), answer.i16());
+    let _throttle_ms = answer.i32();
+    let code = answer.i16();
     assert_eq!(code, 0);
-    let (generation, protocol, leader) = (answer.i32(), answer.string(), answer.string());
+    let generation = answer.i32();
+    let protocol = answer.string();
+    let leader = answer.string();
     assert_eq!(protocol, "range");
     assert_ne!(leader, member, "the first member is the leader");
 
     let mut answer = call(&mut stream, &sync(group, generation, &member));
-    let (_throttle_ms, code, assignment_bytes) = (answer.i32(), answer.i16(), answer.i32());
+    let _throttle_ms = answer.i32();
+    let code = answer.i16();
+    let assignment_bytes = answer.i32();
     assert_eq!(code, 0);
     assert!(assignment_bytes > 0, "it was assigned something");
 }

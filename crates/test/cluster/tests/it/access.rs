@@ -54,11 +54,13 @@ fn a_listener_beyond_loopback_needs_users_or_a_setting() {
 #[test]
 fn users_survive_a_crash_and_no_output_contains_their_secrets() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, config) = (dir.path().join("data"), dir.path().join("daybook.toml"));
+    let data = dir.path().join("data");
+    let config = dir.path().join("daybook.toml");
     let source = "[source.shop]\nconnection = 'postgresql://u:s3cret-source@127.0.0.1:1/shop'\ntables = 'public.*'";
     std::fs::write(&config, format!("security.admin_password = 's3cret-admin'\n{source}")).unwrap();
     let launch = launch(&data).set("config", config.to_str().unwrap()).set("log.level", "debug");
-    let (data, server) = (data.display(), launch.start().unwrap());
+    let data = data.display();
+    let server = launch.start().unwrap();
     let ask = |who: &str, line: &str| run(Some(&server), &format!("{line} {who}"), "");
     run(Some(&server), &format!("user create bob --password-stdin {ADMIN}"), "s3cret-bob\n").unwrap();
     let token = ask(BOB, "token create bob --expires 1h").unwrap();
@@ -113,7 +115,8 @@ fn followers_change_users_and_write_audit_records_and_a_failover_changes_nothing
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(launch(dir.path()), 3);
     let leader = cluster.leader();
-    let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let first = leader % 3 + 1;
+    let second = (leader + 1) % 3 + 1;
     // A loaded machine can cause elections, and a retry then finds its own change.
     let retry = |server: &Server, line: &str, input: &str, done: &str| {
         eventually(line, WAIT_MAX, || {

@@ -24,7 +24,8 @@ fn voters(status: &Value) -> Vec<&Value> {
 
 #[test]
 fn empty_nodes_form_one_cluster_whose_disks_can_be_replaced_as_fast_as_readiness_allows() {
-    let (root, mut ledger) = (tempfile::tempdir().unwrap(), Ledger::default());
+    let root = tempfile::tempdir().unwrap();
+    let mut ledger = Ledger::default();
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", reserved_port()));
     let launches = addresses.each_ref().map(|address| {
         launch(&root.path().join(address))

@@ -19,7 +19,8 @@ const TABLES: &str = "CREATE TABLE trimmed (n BIGINT, note TEXT) FROM TOPIC trim
 #[test]
 fn chunks_give_the_rows_of_the_records_and_lose_what_is_erased() {
     let root = tempfile::tempdir().unwrap();
-    let (data, cache) = (root.path().join("data"), root.path().join("data/shard-0/column-cache"));
+    let data = root.path().join("data");
+    let cache = root.path().join("data/shard-0/column-cache");
     let launch = launch(&data)
         .set("sql.column_cache_test_rows", "8")
         .set("checkpoint.interval_ms", "200")

@@ -73,7 +73,8 @@ fn each_kind_of_file_is_repaired_after_each_fault() {
         Some(part) => part == "all" || name.contains(part),
     };
 
-    let (mut site, mut count) = (Site::start("250"), 0);
+    let mut site = Site::start("250");
+    let mut count = 0;
     for (file, fault) in FILES.into_iter().flat_map(|file| FAULTS.map(|fault| (file, fault))) {
         for role in ["leader", "follower", "running leader"] {
             let name = format!("{}, {fault:?}, {role}", file.0);
@@ -191,7 +192,8 @@ impl Site {
     }
 
     fn damage_and_restart(&mut self, node: u32, file: (&str, &str, &str), fault: Fault, is_running: bool) {
-        let (data, older) = (self.cluster.launch(node).data().to_owned(), self.root.path().join("older"));
+        let data = self.cluster.launch(node).data().to_owned();
+        let older = self.root.path().join("older");
         let earlier = find(&data, file);
         // The file can be purged meanwhile. It is then not put back either.
         let is_copied = Command::new("cp").arg(&earlier).arg(&older).status().unwrap().success();
@@ -334,7 +336,8 @@ fn middle(path: &Path) -> u64 {
 }
 
 pub fn flip(path: &Path, at: u64) {
-    let (file, mut byte) = (File::options().read(true).write(true).open(path).unwrap(), [0]);
+    let file = File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 1], at).unwrap();
 }

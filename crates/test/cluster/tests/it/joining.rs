@@ -16,7 +16,8 @@ fn the_oldest_supported_directory_becomes_the_first_member() {
     let identity = fs::read_to_string(root.path().join("member-1/node.toml")).unwrap();
     let cluster_id = identity.split('"').nth(1).unwrap();
 
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 1), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 1);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     cluster.add();
     cluster.wait_for(&[1], &[2]);
@@ -37,7 +38,8 @@ fn the_oldest_supported_directory_becomes_the_first_member() {
 fn joining_checks_the_secret_and_never_founds_or_merges_a_cluster() {
     let root = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(launch(root.path()), 1);
-    let (first, address) = (root.path().join("member-1"), cluster.member(1).cluster());
+    let first = root.path().join("member-1");
+    let address = cluster.member(1).cluster();
     assert_eq!(fs::metadata(first.join("member.toml")).unwrap().permissions().mode() & 0o077, 0);
     let token = daybook(&["cluster", "token", "--data", first.to_str().unwrap()]).unwrap();
 
@@ -65,7 +67,8 @@ fn joining_checks_the_secret_and_never_founds_or_merges_a_cluster() {
 #[test]
 fn members_find_each_other_after_all_were_killed_and_two_have_moved() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 3), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     let http = cluster.member(1).http().to_owned();
     (1..=3).for_each(|node| drop(cluster.take(node).kill()));
@@ -91,7 +94,8 @@ fn members_find_each_other_after_all_were_killed_and_two_have_moved() {
 #[test]
 fn a_paused_leader_is_replaced_and_follows_when_it_continues() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 3), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     let paused = cluster.take(cluster.leader());
     paused.signal(Signal::STOP);

@@ -151,7 +151,8 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, message: &str) {
 #[test]
 fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage() {
     let mut site = Site::start();
-    let (launch, mut count) = (site.launch("node"), 0);
+    let launch = site.launch("node");
+    let mut count = 0;
     let mut server = launch.start().unwrap();
     for round in 0..kills() {
         site.produce(&server, "lines", count..count + 11);
@@ -393,7 +394,9 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
 fn members_share_the_bucket_across_failovers_and_a_new_one_starts_from_it() {
     let site = Site::start();
     let template = site.launch("cluster").set("cluster.election_timeout_ms", "1000");
-    let (mut cluster, mut ledger, mut count) = (Cluster::start(template, 3), Ledger::default(), 31);
+    let mut cluster = Cluster::start(template, 3);
+    let mut ledger = Ledger::default();
+    let mut count = 31;
     site.produce(cluster.member(1), "lines", 0..count);
     sql(cluster.member(1), "CREATE TABLE lines (n BIGINT) FROM TOPIC lines FORMAT JSON").unwrap();
     cluster.members().for_each(|member| wait_evicted(member, 30));
@@ -429,7 +432,8 @@ fn members_share_the_bucket_across_failovers_and_a_new_one_starts_from_it() {
 #[requires(s3)]
 #[test]
 fn after_all_members_stop_together_the_bucket_and_a_recovered_member_have_everything() {
-    let (site, mut ledger) = (Site::start(), Ledger::default());
+    let site = Site::start();
+    let mut ledger = Ledger::default();
     let mut cluster = Cluster::start(site.launch("old"), 3);
     site.produce(cluster.member(cluster.leader()), "lines", 0..25);
     wait_evicted(cluster.member(2), 20);

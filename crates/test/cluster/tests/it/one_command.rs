@@ -6,7 +6,8 @@ use crate::client::{Ledger, daybook, launch};
 
 #[test]
 fn one_command_starts_and_restarts_a_cluster_and_leaves_no_process() {
-    let (root, mut ledger) = (tempfile::tempdir().unwrap(), Ledger::default());
+    let root = tempfile::tempdir().unwrap();
+    let mut ledger = Ledger::default();
     for is_killed in [true, false] {
         let process = launch(root.path()).spawn_with(|command| _ = command.args(["--members", "3"]));
         let server = process.unwrap().wait_ready().unwrap();

@@ -15,7 +15,8 @@ use crate::client::{Ledger, assert_refused, http_client, launch, sql};
 #[test]
 fn all_members_can_move_at_once_but_a_copy_of_a_running_one_is_refused() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 3), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     (1..=3).for_each(|node| drop(cluster.take(node).kill()));
     let copy = root.path().join("copy");
@@ -56,7 +57,8 @@ fn a_node_whose_standard_error_is_blocked_starts_serves_and_stops() {
 #[test]
 fn subscriptions_end_while_a_member_has_no_leader() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 3), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     sql(cluster.member(1), "CREATE TABLE ledger (n bigint) FROM TOPIC ledger FORMAT JSON ENVELOPE APPEND").unwrap();
     let http = cluster.member(1).http().to_owned();

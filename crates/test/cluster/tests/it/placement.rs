@@ -106,7 +106,8 @@ fn failed_removal(member: &Server, then: impl FnOnce()) -> String {
 #[requires(mount)]
 #[test]
 fn a_member_without_room_gets_no_replica_and_a_removal_that_needs_it_is_refused() {
-    let (root, small) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let small = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(launch(root.path()), 3);
     let member = cluster.member(1);
     fill_shards(member, 2, 8);

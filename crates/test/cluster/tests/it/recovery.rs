@@ -7,7 +7,8 @@ use crate::client::{Ledger, WAIT_MAX, daybook, launch, operate};
 #[test]
 fn a_killed_survivor_keeps_its_whole_log_refuses_old_members_and_admits_new_ones() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 3), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     (1..=3).for_each(|node| drop(cluster.take(node).kill()));
 

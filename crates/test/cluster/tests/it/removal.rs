@@ -9,7 +9,8 @@ use crate::client::{Ledger, assert_refused, daybook, launch, operate};
 #[test]
 fn a_wiped_member_returns_under_a_new_id_and_replaces_its_old_one() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 3), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     let first = cluster.launch(1).clone().set("cluster.listen", cluster.member(1).cluster());
     cluster.take(1).kill();
@@ -57,7 +58,8 @@ fn removed_and_replaced_members_stop_and_do_not_return() {
 #[test]
 fn the_last_member_of_a_cluster_is_restored_as_the_first_of_a_new_one() {
     let root = tempfile::tempdir().unwrap();
-    let (mut old, mut ledger) = (Cluster::start(launch(&root.path().join("old")), 3), Ledger::default());
+    let mut old = Cluster::start(launch(&root.path().join("old")), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&old);
     (1..=2).for_each(|node| drop(old.take(node).kill()));
     let [backup, first] = ["backup", "member-1"].map(|name| root.path().join(name).display().to_string());

@@ -48,7 +48,8 @@ fn remove_segments(shard: &Path) {
 
 #[test]
 fn a_replica_catches_up_and_is_repaired_without_a_restart_of_its_member() {
-    let (root, device) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let device = tempfile::tempdir().unwrap();
     let settings = launch(root.path()).set("wal.dir", device.path().to_str().unwrap());
     let mut cluster = Cluster::start(settings.set("cluster.compare_interval_ms", "500"), 3);
     operate(cluster.member(1), "shards 1").unwrap();
@@ -124,7 +125,8 @@ fn data_shards_are_refused_while_a_member_does_not_fsync() {
 #[requires(mount)]
 #[test]
 fn a_full_replica_falls_behind_until_the_topic_is_deleted() {
-    let (root, small) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let small = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(launch(root.path()), 1);
     cluster.add();
     let _follower =
@@ -147,7 +149,8 @@ fn a_full_replica_falls_behind_until_the_topic_is_deleted() {
 #[requires(mount)]
 #[test]
 fn records_are_refused_while_only_the_device_of_the_log_is_full() {
-    let (root, small) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let small = tempfile::tempdir().unwrap();
     let server = start_with_tmpfs(&launch(root.path()).set("wal.dir", small.path().to_str().unwrap()), small.path());
     write_megabyte(&server).unwrap();
 

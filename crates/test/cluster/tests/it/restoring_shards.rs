@@ -71,8 +71,10 @@ fn a_backup_taken_during_transactions_restores_each_of_them_completely_or_not_at
     create_topic(cluster.member(1));
     let remote = (1..=4).find(|node| !cluster.launch(*node).data().join("shard-1").exists()).unwrap();
 
-    let (kafka, backup) = (cluster.addresses(Server::kafka), root.path().join("backup").display().to_string());
-    let (committed, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let kafka = cluster.addresses(Server::kafka);
+    let backup = root.path().join("backup").display().to_string();
+    let committed = AtomicUsize::new(0);
+    let stop = AtomicBool::new(false);
     let back_up = || {
         let before = committed.load(Ordering::Acquire);
         daybook(&["backup", &backup, "--http", cluster.member(remote).http()]).map(|report| (before, report))
@@ -87,7 +89,8 @@ fn a_backup_taken_during_transactions_restores_each_of_them_completely_or_not_at
     assert!(!report.contains(" 0 bytes unchanged"), "{report}");
     drop(cluster);
 
-    let (new, restore) = (root.path().join("new"), format!("restore {backup}"));
+    let new = root.path().join("new");
+    let restore = format!("restore {backup}");
     let report = on(&new.join("member-1"), &restore).unwrap();
     assert!(!report.contains("offsets"), "{report}");
     assert!(on(&new.join("member-1"), "log verify").unwrap().contains("shard 2"));

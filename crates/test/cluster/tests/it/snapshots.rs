@@ -9,7 +9,8 @@ const INSTALLED: &str = "installed a snapshot";
 
 /// Writes several times the log that the members keep.
 fn fill(cluster: &Cluster) {
-    let (leader, lines) = (cluster.member(cluster.leader()), tempfile::NamedTempFile::new().unwrap());
+    let leader = cluster.member(cluster.leader());
+    let lines = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(lines.path(), format!("{}\n", "x".repeat(100_000)).repeat(20)).unwrap();
     for _ in 0..8 {
         daybook(&["produce", "filler", "--bootstrap", leader.kafka(), "--file", lines.path().to_str().unwrap()])
@@ -21,7 +22,8 @@ fn fill(cluster: &Cluster) {
 #[test]
 fn a_member_catches_up_by_snapshot_although_it_is_killed_meanwhile() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 3), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     sql(cluster.member(1), "CREATE TABLE ledger (n BIGINT) FROM TOPIC ledger FORMAT JSON").unwrap();
     sql(cluster.member(3), "CREATE MATERIALIZED VIEW total AS SELECT 1000 + count(*) FROM ledger").unwrap();
@@ -56,7 +58,8 @@ fn a_member_catches_up_by_snapshot_although_it_is_killed_meanwhile() {
 #[test]
 fn a_serving_member_restarts_in_place_with_the_same_ports() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 1), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 1);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     fill(&cluster);
     cluster.add();

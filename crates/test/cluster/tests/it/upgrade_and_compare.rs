@@ -27,7 +27,8 @@ fn differences_after_a_comparison(member: &Server, ledger: &mut Ledger) -> u64 {
 fn databend_19794_states_are_equal_after_a_rolling_upgrade() {
     let root = tempfile::tempdir().unwrap();
     let launch = launch(root.path()).set("cluster.compare_interval_ms", "500");
-    let (mut cluster, mut ledger) = (Cluster::start(launch, 3), Ledger::default());
+    let mut cluster = Cluster::start(launch, 3);
+    let mut ledger = Ledger::default();
     for node in 1..=3 {
         ledger.check(&cluster);
         // One member replays its log, and the others start from a checkpoint.
@@ -46,7 +47,8 @@ fn databend_19794_states_are_equal_after_a_rolling_upgrade() {
 #[test]
 fn a_leader_whose_state_differs_takes_the_state_of_the_majority() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 3), Ledger::default());
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    let mut ledger = Ledger::default();
     ledger.check(&cluster);
     cluster.take(3).terminate();
     // Changes the next producer id, with valid checksums.

@@ -77,7 +77,8 @@ impl Cluster {
     /// The leader, followed by the other voters.
     pub async fn roles<const N: usize>(&self) -> [Arc<Machine>; N] {
         self.until("a member leads", || self.leader().is_some()).await;
-        let (leader, mut voters) = (self.leader().unwrap(), self.voters());
+        let leader = self.leader().unwrap();
+        let mut voters = self.voters();
         voters.sort_by_key(|voter| voter.id != leader.id);
         std::array::from_fn(|number| voters[number].clone())
     }
@@ -131,7 +132,8 @@ impl Cluster {
     /// Adds learners, changes the voters, and removes the former voters, which keep running. Retries until it is done.
     pub async fn change_voters(&self, voters: Vec<Arc<Machine>>) {
         let ids = |machines: &[Arc<Machine>]| machines.iter().map(|machine| machine.id).collect::<BTreeSet<_>>();
-        let (old, new) = (ids(&self.voters()), ids(&voters));
+        let old = ids(&self.voters());
+        let new = ids(&voters);
         trace(format_args!("the voters are to be {:?}", new.iter().map(|id| id.node.0).collect::<Vec<_>>()));
         for machine in &voters {
             if !old.contains(&machine.id) {

@@ -36,7 +36,8 @@ pub struct Files(BTreeMap<PathBuf, Vec<u8>>);
 
 impl Files {
     pub fn of(machine: &Machine) -> Self {
-        let (disk, wal) = (machine.state.lock().disk.clone(), Path::new(WAL_DIR));
+        let disk = machine.state.lock().disk.clone();
+        let wal = Path::new(WAL_DIR);
         let paths = disk.list(wal).unwrap().into_iter().map(|name| wal.join(name)).chain([WITNESS.into()]);
         Self(paths.filter_map(|path| disk.contents(&path).map(|bytes| (path, bytes))).collect())
     }
@@ -64,7 +65,8 @@ pub fn damage(machine: &Machine, damage: Damage, path: &Path, earlier: &Files) {
     if let Some(wal) = machine.running().and_then(|running| running.wal.upgrade()) {
         wal.sync().unwrap();
     }
-    let (files, disk) = (Files::of(machine), machine.state.lock().disk.clone());
+    let files = Files::of(machine);
+    let disk = machine.state.lock().disk.clone();
     let sync_names = || ["", WAL_DIR].into_iter().for_each(|dir| disk.sync_dir(Path::new(dir)).unwrap());
     files.0.keys().for_each(|path| disk.open(path).unwrap().sync_data().unwrap());
     sync_names();
@@ -168,7 +170,8 @@ fn a_lost_vote_is_restored_from_its_copy() {
         check(async || {
             let cluster = Cluster::start(Settings::default()).await;
             let [leader, successor, voter] = cluster.roles().await;
-            let (earlier, path) = (Files::of(&voter), Path::new(VOTE));
+            let earlier = Files::of(&voter);
+            let path = Path::new(VOTE);
             leader.up().control.transfer_leadership(Some(successor.id)).await.unwrap();
             cluster.converge().await;
 
@@ -246,7 +249,8 @@ fn a_damaged_entry_that_is_not_applied_is_repaired_by_a_restart() {
         let cluster = Cluster::start(without_checkpoints()).await;
         let [leader] = cluster.roles().await;
         cluster.isolate(&leader, Link::Cut);
-        let (earlier, first_run) = (Files::of(&leader), leader.up());
+        let earlier = Files::of(&leader);
+        let first_run = leader.up();
         first_run.shard.propose(AllocateProducerId).await.unwrap_err();
 
         damage(&leader, Damage::OlderCopy, &earlier.segments()[0], &earlier);

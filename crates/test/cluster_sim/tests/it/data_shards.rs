@@ -175,7 +175,8 @@ impl Sharded {
         let hosts = members.iter().filter(|member| roles.role(member.id.node) == NodeRole::Voter).count();
         let is_settled = |(shard, info): (ShardId, &ShardInfo)| {
             let Some(report) = info.report.as_ref().filter(|_| !is_moving(info)) else { return false };
-            let (group, count) = (self.group(shard), info.wanted.len());
+            let group = self.group(shard);
+            let count = info.wanted.len();
             let is_led = report.leader == info.wanted[0] && group.leader().is_some_and(|one| one.id == report.leader);
             let is_complete = count == 3 || hosts < 3;
             is_led

@@ -91,7 +91,8 @@ impl Compared {
     }
 
     fn note(&self, at: EntryId, entry: Option<&Entry>, outcomes: &[Outcome]) {
-        let (member, lsn) = (self.member, at.lsn);
+        let member = self.member;
+        let lsn = at.lsn;
         let before = self.local.lock().applied.replace(lsn);
         assert_eq!(lsn, before.map_or(Lsn(0), Lsn::next), "member {member} skips or repeats an entry");
         let mut recorded = self.journal.0.lock();

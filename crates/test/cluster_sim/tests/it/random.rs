@@ -45,7 +45,8 @@ fn random_faults_break_no_guarantee() {
 
 /// Runs `default_count` seeds on all processors, and counts the runs whose trace has each event of `coverage`.
 pub fn run_seeds(default_count: u64, coverage: &[&str], run: impl AsyncFn() + Sync) {
-    let (left, failed) = (Mutex::new(seeds(default_count)), Mutex::new(Vec::new()));
+    let left = Mutex::new(seeds(default_count));
+    let failed = Mutex::new(Vec::new());
     let reached = Mutex::new(vec![0; coverage.len()]);
     let next = || left.lock().next().filter(|_| failed.lock().len() < FAILURES_MAX);
     std::thread::scope(|scope| {
@@ -98,7 +99,8 @@ pub async fn random_run() {
     let cluster = Cluster::start(settings).await;
     let workload = Workload::start(&cluster, 4000).await;
     let mut faults = Faults { cluster: cluster.clone(), workload: workload.clone(), change: None };
-    let (first_term, count) = (cluster.term(), if chance(5) { 25 } else { random(3..9) });
+    let first_term = cluster.term();
+    let count = if chance(5) { 25 } else { random(3..9) };
     for _ in 0..count {
         workload.burst();
         sleep_ms(random(0..20)).await;
@@ -185,7 +187,8 @@ impl Faults {
             }
             17..20 => {
                 if let Some(leader) = cluster.leader() {
-                    let (control, to) = (leader.up().control, chance(70).then(|| pick(&cluster.voters()).id));
+                    let control = leader.up().control;
+                    let to = chance(70).then(|| pick(&cluster.voters()).id);
                     leader.trace(format_args!("transfers leadership to {:?}", to.map(|to| to.node.0)));
                     tokio::spawn(async move { control.transfer_leadership(to).await });
                 }
@@ -236,8 +239,10 @@ impl Faults {
     }
 
     fn disturb_network(&self, target: &Machine) {
-        let (network, all) = (&self.cluster.network, self.cluster.nodes());
-        let (node, link) = ([target.id.node], pick(&[Link::Cut, Link::Cut, Link::Stalled, Link::Slow, Link::Lossy]));
+        let network = &self.cluster.network;
+        let all = self.cluster.nodes();
+        let node = [target.id.node];
+        let link = pick(&[Link::Cut, Link::Cut, Link::Stalled, Link::Slow, Link::Lossy]);
         if chance(30) {
             target.trace("has its connections reset");
             network.close_connections(target.id);
@@ -267,7 +272,8 @@ impl Faults {
         if self.is_changing() {
             return;
         }
-        let (cluster, count) = (self.cluster.clone(), pick(&[3, 3, 5]));
+        let cluster = self.cluster.clone();
+        let count = pick(&[3, 3, 5]);
         let mut voters = cluster.voters();
         voters.retain(|voter| voter.id != target.id);
         voters.resize_with(count, || cluster.add_machine());
@@ -282,7 +288,8 @@ impl Faults {
     fn majority_is_connected(&self) -> bool {
         let voters = self.cluster.voters();
         let works = |voter: &Machine| {
-            let (is_intact, state) = (voter.running().is_some() && !voter.may_have_forgotten(), voter.state.lock());
+            let is_intact = voter.running().is_some() && !voter.may_have_forgotten();
+            let state = voter.state.lock();
             is_intact && state.sync_delay_ms < 100 && !state.may_fail
         };
         let is_majority = |set: u32| {

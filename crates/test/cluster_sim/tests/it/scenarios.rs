@@ -64,7 +64,8 @@ fn a_leader_in_a_minority_answers_unknown() {
 fn a_member_that_was_cut_off_causes_no_election() {
     check(async || {
         let cluster = Cluster::start(Settings::default()).await;
-        let ([leader, follower], term) = (cluster.roles().await, cluster.term());
+        let [leader, follower] = cluster.roles().await;
+        let term = cluster.term();
         for unreachable in [vec![leader.id.node], cluster.nodes()] {
             cluster.network.set_both_ways(&[follower.id.node], &unreachable, Link::Cut);
             sleep_ms(8000).await;
@@ -113,7 +114,8 @@ fn one_slow_disk_does_not_delay_writes() {
 fn an_orderly_stop_of_the_leader_needs_no_election_timeout() {
     check(async || {
         let (cluster, workload) = under_load(Settings::default()).await;
-        let ([leader], began_ms) = (cluster.roles().await, now_ms());
+        let [leader] = cluster.roles().await;
+        let began_ms = now_ms();
         leader.stop().await;
         cluster.progress().await;
         assert!(now_ms() - began_ms < 200, "writes paused for {} ms", now_ms() - began_ms);

@@ -204,7 +204,8 @@ fn tikv_9239_a_read_after_a_transfer_is_not_stale() {
         let cluster = Cluster::start(Settings { voters: 5, ..Settings::default() }).await;
         let [old, follower, new, fourth, fifth] = cluster.roles().await;
         sleep_ms(300).await;
-        let (control, to) = (old.up().control, new.id);
+        let control = old.up().control;
+        let to = new.id;
         tokio::spawn(async move { control.transfer_leadership(Some(to)).await });
         // By then the successor has answered a heartbeat, which is all that the transfer waits for.
         sleep_ms(4).await;
@@ -328,7 +329,8 @@ fn redpanda_5435_and_3732_a_new_leader_has_all_records_and_group_offsets_at_once
     check(async || {
         let (cluster, workload) = under_load(Settings::default()).await;
         let [leader, second, third] = cluster.roles().await;
-        let (group, partition) = (GroupId::new("readers"), Topic::Records.partition(0));
+        let group = GroupId::new("readers");
+        let partition = Topic::Records.partition(0);
         let offset = leader.up().shard.partition(partition).unwrap().end_offset;
         assert!(offset > Offset(0));
         let offsets = vec![OffsetToCommit { partition, offset, leader_epoch: -1, metadata: String::new() }];

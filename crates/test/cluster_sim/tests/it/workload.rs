@@ -222,7 +222,8 @@ impl Workload {
     /// Submits all commands to one member, and then waits for their answers.
     async fn pipeline<C: Proposable>(&self, commands: Vec<C>) -> Vec<Result<C::Answer, Unanswered>> {
         let Running { shard, process, .. } = self.connect().await;
-        let (count, mut answers) = (commands.len(), Vec::new());
+        let count = commands.len();
+        let mut answers = Vec::new();
         let exchange = async {
             let mut submitted = Vec::new();
             for command in commands {

@@ -125,8 +125,13 @@ impl Campaign {
         let mut clients = Clients::new(seed, shared.places.len() as u32);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut start_time = Duration::from_millis(300);
-        let (mut torn, mut kills_in_start, mut kills_in_stop, mut checkpoints) = (0, 0, 0, 0);
-        let (mut loading, mut starting, mut verifying) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+        let mut torn = 0;
+        let mut kills_in_start = 0;
+        let mut kills_in_stop = 0;
+        let mut checkpoints = 0;
+        let mut loading = Duration::ZERO;
+        let mut starting = Duration::ZERO;
+        let mut verifying = Duration::ZERO;
         let mut kill = 0;
         while kill < kills {
             let load_begin = Instant::now();

@@ -96,7 +96,8 @@ impl Writer {
     }
 
     fn next_batch(&mut self, at: usize) -> Batch {
-        let (place, first_number) = (self.places[at], self.next_number[at]);
+        let place = self.places[at];
+        let first_number = self.next_number[at];
         let count = self.rng.random_range(1..=30_u64);
         let codec = Compression::ALL[self.rng.random_range(0..Compression::ALL.len())];
         let mut builder = BatchBuilder::new(codec);

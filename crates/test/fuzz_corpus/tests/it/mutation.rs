@@ -24,7 +24,8 @@ impl Mutation {
                 2 if !bytes.is_empty() => drop(bytes.remove(at)),
                 3 if !bytes.is_empty() => bytes[at] ^= 1 << self.draw(8),
                 4 => {
-                    let (from, to) = (at, at + self.draw(16).min(bytes.len() - at));
+                    let from = at;
+                    let to = at + self.draw(16).min(bytes.len() - at);
                     let copied = bytes[from..to].to_vec();
                     let into = self.draw(bytes.len());
                     bytes.splice(into..into, copied);

@@ -316,7 +316,8 @@ async fn space_comes_back_and_small_segments_become_one() {
         log.write(6).await;
     }
     log = log.restart().await;
-    let (bytes, segments) = (log.bytes_on_disk(), log.running.shard.files().get(partition()).unwrap().segments().len());
+    let bytes = log.bytes_on_disk();
+    let segments = log.running.shard.files().get(partition()).unwrap().segments().len();
     let done = log.compact(PLENTY).await;
     assert_eq!(done.len(), 1);
     assert!(done[0].keys <= 6 && done[0].records_removed > 500, "{done:?}");

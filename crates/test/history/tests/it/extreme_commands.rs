@@ -53,7 +53,8 @@ async fn every_command_is_answered_stored_and_restored() {
 
 async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) {
     let disk: Arc<dyn Disk> = Arc::new(FaultDisk::new());
-    let (index, journal) = (TempDir::new().unwrap(), Journal::default());
+    let index = TempDir::new().unwrap();
+    let journal = Journal::default();
 
     for start in 0..STARTS {
         let (storage, state) = open(&disk, index.path());

@@ -318,10 +318,13 @@ async fn scavenge_removes_only_unretained_events() {
     let shop = shop.restart().await;
     let before = shop.contents();
     let stays = must_stay(&before, &kept);
-    let (streams, all, disk) = (read_streams(&shop).await, shop.all(Direction::Forwards).await, shop.bytes_on_disk());
+    let streams = read_streams(&shop).await;
+    let all = shop.all(Direction::Forwards).await;
+    let disk = shop.bytes_on_disk();
     assert_eq!(all.len(), before.len());
     let files = shop.running.shard.files().get(partition()).unwrap();
-    let (bytes, end) = (files.bytes(), shop.store.end());
+    let bytes = files.bytes();
+    let end = shop.store.end();
 
     let report = shop.scavenge().await;
     let after = shop.contents();

@@ -53,7 +53,8 @@ async fn fill(log: &mut Log) {
 
 /// Offsets of batches that are markers, and of keyed records other than fillers.
 fn markers_and_records(log: &Log) -> (Vec<i64>, Vec<i64>) {
-    let (mut markers, mut records) = (Vec::new(), Vec::new());
+    let mut markers = Vec::new();
+    let mut records = Vec::new();
     for (offset, record) in log.read(Offset(0)) {
         match record.key.as_deref() {
             Some(b"filler") => {}

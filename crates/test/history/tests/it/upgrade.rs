@@ -83,9 +83,11 @@ fn an_old_checkpoint_is_restored() {
 #[tokio::test]
 async fn replaying_an_old_log_writes_the_checkpoint_that_the_old_program_wrote() {
     let dir = unpack();
-    let (new_root, old_root) = (dir.path().join("crashed"), dir.path().join("recovered"));
+    let new_root = dir.path().join("crashed");
+    let old_root = dir.path().join("recovered");
     let (storage, state) = open(&new_root);
-    let (kv, replayed) = (Arc::clone(&storage.kv), Journal::default().over(state));
+    let kv = Arc::clone(&storage.kv);
+    let replayed = Journal::default().over(state);
     start(storage, replayed.clone()).await.unwrap().stop().await;
 
     let (old_storage, old_state) = open(&old_root);

@@ -126,7 +126,8 @@ impl Campaign {
         if let Some(fault) = shared.fault.lock().take() {
             return Err(format!("{fault}; server log:\n{}", cluster.members().map(Server::log).collect::<String>()));
         }
-        let (loading, begin) = (begin.elapsed(), Instant::now());
+        let loading = begin.elapsed();
+        let begin = Instant::now();
         let mut history = shared.recorder.take();
         let server = cluster.member(cluster.leader());
         history.found = reading::find(server.http(), server.kafka(), &history.requests).await?;

@@ -26,7 +26,8 @@ impl ModelStore {
     fn write(&mut self, request: &Request) -> Outcome {
         let number = self.history.requests.len() as u32;
         self.history.requests.push(request.clone());
-        let (mut spans, mut last_position) = (Vec::new(), 0);
+        let mut spans = Vec::new();
+        let mut last_position = 0;
         for part in &request.streams {
             let first_version = self.of_stream(&part.stream);
             self.history.found.streams.entry(part.stream.clone()).or_default();
@@ -104,7 +105,8 @@ impl ModelStore {
     }
 
     fn look(&mut self, at: Observed) {
-        let (begin, end) = (self.tick(), self.tick());
+        let begin = self.tick();
+        let end = self.tick();
         self.history.looks.push(Observation { begin, end, at });
     }
 }
@@ -316,7 +318,8 @@ fn an_append_with_another_inside() {
     let mut model = valid_history();
     let found = &mut model.history.found;
     // The last event of the third append and the event after it change places.
-    let (before, after) = (4, 5);
+    let before = 4;
+    let after = 5;
     found.all.swap(before, after);
     found.all[before].position = before as u64;
     found.all[after].position = after as u64;

@@ -36,7 +36,9 @@ pub fn producer(bootstrap: &str) -> FutureProducer {
 /// Produces a request, which has one event of one stream.
 pub async fn produce(producer: &FutureProducer, number: u32, request: &Request) -> Result<Outcome, String> {
     let part = &request.streams[0];
-    let (id, expected, data) = (event_id(number, 0), part.expected.text(), event_data(number, 0));
+    let id = event_id(number, 0);
+    let expected = part.expected.text();
+    let data = event_data(number, 0);
     let mut headers = OwnedHeaders::new()
         .insert(Header { key: "ce_specversion", value: Some("1.0") })
         .insert(Header { key: "ce_id", value: Some(&id) })
@@ -73,7 +75,8 @@ pub fn read_all(bootstrap: &str) -> Vec<TopicRecord> {
     let consumer: BaseConsumer =
         client(bootstrap).set("group.id", "judge").set("enable.auto.commit", "false").create().unwrap();
     let metadata = consumer.fetch_metadata(None, TEST_TIMEOUT).unwrap();
-    let (mut assignment, mut expected) = (TopicPartitionList::new(), 0);
+    let mut assignment = TopicPartitionList::new();
+    let mut expected = 0;
     for topic in metadata.topics() {
         for partition in topic.partitions() {
             let (low, high) = consumer.fetch_watermarks(topic.name(), partition.id(), TEST_TIMEOUT).unwrap();

@@ -38,7 +38,8 @@ pub async fn find(http: &str, bootstrap: &str, requests: &[Request]) -> Result<F
 
 async fn read_all(http: &str) -> io::Result<Vec<Event>> {
     let mut connection = Connection::open(http).await?;
-    let (mut events, mut from) = (Vec::new(), "start".to_owned());
+    let mut events = Vec::new();
+    let mut from = "start".to_owned();
     loop {
         let (read, next) = page(&mut connection, &format!("/all?from={from}&limit={PAGE}")).await?;
         events.extend(read);
@@ -53,7 +54,8 @@ async fn read_streams(http: String, names: Vec<String>) -> io::Result<Vec<(Strin
     let mut connection = Connection::open(&http).await?;
     let mut streams = Vec::with_capacity(names.len());
     for name in names {
-        let (mut events, mut from) = (Vec::new(), "start".to_owned());
+        let mut events = Vec::new();
+        let mut from = "start".to_owned();
         loop {
             let (read, next) = page(&mut connection, &format!("/streams/{name}?from={from}&limit={PAGE}")).await?;
             events.extend(read);

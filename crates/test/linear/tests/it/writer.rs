@@ -285,7 +285,8 @@ impl Writer {
     fn next_part(&mut self, events: u32) -> StreamPart {
         let at = self.next_stream();
         let seen = &self.shared.streams[at];
-        let (stream, last) = (seen.name.clone(), seen.last());
+        let stream = seen.name.clone();
+        let last = seen.last();
         let expected = match self.rng.random_range(0..100) {
             0..15 => Expected::Any,
             15..20 => Expected::NoStream,

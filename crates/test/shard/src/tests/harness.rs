@@ -19,7 +19,8 @@ pub fn partition() -> PartitionId {
 
 pub async fn start(configs: &[(&str, &str)]) -> (TestShard, ShardHandle, TestReplica) {
     let log = TestShard::start().await;
-    let (main, replica) = (log.handle(), log.add_data_shard(DATA).await);
+    let main = log.handle();
+    let replica = log.add_data_shard(DATA).await;
 
     let configs = configs.iter().map(|&(name, value)| (name.into(), value.into())).collect();
     let create = CreateTopic { id: partition().topic, name: TopicName::new("t").unwrap(), partitions: 1, configs };
@@ -47,7 +48,8 @@ pub async fn append(main: &ShardHandle, times: impl IntoIterator<Item = i64>) {
 
 /// The times of all visible records.
 pub fn visible(main: &ShardHandle) -> Result<Vec<i64>, VisibleError> {
-    let (client, cut) = (ShardClient::from(main.clone()), main.cut());
+    let client = ShardClient::from(main.clone());
+    let cut = main.cut();
     let mut times = Vec::new();
     for chunk in client.visible(partition(), &PartitionCut::default(), cut.partition(partition()).unwrap()) {
         times.extend(chunk?.records.iter().map(|record| record.timestamp.0));

@@ -43,7 +43,8 @@ async fn make_remote(main: &ShardHandle, replica: ShardHandle) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_continue_from_the_main_shard_in_a_local_or_remote_replica() {
-    let ((log, main, replica), id) = (start(&[]).await, partition());
+    let (log, main, replica) = start(&[]).await;
+    let id = partition();
     append(&main, [10, 30]).await;
     configure(&main, SPREAD).await;
     append(&main, [20, 50, 40]).await;

@@ -85,10 +85,12 @@ async fn compaction_waits_for_its_decision_and_releases_a_replica_that_closes() 
     append(&main, 0..6).await;
     placed(&main).await;
     replica.log.checkpoint().await;
-    let (registered, unrelayed) = (main.replicas().remove(0), replica.disconnect().await);
+    let registered = main.replicas().remove(0);
+    let unrelayed = replica.disconnect().await;
     main.set_replica(registered.handle.id(), Some(registered));
 
-    let (decision, compaction) = (main.applied().next(), run(&main, Worker::compact));
+    let decision = main.applied().next();
+    let compaction = run(&main, Worker::compact);
     main.wait_applied(decision).await;
     let _dir = unrelayed.stop().await;
     assert_eq!(compaction.await.unwrap().unwrap().unwrap().records_removed, 0);

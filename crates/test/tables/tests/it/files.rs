@@ -17,7 +17,8 @@ async fn error(database: &Database, sql: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_files_of_a_sink_and_of_a_client_are_read_again() {
-    let (data, lake) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let data = tempfile::tempdir().unwrap();
+    let lake = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).set("sinks.directory", lake.path().to_str().unwrap()).start().unwrap();
     let database = Database::connect(&server).await;
     for statement in [

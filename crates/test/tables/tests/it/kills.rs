@@ -144,7 +144,8 @@ async fn write(kafka: String, rounds: Arc<Semaphore>) -> usize {
             let account = rng.random_range(0..ACCOUNTS);
             let cents: i64 = rng.random_range(-100_000..100_000);
             let sign = if cents < 0 { "-" } else { "" };
-            let (whole, rest) = (cents.abs() / 100, cents.abs() % 100);
+            let whole = cents.abs() / 100;
+            let rest = cents.abs() % 100;
             let value = format!(r#"{{"id":{id},"account":{account},"amount":{sign}{whole}.{rest:02}}}"#);
             sent.push(producer.send_result(FutureRecord::<String, String>::to("bookings").payload(&value)).unwrap());
         }

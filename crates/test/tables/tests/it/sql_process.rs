@@ -36,7 +36,8 @@ async fn writers_notice_nothing_and_views_stay_right() {
 
     let stop = Arc::new(AtomicBool::new(false));
     let producer = tokio::spawn(produce(server.kafka().to_owned(), Arc::clone(&stop)));
-    let (http, stop_appends) = (server.http().to_owned(), Arc::clone(&stop));
+    let http = server.http().to_owned();
+    let stop_appends = Arc::clone(&stop);
     let appender = std::thread::spawn(move || append(&http, &stop_appends));
 
     // Some kills hit a process that is still opening its views.
@@ -47,12 +48,14 @@ async fn writers_notice_nothing_and_views_stay_right() {
         kill_process(process, Signal::KILL).unwrap();
         wait_until_ended(process);
     }
-    let (database, process) = (Database::connect(&server).await, sql_process(&server));
+    let database = Database::connect(&server).await;
+    let process = sql_process(&server);
     database.rows(&format!("SELECT {HUGE_TEXT} FROM numbers WHERE n = 1")).await.unwrap_err();
     wait_until_ended(process);
 
     stop.store(true, Ordering::Relaxed);
-    let (records, events) = (producer.await.unwrap().to_string(), appender.join().unwrap().to_string());
+    let records = producer.await.unwrap().to_string();
+    let events = appender.join().unwrap().to_string();
     assert_eq!(value(&server, "SELECT * FROM total").await.unwrap(), records);
     assert_eq!(value(&server, "SELECT * FROM ticks").await.unwrap(), events);
     until(&server, "SELECT count(DISTINCT n) FROM changes", |count| count == Ok(records.clone())).await;
@@ -98,7 +101,8 @@ async fn statements_that_overflow_the_stack_or_fail_to_allocate_do_not_end_the_n
 async fn a_stopped_process_delays_no_write_is_replaced_and_ends_with_its_node() {
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
-    let (database, process) = (with_numbers(&server).await, sql_process(&server));
+    let database = with_numbers(&server).await;
+    let process = sql_process(&server);
 
     kill_process(process, Signal::STOP).unwrap();
     database.produce("numbers", &[number(2)]).await;

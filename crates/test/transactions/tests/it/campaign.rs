@@ -167,7 +167,8 @@ impl Campaign {
         let writers = self.writers as u32;
         let mut workers = Vec::new();
         let mut spawn = |work: Box<dyn FnOnce() -> Result<(), String> + Send>| {
-            let (shared, fault) = (Arc::clone(shared), Arc::clone(fault));
+            let shared = Arc::clone(shared);
+            let fault = Arc::clone(fault);
             workers.push(std::thread::spawn(move || {
                 if let Err(found) = work() {
                     shared.is_over.store(true, Ordering::Relaxed);

@@ -248,7 +248,8 @@ async fn read_all(address: String, fresh: String) {
 
 async fn filters(address: String, fresh: String) {
     let store = Store::open(&address, fresh);
-    let (stream, other) = (store.stream(1), store.stream(2));
+    let stream = store.stream(1);
+    let other = store.stream(2);
     for (number, event_type) in ["OrderPlaced", "OrderPaid", "InvoiceSent", "Order"].into_iter().enumerate() {
         store.append(&stream, StreamState::Any, vec![event(number, event_type)]).await.unwrap();
     }
@@ -287,7 +288,8 @@ async fn subscribe_stream(address: String, fresh: String) {
     let (stream, history) = store.filled(1, 50).await;
     let options = SubscribeToStreamOptions::default().start_from(StreamPosition::Start);
     let mut subscription = store.db.subscribe_to_stream(stream.as_str(), &options).await;
-    let (mut got, mut caught_up) = (Vec::new(), false);
+    let mut got = Vec::new();
+    let mut caught_up = false;
     while !caught_up {
         match soon("history", subscription.next_subscription_event()).await.unwrap() {
             SubscriptionEvent::EventAppeared(event) => got.push(id_of(&event)),

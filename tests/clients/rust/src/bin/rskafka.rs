@@ -114,7 +114,8 @@ async fn write(partition: &PartitionClient, records: &[Record]) -> Vec<i64> {
 /// Reads this number of records from an offset.
 async fn read(partition: &PartitionClient, offset: i64, count: usize) -> Vec<RecordAndOffset> {
     let all = async {
-        let (mut next, mut got) = (offset, Vec::new());
+        let mut next = offset;
+        let mut got = Vec::new();
         while got.len() < count {
             let (records, _) = partition.fetch_records(next, ROOMY, 200).await.unwrap();
             got.extend(records);
@@ -154,7 +155,8 @@ async fn topics(address: String, prefix: String) {
     let broker = Broker::open(&address, prefix).await;
     let partition = broker.fresh(1).await;
     broker.fresh(2).await;
-    let (first, second) = (broker.name(1), broker.name(2));
+    let first = broker.name(1);
+    let second = broker.name(2);
     equal(Some(&2), broker.topics().await.get(&first), "partitions");
     write(&partition, &numbered(0..5)).await;
     broker.delete(&first).await.unwrap();
@@ -316,7 +318,8 @@ async fn mid_batch(address: String, prefix: String) {
 
 async fn times(address: String, prefix: String) {
     let broker = Broker::open(&address, prefix).await;
-    let (alone, together) = (broker.fresh(1).await, broker.fresh(2).await);
+    let alone = broker.fresh(1).await;
+    let together = broker.fresh(2).await;
     let records = [100, 300, 200, 300, 500].map(|moment| at(moment, moment.to_string()));
     // First one batch per record, then all records in one batch, which requires a search inside the batch.
     for each in &records {

@@ -217,7 +217,8 @@ pub(super) fn wait(
         clients.push(Client::at(session, &format!("{scheme}{address}"))?);
     }
 
-    let (mut answered, mut reported) = (Instant::now(), (Instant::now(), String::new()));
+    let mut answered = Instant::now();
+    let mut reported = (Instant::now(), String::new());
     loop {
         match clients[0].get("/cluster").map(|status| remaining(&status)) {
             Ok(text) => {

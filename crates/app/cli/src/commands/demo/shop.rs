@@ -115,7 +115,8 @@ impl Shop {
         let view = |_| {
             let product = choose(rng, &PRODUCTS);
             let page = if rng.random_bool(0.55) { "/sale".to_owned() } else { format!("/products/{product}") };
-            let (visitor, duration_ms) = (choose(rng, &CUSTOMERS), rng.random_range(200..9_000));
+            let visitor = choose(rng, &CUSTOMERS);
+            let duration_ms = rng.random_range(200..9_000);
             let value = json!({ "page": page, "visitor": visitor, "duration_ms": duration_ms });
             (page, value.to_string().into_bytes())
         };

@@ -79,7 +79,8 @@ impl Chunks {
     pub fn read(&mut self) -> anyhow::Result<Option<Chunk>> {
         let row_bytes =
             RECORD_BYTES + self.encodings.iter().map(|column| column.name_bytes + FIELD_BYTES).sum::<usize>();
-        let (mut text, mut lines) = (Vec::with_capacity(CHUNK_BYTES), Vec::new());
+        let mut text = Vec::with_capacity(CHUNK_BYTES);
+        let mut lines = Vec::new();
 
         while text.len() + lines.len() * row_bytes < CHUNK_BYTES && std::mem::take(&mut self.has_row) {
             self.write_row(&mut text).with_context(|| format!("line {}", self.row.line))?;

@@ -75,7 +75,8 @@ impl CsvRows {
         );
         row.bytes.truncate(end);
 
-        let (found, expected) = (row.fields.len(), self.names.len());
+        let found = row.fields.len();
+        let expected = self.names.len();
         ensure!(
             found == expected || expected == 0,
             "expected {expected} fields as in the first line, but found {found}"
@@ -95,7 +96,8 @@ impl CsvRows {
         }
 
         // Doubled quotes are removed in place.
-        let (mut from, mut to) = (start + 1, start + 1);
+        let mut from = start + 1;
+        let mut to = start + 1;
         loop {
             match row.bytes[from..] {
                 [] => {

@@ -17,7 +17,8 @@ pub struct FileColumn {
 }
 
 pub fn columns(input: &Input, needs_types: bool) -> anyhow::Result<Vec<FileColumn>> {
-    let (mut pass, mut row) = (input.read()?, Row::default());
+    let mut pass = input.read()?;
+    let mut row = Row::default();
     let mut bar = ProgressDisplay::new(Unit::Bytes, Some(input.bytes));
     let mut types: Vec<Option<&str>> = Vec::new();
 

@@ -67,7 +67,9 @@ impl JsonRows {
 
     /// Reads up to the matching brace, without validating the text.
     fn take_object(&mut self) -> anyhow::Result<()> {
-        let (mut depth, mut is_string, mut is_escaped) = (0_usize, false, false);
+        let mut depth = 0_usize;
+        let mut is_string = false;
+        let mut is_escaped = false;
         self.object.clear();
 
         while depth > 0 || self.object.is_empty() {

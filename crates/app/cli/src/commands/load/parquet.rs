@@ -37,7 +37,8 @@ pub struct ParquetRows {
 impl ParquetRows {
     pub fn new(file: File) -> anyhow::Result<Self> {
         let metadata = exact_metadata(ParquetMetaDataReader::new().parse_and_finish(&file)?)?;
-        let (fields, types) = (marked_fields(&metadata), sql_types(&metadata));
+        let fields = marked_fields(&metadata);
+        let types = sql_types(&metadata);
         let row_groups = Vec::from_iter(0..metadata.metadata().num_row_groups());
         let columns = Vec::from_iter(0..fields.len());
         refuse_months(file.try_clone()?, &metadata, &columns, row_groups, BATCH_ROWS_MAX as usize)?;

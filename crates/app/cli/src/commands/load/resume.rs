@@ -61,7 +61,9 @@ impl ProgressTable {
         }
 
         // One statement sees either both the rows and the progress of another command, or neither.
-        let (name, id, table) = (&self.name, literal(&self.topic_id), &target.written);
+        let name = &self.name;
+        let id = literal(&self.topic_id);
+        let table = &target.written;
         let delete = format!("DELETE FROM {name} WHERE topic_id = {id} AND NOT EXISTS (SELECT 1 FROM {table} LIMIT 1)");
         match client.execute(&delete, None) {
             // A load does not need the right to read its table.
@@ -118,7 +120,8 @@ impl FileProgress {
     /// A statement that changes no row if another command has changed the progress.
     fn change_to(&self, end: Prefix) -> String {
         let Self { table: ProgressTable { name, topic, topic_id }, id, file, .. } = self;
-        let (rows, checksum) = (end.rows, end.checksum.cast_signed());
+        let rows = end.rows;
+        let checksum = end.checksum.cast_signed();
 
         match self.stored.rows {
             0 => {

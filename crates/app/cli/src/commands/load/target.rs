@@ -126,8 +126,10 @@ impl Target {
 
     /// The `COPY` statement for a file with these fields, and how to write each.
     pub fn copy_statement(&self, fields: &[FileColumn], by_name: bool) -> anyhow::Result<(String, Vec<Encoding>)> {
-        let (table, names) = (&self.written, Vec::from_iter(self.columns.iter().map(|column| column.name.as_str())));
-        let (mut listed, mut encodings) = (Vec::new(), Vec::new());
+        let table = &self.written;
+        let names = Vec::from_iter(self.columns.iter().map(|column| column.name.as_str()));
+        let mut listed = Vec::new();
+        let mut encodings = Vec::new();
 
         for (at, field) in fields.iter().enumerate() {
             let column =

@@ -46,7 +46,8 @@ fn formats_and_compression_are_recognized() {
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         gzip.write_all(text.as_bytes()).unwrap();
 
-        let (gzip, zstd) = (gzip.finish().unwrap(), zstd::encode_all(text.as_bytes(), 1).unwrap());
+        let gzip = gzip.finish().unwrap();
+        let zstd = zstd::encode_all(text.as_bytes(), 1).unwrap();
         for bytes in [text.as_bytes(), &gzip, &zstd] {
             assert_eq!(converted(bytes).unwrap(), (columns.to_owned(), rows.to_owned()), "{text:?}");
         }

@@ -20,7 +20,8 @@ struct Line<'a> {
 }
 
 pub(super) fn run(arguments: &ReadArguments) -> anyhow::Result<()> {
-    let (mut out, mut damaged) = (BufWriter::new(io::stdout().lock()), 0);
+    let mut out = BufWriter::new(io::stdout().lock());
+    let mut damaged = 0;
     export(&arguments.data.data, &arguments.tier.resolve()?, &mut |found| match found {
         Exported::Damage(damage) => {
             damaged += 1;

@@ -29,7 +29,8 @@ pub struct RepairArguments {
 }
 
 pub fn run(session: &Session, arguments: &RepairArguments) -> anyhow::Result<()> {
-    let (data, tier) = (&arguments.data.data, arguments.tier.resolve()?);
+    let data = &arguments.data.data;
+    let tier = arguments.tier.resolve()?;
     let mut progress = ProgressDisplay::new(Unit::Bytes, None);
     let report = repair(data, &tier, arguments.accept_loss, |bytes| progress.advance(bytes));
     progress.finish();

@@ -67,12 +67,14 @@ struct Search<'a> {
 }
 
 pub(super) fn run(session: &Session, arguments: &SearchArguments) -> anyhow::Result<()> {
-    let (texts, place) = (&arguments.texts, arguments.data.display());
+    let texts = &arguments.texts;
+    let place = arguments.data.display();
     let is_valid = |text: &String| (1..=TEXT_BYTES_MAX).contains(&text.len());
     ensure!(texts.iter().all(is_valid), "each text must have 1 to {TEXT_BYTES_MAX} bytes");
 
     let report = with_progress(|progress| {
-        let (scanner, visited) = (Scanner::new(texts), HashSet::new());
+        let scanner = Scanner::new(texts);
+        let visited = HashSet::new();
         let mut search = Search { texts, scanner, progress, visited, report: Report::default() };
         match arguments.data.to_str().filter(|text| text.contains("://")) {
             Some(url) => search.bucket(url, &arguments.tier)?,

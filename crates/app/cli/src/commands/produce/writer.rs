@@ -117,7 +117,9 @@ impl<'a> RecordWriter<'a> {
             self.send(at).await?;
         }
         let lane = &mut self.lanes[at];
-        let (compression, identity, sequence) = (self.options.compression, self.identity, lane.next_sequence);
+        let compression = self.options.compression;
+        let identity = self.identity;
+        let sequence = lane.next_sequence;
         let batch = lane.batch.get_or_insert_with(|| {
             let builder = BatchBuilder::new(compression);
             match identity {

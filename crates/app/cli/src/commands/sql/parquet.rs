@@ -110,8 +110,8 @@ impl ResultColumn {
 
         let lists = texts.iter().map(|text| elements(text.as_deref().unwrap_or("{}"))).collect::<Option<Vec<_>>>();
         let lists = lists.context("only arrays with one dimension can be written")?;
-        let (offsets, items) =
-            (OffsetBuffer::from_lengths(lists.iter().map(Vec::len)), values(element, &lists.concat())?);
+        let offsets = OffsetBuffer::from_lengths(lists.iter().map(Vec::len));
+        let items = values(element, &lists.concat())?;
 
         let item = Arc::new(arrow::datatypes::Field::new_list_field(items.data_type().clone(), true));
         Ok(Arc::new(ListArray::try_new(item, offsets, items, Some(texts.iter().map(Option::is_some).collect()))?))
@@ -180,8 +180,10 @@ fn bytes_of_hex(text: &str) -> Option<Vec<u8>> {
 
 /// Splits an array as the server writes it. `None` if it has more than one dimension.
 pub fn elements(text: &str) -> Option<Texts> {
-    let (mut items, mut item) = (Vec::new(), String::new());
-    let (mut is_in_quotes, mut was_quoted) = (false, false);
+    let mut items = Vec::new();
+    let mut item = String::new();
+    let mut is_in_quotes = false;
+    let mut was_quoted = false;
 
     let mut rest = text.strip_prefix('{')?.chars();
     while let Some(character) = rest.next() {

@@ -63,7 +63,8 @@ fn comment(text: &str) -> Option<usize> {
     if text.starts_with("--") {
         return text.find('\n').map(|end| end + 1);
     }
-    let (mut at, mut depth) = (2, 1);
+    let mut at = 2;
+    let mut depth = 1;
     while depth > 0 {
         let rest = text.get(at..)?;
         let next = rest.find(['*', '/'])?;

@@ -210,7 +210,8 @@ impl Writer<'_> {
     fn reported(&self, error: HttpError) -> anyhow::Error {
         match &self.last {
             Some(answer) => {
-                let (count, last) = (self.count, answer.last_version);
+                let count = self.count;
+                let last = answer.last_version;
                 anyhow::Error::from(error).context(format!(
                     "after appending {}, the last one as version {last}",
                     counted(count as u64, "event")

@@ -35,7 +35,10 @@ fn batches_and_headers() {
 
 #[test]
 fn decisions() {
-    let (partition, producer, epoch, time) = (PARTITION, ProducerId(2), ProducerEpoch(3), TimestampMs(9));
+    let partition = PARTITION;
+    let producer = ProducerId(2);
+    let epoch = ProducerEpoch(3);
+    let time = TimestampMs(9);
     let stamp = Stamp { offset: Offset(7), epoch: LeaderEpoch(8), time, log_append_time: true };
     let append = AppendBatch { partition, batch: "x".into() };
     let topic = CreateTopic { id: partition.topic, name: TopicName::new("x").unwrap(), partitions: 2, configs: vec![] };
@@ -68,7 +71,9 @@ fn decisions() {
 
 #[test]
 fn plans_reports_and_share_groups() {
-    let (shard, term, node) = (SHARD, Term(4), NodeId(5));
+    let shard = SHARD;
+    let term = Term(4);
+    let node = NodeId(5);
     check(PlanShard { shard, generation: 2, nodes: vec![node] }, 123, "4:3 8:2 4:1 4:5");
     check(DrainMember { node }, 125, "4:5");
     check(AbandonShard { shard, successor: ShardId(1) }, 126, "4:3 4:1");

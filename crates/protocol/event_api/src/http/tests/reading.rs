@@ -327,7 +327,8 @@ async fn a_page_ends_at_the_budget_for_decompression_and_the_next_continues() {
     let page = node.store.read_stream(&stream, StreamFrom::Start, Forwards, 10).await.expect("a page");
     assert_eq!((page.events.len(), page.next.map(|next| next.0)), (3, Some(3)));
 
-    let (mut from, mut positions) = (AllFrom::Start, Vec::new());
+    let mut from = AllFrom::Start;
+    let mut positions = Vec::new();
     for _ in 0..5 {
         let page = node.store.read_all(from, Forwards, &Filter::default(), 10, 10).await.expect("a page");
         positions.extend(page.events.iter().map(|event| event.position.0));

@@ -52,7 +52,9 @@ pub(super) fn to_create(request: CreateReq) -> Result<Definition, Status> {
         // Old clients: on a stream, from a revision.
         None => {
             #[allow(deprecated)]
-            let (identifier, revision) = (options.stream_identifier, asked.revision);
+            let identifier = options.stream_identifier;
+#[allow(deprecated)]
+let revision = asked.revision;
             let name = name::text(&identifier.ok_or_else(name::no_stream)?)?;
             (Source::named(&name, FilterText::default()), at(revision))
         }
@@ -89,7 +91,9 @@ pub(super) fn to_update(request: UpdateReq) -> Result<Definition, Status> {
         }
         None => {
             #[allow(deprecated)]
-            let (identifier, revision) = (options.stream_identifier, asked.revision);
+            let identifier = options.stream_identifier;
+#[allow(deprecated)]
+let revision = asked.revision;
             let name = name::text(&identifier.ok_or_else(name::no_stream)?)?;
             (Source::named(&name, FilterText::default()), at(revision))
         }

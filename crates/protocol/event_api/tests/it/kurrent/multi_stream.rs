@@ -59,7 +59,8 @@ fn detail<M: Message + Default>(status: &Status, name: &str) -> M {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_writes_all_its_streams_or_none() {
     let node = Node::start().await;
-    let (mut client, mut streams) = (client(&node), streams(&node));
+    let mut client = client(&node);
+    let mut streams = streams(&node);
     let requests = [request("a-1", Some(-1), 0..2), request("b-1", None, 2..3)];
     let answer = client.append_session(stream::iter(requests)).await.unwrap().into_inner();
     let output: Vec<_> = answer.output.iter().map(|one| (one.stream.as_str(), one.stream_revision)).collect();
@@ -92,7 +93,8 @@ async fn a_session_that_makes_no_sense_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_written_if_all_checks_hold_also_of_streams_not_written() {
     let node = Node::start().await;
-    let (mut client, mut streams) = (client(&node), streams(&node));
+    let mut client = client(&node);
+    let mut streams = streams(&node);
     append(&mut streams, "limit-1", 100..102).await;
     let write = |checks: Vec<ConsistencyCheck>, first: u64| AppendRecordsRequest {
         records: vec![record(first, Some("a-1")), record(first + 1, Some("b-1")), record(first + 2, Some("a-1"))],
@@ -124,7 +126,8 @@ async fn records_are_written_if_all_checks_hold_also_of_streams_not_written() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tombstoned_stream_checks_as_no_stream_and_cannot_be_written() {
     let node = Node::start().await;
-    let (mut client, mut streams) = (client(&node), streams(&node));
+    let mut client = client(&node);
+    let mut streams = streams(&node);
     let write = |number, to: &str, checks| AppendRecordsRequest { records: vec![record(number, Some(to))], checks };
     let violated = |status: Status| {
         let details: AppendConsistencyViolationErrorDetails = detail(&status, "AppendConsistencyViolationErrorDetails");

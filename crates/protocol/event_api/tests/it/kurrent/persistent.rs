@@ -187,7 +187,8 @@ async fn events_are_delivered_settled_and_replayed() {
     append(&node, "order-1", &["a", "b", "c"]).await;
     client.create(create("order-1", settings())).await.unwrap();
     let mut call = Call::begin(&mut client, "order-1", 2).await.unwrap();
-    let (first, second) = (call.event().await, call.event().await);
+    let first = call.event().await;
+    let second = call.event().await;
     assert_eq!((type_of(&first), type_of(&second)), ("a", "b"));
     let shown = second.event.as_ref().unwrap();
     assert_eq!((shown.stream_revision, shown.commit_position, shown.prepare_position), (1, 2, 2));

@@ -163,7 +163,8 @@ async fn a_filtered_subscription_sends_checkpoints() {
             checkpoint_interval_multiplier: 2,
         }));
         let mut answers = subscribe(&mut streams, options).await;
-        let (mut checkpoints, mut found) = (Vec::new(), Vec::new());
+        let mut checkpoints = Vec::new();
+        let mut found = Vec::new();
         loop {
             match next(&mut answers).await.unwrap().unwrap() {
                 Content::Checkpoint(checkpoint) => checkpoints.push(checkpoint.commit_position),

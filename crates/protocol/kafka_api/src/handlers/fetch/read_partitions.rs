@@ -142,8 +142,10 @@ pub(super) async fn gather(
         let gathered = read_all(shard, &targets, limits);
         return (targets, gathered);
     }
-    let (shard, targets) = (shard.clone(), Arc::new(targets));
-    let (wanted, (sender, result)) = (Arc::clone(&targets), oneshot::channel());
+    let shard = shard.clone();
+    let targets = Arc::new(targets);
+    let wanted = Arc::clone(&targets);
+    let (sender, result) = oneshot::channel();
     tokio::task::spawn_blocking(move || {
         let gathered = scan_step(|| read_all(&shard, &wanted, limits));
         let slices: Vec<_> = gathered.iter().filter_map(PartitionReadResult::last_slice).collect();

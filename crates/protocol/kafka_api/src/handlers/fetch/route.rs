@@ -59,7 +59,9 @@ pub(super) async fn targets(
 }
 
 fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(PartitionRef, PartitionFetch)]) -> Vec<Target> {
-    let (catalog, main_epoch, has_data_shards) = (main.catalog(), main.leader_epoch(), main.has_data_shards());
+    let catalog = main.catalog();
+    let main_epoch = main.leader_epoch();
+    let has_data_shards = main.has_data_shards();
     let serves_main =
         !main.follows() || main.serves_without_leader() || (!rack.is_empty() && main.established_leader().is_some());
 
@@ -82,7 +84,8 @@ fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(Partitio
                     .map(|()| id)
             });
 
-            let (from, bytes_max) = (Offset(wanted.fetch_offset), usize::try_from(wanted.bytes_max).unwrap_or(0));
+            let from = Offset(wanted.fetch_offset);
+            let bytes_max = usize::try_from(wanted.bytes_max).unwrap_or(0);
             Target { partition, from, bytes_max, is_spread: spread_epoch.is_some(), nearer: None }
         }));
     }

@@ -219,7 +219,8 @@ fn unreadable(fault: &BatchFactsFault) -> Refusal {
     match fault {
         BatchFactsFault::Batch(batch) => Refusal::new(error_code::of_batch(batch), fault.to_string()),
         BatchFactsFault::Record { record, fault } => {
-            let (error, message) = (ErrorCode::InvalidRecord, Some(fault.to_string()));
+            let error = ErrorCode::InvalidRecord;
+            let message = Some(fault.to_string());
             Refusal { error, message, records: vec![*record] }
         }
     }

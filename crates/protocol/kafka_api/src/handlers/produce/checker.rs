@@ -62,7 +62,10 @@ impl BatchChecker {
             }
         }
 
-        let (shard, catalog, topic, caller) = (shard.clone(), Arc::clone(catalog), Arc::clone(topic), caller.clone());
+        let shard = shard.clone();
+        let catalog = Arc::clone(catalog);
+        let topic = Arc::clone(topic);
+        let caller = caller.clone();
         let checking = on_decoding_thread(move || {
             let begun = Instant::now();
             (check(&shard, &catalog, &topic, records, &caller, now, EXPANDED_BYTES_MAX), begun.elapsed())

@@ -45,7 +45,8 @@ impl<'a> SchemaIds<'a> {
 
     #[cold]
     fn look_up(&mut self, record: i32, part: usize, head: Head) {
-        let ((settings, accepted), topic) = (&mut self.parts[part], self.topic.name.as_str());
+        let (settings, accepted) = &mut self.parts[part];
+        let topic = self.topic.name.as_str();
         let is_of_subject =
             |id| self.shard.inspect_schemas(|all| all.subjects_of(id).any(|subject| settings.matches(topic, subject)));
 
@@ -58,7 +59,8 @@ impl<'a> SchemaIds<'a> {
             None => "has no schema id".to_owned(),
         };
 
-        let (part, subject) = (settings.part, settings.subject_of(topic));
+        let part = settings.part;
+        let subject = settings.subject_of(topic);
         let message = format!(
             "a {part} {found}, but topic {topic} accepts only schemas of the subject {subject}; register the schema there, \
              and write with a serializer"

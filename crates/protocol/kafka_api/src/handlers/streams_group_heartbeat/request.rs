@@ -56,7 +56,8 @@ fn topology(from: &mut Reader<'_>, unsupported: &mut Option<&'static str>) -> Re
 }
 
 fn subtopology(from: &mut Reader<'_>, unsupported: &mut Option<&'static str>) -> Read<Subtopology> {
-    let (sources, patterns) = (from.list(short_name)?, from.list(short_name)?);
+    let sources = from.list(short_name)?;
+    let patterns = from.list(short_name)?;
     if !patterns.is_empty() {
         *unsupported = Some("Patterns for source topics are not supported. Use group.protocol=classic.");
     }
@@ -84,13 +85,16 @@ fn subtopology(from: &mut Reader<'_>, unsupported: &mut Option<&'static str>) ->
 }
 
 fn internal_topic(from: &mut Reader<'_>) -> Read<(Arc<str>, InternalTopic)> {
-    let (name, partitions, replication_factor) = (short_name(from)?, from.i32()?, from.i16()?);
+    let name = short_name(from)?;
+    let partitions = from.i32()?;
+    let replication_factor = from.i16()?;
     Ok((name, InternalTopic { partitions, replication_factor, configs: BTreeMap::from_iter(from.structs(pair)?) }))
 }
 
 /// The active, standby and warm-up tasks. `None` unless all three lists are given.
 fn owned(from: &mut Reader<'_>) -> Read<Option<Tasks>> {
-    let (mut tasks, mut is_complete) = (Tasks::new(), true);
+    let mut tasks = Tasks::new();
+    let mut is_complete = true;
     for role in [Role::Active, Role::Standby, Role::Standby] {
         let list = from.optional_structs(|from| Ok((short_name(from)?, from.list(Reader::i32)?)))?;
         is_complete &= list.is_some();

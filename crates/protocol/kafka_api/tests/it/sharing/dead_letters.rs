@@ -86,8 +86,8 @@ async fn a_record_waits_until_its_dead_letter_topic_exists_again() {
 async fn letters_and_progress_are_refused_together() {
     let (node, mut admin, _member) = start().await;
     for (epoch, target, start) in [(1, "dlq", 0), (0, TOPIC, 0), (0, "dlq", 1)] {
-        let (group, state) =
-            (daybook_types::GroupId::new("g"), SharePartitionState { start: Offset(1), ..Default::default() });
+        let group = daybook_types::GroupId::new("g");
+        let state = SharePartitionState { start: Offset(1), ..Default::default() };
         let put = PutSharePartition { group, partition: node.partition(TOPIC, 0), only_if: Some(epoch), state };
         let append = AppendBatch { partition: node.partition(target, 0), batch: batch(&[b"letter"]) };
 
@@ -108,7 +108,8 @@ async fn configuring_letters_needs_the_rights_to_copy_their_records() {
     let (node, ..) = start().await;
     node.create_users().await;
     let mut alice = node.sign_in("alice").await;
-    let (read, write) = (Resource::topic(TOPIC).allow("alice", Read), Resource::topic("dlq").allow("alice", Write));
+    let read = Resource::topic(TOPIC).allow("alice", Read);
+    let write = Resource::topic("dlq").allow("alice", Write);
 
     for (mut rights, code) in [
         (vec![read.clone()], TOPIC_AUTHORIZATION_FAILED),

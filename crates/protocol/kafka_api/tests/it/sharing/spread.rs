@@ -51,7 +51,8 @@ async fn a_state_that_another_node_replaces_is_noticed_although_its_epoch_is_the
     member.fetch(&[]).await;
     assert_eq!(member.acknowledge(&[(0, 5, ACCEPT)]).await, 0);
 
-    let (main, group) = (node.log.handle(), daybook_types::GroupId::new("g"));
+    let main = node.log.handle();
+    let group = daybook_types::GroupId::new("g");
     main.propose(DeleteShareState { group: group.clone(), partitions: None }).await.unwrap().unwrap();
     let state = SharePartitionState { start: Offset(2), ..Default::default() };
     let put = PutSharePartition { group, partition: node.partition(TOPIC, 0), only_if: None, state };

@@ -25,7 +25,8 @@ pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
     let mut targets = vec![Partitions::new(); members.len()];
     for (topic, (partitions, subscribers)) in subscribers {
         let count = i32::try_from(subscribers.len()).unwrap_or(i32::MAX);
-        let (quota, extra) = (partitions / count, partitions % count);
+        let quota = partitions / count;
+        let extra = partitions % count;
         let mut next = 0;
         for (place, index) in (0_i32..).zip(subscribers) {
             let end = next + quota + i32::from(place < extra);

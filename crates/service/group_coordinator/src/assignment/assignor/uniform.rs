@@ -13,7 +13,8 @@ pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
         .iter()
         .flat_map(|(topic, count)| (0..*count).map(|index| PartitionId { topic: *topic, index: PartitionIndex(index) }))
         .collect();
-    let (quota, mut extra) = (free.len() / members.len(), free.len() % members.len());
+    let quota = free.len() / members.len();
+    let mut extra = free.len() % members.len();
 
     // The members with the most partitions get the larger shares, so that the fewest partitions move.
     let mut order: Vec<usize> = (0..members.len()).collect();

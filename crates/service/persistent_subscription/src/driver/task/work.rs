@@ -151,7 +151,9 @@ impl Task {
     }
 
     fn keep(&mut self, checkpoint: u64) {
-        let (store, name, definition) = (self.store.clone(), self.name.to_string(), self.definition.clone());
+        let store = self.store.clone();
+        let name = self.name.to_string();
+        let definition = self.definition.clone();
         self.jobs.push(Box::pin(async move {
             let progress = Progress { checkpoint, has_advanced: true };
             if keep(&store, &name, progress, &definition).await {

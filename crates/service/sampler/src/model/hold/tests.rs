@@ -4,7 +4,8 @@ use super::*;
 
 /// One sample each second, with a limit of 1,000 bytes. A negative number means that the hold is lost.
 fn last_of(samples: &[i64]) -> Distance {
-    let (mut track, mut distance) = (HoldTrack::default(), Distance::default());
+    let mut track = HoldTrack::default();
+    let mut distance = Distance::default();
     for (second, bytes) in (1..).zip(samples) {
         let timing = Timing { now: f64::from(second), interval: 1.0, stall: 3.0, warning: 60.0 };
         let hold = Hold { bytes: u64::try_from(*bytes).unwrap_or(0), bytes_max: 1000, is_lost: *bytes < 0 };

@@ -95,7 +95,8 @@ proptest! {
         prop_assert_eq!(assigned.len(), members.len());
         prop_assert!(assigned.values().all(|has| has.is_subset(&all)));
         for counts in [&loads, &shares] {
-            let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+            let least = counts.iter().min().unwrap();
+            let most = counts.iter().max().unwrap();
             prop_assert!(*least >= 1 && most - least <= 1, "uneven: {:?} {:?}", loads, shares);
         }
         prop_assert_eq!(assign(&wanted, &assigned), assigned, "what is even stays");

@@ -51,8 +51,10 @@ impl Compiler<'_> {
         keys: [Vec<Arc<dyn PhysicalExpr>>; 2],
         residual: Option<Residual>,
     ) -> Result<usize, CompileError> {
-        let (SortedInputs { nodes: [left, right], periods }, output) = (*inputs, Arc::clone(join.schema.inner()));
-        let ((pairs, keep_left, keep_right), [left_keys, right_keys]) = (kept(join.join_type), keys);
+        let SortedInputs { nodes: [left, right], periods } = *inputs;
+        let output = Arc::clone(join.schema.inner());
+        let (pairs, keep_left, keep_right) = kept(join.join_type);
+        let [left_keys, right_keys] = keys;
         let operator = SortedJoin {
             sides: [
                 self.sorted_side(inputs, 0, left_keys, keep_left)?,
@@ -65,7 +67,8 @@ impl Compiler<'_> {
         };
 
         let rows = Digest::new(format!("sorted {periods:?}"), [self.join_lineage(join, left, right)?.rows]);
-        let (lineage, key) = (Lineage::of_operator(rows, &output), self.join_key(join, left, right));
+        let lineage = Lineage::of_operator(rows, &output);
+        let key = self.join_key(join, left, right);
         let about = NodeDescription::new(
             if periods[0] == PeriodColumns::default() { "Join" } else { "IntervalJoin" },
             detail(join),
@@ -111,7 +114,8 @@ fn time_limit(condition: &Expr, side: &DFSchema, other: &DFSchema) -> Option<(us
         _ => return None,
     };
 
-    let ((start, (least, _)), (end, (_, greatest))) = (time_column(earlier, side)?, time_column(later, other)?);
+    let (start, (least, _)) = time_column(earlier, side)?;
+    let (end, (_, greatest)) = time_column(later, other)?;
     Some((start, (end, greatest.checked_sub(least)?)))
 }
 

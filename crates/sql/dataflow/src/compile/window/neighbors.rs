@@ -46,10 +46,13 @@ impl Compiler<'_> {
     }
 
     fn window_operator(&mut self, window: &Window, input: usize) -> Result<usize, CompileError> {
-        let (schema, output) = (window.input.schema(), Arc::clone(window.schema.inner()));
+        let schema = window.input.schema();
+        let output = Arc::clone(window.schema.inner());
         let (partition_by, order) = keys_of(&window.window_expr[0]);
 
-        let (mut calls, mut types, mut reach) = (Vec::new(), Vec::new(), Reach::default());
+        let mut calls = Vec::new();
+        let mut types = Vec::new();
+        let mut reach = Reach::default();
         for expression in &window.window_expr {
             let (call, of_call) = self.window_call(expression, schema, &mut types)?.expect("the call was checked");
             calls.push(call);
@@ -81,7 +84,8 @@ impl Compiler<'_> {
 
         let mut computed = self.nodes[input].lineage.expressions(&window.window_expr, schema)?;
         computed.extend(types.iter().map(crate::lineage::Digest::of_type));
-        let (lineage, key) = (self.lineage("window", computed, &[input], &output), self.nodes[input].key.clone());
+        let lineage = self.lineage("window", computed, &[input], &output);
+        let key = self.nodes[input].key.clone();
         let node = self.add(
             operator,
             vec![input],
@@ -109,7 +113,8 @@ impl Compiler<'_> {
         let Some(call) = super::call(expression) else { return Ok(None) };
         let mut arguments = self.expressions(&call.params.args, schema)?;
         let filter = call.params.filter.as_ref().map(|filter| self.expression(filter, schema)).transpose()?;
-        let (expression, context) = (expression.clone().unalias_nested().data, PhysicalPlanningContext::default());
+        let expression = expression.clone().unalias_nested().data;
+        let context = PhysicalPlanningContext::default();
         let function = create_window_expr(&expression, schema, self.session.execution_props(), &context)?;
 
         let found = match frame_reach(call, schema) {
@@ -142,7 +147,8 @@ fn keys_of(call: &Expr) -> (&[Expr], &[SortExpr]) {
 
 /// The reach of a call that reads a limited number of neighbors.
 fn frame_reach(call: &WindowFunction, schema: &DFSchema) -> Option<Reach> {
-    let (name, frame) = (call.fun.name(), &call.params.window_frame);
+    let name = call.fun.name();
+    let frame = &call.params.window_frame;
     let reach_of = |bound| bound_reach(bound, call, schema);
     let is_aggregate = matches!(call.fun, datafusion::logical_expr::WindowFunctionDefinition::AggregateUDF(_));
 

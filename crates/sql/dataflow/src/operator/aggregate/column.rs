@@ -55,7 +55,8 @@ impl Column {
                 }));
             }
             Self::Bool(values) => {
-                let (trues, falses) = (sum.count > 0, sum.integer > 0);
+                let trues = sum.count > 0;
+                let falses = sum.integer > 0;
                 let value = if *kind == Kind::BoolAnd { !falses } else { trues };
                 values.push((trues || falses).then_some(value));
             }

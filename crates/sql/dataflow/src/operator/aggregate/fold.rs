@@ -38,7 +38,8 @@ impl FoldCall {
         let mut rows: Vec<_> = rows.map(|(row, weight)| ([ROW, row].concat(), weight)).collect();
         rows.sort_unstable();
 
-        let (mut keeps_rows, mut is_append) = (false, rows.iter().all(|(_, weight)| *weight > 0));
+        let mut keeps_rows = false;
+        let mut is_append = rows.iter().all(|(_, weight)| *weight > 0);
         self.stored.descend(key, None, |last| {
             keeps_rows = last.row.starts_with(ROW);
             is_append &= rows.first().is_none_or(|(first, _)| **first >= *last.row);
@@ -61,7 +62,8 @@ impl FoldCall {
         let columns = self.codec.decode(rows.iter().map(|(row, _)| &row[ROW.len()..]))?;
         let inputs = columns[columns.len() - 1].as_string::<i32>();
         let versions = columns[0].as_primitive_opt::<Int64Type>().filter(|_| self.follows_versions);
-        let (mut state, mut next_version) = (self.state(key)?, self.state_before(key, LATEST)?.1);
+        let mut state = self.state(key)?;
+        let mut next_version = self.state_before(key, LATEST)?.1;
 
         for (at, ((row, weight), input)) in rows.iter().zip(inputs).enumerate() {
             if let Some(input) = input {

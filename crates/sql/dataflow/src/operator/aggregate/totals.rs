@@ -120,7 +120,8 @@ impl Entry for Totals {
 fn read(value: &mut &[u8]) -> Option<Totals> {
     let rows = varint::take_i64(value)?;
     let sums = (0..varint::take_unsigned(value)?).map(|_| {
-        let (count, integer) = (varint::take_i64(value)?, varint::take_signed(value)?);
+        let count = varint::take_i64(value)?;
+        let integer = varint::take_signed(value)?;
         let (tag, rest) = value.split_first()?;
         *value = rest;
         let float = if *tag == 1 { Some(Box::new(ExactSum::decode(value)?)) } else { None };

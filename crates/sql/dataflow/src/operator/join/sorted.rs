@@ -138,7 +138,8 @@ impl SortedJoin {
 impl Probe<'_> {
     fn by_key(&mut self, rows: &[(usize, Period)]) -> Result<(), DataflowError> {
         for &(index, period) in rows {
-            let (key, weight) = (self.change.keys.row(index), self.change.input.weights[index]);
+            let key = self.change.keys.row(index);
+            let weight = self.change.input.weights[index];
             self.theirs
                 .rows
                 .overlapping(key, period, |other| self.output.pair(index, other.row, weight * other.weight))?;
@@ -169,7 +170,8 @@ impl Probe<'_> {
             return Ok(());
         }
 
-        let (input, skipped) = (self.change.input, self.theirs.rows.period.prefix_bytes());
+        let input = self.change.input;
+        let skipped = self.theirs.rows.period.prefix_bytes();
         let mine = take_rows(&input.rows, indices.clone())?.columns().to_vec();
         let columns = self.output.in_order(mine, self.theirs.codec.decode(others.iter().map(|row| &row[skipped..]))?);
         let products = indices.iter().zip(&weights).map(|(index, weight)| input.weights[*index as usize] * weight);
@@ -177,7 +179,8 @@ impl Probe<'_> {
         let holds = residual.failures.holds(&residual.predicate, &pairs)?;
 
         for at in (0..pairs.len()).filter(|at| holds.is_valid(*at) && holds.value(*at)) {
-            let (index, other) = (indices[at] as usize, others.get(at));
+            let index = indices[at] as usize;
+            let other = others.get(at);
             self.matches[index] += weights[at];
             if self.theirs.keep != SideOutput::Nothing
                 && let Some(is_matched) =
@@ -218,7 +221,8 @@ impl TimedRows {
         let before = self.sorted.read(key, row, |mut stored| varint::take_i64(&mut stored.value))?;
         let before = before.flatten().ok_or(DataflowError::Malformed)?;
 
-        let (after, mut value) = (before + added, Vec::new());
+        let after = before + added;
+        let mut value = Vec::new();
         varint::put_signed(&mut value, after.into());
         self.sorted.add_with_value(key, row, 0, &value)?;
         Ok(((before > 0) != (after > 0)).then_some(after > 0))
@@ -230,7 +234,8 @@ impl TimedRows {
         rows: &[(usize, Period)],
         matches: Option<&[i64]>,
     ) -> Result<(), DataflowError> {
-        let (mut row, mut value) = (Vec::new(), Vec::new());
+        let mut row = Vec::new();
+        let mut value = Vec::new();
         for &(index, period) in rows {
             row.clear();
             for time in
@@ -271,7 +276,8 @@ impl PeriodColumns {
     /// The index and the period of each row that can have a match, insertions first.
     fn of_rows(self, change: &Change<'_>) -> Vec<(usize, Period)> {
         let times = |column: usize| change.input.rows.column(column).as_primitive::<TimestampMicrosecondType>();
-        let (starts, ends) = (self.start.map(times), self.end.map(|(column, _)| times(column)));
+        let starts = self.start.map(times);
+        let ends = self.end.map(|(column, _)| times(column));
         let added_us = self.end.map_or(0, |(_, added_us)| added_us);
 
         let can_match =

@@ -153,10 +153,12 @@ impl Call {
 
     /// The second result of `rank` is the row number.
     fn ranks(&self, runs: &Runs, seeds: &[ArrayRef]) -> Vec<ArrayRef> {
-        let (mut ranks, mut numbers) = (Vec::new(), Vec::new());
+        let mut ranks = Vec::new();
+        let mut numbers = Vec::new();
         for run in &runs.runs {
             let seed = |column: usize| run.seed.map_or(0, |at| seeds[column].as_primitive::<UInt64Type>().value(at));
-            let (mut rank, mut number) = (seed(0), seed(seeds.len() - 1));
+            let mut rank = seed(0);
+            let mut number = seed(seeds.len() - 1);
 
             for at in run.affected.clone() {
                 number += 1;
@@ -216,7 +218,8 @@ fn first_values(runs: &Runs, values: &ArrayRef, seeds: &ArrayRef) -> Result<Arra
 }
 
 fn latest_values(runs: &Runs, arguments: &[ArrayRef], seeds: &ArrayRef, end: FrameEnd) -> Result<ArrayRef> {
-    let (present, mut picks) = (arguments[1].as_boolean(), Vec::new());
+    let present = arguments[1].as_boolean();
+    let mut picks = Vec::new();
     for run in &runs.runs {
         let mut latest = run.seed.map_or((NULL, 0), |seed| (SEEDS, seed));
         for mut added in end.added_rows(runs, run) {

@@ -48,9 +48,11 @@ impl Runs {
         reach: Reach,
         lookahead: usize,
     ) -> Result<Range<usize>, StateError> {
-        let (first_run, mut changes) = (self.runs.len(), &partition.rows[..]);
+        let first_run = self.runs.len();
+        let mut changes = &partition.rows[..];
         while let Some(change) = changes.first() {
-            let (start, last_affected) = (self.len(), self.runs[first_run..].last().map(|run| run.affected.end - 1));
+            let start = self.len();
+            let last_affected = self.runs[first_run..].last().map(|run| run.affected.end - 1);
             let first = self.read_backward(state, partition.key, change, reach, last_affected)?;
             let (end, ends_partition) = self.read_forward(state, partition.key, &mut changes, reach, lookahead)?;
             if first == end {
@@ -107,7 +109,9 @@ impl Runs {
         reach: Reach,
         last_affected: Option<usize>,
     ) -> Result<usize, StateError> {
-        let (start, mut walk, mut affected) = (self.len(), reach.backward(sort_key(change)), 0);
+        let start = self.len();
+        let mut walk = reach.backward(sort_key(change));
+        let mut affected = 0;
         state.descend(key, Some(change), |stored| {
             let Some(role) = walk.next(sort_key(stored.row)) else { return false };
             self.push(stored);
@@ -132,7 +136,9 @@ impl Runs {
         lookahead: usize,
     ) -> Result<(usize, bool), StateError> {
         let mut change = *changes.split_off_first().expect("a run begins at a change");
-        let (mut walk, mut end, mut ends_partition) = (reach.forward(sort_key(change), lookahead), self.len(), true);
+        let mut walk = reach.forward(sort_key(change), lookahead);
+        let mut end = self.len();
+        let mut ends_partition = true;
 
         state.ascend(key, change, |stored| {
             while let Some((next, rest)) = changes.split_first().filter(|(next, _)| **next <= stored.row) {

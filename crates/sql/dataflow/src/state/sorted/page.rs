@@ -82,7 +82,8 @@ impl Page {
     }
 
     pub fn insert(&mut self, at: usize, row: &[u8], weight: i64, value: &[u8]) {
-        let (start, length) = (self.start_of(at), row.len() + value.len());
+        let start = self.start_of(at);
+        let length = row.len() + value.len();
         self.bytes.reserve(length);
         self.bytes.extend_from_slice(row);
         self.bytes.extend_from_slice(value);
@@ -116,7 +117,8 @@ impl Page {
         }
 
         let start = self.start_of(self.len() / 2);
-        let (bytes, mut cells) = (self.bytes.split_off(start), self.cells.split_off(self.len() / 2));
+        let bytes = self.bytes.split_off(start);
+        let mut cells = self.cells.split_off(self.len() / 2);
         for cell in &mut cells {
             cell.row = cell.row.start - start..cell.row.end - start;
         }
@@ -145,7 +147,8 @@ impl Page {
     }
 
     fn decode(from: &mut &[u8]) -> Option<Self> {
-        let (is_branch, last_id) = (varint::take_unsigned(from)? == 1, varint::take_i64(from)?);
+        let is_branch = varint::take_unsigned(from)? == 1;
+        let last_id = varint::take_i64(from)?;
         let mut page = Self { bytes: Vec::with_capacity(from.len()), cells: Vec::new(), is_branch, last_id };
         while !from.is_empty() {
             page.insert(page.len(), varint::take_bytes(from)?, varint::take_i64(from)?, varint::take_bytes(from)?);

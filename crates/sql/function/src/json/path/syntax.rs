@@ -238,7 +238,8 @@ impl Parser<'_> {
 
     /// The flags are those of XQuery.
     fn regex(&mut self) -> Option<Box<Pattern>> {
-        let (pattern, flags) = (self.string()?, if self.accept("flag") { self.string()? } else { String::new() });
+        let pattern = self.string()?;
+        let flags = if self.accept("flag") { self.string()? } else { String::new() };
         let lines = ["p", "s", "n", "w"][usize::from(flags.contains('s')) + 2 * usize::from(flags.contains('m'))];
         let own =
             format!("{}{}", if flags.contains('q') { "q" } else { lines }, if flags.contains('i') { "i" } else { "" });

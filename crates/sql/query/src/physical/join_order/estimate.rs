@@ -123,7 +123,8 @@ impl Estimate {
 
     /// The share of rows that pass each independent part of a condition, with its column if it reads only one.
     fn shares<'a>(&self, condition: &'a Expr) -> Vec<(Option<&'a Column>, f64)> {
-        let (mut shares, mut ranges) = (Vec::new(), Vec::<(&Column, f64, f64)>::new());
+        let mut shares = Vec::new();
+        let mut ranges = Vec::<(&Column, f64, f64)>::new();
         for term in split_conjunction(condition) {
             let columns = term.column_refs();
             let column = columns.iter().next().copied().filter(|_| columns.len() == 1);
@@ -187,7 +188,8 @@ impl Estimate {
 
 impl Values {
     fn new(statistics: &ColumnStatistics, rows: f64) -> Self {
-        let (min, max) = (statistics.min_value.get_value(), statistics.max_value.get_value());
+        let min = statistics.min_value.get_value();
+        let max = statistics.max_value.get_value();
         let range = min.and_then(number).zip(max.and_then(number));
         let is_whole =
             min.map(ScalarValue::data_type).is_some_and(|kind| kind.is_integer() || kind == DataType::Date32);
@@ -212,9 +214,12 @@ impl Matches {
     /// Estimates how the rows of `left` and `right` match in a join on `keys`. `filters` is the number of conditions
     /// besides the keys.
     pub fn new(left: &Estimate, right: &Estimate, keys: &[(&Expr, &Expr)], filters: usize) -> Self {
-        let (mut largest, mut product, mut source_rows) = (1.0_f64, 1.0_f64, 1.0_f64);
+        let mut largest = 1.0_f64;
+        let mut product = 1.0_f64;
+        let mut source_rows = 1.0_f64;
         for (of_left, of_right) in keys {
-            let (one, other) = (left.values(of_left), right.values(of_right));
+            let one = left.values(of_left);
+            let other = right.values(of_right);
             // Without better knowledge, the join is taken to follow a foreign key to the smaller table.
             let smaller_rows = one.source_rows.min(other.source_rows);
             let distinct = one.distinct.into_iter().chain(other.distinct).reduce(f64::max).unwrap_or(smaller_rows);

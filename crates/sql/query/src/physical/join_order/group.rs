@@ -125,7 +125,8 @@ impl Written {
         let inputs = self.inputs.iter().enumerate().map(|(at, input)| (1 << at, input.schema()));
         let others = self.restrictions.iter().map(|join| (0, join.right.schema()));
 
-        let (mut owners, mut fields) = (HashMap::new(), Vec::new());
+        let mut owners = HashMap::new();
+        let mut fields = Vec::new();
         for (owner, schema) in inputs.chain(others) {
             owners.extend(schema.columns().into_iter().map(|column| (column, owner)));
             fields.extend(schema.iter().map(|(table, field)| (table.cloned(), Arc::clone(field))));
@@ -206,7 +207,8 @@ impl Group {
     /// The keys and the other conditions of a join of two parts.
     fn between(&self, left: &Part, right: &Part) -> (Vec<(&Expr, &Expr)>, Vec<&Expr>) {
         let is_of = |inputs: Inputs, part: &Part| inputs != 0 && inputs & !part.inputs == 0;
-        let (mut keys, mut filters) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut filters = Vec::new();
         for condition in self.conditions.iter().filter(|own| own.inputs & !(left.inputs | right.inputs) == 0) {
             match &condition.operands {
                 Some([one, other]) if is_of(one.0, left) && is_of(other.0, right) => keys.push((&one.1, &other.1)),
@@ -261,7 +263,8 @@ fn joined(
     filter: Option<Expr>,
     (join_type, nulls): (JoinType, NullEquality),
 ) -> Result<Ordered> {
-    let (left_plan, right_plan) = (Arc::new(left.plan), Arc::new(right.plan));
+    let left_plan = Arc::new(left.plan);
+    let right_plan = Arc::new(right.plan);
     let join = Join::try_new(left_plan, right_plan, on, filter, join_type, JoinConstraint::On, nulls, false)?;
     with_smaller_left(join, &left.estimate, &right.estimate)
 }

@@ -36,7 +36,9 @@ impl Piece {
     pub async fn read(rows: &mut Rows, context: &TaskContext, readers: usize) -> Result<Self> {
         let bytes_max = memory_bytes_max(context) / 2 / readers.max(1);
         let memory = MemoryConsumer::new("JoinInput").register(context.memory_pool());
-        let (mut batches, mut buffers, mut is_full) = (Vec::new(), RecordBatchMemoryCounter::new(), false);
+        let mut batches = Vec::new();
+        let mut buffers = RecordBatchMemoryCounter::new();
+        let mut is_full = false;
 
         while let Some(batch) = rows.try_next().await? {
             let bytes = 2 * (buffers.count_batch(&batch) + batch.num_rows() * TABLE_BYTES_PER_ROW);
@@ -74,7 +76,8 @@ pub(super) fn for_join(context: &TaskContext, largest_scan: usize) -> Arc<TaskCo
         config.options_mut().execution.perfect_hash_join_small_build_threshold = range_max;
     }
 
-    let (task, session) = (context.task_id(), context.session_id());
+    let task = context.task_id();
+    let session = context.session_id();
     Arc::new(TaskContext::new(task, session, config, [].into(), [].into(), [].into(), [].into(), Arc::new(runtime)))
 }
 

@@ -114,7 +114,8 @@ impl Task {
                 } else {
                     (&pair.right, &pair.left)
                 };
-                let (mut rows, mut is_done) = (own.read()?, false);
+                let mut rows = own.read()?;
+                let mut is_done = false;
                 while !is_done {
                     let piece = Piece::read(&mut rows, &self.context, readers).await?;
                     is_done = piece.is_last;
@@ -128,7 +129,8 @@ impl Task {
 
     /// Writes the rows of one side to files. They have been split `splits` times before.
     pub async fn split(&self, mut rows: Rows, side: JoinSide, splits: u64) -> Result<Vec<Bucket>> {
-        let (keys, schema) = (self.join.keys(side), self.join.input(side).schema());
+        let keys = self.join.keys(side);
+        let schema = self.join.input(side).schema();
         let metrics = SpillMetrics::new(&self.join.metrics, self.partition);
         let reader = Arc::new(SpillManager::new(self.context.runtime_env(), metrics, schema));
         let mut files = Vec::new();
@@ -154,7 +156,8 @@ impl Task {
     }
 
     fn join_piece(&self, piece: Piece, other: &Bucket, pass: Pass) -> Result<Rows> {
-        let (own, other) = (piece.into_rows(), other.read()?);
+        let own = piece.into_rows();
+        let other = other.read()?;
         let (left, right) = if pass.in_memory == JoinSide::Left { (own, other) } else { (other, own) };
         let input = |side, rows| InputExec::single(self.join.input(side).schema(), rows);
         let copy = self.join.copy(input(JoinSide::Left, left), input(JoinSide::Right, right), pass)?;
@@ -245,7 +248,8 @@ fn passes(join_type: JoinType) -> Vec<Pass> {
 }
 
 async fn next_large_batch(rows: &mut Rows) -> Result<Option<RecordBatch>> {
-    let (mut batches, mut bytes) = (Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut bytes = 0;
     while bytes < SPLIT_BYTES
         && let Some(batch) = rows.try_next().await?
     {

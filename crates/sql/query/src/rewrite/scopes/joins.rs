@@ -128,7 +128,8 @@ impl Resolver<'_> {
             value: relation.column(name),
             origin: Origin::Relation,
         });
-        let (columns, is_partial) = (columns.collect(), relation.columns.is_none());
+        let columns = columns.collect();
+        let is_partial = relation.columns.is_none();
         Ok(Scope { columns, relations: vec![relation], is_partial, ..Scope::default() })
     }
 
@@ -222,7 +223,8 @@ fn merge(
 
     let mut equal = Vec::new();
     for name in names {
-        let (left, right) = (take(&mut left, &name, "left")?, take(&mut right, &name, "right")?);
+        let left = take(&mut left, &name, "left")?;
+        let right = take(&mut right, &name, "right")?;
         equal.push(binary(left.value.clone(), BinaryOperator::Eq, right.value.clone()));
         let origin = if optional.left || is_either(&left) { Origin::Either } else { Origin::Leftmost };
         let is_converted = needs_condition || widened.contains(&name);

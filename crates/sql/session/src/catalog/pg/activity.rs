@@ -43,7 +43,8 @@ pub(super) fn pg_stat_activity(names: &SessionNames) -> SystemTable {
         bigint("query_id"),
     ];
 
-    let (privileges, columns) = (names.privileges.clone(), fields.len());
+    let privileges = names.privileges.clone();
+    let columns = fields.len();
     SystemTable::new(fields, move || {
         let backends: Vec<_> = privileges.shared.backends.by_pid.lock().values().cloned().collect();
         let listed = backends.iter().filter(|backend| is_listed(backend, &privileges.identity));
@@ -58,7 +59,8 @@ fn is_listed(backend: &Backend, caller: &Identity) -> bool {
 }
 
 fn row(backend: &Backend, caller: &Identity, columns: usize) -> Row {
-    let (mut activity, is_visible) = (backend.activity.lock().clone(), backend.is_visible_to(caller));
+    let mut activity = backend.activity.lock().clone();
+    let is_visible = backend.is_visible_to(caller);
     let application = std::mem::take(&mut activity.application);
     if !is_visible {
         activity = Activity { query: "<insufficient privilege>".into(), ..Activity::default() };

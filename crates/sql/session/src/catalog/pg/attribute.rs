@@ -56,7 +56,8 @@ pub(super) fn pg_attrdef(names: &SessionNames) -> SystemTable {
     let fields = vec![oid("oid"), oid("adrelid"), Field::new("adnum", DataType::Int16, true), text("adbin")];
     let relations = relations(names);
     SystemTable::new(fields, move || {
-        let (oids, mut rows) = (Oids::of(&relations), Vec::new());
+        let oids = Oids::of(&relations);
+        let mut rows = Vec::new();
         for relation in &relations {
             let table = oids.get(relation);
             for (at, field) in relation.columns.fields().iter().enumerate() {

@@ -66,7 +66,8 @@ pub(super) fn pg_class(names: &SessionNames) -> SystemTable {
         list("reloptions"),
         text("relpartbound"),
     ];
-    let (relations, roles) = (relations(names), Roles::of(names));
+    let relations = relations(names);
+    let roles = Roles::of(names);
     SystemTable::new(fields, move || {
         let oids = Oids::of(&relations);
         let indexes = oids.indexes(&relations).into_iter();

@@ -42,7 +42,8 @@ pub(super) fn pg_description(names: &SessionNames) -> SystemTable {
 
 /// `obj_description(oid [, catalog])`.
 pub(crate) fn obj_description(names: &SessionNames, call: &ScalarFunctionArgs) -> Result<StringArray> {
-    let (comments, objects) = (comments(names), cast(&call.args[0].to_array(call.number_rows)?, &DataType::Int32)?);
+    let comments = comments(names);
+    let objects = cast(&call.args[0].to_array(call.number_rows)?, &DataType::Int32)?;
     let catalogs = call.args.get(1).map(|names| names.to_array(call.number_rows)).transpose()?;
     let catalogs = catalogs.map(|names| cast(&names, &DataType::Utf8)).transpose()?;
 
@@ -59,7 +60,9 @@ pub(crate) fn obj_description(names: &SessionNames, call: &ScalarFunctionArgs) -
 /// `col_description(oid, column)`.
 pub(crate) fn col_description(names: &SessionNames, call: &ScalarFunctionArgs) -> Result<StringArray> {
     let numbers = |at: usize| -> Result<_> { Ok(cast(&call.args[at].to_array(call.number_rows)?, &DataType::Int32)?) };
-    let (comments, objects, columns) = (comments(names), numbers(0)?, numbers(1)?);
+    let comments = comments(names);
+    let objects = numbers(0)?;
+    let columns = numbers(1)?;
 
     let pairs = objects.as_primitive::<Int32Type>().iter().zip(columns.as_primitive::<Int32Type>());
     Ok(pairs.map(|(object, column)| comments.get(&(object?, PG_CLASS, column?))).collect())

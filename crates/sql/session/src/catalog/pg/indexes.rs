@@ -83,7 +83,8 @@ pub(super) fn pg_index(names: &SessionNames) -> SystemTable {
 }
 
 fn index_row(relation: &RelationInfo, index: &IndexInfo, oid: i32, of: i32) -> Result<Row, SqlError> {
-    let (parts, is_unique) = (&index.definition.parts, index.definition.is_unique());
+    let parts = &index.definition.parts;
+    let is_unique = index.definition.is_unique();
     let count = ScalarValue::Int16(i16::try_from(parts.len()).ok());
     let zeros = numbers(parts.iter().map(|_| 0))?;
     let expressions = Vec::from_iter(parts.iter().filter(|part| part.column().is_none()).map(IndexPart::to_string));
@@ -139,7 +140,8 @@ pub(super) fn pg_constraint(names: &SessionNames) -> SystemTable {
     ];
     let relations = relations(names);
     SystemTable::new(fields, move || {
-        let (oids, mut rows) = (Oids::of(&relations), Vec::new());
+        let oids = Oids::of(&relations);
+        let mut rows = Vec::new();
         for (relation, index, oid) in oids.indexes(&relations) {
             if index.constraint_type().is_some() {
                 let mut row =

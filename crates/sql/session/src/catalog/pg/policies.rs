@@ -24,7 +24,8 @@ pub(super) fn pg_policy(names: &SessionNames) -> SystemTable {
             return Ok(Vec::new());
         }
 
-        let (relations, roles) = (relations(&names), Roles::of(&names));
+        let relations = relations(&names);
+        let roles = Roles::of(&names);
         let oids = Oids::of(&relations);
         let rows = visible(&names).filter_map(|(stored, policy)| {
             let own = (schema_of(policy), policy.relation.name.as_str());

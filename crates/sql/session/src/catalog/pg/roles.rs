@@ -39,7 +39,8 @@ pub(crate) struct Roles {
 
 impl Roles {
     pub fn of(names: &SessionNames) -> Self {
-        let (identity, state) = (&names.privileges.identity, names.shared.access.state());
+        let identity = &names.privileges.identity;
+        let state = names.shared.access.state();
         let current = names.settings.current_user().to_owned();
         let server = if identity.is_administrator() { current.clone() } else { OWNER_NAME.to_owned() };
 
@@ -59,7 +60,8 @@ impl Roles {
             all.extend(definition.grants.keys().filter_map(Grantee::name).map(str::to_owned));
         }
 
-        let (mut oids, mut taken) = (BTreeMap::from([(server.clone(), OWNER)]), BTreeSet::new());
+        let mut oids = BTreeMap::from([(server.clone(), OWNER)]);
+        let mut taken = BTreeSet::new();
         for role in all.into_iter().filter(|role| *role != server) {
             let mut oid = hashed("pg_roles", &role).cast_signed();
             while !taken.insert(oid) {
@@ -181,7 +183,8 @@ pub(super) fn pg_default_acl(names: &SessionNames) -> SystemTable {
     let names = names.clone();
     SystemTable::new(fields, move || {
         let names = names.now();
-        let (roles, identity) = (Roles::of(&names), &names.privileges.identity);
+        let roles = Roles::of(&names);
+        let identity = &names.privileges.identity;
         let sees_all = identity.allows(Operation::Describe, Resource::CLUSTER);
 
         let mut lists = BTreeMap::<_, Vec<ScalarValue>>::new();

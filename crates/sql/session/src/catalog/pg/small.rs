@@ -14,7 +14,8 @@ fn flag(value: bool) -> ScalarValue {
 }
 
 pub(super) fn pg_namespace(names: &SessionNames) -> SystemTable {
-    let (schemas, roles) = (crate::catalog::schemas(names), Roles::of(names));
+    let schemas = crate::catalog::schemas(names);
+    let roles = Roles::of(names);
     let definitions = std::sync::Arc::clone(&names.definitions);
     SystemTable::new(vec![oid("oid"), name("nspname"), oid("nspowner"), list("nspacl")], move || {
         let row = |name: &String| {

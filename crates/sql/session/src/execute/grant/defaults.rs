@@ -57,8 +57,9 @@ impl Session {
         users: &[String],
         revokes: bool,
     ) -> Result<(), SqlError> {
-        let (definitions, state, identity) =
-            (self.definitions(), self.shared.access.state(), &self.privileges.identity);
+        let definitions = self.definitions();
+        let state = self.shared.access.state();
+        let identity = &self.privileges.identity;
         if creators.len().saturating_mul(schemas.len().max(1)).saturating_mul(users.len()) > RULES_MAX {
             return Err(too_many("ALTER DEFAULT PRIVILEGES"));
         }
@@ -87,7 +88,8 @@ impl Session {
             }
 
             for (creator, user) in creators.iter().flat_map(|creator| users.iter().map(move |user| (creator, user))) {
-                let (schema, grantee) = (schema.cloned(), grantee(user));
+                let schema = schema.cloned();
+                let grantee = grantee(user);
                 let key =
                     DefaultGrant { creator: creator.clone(), schema, class, grantee, privileges: BTreeSet::new() }
                         .key();
@@ -108,16 +110,15 @@ impl Session {
 
     /// The grants that belong in the command that creates a definition.
     pub(in crate::execute) fn default_grants_of(&self, create: &CreateDefinition) -> Vec<DefinitionChange> {
-        let (definitions, state) = (self.definitions(), self.shared.access.state());
+        let definitions = self.definitions();
+        let state = self.shared.access.state();
         let mut all = stored_in(definitions.public_schema(), false);
         if let Some(schema) = definitions.schema(definitions.split_name(&create.name).0) {
             all.extend(stored_in(schema, true));
         }
 
-        let (creator, class) = (
-            self.privileges.identity.current_user(),
-            ObjectClass::of(create.kind).filter(|_| !is_temporary(&create.name)),
-        );
+        let creator = self.privileges.identity.current_user();
+        let class = ObjectClass::of(create.kind).filter(|_| !is_temporary(&create.name));
         let grant = |DefaultGrant { grantee, privileges, .. }| DefinitionChange::Grant {
             name: create.name.clone(),
             must_exist: grantee.name().is_some_and(|name| state.knows(name)),

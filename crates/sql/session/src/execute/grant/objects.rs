@@ -37,13 +37,15 @@ impl Session {
         users: &[String],
         revokes: bool,
     ) -> Result<Option<String>, SqlError> {
-        let (tag, names) = (if revokes { "REVOKE" } else { "GRANT" }, self.object_names(objects)?);
+        let tag = if revokes { "REVOKE" } else { "GRANT" };
+        let names = self.object_names(objects)?;
         if names.len().saturating_mul(users.len()) > RULES_MAX {
             return Err(too_many(tag));
         }
 
         let change = |rules| RuleChange { revokes, rules, users: users.to_vec() };
-        let (named, equivalent) = (change(rules(objects, &names, false)), change(rules(objects, &names, true)));
+        let named = change(rules(objects, &names, false));
+        let equivalent = change(rules(objects, &names, true));
         // Before the upgrade, reading can be allowed only by a rule.
         let is_only_read = |privilege: &Privilege| matches!(privilege, Privilege::Select | Privilege::Execute);
         if !self.shared.views.stores_attributes() && (revokes || objects.privileges.iter().all(is_only_read)) {
@@ -167,7 +169,9 @@ impl Session {
 
         let state = self.shared.access.state();
         let change = |user: &String| {
-            let (name, grantee, privileges) = (object.name.clone(), grantee(user), privileges.clone());
+            let name = object.name.clone();
+            let grantee = grantee(user);
+            let privileges = privileges.clone();
             match revokes {
                 true => DefinitionChange::Revoke { name, grantee, privileges },
                 false => DefinitionChange::Grant { name, grantee, privileges, must_exist: state.knows(user) },

@@ -52,7 +52,8 @@ fn repeat(pending: &[Pending], mut draft: Draft) -> Option<Vec<Pending>> {
     for Pending { change, annotations, allows_data_loss, .. } in pending {
         change.apply(&mut draft).ok()?;
         annotations.iter().try_for_each(|annotation| draft.annotate(annotation.clone())).ok()?;
-        let (change, annotations) = (change.clone(), annotations.clone());
+        let change = change.clone();
+        let annotations = annotations.clone();
         repeated.push(Pending { change, annotations, draft: draft.clone(), allows_data_loss: *allows_data_loss });
     }
     Some(repeated)

@@ -74,7 +74,8 @@ impl RangeChecksums {
 
     /// The pass that examines the keys in the ranges that differ. `None` if all ranges are equal.
     pub fn next_pass(&self) -> Option<Self> {
-        let (mut next, mut rows) = (Self::new(self.key.clone()), 0);
+        let mut next = Self::new(self.key.clone());
+        let mut rows = 0;
         for (range, checksums) in self.ranges.iter().filter(|(_, checksums)| checksums.differ()) {
             if rows < EXAMINED_ROWS_MAX {
                 next.examined.insert(*range);
@@ -89,7 +90,8 @@ impl RangeChecksums {
         let mut found = RowDifferences { different: others.count() as u64, ..RowDifferences::default() };
 
         for (checksums, key) in self.keys.into_values().filter(|(checksums, _)| checksums.differ()) {
-            let (expected, actual) = (checksums.rows(Side::Expected), checksums.rows(Side::Actual));
+            let expected = checksums.rows(Side::Expected);
+            let actual = checksums.rows(Side::Actual);
             let (kind, count) = match expected.cmp(&actual) {
                 std::cmp::Ordering::Greater => (RowDifference::Missing, &mut found.missing),
                 std::cmp::Ordering::Less => (RowDifference::Extra, &mut found.extra),

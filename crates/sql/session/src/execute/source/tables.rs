@@ -63,7 +63,8 @@ impl Session {
         &mut self,
         source: &SourceDefinition,
     ) -> Result<(Vec<DefinitionChange>, Notices), SqlError> {
-        let (source, control) = (DatabaseSource::of(source)?, self.source_control()?);
+        let source = DatabaseSource::of(source)?;
+        let control = self.source_control()?;
         let mut tables = control.tables(&source).await?;
 
         let definitions = self.definitions();
@@ -75,7 +76,9 @@ impl Session {
         tables
             .retain(|table| source.takes(&table.name) && !table.columns.is_empty() && !followed.contains(&table.name));
 
-        let (mut creates, mut schemas, mut notices) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut creates = Vec::new();
+        let mut schemas = BTreeSet::new();
+        let mut notices = Vec::new();
         for table in &tables {
             let about_table = |error: SqlError| {
                 let message = format!("cannot create a table for {}: {}", table.name, error.message);

@@ -139,7 +139,9 @@ impl Session {
 
         report.is_compared = true;
         report.repaired = if topic.is_published { topic.count() } else { 0 };
-        let (missing, different, extra) = (topic.missing, topic.different, topic.extra);
+        let missing = topic.missing;
+        let different = topic.different;
+        let extra = topic.extra;
         add(&mut report, RowDifferences { missing, different, extra, examples: topic.examples }, "");
 
         let definitions = self.definitions();
@@ -161,7 +163,8 @@ impl Session {
     ) -> Result<(), SqlError> {
         self.refuse_absent_table(item, "verify")?;
         let found = self.compare_rows(item).await?;
-        let (count, stored) = (found.count(), self.shared.views.table(item));
+        let count = found.count();
+        let stored = self.shared.views.table(item);
         add(report, found, &format!(" in table \"{}\"", item.name));
 
         let Some(stored) = stored else { return Ok(()) };
@@ -183,7 +186,8 @@ impl Session {
     }
 
     async fn compare_rows(&mut self, item: &Arc<CatalogItem>) -> Result<RowDifferences, SqlError> {
-        let (shard, table) = (self.shared.shard.clone(), item.table()?);
+        let shard = self.shared.shard.clone();
+        let table = item.table()?;
         let removals = || {
             let topic = shard.catalog().topic(&table.topic).map(|topic| topic.id);
             topic.map(|topic| (shard.topic_history(topic), shard.erasures().last_of(topic)))
@@ -212,7 +216,8 @@ impl Session {
         let Named::Table(provider) = self.names().defined(item)? else {
             return Err(SqlError::unknown_relation(&item.name));
         };
-        let (context, cut) = (self.context(), self.shared.shard.cut());
+        let context = self.context();
+        let cut = self.shared.shard.cut();
         self.at.set(cut.clone());
         for flag in [&self.at.is_as_of, &self.at.is_past, &self.at.may_choose_again] {
             flag.store(false, Ordering::Relaxed);
@@ -224,7 +229,8 @@ impl Session {
             checksums.add(Side::Actual, &rows)?;
         }
 
-        let (views, item) = (self.shared.views.clone(), Arc::clone(item));
+        let views = self.shared.views.clone();
+        let item = Arc::clone(item);
         let replay = move || -> Result<RangeChecksums, SqlError> {
             views.replay_table(item.table()?, &cut, check_interruption, |rows| checksums.add(Side::Expected, rows))?;
             Ok(checksums)

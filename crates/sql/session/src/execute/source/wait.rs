@@ -104,7 +104,8 @@ impl Session {
         topics: &[String],
         limit: Duration,
     ) -> Result<BTreeMap<String, CaughtUp>, SqlError> {
-        let (patience, mut reached) = (Patience { since: Instant::now(), limit }, BTreeMap::new());
+        let patience = Patience { since: Instant::now(), limit };
+        let mut reached = BTreeMap::new();
         for (source, relations) in self.source_inputs(definitions, topics)? {
             let caught_up =
                 self.catch_up_source(&source, patience, |table| relations.contains_key(&table.topic)).await?;
@@ -131,7 +132,8 @@ impl Session {
             return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
         }
 
-        let (control, shard) = (self.source_control()?, self.shared.shard.clone());
+        let control = self.source_control()?;
+        let shard = self.shared.shard.clone();
         let mut obstacle = Obstacle::Source(SourceState::Streaming);
         let attempts = async {
             let caught_up = ask_until_reached(&*control, name, patience.since, is_needed, &mut obstacle).await?;
@@ -162,7 +164,8 @@ impl Session {
 
     /// Fails for a table that no source captures any longer.
     fn source_inputs(&self, names: &[String], topics: &[String]) -> Result<Inputs, SqlError> {
-        let (definitions, mut inputs) = (self.definitions(), Inputs::new());
+        let definitions = self.definitions();
+        let mut inputs = Inputs::new();
         let mut add = |source: String, topic: &str, relation: &str| {
             inputs.entry(source).or_default().entry(topic.to_owned()).or_insert_with(|| relation.to_owned());
         };

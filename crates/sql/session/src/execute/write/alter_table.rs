@@ -79,7 +79,8 @@ impl Session {
 
     pub(super) async fn store_table(&mut self, table: &CreateTable, rebuilds_views: bool) -> Result<(), SqlError> {
         self.check_declaration(&table.definition)?;
-        let (name, statement) = (table.definition.name.clone(), table.text().to_owned());
+        let name = table.definition.name.clone();
+        let statement = table.text().to_owned();
         self.apply_change(Change::AlterTable { name, statement, rebuilds_views }).await
     }
 
@@ -118,12 +119,14 @@ impl Session {
     async fn add_column(&mut self, old: &CatalogItem, definition: &str) -> Result<(), SqlError> {
         self.apply_change(Change::AddColumn { name: old.name.clone(), definition: definition.to_owned() }).await?;
         let (_, unique) = old.create_table()?.with_column(definition)?.split_unique()?;
-        let (item, old) = (self.altered_table(&old.name)?, old.table()?);
+        let item = self.altered_table(&old.name)?;
+        let old = old.table()?;
         let new = item.table()?;
         self.check_declaration(new)?;
         self.refuse_written_field(new).await?;
 
-        let (at, added) = (old.columns.len(), &new.columns[old.columns.len()].name);
+        let at = old.columns.len();
+        let added = &new.columns[old.columns.len()].name;
         if let Some(field) = new.field_of(at).filter(|field| field != added) {
             let notice = format!("in the records, column \"{added}\" is the field \"{field}\"");
             self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));

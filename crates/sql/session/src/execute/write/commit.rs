@@ -101,7 +101,8 @@ impl Session {
 
     /// Rights can have been revoked since the statements ran.
     fn authorize_commit(&self) -> Result<(), SqlError> {
-        let (privileges, transaction) = (self.privileges.of_session_user(), &self.transaction);
+        let privileges = self.privileges.of_session_user();
+        let transaction = &self.transaction;
         privileges.authorize_reads(&transaction.inputs)?;
         for (operation, topic) in &transaction.rights {
             privileges.authorize(*operation, Resource::topic(topic))?;
@@ -175,7 +176,8 @@ impl Session {
 
     /// The current versions of the `written` tables. Fails if one has a constraint that the rows were not checked against.
     fn unchanged_constraints(&self, written: &[WrittenTable]) -> Result<Vec<(String, Lsn)>, SqlError> {
-        let (definitions, mut versions) = (self.shared.definitions(), Vec::new());
+        let definitions = self.shared.definitions();
+        let mut versions = Vec::new();
         for old in written {
             let Some(new) = definitions.by_id(old.id).and_then(|new| definitions.get(&new.name)) else { continue };
             if old.is_less_strict_than(new)? {
@@ -206,7 +208,8 @@ impl Session {
         }
         rows.created = after.all().filter(|table| table.created == UNCOMMITTED).filter_map(own_topic).collect();
 
-        let (catalog, privileges) = (self.shared.shard.catalog(), self.privileges.of_session_user().committed());
+        let catalog = self.shared.shard.catalog();
+        let privileges = self.privileges.of_session_user().committed();
         for name in freed_topics(&before, &after) {
             if let Some(topic) = catalog.topic(&name).filter(|topic| !topic.settings.streams) {
                 let table = before.all().find(|table| table.own_topic() == Some(name.as_str()));

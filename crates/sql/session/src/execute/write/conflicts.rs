@@ -89,12 +89,14 @@ pub(super) fn new_rows(
     found: &Found,
     claims: &mut [Claims<'_>],
 ) -> Result<Vec<bool>, RowError> {
-    let (plan, affected) = (&run.plan, &mut run.affected);
+    let plan = &run.plan;
+    let affected = &mut run.affected;
     let updates = matches!(plan.conflict, ConflictAction::Update(_));
     let arbiter = Some(plan.arbiter).filter(|_| !matches!(plan.conflict, ConflictAction::Fail));
 
     // The keys and the values of the inserted rows, and the keys of those that are updated.
-    let (mut inserted, mut updated) = (KeySet::with_capacity(rows.num_rows()), KeySet::new());
+    let mut inserted = KeySet::with_capacity(rows.num_rows());
+    let mut updated = KeySet::new();
     let mut is_new = Vec::with_capacity(rows.num_rows());
     for (row, key) in records.hashes.iter().enumerate() {
         let is_taken = |claims: &Claims<'_>| {

@@ -36,7 +36,8 @@ pub(crate) struct WrittenTable {
 impl WrittenTable {
     /// Whether `later`, a later version of the table, can refuse one of the rows.
     pub(super) fn is_less_strict_than(&self, later: &CatalogItem) -> Result<bool, SqlError> {
-        let (old, new) = (self.table.as_ref(), later.table()?);
+        let old = self.table.as_ref();
+        let new = later.table()?;
         Ok(old.is_some_and(|old| old.definition.is_less_strict_than(new))
             || old.is_some_and(|old| self.removes_rows && !old.definition.decodes_like(new))
             || unique_indexes(later).any(|(_, index)| !self.unique.contains(&index.parts)))
@@ -59,7 +60,8 @@ impl Session {
 
     /// Makes the commit fail if the table of `plan` gets another constraint before it.
     pub(super) fn note_written(&mut self, plan: &WritePlan) -> Result<(), SqlError> {
-        let (definitions, table) = (self.definitions(), &plan.table.definition);
+        let definitions = self.definitions();
+        let table = &plan.table.definition;
         let Some(item) = definitions.get(&table.name).filter(|_| self.shared.views.stores_attributes()) else {
             return Ok(());
         };

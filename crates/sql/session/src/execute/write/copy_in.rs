@@ -71,11 +71,14 @@ impl Session {
     pub async fn copy_rows(&mut self, copy: &mut CopyIn, values: &[ArrayRef]) -> Result<(), SqlError> {
         let statement = Arc::clone(&copy.statement);
         let work = pin!(async {
-            let (count, first_line) = (values.first().map_or(0, |values| values.len()), copy.line);
+            let count = values.first().map_or(0, |values| values.len());
+            let first_line = copy.line;
             let values = self.with_defaults(&copy.run, &copy.columns, values, count).await?;
             copy.line += count;
 
-            let (table, format, zone) = (Arc::clone(&copy.run.plan.table), copy.run.format.clone(), copy.run.zone);
+            let table = Arc::clone(&copy.run.plan.table);
+            let format = copy.run.format.clone();
+            let zone = copy.run.zone;
             copy.in_flight.push_back(Box::pin(in_background(move || {
                 let located = |error: RowError| error.in_copy(&table.definition.name, first_line);
                 let rows = table.rows(&values, zone).map_err(located)?;

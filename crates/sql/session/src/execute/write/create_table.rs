@@ -112,7 +112,9 @@ impl Session {
         } else {
             let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, options.partitions, configs);
             if self.shared.views.stores_attributes() {
-                let (name, key, value) = (table.name.clone(), OWN_TOPIC_KEY.to_owned(), Some(topic.id.0.to_string()));
+                let name = table.name.clone();
+                let key = OWN_TOPIC_KEY.to_owned();
+                let value = Some(topic.id.0.to_string());
                 self.extend_last_change(vec![DefinitionChange::SetProperty { name, key, value, must_exist: vec![] }])?;
             }
             self.extend_last_change(row_options)?;
@@ -134,7 +136,8 @@ impl Session {
 
     /// A renamed table keeps its topic. A new table with the former name then gets a topic with a number.
     fn choose_topic(&mut self, table: &TableDefinition, options: &OwnTopic) -> Result<TopicName, SqlError> {
-        let (definitions, catalog) = (self.definitions(), self.shared.shard.catalog());
+        let definitions = self.definitions();
+        let catalog = self.shared.shard.catalog();
         let owned: BTreeSet<_> = definitions.all().filter_map(own_topic).collect();
         let mut names =
             [table.topic.clone()].into_iter().chain((2..).map(|number: usize| format!("{}_{number}", table.topic)));

@@ -29,7 +29,8 @@ impl Session {
         at: usize,
         cascade: bool,
     ) -> Result<(), SqlError> {
-        let (old, mut new) = (item.table()?, item.create_table()?.clone());
+        let old = item.table()?;
+        let mut new = item.create_table()?.clone();
         let column = &old.columns[at].name;
         while let Some(check) =
             new.definition.checks.iter().position(|check| columns_of(&check.expression).contains(column))
@@ -86,7 +87,8 @@ impl Session {
         new: &CreateTable,
     ) -> Result<Vec<Arc<CatalogItem>>, SqlError> {
         let before = self.definitions();
-        let (name, text) = (table.name.clone(), table.text_with(new.text(), table.scope()));
+        let name = table.name.clone();
+        let text = table.text_with(new.text(), table.scope());
         let alter = DefinitionChange::Alter(AlterDefinition { kind: table.kind, name, text, uses: table.uses.clone() });
         let mut after = SqlCatalog::clone(&before);
         after.change(&alter, UNCOMMITTED, TimestampMs::NONE).map_err(|error| refusal(&error))?;

@@ -19,7 +19,9 @@ impl Session {
         table: &TableLike,
     ) -> Result<(CreateTable, Vec<DefinitionChange>, Vec<IndexDefinition>), SqlError> {
         let mut indexes = Vec::new();
-        let (mut list, mut comments, definitions) = (Vec::new(), Vec::new(), self.definitions());
+        let mut list = Vec::new();
+        let mut comments = Vec::new();
+        let definitions = self.definitions();
         for element in &table.elements {
             let like = match element {
                 TableElement::Written(text) => {

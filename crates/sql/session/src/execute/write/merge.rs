@@ -28,7 +28,8 @@ pub(super) struct MergedRows {
 impl Session {
     pub(super) async fn merge(&mut self, clauses: &[Write], parameters: &[ScalarValue]) -> Result<Answer, SqlError> {
         // The runs share the relations of `pg_write`, which end with the first run that is dropped.
-        let (mut runs, mut results) = (Vec::new(), Vec::new());
+        let mut runs = Vec::new();
+        let mut results = Vec::new();
         for clause in clauses {
             runs.push(self.start_run(clause, parameters).await?);
         }
@@ -36,7 +37,8 @@ impl Session {
             results.push(self.query_source(run).await?);
         }
 
-        let (reads, mut merged) = (self.transaction.reads.clone(), MergedRows::default());
+        let reads = self.transaction.reads.clone();
+        let mut merged = MergedRows::default();
         for (run, result) in runs.iter_mut().zip(results) {
             run.merged = Some(merged);
             self.transaction.reads = reads.clone();

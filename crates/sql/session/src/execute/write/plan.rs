@@ -112,7 +112,8 @@ impl Session {
         writes: &[Write],
         given: &[Option<DataType>],
     ) -> Result<Described, SqlError> {
-        let (mut fields, mut schema) = (Vec::from_iter(given.iter().map(|kind| kind.clone().map(plain))), None);
+        let mut fields = Vec::from_iter(given.iter().map(|kind| kind.clone().map(plain)));
+        let mut schema = None;
         for write in writes {
             schema = self.describe_write(write, &mut fields)?;
         }
@@ -128,7 +129,8 @@ impl Session {
         fields: &mut Vec<Option<FieldRef>>,
     ) -> Result<Option<SchemaRef>, SqlError> {
         let plan = self.write_plan(write)?;
-        let (scope, is_blind) = (Scope::open(&self.at, &plan.table), self.writes_blindly(&plan));
+        let scope = Scope::open(&self.at, &plan.table);
+        let is_blind = self.writes_blindly(&plan);
         scope.set(|written| written.is_blind = is_blind);
         fields.resize(fields.len().max(write.parameters.last().map_or(0, |last| last + 1)), None);
 
@@ -342,7 +344,8 @@ impl Planner<'_> {
     }
 
     fn changes(&mut self, modification: &Modification, mut target: TableWithJoins) -> Result<Changes, SqlError> {
-        let (Write { alias, .. }, definition) = (self.write, &self.table.definition);
+        let Write { alias, .. } = self.write;
+        let definition = &self.table.definition;
         if !definition.replaces_by_key() {
             check_removable(self.table)?;
         }

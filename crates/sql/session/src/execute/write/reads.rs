@@ -159,7 +159,8 @@ impl Session {
             return Ok(());
         }
 
-        let (catalog, earlier) = (self.shared.shard.catalog(), self.at.temporary.rows.lock().trace(&mut from.clone()));
+        let catalog = self.shared.shard.catalog();
+        let earlier = self.at.temporary.rows.lock().trace(&mut from.clone());
         self.change_writes(&run.plan.table.definition, |writes| {
             writes.reads.add_topics_of(&earlier);
             let topics = from.iter().filter_map(|(topic, ..)| catalog.topic(topic));

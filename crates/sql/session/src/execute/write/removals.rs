@@ -94,7 +94,8 @@ impl Session {
             ..table.clone()
         };
 
-        let (shard, context) = (self.shared.shard.clone(), self.context());
+        let shard = self.shared.shard.clone();
+        let context = self.context();
         let rows = RelationTable::new(Arc::new(Relation::table(field)), shard.clone(), shard.cut_of(&[topic]));
         let plan = rows.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
         let rows = execute_stream(plan, context.state().task_ctx()).map_err(to_sql_error)?;
@@ -168,7 +169,9 @@ impl Session {
         if item.create_table()?.names_envelope() {
             return Ok(Some("its statement has ENVELOPE APPEND".to_owned()));
         }
-        let (table, shard, definitions) = (item.table()?, &self.shared.shard, self.definitions());
+        let table = item.table()?;
+        let shard = &self.shared.shard;
+        let definitions = self.definitions();
         if let Some(sink) = sink_of_topic(&table.topic, &definitions) {
             return Ok(Some(format!("{} copies the records of its topic", self.reader_in_message(sink))));
         }

@@ -137,7 +137,8 @@ impl Session {
         let returning = plan.returning.as_ref().map(|query| self.plan_part(query, &given)).transpose()?;
         let returned = returning.map(|planned| (Arc::clone(&planned.schema), Vec::new()));
 
-        let (zone, parameters) = (Zone::named(self.time_zone()), parameters.to_vec());
+        let zone = Zone::named(self.time_zone());
+        let parameters = parameters.to_vec();
         let stored =
             self.definitions().get(&plan.table.definition.name).and_then(|table| self.shared.views.table(table));
         Ok(Run {
@@ -180,7 +181,8 @@ impl Session {
         let mut arrays: Vec<ArrayRef> = Vec::new();
         for (place, at) in columns.iter().enumerate() {
             let needed = rows.iter().filter(|row| matches!(row[place], Operand::Default)).count();
-            let (defaults, mut used) = (self.defaults(run, *at, needed).await?, 0);
+            let defaults = self.defaults(run, *at, needed).await?;
+            let mut used = 0;
 
             // Each value can have another type.
             let mut texts = StringBuilder::with_capacity(rows.len(), 0);
@@ -303,7 +305,8 @@ impl Session {
 
         while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
             let batch = selected(&batch, &first_occurrences(run, changes, &batch)?)?;
-            let (old_keys, count) = (table.deletions(&batch)?, batch.num_rows());
+            let old_keys = table.deletions(&batch)?;
+            let count = batch.num_rows();
 
             let mut values = table.stored_columns(&batch)?;
             let removed = table.definition.has_removals().then(|| table.typed_rows(values.clone())).transpose()?;
@@ -354,7 +357,8 @@ impl Session {
         let is_moved: Vec<_> = old_keys.hashes.iter().zip(&records.hashes).map(|(old, new)| old != new).collect();
         if is_moved.contains(&true) {
             self.push(run, old_keys, &is_moved).await?;
-            let (found, mut seen) = (self.find_rows(run, records.keys()).await?, KeySet::new());
+            let found = self.find_rows(run, records.keys()).await?;
+            let mut seen = KeySet::new();
             let is_taken = |row: &usize| is_moved[*row] && (found.exists[*row] || !seen.insert(records.hashes[*row]));
             if let Some(row) = (0..rows.num_rows()).find(is_taken) {
                 return Err(table.duplicate_key(rows, row));

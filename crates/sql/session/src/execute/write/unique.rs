@@ -126,7 +126,8 @@ impl Session {
     ) -> Result<Vec<Claims<'a>>, RowError> {
         let mut all = self.claims(run, indexes, rows).await?;
         for Claims { index, values, taken, .. } in &mut all {
-            let (replaced, mut seen) = (KeySet::from_iter(old.hashes.iter().copied()), KeySet::new());
+            let replaced = KeySet::from_iter(old.hashes.iter().copied());
+            let mut seen = KeySet::new();
             let last: HashMap<_, _> = records.hashes.iter().zip(0_usize..).collect();
 
             for (row, value) in values.iter_mut().enumerate() {
@@ -157,7 +158,8 @@ impl Session {
         wanted: &KeySet,
     ) -> Result<Option<RecordBatch>, SqlError> {
         let table = &run.plan.table;
-        let (topic, schema) = (&table.definition.topic, table.relation.schema());
+        let topic = &table.definition.topic;
+        let schema = table.relation.schema();
         let has_stored_rows =
             self.at.read_writes(&self.shared.shard, &table.definition, |writes| writes.stored_topic(table))?;
 
@@ -193,10 +195,13 @@ impl Session {
         rows: &RecordBatch,
     ) -> Result<Option<RecordBatch>, SqlError> {
         let Some(table) = run.stored.as_ref().filter(|table| table.has_same_rows) else { return Ok(None) };
-        let (lsn, values) = (self.snapshot().await?.lsn, key.values(rows)?);
+        let lsn = self.snapshot().await?.lsn;
+        let values = key.values(rows)?;
 
         while table.reach(lsn).await.is_ok() {
-            let (view, key, equal) = (table.rows.clone(), Arc::clone(key), values.clone());
+            let view = table.rows.clone();
+            let key = Arc::clone(key);
+            let equal = values.clone();
             let found = in_background(move || {
                 let range = KeyRange { key: &key, equal, from: None, to: None, first: None, rows_max: usize::MAX };
                 Ok(view.latest_range(lsn, &range))

@@ -64,13 +64,15 @@ impl Session {
         index: &IndexDefinition,
     ) -> Result<(), SqlError> {
         let table = Arc::new(Table::new(item.table()?, &self.shared.shard)?);
-        let (schema, mut existing) = (table.relation.schema(), ExistingValues::default());
+        let schema = table.relation.schema();
+        let mut existing = ExistingValues::default();
         let key = Arc::new(IndexKey::new(schema, &index.parts)?);
 
         let mut batches = self.rows_of_table(&table.definition).await?;
         while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
             let rows = RecordBatch::try_new(Arc::clone(schema), table.stored_columns(&batch)?).map_err(to_sql_error)?;
-            let (values, records) = (key.hashes(&rows)?, table.deletions(&rows)?);
+            let values = key.hashes(&rows)?;
+            let records = table.deletions(&rows)?;
 
             let is_repeated =
                 |row: &usize| values[*row].is_some_and(|value| !existing.insert(value, records.hashes[*row]));

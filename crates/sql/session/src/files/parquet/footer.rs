@@ -37,7 +37,8 @@ pub(super) fn read(file: &dyn OpenFile, bytes: u64, budget: &Budget) -> Result<P
     let Some((before_end, &[a, b, c, d, b'P', b'A', b'R', b'1'])) = tail.split_last_chunk::<END_BYTES>() else {
         return Err("it is not a Parquet file, or is incomplete or encrypted".into());
     };
-    let (length, end) = (u64::from(u32::from_le_bytes([a, b, c, d])), bytes - END_BYTES as u64);
+    let length = u64::from(u32::from_le_bytes([a, b, c, d]));
+    let end = bytes - END_BYTES as u64;
     let start = end.checked_sub(length).ok_or("its footer is longer than the file")?;
 
     let _step = budget.step(length * EXPANSION_MAX)?;

@@ -74,7 +74,8 @@ pub(super) fn inspect(chunk: &ColumnChunkMetaData, parts: &Parts, budget: &Budge
     if matches!(chunk.compression(), Compression::BROTLI(_) | Compression::LZO | Compression::LZ4) {
         return Err("its compression is not supported; write it with Snappy, zstd, gzip or LZ4_RAW".into());
     }
-    let (column, range) = (chunk.column_descr(), range_of(chunk).ok_or(DAMAGED)?);
+    let column = chunk.column_descr();
+    let range = range_of(chunk).ok_or(DAMAGED)?;
     let bytes = parts.get_bytes(range.start, (range.end - range.start) as usize)?;
     let headers = read_headers(Input(&bytes), matches!(chunk.compression(), Compression::GZIP(_)), budget)?;
 
@@ -87,7 +88,8 @@ pub(super) fn inspect(chunk: &ColumnChunkMetaData, parts: &Parts, budget: &Budge
         usize::from(is_binary && headers.has_dictionary)
     };
 
-    let (mut value_bytes, mut rows) = (if is_binary { headers.value_bytes_max } else { 0 }, RowLengths::default());
+    let mut value_bytes = if is_binary { headers.value_bytes_max } else { 0 };
+    let mut rows = RowLengths::default();
     for page in SerializedPageReader::new(Arc::new(parts.clone()), chunk, 0, None)?.take(pages_needed) {
         running()?;
         let longest = match page? {
@@ -107,11 +109,13 @@ pub(super) fn inspect(chunk: &ColumnChunkMetaData, parts: &Parts, budget: &Budge
 }
 
 fn read_headers(mut input: Input<'_>, is_gzip: bool, budget: &Budget) -> Result<Headers, Failure> {
-    let (mut found, mut is_first) = (Headers::default(), true);
+    let mut found = Headers::default();
+    let mut is_first = true;
     while !input.0.is_empty() {
         let header = input.read_struct(PAGE_HEADER).ok_or(DAMAGED)?;
         let (expanded, stored) = header.count(2).zip(header.count(3)).ok_or(DAMAGED)?;
-        let (contents, bytes) = (input.take(stored).ok_or(DAMAGED)?, expanded.max(stored));
+        let contents = input.take(stored).ok_or(DAMAGED)?;
+        let bytes = expanded.max(stored);
         drop(budget.step(bytes)?);
         if is_gzip {
             // The levels of a page of version 2 are not compressed.
@@ -155,7 +159,8 @@ fn longest_entry(mut dictionary: Input<'_>) -> u64 {
 
 /// Returns how long a value can be because of the prefixes that it shares with others.
 fn inspect_data(page: &Page, column: &ColumnDescriptor, rows: &mut RowLengths) -> Option<u64> {
-    let (mut input, values) = (Input(page.buffer()), u64::from(page.num_values()));
+    let mut input = Input(page.buffer());
+    let values = u64::from(page.num_values());
     let repetitions = match page {
         Page::DataPage { rep_level_encoding, def_level_encoding, .. } => {
             let mut levels = |level_max: i16, encoding: &Encoding| match level_max {
@@ -191,7 +196,8 @@ fn inspect_data(page: &Page, column: &ColumnDescriptor, rows: &mut RowLengths) -
 
 /// Skips integers in the encoding DELTA_BINARY_PACKED. Fails if it declares more than `count_max`.
 fn skip_lengths(input: &mut Input<'_>, count_max: u64) -> Option<()> {
-    let (block_values, miniblocks) = (input.varint()?, input.varint()?);
+    let block_values = input.varint()?;
+    let miniblocks = input.varint()?;
     let miniblock_values = block_values.checked_div(miniblocks).filter(|values| *values > 0)?;
     let mut unread = input.varint().filter(|count| *count <= count_max)?.saturating_sub(1);
     input.varint()?;

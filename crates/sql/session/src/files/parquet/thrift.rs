@@ -68,7 +68,8 @@ impl<'a> Input<'a> {
     }
 
     fn nested_struct(&mut self, layout: &[Kind], depth: usize) -> Option<Value> {
-        let (mut fields, mut id) = (vec![Value::Other; layout.len()], 0_i16);
+        let mut fields = vec![Value::Other; layout.len()];
+        let mut id = 0_i16;
         loop {
             let header = self.byte().filter(|_| depth < DEPTH_MAX)?;
             id = match header >> 4 {

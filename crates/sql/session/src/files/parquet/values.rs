@@ -37,7 +37,8 @@ impl ParquetFile {
         let is_json = is_object || matches!(column.pg_type, Some("json" | "jsonb")) && !column.data_type.is_nested();
         let write = if is_json { write_json } else { write_text };
 
-        let (mut texts, mut text) = (StringBuilder::new(), BytesMut::new());
+        let mut texts = StringBuilder::new();
+        let mut text = BytesMut::new();
         for row in 0..values.len() {
             if cells.is_null(row) {
                 texts.append_null();
@@ -52,7 +53,8 @@ impl ParquetFile {
 
     /// The least and the greatest value in each row group. `None` unless they are also the bounds of the converted values.
     pub fn ranges(&self, at: usize, column: &Column, zone: Zone) -> Option<(ArrayRef, ArrayRef)> {
-        let (schema, leaves) = (self.metadata.schema(), self.metadata.parquet_schema());
+        let schema = self.metadata.schema();
+        let leaves = self.metadata.parquet_schema();
         let field = schema.field(at);
         // The statistics omit NaN, which is the greatest value in SQL.
         if field.data_type().is_floating() || field.data_type().is_nested() {
@@ -98,7 +100,8 @@ fn with_own_infinity(values: &ArrayRef) -> ArrayRef {
 
 /// The values in the type of `column`, if only their width or their unit differs, and all are in its range.
 fn same_values(values: &ArrayRef, column: &Column) -> Option<ArrayRef> {
-    let (from, to) = (values.data_type(), &column.data_type);
+    let from = values.data_type();
+    let to = &column.data_type;
     let is_same_kind = match (from, to) {
         _ if column.modifier.is_some() => false,
         (DataType::Timestamp(_, from), DataType::Timestamp(_, to)) => from.is_some() == to.is_some(),

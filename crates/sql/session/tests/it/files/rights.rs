@@ -25,7 +25,8 @@ async fn no_path_leaves_the_allowed_directory() {
     symlink(&data, lake.path("directory")).unwrap();
     symlink(data.join("secret.csv"), lake.path("in/file.csv")).unwrap();
 
-    let (absolute, through_root) = (data.join("secret.csv"), lake.path("../data/secret.csv"));
+    let absolute = data.join("secret.csv");
+    let through_root = lake.path("../data/secret.csv");
     for path in [
         "../data/secret.csv",
         "in/../../data/secret.csv",

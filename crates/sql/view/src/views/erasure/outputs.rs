@@ -91,7 +91,8 @@ impl Views {
         let mut places = Vec::from_iter(self.abandoned_tables(survey).into_iter().map(AbandonedData::report));
         let mut by_definition = BTreeMap::new();
         for output in self.outputs(survey) {
-            let (condition, since) = (output.view.map_or(Condition::Clean, |view| view.condition), output.since());
+            let condition = output.view.map_or(Condition::Clean, |view| view.condition);
+            let since = output.since();
             let last = erasures_of(&survey.erasures, &output.inputs).next().map(|last| last.lsn);
             let topics = Vec::from_iter(output.inputs.iter().copied());
             let Some(last) = last.filter(|last| *last >= since && condition != Condition::Kept) else {
@@ -220,7 +221,8 @@ impl Views {
 
             let upserts = view.is_some() && !sink.requires_appends();
             let topic = sink.written_topic().filter(|_| upserts).and_then(find);
-            let (id, remains) = (topic.as_ref().map_or(sink.id, |(topic, _)| topic.0), remains(sink, upserts));
+            let id = topic.as_ref().map_or(sink.id, |(topic, _)| topic.0);
+            let remains = remains(sink, upserts);
             Some(Output { place: format!("sink {}", sink.name), definition, id, view, inputs, topic, remains })
         });
         let tables = survey.definitions.of_kind(DefinitionKind::Sink).flat_map(|sink| outputs_of_tables(survey, sink));
@@ -279,7 +281,8 @@ impl Output<'_> {
 
     /// Oldest first. Omits those that this output has caused itself, or a cycle of topics would never finish.
     fn unhandled(&self, survey: &Survey) -> Vec<Arc<Erasure>> {
-        let (erasures, since) = (&*survey.erasures, self.since());
+        let erasures = &*survey.erasures;
+        let since = self.since();
 
         let mut found = Vec::new();
         for erasure in erasures_of(erasures, &self.inputs) {

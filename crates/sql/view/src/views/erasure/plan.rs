@@ -61,8 +61,10 @@ impl Views {
         plan.refusals.extend(revived_rows(&survey, &parts_of_keys));
 
         let mut erased = BTreeSet::from_iter(request.topics.iter().copied());
-        let (mut views, mut outputs) = (Vec::from_iter(survey.named_views()), self.outputs(&survey));
-        let (mut rebuilt, mut rewritten) = (BTreeSet::<&String>::new(), BTreeSet::<TopicId>::new());
+        let mut views = Vec::from_iter(survey.named_views());
+        let mut outputs = self.outputs(&survey);
+        let mut rebuilt = BTreeSet::<&String>::new();
+        let mut rewritten = BTreeSet::<TopicId>::new();
 
         loop {
             let is_erased = |topic: &TopicId| erased.contains(topic);

@@ -28,7 +28,8 @@ impl Views {
         survey: &Survey,
         changes: &mut Vec<ChangeDefinitions>,
     ) -> BTreeMap<String, String> {
-        let (mut reasons, mut needed) = (BTreeMap::new(), BTreeSet::new());
+        let mut reasons = BTreeMap::new();
+        let mut needed = BTreeSet::new();
         for group in groups(survey) {
             let reason = match self.next_step(survey, &group, &mut needed) {
                 Ok(Next::Propose(change)) => {

@@ -66,7 +66,8 @@ fn missing_records(
     let mut selected = HashSet::new();
     visit_records(table, rule, shard, |record| selected.extend(record.is_selected.then_some(record.row)))?;
 
-    let (mut removed, mut others) = (HashSet::new(), BTreeMap::new());
+    let mut removed = HashSet::new();
+    let mut others = BTreeMap::new();
     visit_records(table, rule, shard, |record| {
         if selected.contains(&record.row) {
             removed.extend(record.is_removal.then_some(record.row));

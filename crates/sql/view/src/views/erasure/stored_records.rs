@@ -57,7 +57,8 @@ impl Survey {
             }
             let Some(stored) = records_of(table)? else { continue };
 
-            let (mut keys, mut count) = (stored.lock().keys(), 0);
+            let mut keys = stored.lock().keys();
+            let mut count = 0;
             loop {
                 let part = stored.lock().next_records(&mut keys);
                 let Some(part) = part.map_err(|error| unreadable(table, error))? else { break };

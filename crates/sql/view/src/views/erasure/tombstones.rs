@@ -24,7 +24,9 @@ impl Views {
         with_tombstones: &mut BTreeSet<Uuid>,
         proposals: &mut Vec<Erase>,
     ) -> Vec<PlaceReport> {
-        let (erasures, now, known) = (&survey.erasures, self.shard().now(), std::mem::take(with_tombstones));
+        let erasures = &survey.erasures;
+        let now = self.shard().now();
+        let known = std::mem::take(with_tombstones);
 
         let mut places: Vec<PlaceReport> = Vec::new();
         for erasure in erasures.iter() {

@@ -25,7 +25,8 @@ proptest! {
 
 #[test]
 fn a_long_history_has_every_kind_of_decision() {
-    let (mut comparison, hasher) = (Comparison::new(), BuildHasherDefault::<DefaultHasher>::default());
+    let mut comparison = Comparison::new();
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
     (0..3000).for_each(|step| comparison.step(&mut Choices(hasher.hash_one(step))));
     comparison.compare_replicas();
 
@@ -64,7 +65,8 @@ struct Comparison {
 
 impl Comparison {
     fn new() -> Self {
-        let (cluster, mut single) = (Cluster::new(), TestShard::new());
+        let cluster = Cluster::new();
+        let mut single = TestShard::new();
         while single.state.applied < cluster.main.state.applied {
             single.apply(SyncLog);
         }
@@ -77,7 +79,8 @@ impl Comparison {
     }
 
     fn step(&mut self, choose: &mut Choices) {
-        let (shard, number) = (choose.of(&SHARDS), choose.of(&[1, self.newest]));
+        let shard = choose.of(&SHARDS);
+        let number = choose.of(&[1, self.newest]);
         let id = partition(number, choose.of(&[0, 0, 1, 1, 2]));
         let producer = self.single.producer(choose.of(&PRODUCERS));
 
@@ -93,7 +96,8 @@ impl Comparison {
             }
             7..14 => self.relay(shard, choose),
             14 | 15 => {
-                let (commits, bumps_epoch) = (choose.below(2) == 0, choose.below(3) == 0);
+                let commits = choose.below(2) == 0;
+                let bumps_epoch = choose.below(3) == 0;
                 self.both(EndTransaction { producer, commits, bumps_epoch, seen: None });
             }
             16 => {
@@ -108,7 +112,8 @@ impl Comparison {
     }
 
     fn batch(&self, partition: PartitionId, producer: TransactionalProducer, choose: &mut Choices) -> StageBatch {
-        let (kind, seen) = (choose.below(4), self.single.state.applied);
+        let kind = choose.below(4);
+        let seen = self.single.state.applied;
         let (id, epoch) = if kind < 2 { (ProducerId(99), ProducerEpoch(0)) } else { (producer.id, producer.epoch) };
 
         let windows = self.single.state.partitions.get(&partition).map(|found| found.producers()).unwrap_or_default();
@@ -181,7 +186,8 @@ impl Comparison {
 
     /// A late batch corresponds to a request that never arrives.
     fn order(&mut self, order: OrderBatches) {
-        let (shard, Ordered { from, answers }) = (order.shard, self.cluster.main.apply(order).unwrap());
+        let shard = order.shard;
+        let Ordered { from, answers } = self.cluster.main.apply(order).unwrap();
         let batches = (0..).map(|index| direct(self.staged.remove(&(shard, from.plus(index))).unwrap()));
         let timely = answers.into_iter().zip(batches).filter(|(answer, _)| *answer != Err(AppendRefusal::Late));
         let (answers, commands): (Vec<_>, _) = timely.unzip();
@@ -210,7 +216,8 @@ impl Comparison {
         let spread: Vec<_> = main.state.partitions.iter().filter_map(|(id, it)| Some((id, it.placement()?))).collect();
         assert_eq!(data.iter().map(|shard| shard.state.partitions.len()).sum::<usize>(), spread.len());
         for (id, placement) in spread {
-            let (replica, expected) = (&data[placement.shard.0 as usize - 1], &single.state.partitions[id]);
+            let replica = &data[placement.shard.0 as usize - 1];
+            let expected = &single.state.partitions[id];
             assert_eq!(records(&[main, replica], id), records(&[single], id));
             assert_eq!(summary(&main.state.partitions[id], Offset(0)), summary(expected, Offset(0)));
             assert_eq!(summary(&replica.state.partitions[id], Offset(0)), summary(expected, placement.from));

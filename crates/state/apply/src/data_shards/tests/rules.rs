@@ -81,7 +81,8 @@ fn gaps_have_no_effect_and_a_decision_that_does_not_fit_stops_the_replica() {
 
 #[test]
 fn only_plain_topics_are_spread_and_they_stay_so() {
-    let (mut main, events) = (with_topic().main, ("daybook.streams", "true"));
+    let mut main = with_topic().main;
+    let events = ("daybook.streams", "true");
     assert_eq!(conflict(TestShard::new().apply(create(2, &[SPREAD]))), SpreadConflict::NoDataShards);
     assert_eq!(conflict(main.apply(create(2, &[SPREAD, events]))), SpreadConflict::NotPlain);
     assert_eq!(conflict(main.apply(set(1, events))), SpreadConflict::NotPlain);
@@ -93,7 +94,8 @@ fn only_plain_topics_are_spread_and_they_stay_so() {
 
 #[test]
 fn neither_a_transaction_nor_a_compaction_spans_two_shards() {
-    let (mut main, id) = (with_topic().main, partition(2, 0));
+    let mut main = with_topic().main;
+    let id = partition(2, 0);
     main.apply(create(2, &[COMPACT])).unwrap();
     main.apply(direct(in_transaction(&main, id)));
     assert_eq!(conflict(main.apply(set(2, SPREAD))), SpreadConflict::OpenTransaction);
@@ -117,7 +119,9 @@ fn neither_a_transaction_nor_a_compaction_spans_two_shards() {
 
 #[test]
 fn abandoning_a_shard_aborts_its_transactions_and_never_reuses_offsets_or_epochs() {
-    let (mut cluster, lost, kept) = (with_topic(), partition(1, 0), partition(1, 1));
+    let mut cluster = with_topic();
+    let lost = partition(1, 0);
+    let kept = partition(1, 1);
     cluster.main.apply(report(FIRST, 50)).unwrap();
     let epoch = cluster.main.state.derived.placement(lost).unwrap().epoch(Term(50));
     for id in [lost, kept] {

@@ -18,7 +18,8 @@ fn operations(state: &mut ShardState, command: impl Into<Command>) -> (usize, us
 
 #[test]
 fn created_and_deleted_partitions_are_encoded_on_the_thread_of_the_checkpoint() {
-    let (mut state, id) = (ShardState::empty(), TopicId::from_bytes([1; 16]));
+    let mut state = ShardState::empty();
+    let id = TopicId::from_bytes([1; 16]);
     let create = CreateTopic { id, name: TopicName::new("wide").unwrap(), partitions: 100, configs: Vec::new() };
     assert_eq!(operations(&mut state, create), (0, 100));
     assert_eq!(operations(&mut state, DeleteTopic { id }), (0, 200));

@@ -50,7 +50,9 @@ pub(super) async fn run(cluster: Arc<Sharded>, machine: Arc<Machine>) {
 
 impl Node {
     async fn serve(&self, machine: &Machine) {
-        let (main, turns, replace_after) = (&self.main.shard, &self.cluster.main.turns, self.cluster.replace_after);
+        let main = &self.main.shard;
+        let turns = &self.cluster.main.turns;
+        let replace_after = self.cluster.replace_after;
         let membership = MembershipService {
             member: machine.member(),
             info: watch::channel(member_info(&self.cluster.main.settings, machine.id)).1,
@@ -144,7 +146,8 @@ impl Node {
     }
 
     async fn serve_replica(&self, main: ShardHandle, Running { shard, control, .. }: &Running) {
-        let (mut services, turns) = (Services::new(shard.clone()), &self.cluster.main.turns);
+        let mut services = Services::new(shard.clone());
+        let turns = &self.cluster.main.turns;
         let relay = services.add(turns.service(Relay { main: main.clone() }));
         services.add(turns.service(ReplicaService { main: main.clone(), control: control.clone() }));
 

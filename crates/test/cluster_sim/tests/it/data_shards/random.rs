@@ -98,11 +98,13 @@ fn note_coverage(cluster: &Sharded) {
 }
 
 async fn inject(cluster: &Sharded) {
-    let (mut groups, crash) = (cluster.all_groups(), pick(&[Crash::Kill, Crash::PowerCut]));
+    let mut groups = cluster.all_groups();
+    let crash = pick(&[Crash::Kill, Crash::PowerCut]);
     groups.retain(|group| !group.machines().is_empty());
     let group = pick(&groups);
     let target = group.leader().filter(|_| chance(60)).unwrap_or_else(|| pick(&group.machines()));
-    let (node, nodes) = (target.id.node, cluster.main.nodes());
+    let node = target.id.node;
+    let nodes = cluster.main.nodes();
 
     match random(0..16) {
         0..3 => disturb_network(&groups, node, &nodes),
@@ -141,7 +143,9 @@ async fn inject(cluster: &Sharded) {
 }
 
 fn disturb_network(groups: &[Arc<Cluster>], node: NodeId, all: &[NodeId]) {
-    let (link, shape, other) = (pick(&[Link::Cut, Link::Stalled, Link::Slow, Link::Lossy]), random(0..5), pick(all));
+    let link = pick(&[Link::Cut, Link::Stalled, Link::Slow, Link::Lossy]);
+    let shape = random(0..5);
+    let other = pick(all);
     for group in groups {
         trace(format_args!("the network of shard {} is disturbed", group.settings.shard));
         match shape {

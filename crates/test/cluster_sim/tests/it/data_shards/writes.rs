@@ -97,7 +97,8 @@ impl Setup {
     fn transactional(&self, producer: &TransactionalProducer, index: usize, sequence: i32, value: &str) -> StageBatch {
         let builder =
             BatchBuilder::new(Compression::None).transactional(true).producer(producer.id, producer.epoch, sequence);
-        let (id, seen) = (producer.transactional_id.clone(), self.cluster.handle().applied());
+        let id = producer.transactional_id.clone();
+        let seen = self.cluster.handle().applied();
         let transaction = Some(StagedTransaction { id, joins: true, seen });
         StageBatch { transaction, ..build(builder, self.partitions[index], value) }
     }
@@ -122,7 +123,8 @@ impl Setup {
 }
 
 async fn create_topic(main: &ShardHandle, id: u8) -> [PartitionId; 2] {
-    let (id, configs) = (TopicId::from_bytes([id; 16]), vec![("daybook.spread".to_owned(), "true".to_owned())]);
+    let id = TopicId::from_bytes([id; 16]);
+    let configs = vec![("daybook.spread".to_owned(), "true".to_owned())];
     let create = CreateTopic { id, name: TopicName::new("directed").unwrap(), partitions: 2, configs };
     main.propose(create).await.unwrap().unwrap();
     [0, 1].map(|index| PartitionId { topic: id, index: PartitionIndex(index) })
@@ -152,7 +154,8 @@ fn crash_after_each_command(crash: Crash, victims: fn(NodeId) -> Vec<NodeId>) {
     for command in commands {
         check_once(async || {
             let setup = Setup::start(Settings::default()).await;
-            let (cluster, partition) = (&setup.cluster, setup.partitions[0]);
+            let cluster = &setup.cluster;
+            let partition = setup.partitions[0];
             setup.write(plain(partition, "before")).await;
             setup.expect_committed(partition, &["before"]).await;
 
@@ -212,7 +215,8 @@ fn orders_and_decisions_are_repeated_delayed_and_lost() {
 fn discarding_an_acknowledged_batch_is_found() {
     let report = simulate(0, async {
         let setup = Setup::start(Settings::default()).await;
-        let (workload, partition) = (Workload::start(&setup.cluster.main, 2000).await, Topic::Records.partition(1));
+        let workload = Workload::start(&setup.cluster.main, 2000).await;
+        let partition = Topic::Records.partition(1);
         workload.stop_and_abort().await;
         setup.cluster.balanced().await;
 
@@ -230,7 +234,8 @@ fn discarding_an_acknowledged_batch_is_found() {
 fn a_data_leader_without_shard_0_hands_over() {
     check_once(async || {
         let setup = Setup::start(Settings::default()).await;
-        let (main, partition) = (&setup.cluster.main, setup.partitions[0]);
+        let main = &setup.cluster.main;
+        let partition = setup.partitions[0];
         main.isolate(&main.machine(setup.leader).unwrap(), Link::Cut);
         drop(setup.stage(plain(partition, "inherited")).await);
         setup.expect_committed(partition, &["inherited"]).await;
@@ -248,11 +253,13 @@ fn staged_bytes_are_bounded_while_shard_0_is_down() {
         let setup =
             Setup::start(Settings { segment_bytes: 1 << 20, checkpoint_wal_bytes: 64 << 20, ..Settings::default() })
                 .await;
-        let (main, replica) = (&setup.cluster.main, setup.replica(setup.partitions[0]).unwrap());
+        let main = &setup.cluster.main;
+        let replica = setup.replica(setup.partitions[0]).unwrap();
         let stager = main.machine(setup.leader).unwrap().up().shard.stager(replica.id()).unwrap();
         disturb_all(main, Link::Cut);
 
-        let (batch, mut admitted) = (plain(setup.partitions[0], &"x".repeat(1 << 19)), 0);
+        let batch = plain(setup.partitions[0], &"x".repeat(1 << 19));
+        let mut admitted = 0;
         while let Some(staging) = within(500, stager.submit(vec![batch.clone()], 0)).await {
             assert!(staging.is_ok() && admitted < 32, "more than 16 MiB were admitted, or a writer was refused");
             admitted += 1;
@@ -304,7 +311,8 @@ fn a_batch_staged_before_its_producer_is_fenced_is_refused() {
 fn a_batch_staged_for_a_deleted_topic_does_not_reach_its_successor() {
     check_once(async || {
         let setup = Setup::start(Settings::default()).await;
-        let (old, mut new) = (setup.partitions[0], setup.partitions);
+        let old = setup.partitions[0];
+        let mut new = setup.partitions;
         let recreate = async {
             setup.propose(DeleteTopic { id: old.topic }).await.unwrap();
             new = create_topic(&setup.cluster.handle(), 11).await;
@@ -324,7 +332,8 @@ fn a_batch_staged_for_a_deleted_topic_does_not_reach_its_successor() {
 fn a_transaction_commits_while_one_of_its_data_shards_is_down() {
     check_once(async || {
         let setup = Setup::start(Settings::default()).await;
-        let (producer, [down, other]) = (setup.producer().await, setup.partitions);
+        let producer = setup.producer().await;
+        let [down, other] = setup.partitions;
         for index in 0..2 {
             setup.write(setup.transactional(&producer, index, 0, "committed")).await;
         }
@@ -344,7 +353,8 @@ fn a_transaction_commits_while_one_of_its_data_shards_is_down() {
 fn a_snapshot_carries_staged_batches() {
     check_once(async || {
         let setup = Setup::start(Settings::default()).await;
-        let (group, partition) = (&setup.group, setup.partitions[0]);
+        let group = &setup.group;
+        let partition = setup.partitions[0];
         let follower = group.machine(MAIN_LEADER).unwrap();
         disturb_all(&setup.cluster.main, Link::Cut);
         group.isolate(&follower, Link::Cut);
@@ -367,9 +377,12 @@ fn a_snapshot_carries_staged_batches() {
 fn a_topic_that_is_spread_later_survives_trims_and_power_failures() {
     check_once(async || {
         let setup = Setup::start(Settings::default()).await;
-        let (cluster, id, name) = (&setup.cluster, TopicId::from_bytes([12; 16]), TopicName::new("later").unwrap());
+        let cluster = &setup.cluster;
+        let id = TopicId::from_bytes([12; 16]);
+        let name = TopicName::new("later").unwrap();
         setup.propose(CreateTopic { id, name, partitions: 1, configs: Vec::new() }).await.unwrap();
-        let (partition, values) = (PartitionId { topic: id, index: PartitionIndex(0) }, ["0", "1", "2", "3", "4", "5"]);
+        let partition = PartitionId { topic: id, index: PartitionIndex(0) };
+        let values = ["0", "1", "2", "3", "4", "5"];
         for value in &values[..2] {
             setup.propose(AppendBatch { partition, batch: plain(partition, value).batch }).await.unwrap();
         }
@@ -444,7 +457,9 @@ fn an_older_copy_of_a_replica_elects_no_candidate_that_lacks_ordered_batches() {
 fn the_offsets_of_a_lost_shard_are_reported_and_never_reused() {
     check_once(async || {
         let setup = Setup::start(Settings::default()).await;
-        let (cluster, producer, [lost, other]) = (&setup.cluster, setup.producer().await, setup.partitions);
+        let cluster = &setup.cluster;
+        let producer = setup.producer().await;
+        let [lost, other] = setup.partitions;
         setup.write(plain(lost, "lost")).await;
         for index in 0..2 {
             setup.write(setup.transactional(&producer, index, 0, "open")).await;

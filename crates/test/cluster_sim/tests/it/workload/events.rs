@@ -55,10 +55,12 @@ fn next_version(shard: &ShardHandle, stream: &str) -> StreamVersion {
 
 fn request(workload: &Workload, stream: String, last_version: Option<u64>) -> (u32, AppendEvents) {
     let mut history = workload.events.lock();
-    let (request, events) = (history.requests.len() as u32, random(1..3) as u32);
+    let request = history.requests.len() as u32;
+    let events = random(1..3) as u32;
     let mut builder = BatchBuilder::new(Compression::None);
     for number in 0..events {
-        let (id, data) = (event_id(request, number), event_data(request, number).into());
+        let id = event_id(request, number);
+        let data = event_data(request, number).into();
         let event = NewEvent { id, data, event_type: "changed".to_owned(), ..NewEvent::default() };
         daybook_event::push(&mut builder, TimestampMs(1), Some(&stream), &event);
     }
@@ -96,7 +98,8 @@ fn outcome(answer: Result<EventsAppended, EventsRefusal>) -> Outcome {
 /// Reads the events by offset, by position and by stream, and checks the history.
 pub fn check(workload: &Workload, shard: &ShardHandle) {
     let mut history = std::mem::take(&mut *workload.events.lock());
-    let (partition, found) = (Topic::Events.partition(0), &mut history.found);
+    let partition = Topic::Events.partition(0);
+    let found = &mut history.found;
     for event in read(shard, partition, Offset(0), Isolation::Uncommitted).into_iter().map(daybook_event::Event::of) {
         found.records.push(TopicRecord {
             topic: "account".to_owned(),

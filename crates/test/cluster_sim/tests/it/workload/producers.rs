@@ -15,7 +15,9 @@ pub(super) type Sent = Result<Offset, Unanswered>;
 
 /// Pipelines batches and repeats them until all are acknowledged. Sometimes it continues with a new producer id.
 pub async fn idempotent(workload: Arc<Workload>) {
-    let (mut producer, mut sequence, mut last) = (None, 0, None);
+    let mut producer = None;
+    let mut sequence = 0;
+    let mut last = None;
     while workload.pause().await {
         if producer.is_none() || chance(25) {
             let new = workload.retry(AllocateProducerId).await;

@@ -30,7 +30,8 @@ pub async fn write(workload: Arc<Workload>) {
 
 /// Starts a new instance of the producer, which aborts the open transaction.
 pub async fn initialize(workload: &Workload) -> TransactionalProducer {
-    let (transactional_id, init_begin) = (TransactionalId::new("writer"), tick());
+    let transactional_id = TransactionalId::new("writer");
+    let init_begin = tick();
     let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: 60_000, expected: None };
     let given = workload.retry(init).await.unwrap();
     workload.transactions.lock().instances.push(Instance { transactional_id: 0, init_begin, init_end: Some(tick()) });
@@ -43,8 +44,8 @@ async fn transact(workload: &Workload, producer: TransactionalProducer) -> Optio
     let plan = pick(&[Plan::Commit, Plan::Commit, Plan::Commit, Plan::Abort, Plan::Leave]);
     let transaction = {
         let mut history = workload.transactions.lock();
-        let (instance, records) =
-            (history.instances.len() - 1, PLACES.map(|place| Sent { place, offset: None }).into());
+        let instance = history.instances.len() - 1;
+        let records = PLACES.map(|place| Sent { place, offset: None }).into();
         history.transactions.push(Transaction { instance, plan, records, consumed: None, ending: Ending::Left });
         history.transactions.len() - 1
     };
@@ -65,7 +66,8 @@ async fn transact(workload: &Workload, producer: TransactionalProducer) -> Optio
         return None;
     }
     workload.pause().await;
-    let (commits, asked) = (plan == Plan::Commit, tick());
+    let commits = plan == Plan::Commit;
+    let asked = tick();
     let end = EndTransaction { producer: producer.clone(), commits, bumps_epoch: true, seen: None };
     let answer = match workload.propose(end.clone()).await {
         Ok(answer) => Some(answer),
@@ -86,7 +88,8 @@ async fn transact(workload: &Workload, producer: TransactionalProducer) -> Optio
 
 /// Reads committed records from any member without a barrier, and last stable offsets after one.
 pub async fn consume(workload: Arc<Workload>) {
-    let (mut polled, mut next) = (Vec::new(), [Offset(0); 2]);
+    let mut polled = Vec::new();
+    let mut next = [Offset(0); 2];
     while workload.pause().await {
         let place = pick(&PLACES);
         let holder = workload.connect().await.shard.holder(Topic::Transactions.partition(place), next[place]);

@@ -233,7 +233,8 @@ impl Machine {
 
     /// Whether the member may lack something that it has acknowledged.
     pub fn may_have_forgotten(&self) -> bool {
-        let (is_log_incomplete, state) = (self.is_log_incomplete(), self.state.lock());
+        let is_log_incomplete = self.is_log_incomplete();
+        let state = self.state.lock();
         is_log_incomplete || state.is_damaged || state.may_have_lost_writes
     }
 

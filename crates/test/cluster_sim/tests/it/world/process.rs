@@ -44,7 +44,8 @@ pub struct Faults {
 
 impl Process {
     pub fn new(index: Arc<Store>) -> Arc<Self> {
-        let (stop, crashed) = (Notify::new(), Notify::new());
+        let stop = Notify::new();
+        let crashed = Notify::new();
         Arc::new(Self { index, faults: Mutex::default(), stop, crashed, remains: Mutex::default() })
     }
 

@@ -61,7 +61,8 @@ impl Turns {
 
 impl Turn {
     pub async fn run<T>(self, future: impl Future<Output = T>) -> T {
-        let (mut future, mut has_waited) = (pin!(future), false);
+        let mut future = pin!(future);
+        let mut has_waited = false;
         poll_fn(|task| {
             let waker = Waker::from(Arc::new(TurnWaker(self.clone(), task.waker().clone())));
             if std::mem::replace(&mut has_waited, true) {

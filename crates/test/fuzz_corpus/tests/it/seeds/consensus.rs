@@ -6,7 +6,8 @@ use daybook_types::TimestampMs;
 use super::Seed;
 
 pub fn seeds() -> Vec<Seed> {
-    let (long, int) = (|value: u64| value.to_be_bytes().to_vec(), |value: usize| (value as u32).to_be_bytes().to_vec());
+    let long = |value: u64| value.to_be_bytes().to_vec();
+    let int = |value: usize| (value as u32).to_be_bytes().to_vec();
     let log_id = |lsn| [vec![1], long(2), long(lsn)].concat();
     let commands = Entry { time: TimestampMs(0), commands: vec![AllocateProducerId.into()] }.encode().concat();
     let members = [vec![1], int(1), int(1), long(1), int(1), long(1), int(0)].concat();

@@ -291,7 +291,8 @@ impl Generator {
         for name in self.list(|this| this.pick(&parts)) {
             match self.command(name) {
                 Command::AppendBatch(append) => {
-                    let (checked_to, hashes) = (self.list(|this| this.offset(0)), self.list(|this| this.i32(1) as u32));
+                    let checked_to = self.list(|this| this.offset(0));
+                    let hashes = self.list(|this| this.i32(1) as u32);
                     commit.conditions.push(KeysUnchanged { topic: append.partition.topic, checked_to, hashes });
                     commit.batches.push(append);
                 }

@@ -105,7 +105,8 @@ impl Generator {
     }
 
     pub fn text(&mut self) -> String {
-        let (length, character) = (self.pick(&LENGTHS), self.pick(&["n", "\0", "$", "é"]));
+        let length = self.pick(&LENGTHS);
+        let character = self.pick(&["n", "\0", "$", "é"]);
         let (length, character) = self.usually((self.length, "n"), &[(length, character)]);
         character.repeat(length)
     }
@@ -149,7 +150,9 @@ impl Generator {
     }
 
     pub fn config(&mut self) -> (String, String) {
-        let (known, text, number) = (self.pick(&CONFIGS), self.text(), self.i64(i64::MIN).to_string());
+        let known = self.pick(&CONFIGS);
+        let text = self.text();
+        let number = self.i64(i64::MIN).to_string();
         let (name, value) = self.pick(&[("daybook.streams", "true"), known, known, (known.0, &number), (&text, &text)]);
         (name.to_owned(), value.to_owned())
     }
@@ -168,7 +171,8 @@ impl Generator {
         }
         for _ in 0..self.pick(&[1, 3]) {
             let value = self.option(|this| format!(r#"{{"$tb":{},"$maxCount":{}}}"#, this.u64(1), this.u64(1)));
-            let (key, headers) = (self.option(Self::bytes), self.list(Self::record_header));
+            let key = self.option(Self::bytes);
+            let headers = self.list(Self::record_header);
             builder.push(TimestampMs(1), key.as_deref(), value.as_deref().map(str::as_bytes), &headers);
         }
 

@@ -22,7 +22,8 @@ pub struct Block {
 }
 
 pub fn scenarios(path: &Path) -> Vec<Scenario> {
-    let (file, text) = (path.file_name().unwrap().display(), std::fs::read_to_string(path).unwrap());
+    let file = path.file_name().unwrap().display();
+    let text = std::fs::read_to_string(path).unwrap();
     let mut scenarios = vec![Scenario { name: file.to_string(), blocks: Vec::new() }];
 
     let mut lines = text.lines().zip(1..);

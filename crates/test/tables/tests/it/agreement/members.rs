@@ -189,7 +189,8 @@ async fn ask(database: &Database, sql: &str) -> Answer {
         None => error.to_string(),
     })?;
 
-    let (mut header, mut rows) = (String::new(), Vec::new());
+    let mut header = String::new();
+    let mut rows = Vec::new();
     for message in messages {
         if let SimpleQueryMessage::RowDescription(columns) = &message {
             header = columns.iter().map(|column| column.name()).collect::<Vec<_>>().join(" | ");

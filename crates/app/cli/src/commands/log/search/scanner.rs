@@ -115,7 +115,8 @@ fn spellings_of(text: &str) -> BTreeSet<String> {
         let spell = |unit: u16| if unit < 0x80 { char::from(unit as u8).to_string() } else { escape(unit) };
         json.encode_utf16().map(spell).collect()
     };
-    let (lower, upper) = (ascii(|unit| format!("\\u{unit:04x}")), ascii(|unit| format!("\\u{unit:04X}")));
+    let lower = ascii(|unit| format!("\\u{unit:04x}"));
+    let upper = ascii(|unit| format!("\\u{unit:04X}"));
     BTreeSet::from([text.to_owned(), json.to_owned(), lower, upper])
 }
 
@@ -135,7 +136,8 @@ fn compressed_batches(window: &[u8]) -> impl Iterator<Item = (usize, usize)> {
 
 impl Content for File {
     fn part(&self, at: u64, bytes: usize) -> io::Result<Bytes> {
-        let (mut file, mut part) = (self, Vec::with_capacity(bytes));
+        let mut file = self;
+        let mut part = Vec::with_capacity(bytes);
         file.seek(SeekFrom::Start(at))?;
         file.take(bytes as u64).read_to_end(&mut part)?;
         Ok(part.into())

@@ -59,7 +59,8 @@ fn text_is_found_with_the_escapes_of_json() {
 fn a_deleted_key_is_found_although_a_table_omits_its_beginning() {
     let dir = tempfile::tempdir().unwrap();
     let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
-    let (table, mut batch) = (tables.table("rows").unwrap(), TablesBatch::default());
+    let table = tables.table("rows").unwrap();
+    let mut batch = TablesBatch::default();
     for number in 100..145 {
         batch.put(&table, format!("customer-{number}").as_bytes(), *b"row").unwrap();
     }
@@ -70,7 +71,9 @@ fn a_deleted_key_is_found_although_a_table_omits_its_beginning() {
     drop((table, tables));
 
     let texts = &["customer-141-deleted", "customer-143", "customer-145"].map(str::to_owned);
-    let (scanner, visited, report) = (Scanner::new(texts), Default::default(), Report::default());
+    let scanner = Scanner::new(texts);
+    let visited = Default::default();
+    let report = Report::default();
     let mut search = Search { texts, scanner, progress: &mut |_| {}, visited, report };
     search.tree(dir.path()).unwrap();
 

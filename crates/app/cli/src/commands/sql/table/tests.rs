@@ -10,7 +10,8 @@ fn rows() -> Vec<Vec<Option<String>>> {
 
 #[test]
 fn text_is_aligned_left_and_numbers_right() {
-    let (columns, rows) = (columns(), rows());
+    let columns = columns();
+    let rows = rows();
     let widths = columns.widths(&rows, 0);
     let shown = columns.head(&widths) + &rows.iter().map(|row| columns.row(row, &widths)).collect::<String>();
     assert_eq!(shown, " customer | n  \n----------+----\n ann      | 12\n two     +|\n lines    |\n");
