@@ -54,12 +54,12 @@ impl Write for LogWriter {
 }
 
 struct Queue {
-    state: Mutex<State>,
+    state: Mutex<OutputState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct OutputState {
     /// Never grows, because an allocation in the SQL process can stop its thread while it holds the lock.
     buffer: Vec<u8>,
     dropped: u64,
@@ -70,7 +70,7 @@ struct State {
 
 impl Queue {
     fn start(out: impl Write + Send + 'static) -> io::Result<Arc<Self>> {
-        let state = State { buffer: Vec::with_capacity(BUFFER_BYTES_MAX), ..State::default() };
+        let state = OutputState { buffer: Vec::with_capacity(BUFFER_BYTES_MAX), ..OutputState::default() };
         let queue = Arc::new(Self { state: Mutex::new(state), changed: Condvar::new() });
         let writer = Arc::clone(&queue);
         daybook_world::spawn_detached("log", move || writer.write_to(out))?;

@@ -45,7 +45,7 @@ impl Avro {
     }
 
     pub(crate) fn write(&self, input: Input<'_>, out: &mut Vec<u8>) -> Result<(), String> {
-        write::Writer::new(&self.schema, input.json().len(), out).value(self.schema.root, input)
+        write::AvroWriter::new(&self.schema, input.json().len(), out).value(self.schema.root, input)
     }
 
     pub(crate) fn patch(&self, value: &[u8], steps: &[Step], new: &str) -> Result<Vec<u8>, String> {

@@ -84,10 +84,10 @@ impl Default for TablesOptions {
 /// The tables of one directory. Only one process can open them at a time. Cheap to clone.
 #[derive(Clone)]
 pub struct Tables {
-    shared: Arc<Shared>,
+    shared: Arc<TablesInner>,
 }
 
-struct Shared {
+struct TablesInner {
     /// Dropped first, because it uses the database.
     reclaim: Mutex<Reclaim>,
     /// `None` after a failure to open it again. Its lock is taken last.
@@ -109,7 +109,7 @@ impl Tables {
                 numbers.insert(name.to_owned(), u16::from_be_bytes(number));
             }
         }
-        let shared = Shared {
+        let shared = TablesInner {
             reclaim: Default::default(),
             engine: RwLock::new(Some(engine)),
             options,
@@ -235,7 +235,7 @@ impl Tables {
     }
 }
 
-impl Shared {
+impl TablesInner {
     fn with_engine<T>(&self, work: impl FnOnce(&Engine) -> T) -> Result<T, TablesError> {
         let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
         engine.as_ref().map(work).ok_or_else(|| TablesError::Closed { dir: self.dir.clone() })
@@ -297,7 +297,7 @@ impl std::fmt::Debug for Tables {
 /// One table. Cheap to clone.
 #[derive(Clone)]
 pub struct Table {
-    shared: Arc<Shared>,
+    shared: Arc<TablesInner>,
     number: u16,
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use daybook_types::PartitionId;
 
 use crate::file_names::{self, FileKind, SegmentName};
-use crate::files::Shared;
+use crate::files::StoreContext;
 use crate::{PartitionFiles, PartitionStore, ReadError, SegmentEnds};
 
 /// A segment that waits for [`PartitionFiles::reconstruct`].
@@ -56,7 +56,7 @@ impl PartitionFiles {
         self.shared.damaged.lock().contains_key(&(self.id, segment))
     }
 
-    /// Like [`Shared::reported`], and ends the verifications on which sendfile relies.
+    /// Like [`StoreContext::reported`], and ends the verifications on which sendfile relies.
     pub(crate) fn report(&self, ends: SegmentEnds, error: ReadError) -> ReadError {
         if let Some(segment) = self.visible.read().iter().find(|segment| segment.ends.name() == ends.name()) {
             segment.seen.verified.lock().clear();
@@ -65,7 +65,7 @@ impl PartitionFiles {
     }
 }
 
-impl Shared {
+impl StoreContext {
     pub fn report(&self, partition: PartitionId, segment: SegmentName, cause: &dyn Display) {
         self.damaged.lock().entry((partition, segment)).or_insert_with(|| cause.to_string());
     }

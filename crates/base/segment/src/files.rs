@@ -19,7 +19,7 @@ use crate::{FileEnds, SegmentEnds, TieredOffsets};
 
 /// State shared by the partitions of a shard.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct StoreContext {
     pub disk: Arc<dyn Disk>,
     /// `<shard>/partitions`.
     pub root: PathBuf,
@@ -31,7 +31,7 @@ pub(crate) struct Shared {
     pub damaged: Mutex<HashMap<(PartitionId, SegmentName), String>>,
 }
 
-impl Shared {
+impl StoreContext {
     pub fn path(&self, partition: PartitionId, segment: SegmentName, kind: FileKind) -> PathBuf {
         self.root.join(partition.to_string()).join(file_names::file(segment, kind))
     }
@@ -41,7 +41,7 @@ impl Shared {
 #[derive(Debug)]
 pub struct PartitionFiles {
     pub(crate) id: PartitionId,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<StoreContext>,
     /// Ascending.
     pub(crate) visible: RwLock<Vec<Segment>>,
     /// Appended but not yet visible. The appending thread holds the lock during the append.
@@ -83,7 +83,7 @@ impl Segment {
 }
 
 impl PartitionFiles {
-    pub(crate) fn new(id: PartitionId, shared: Arc<Shared>, ends: &FileEnds) -> Self {
+    pub(crate) fn new(id: PartitionId, shared: Arc<StoreContext>, ends: &FileEnds) -> Self {
         Self {
             id,
             shared,

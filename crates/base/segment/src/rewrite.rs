@@ -23,8 +23,8 @@ use thiserror::Error;
 use self::progress::Replacement;
 pub(crate) use self::progress::Rewrites;
 pub use self::repair::DamagedSegment;
+use self::writer::GenerationWriter;
 pub(crate) use self::writer::SYNC_BYTES;
-use self::writer::Writer;
 use crate::append::SEGMENT_BYTES_MAX;
 use crate::file_names::SegmentName;
 use crate::files::Segment;
@@ -241,7 +241,7 @@ impl PartitionFiles {
         record_filter: &mut S,
     ) -> Result<Option<Rewritten>, RewriteError<S::Error>> {
         let old_ends: Vec<SegmentEnds> = old.iter().map(|segment| segment.ends).collect();
-        let mut writer = Writer::new(self, &old_ends, index_interval_bytes);
+        let mut writer = GenerationWriter::new(self, &old_ends, index_interval_bytes);
         let written = self.write_all(&mut writer, old, has_last, record_filter);
         let records_removed = match written {
             Ok(Some(removed)) => removed,
@@ -278,7 +278,7 @@ impl PartitionFiles {
     /// Returns the number of removed records; `None` if a segment was trimmed meanwhile.
     fn write_all<S: RewriteFilter>(
         &self,
-        writer: &mut Writer<'_>,
+        writer: &mut GenerationWriter<'_>,
         old: &[Segment],
         has_last: bool,
         record_filter: &mut S,

@@ -16,7 +16,7 @@ use parking_lot::MutexGuard;
 
 use crate::batch_check::BatchCheck;
 use crate::file_names::FileKind;
-use crate::files::{ReadCache, Shared};
+use crate::files::{ReadCache, StoreContext};
 use crate::{Damage, ReadError, SegmentEnds};
 
 /// Read size when verifying. It stays in the processor's cache.
@@ -50,7 +50,7 @@ pub struct SliceReader<'a> {
 /// The data file of a segment. Its errors also report the segment as damaged.
 #[derive(Clone)]
 pub(crate) struct OpenSegment {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<StoreContext>,
     pub partition: PartitionId,
     pub ends: SegmentEnds,
     pub seen: Arc<ReadCache>,

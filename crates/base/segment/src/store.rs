@@ -10,7 +10,7 @@ use daybook_world::{Disk, DiskError};
 use parking_lot::{Mutex, RwLock};
 
 use crate::file_names::{self, FileKind};
-use crate::files::Shared;
+use crate::files::StoreContext;
 use crate::index::Blocks;
 use crate::open_file_cache::Handles;
 use crate::tiered::{check_reachable, chunk_list_path};
@@ -19,7 +19,7 @@ use crate::{FileEnds, PartitionFiles, RestoreError, SegmentEnds};
 /// All partitions of one shard that have, or will have, files.
 #[derive(Debug)]
 pub struct PartitionStore {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<StoreContext>,
     partitions: RwLock<HashMap<PartitionId, Arc<PartitionFiles>>>,
 }
 
@@ -29,7 +29,7 @@ impl PartitionStore {
     pub fn open(disk: Arc<dyn Disk>, root: &Path) -> Result<Self, DiskError> {
         let root = root.join(file_names::PARTITIONS_DIR);
         disk.create_dir_all(&root)?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(StoreContext {
             disk,
             root,
             handles: Handles::default(),

@@ -10,7 +10,7 @@ use daybook_world::DiskFile;
 
 use crate::batch_check::BatchCheck;
 use crate::file_names::FileKind;
-use crate::files::Shared;
+use crate::files::StoreContext;
 use crate::index::{ENTRY_BYTES, Entry};
 use crate::read::LocatedBatch;
 use crate::slice::CHUNK_BYTES;
@@ -82,7 +82,7 @@ impl PartitionStore {
     }
 }
 
-impl Shared {
+impl StoreContext {
     /// Succeeds early if `worked` stops it.
     pub fn verify_segment(
         &self,
@@ -185,7 +185,7 @@ struct IndexWalk {
 }
 
 impl IndexWalk {
-    fn open(shared: &Shared, id: PartitionId, ends: SegmentEnds) -> Result<Self, ReadError> {
+    fn open(shared: &StoreContext, id: PartitionId, ends: SegmentEnds) -> Result<Self, ReadError> {
         let path = shared.path(id, ends.name(), FileKind::Index);
         let end = ends.index_bytes;
         let mut index = Self { path, base_offset: ends.base_offset, bytes: vec![0; end as usize], next: 0 };

@@ -32,7 +32,7 @@ pub(crate) use self::rows::{Change, Event};
 use self::sorter::{Sorter, SpillSpace};
 use self::table_rules::TableRules;
 pub(crate) use self::topic_rows::{TakesChanges, TopicRows, ValueDecoder};
-use crate::{CapturedTopics, ComparedTable, Destination, Operation, Record, RowTemplate, Step, Writer};
+use crate::{CapturedTopics, ComparedTable, Destination, Operation, Record, RowTemplate, Step, StepWriter};
 
 /// For the rows of all comparisons of a source.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -77,7 +77,7 @@ struct Comparison {
 }
 
 impl Comparer {
-    pub fn new(writer: &Writer) -> Self {
+    pub fn new(writer: &StepWriter) -> Self {
         let shard = writer.context.shard();
         writer.context.status.send_modify(|status| (status.held_topics, status.holds_all) = (Vec::new(), false));
         Self {
@@ -96,7 +96,7 @@ impl Comparer {
 
     /// Removes the records of copies and the held changes from a step, and adds the differences of the comparisons that
     /// it finishes. The caller must write the step next.
-    pub async fn filter(&mut self, writer: &mut Writer, step: &mut Step) -> Result<(), CaptureError> {
+    pub async fn filter(&mut self, writer: &mut StepWriter, step: &mut Step) -> Result<(), CaptureError> {
         self.omit_changes_of_abandoned(step);
         let finished = self.update(writer, std::mem::take(&mut step.comparisons));
         // The events of held steps are visible at once, so a restart repeats them.
@@ -133,7 +133,7 @@ impl Comparer {
     }
 
     /// Reports the published differences. Call it after a step that is not open was proposed.
-    pub async fn answer(&mut self, writer: &Writer) -> Result<(), CaptureError> {
+    pub async fn answer(&mut self, writer: &StepWriter) -> Result<(), CaptureError> {
         let Some(unanswered) = self.unanswered.take() else { return Ok(()) };
         writer.wait_stored().await?;
         self.report_held(writer);
@@ -180,7 +180,7 @@ impl Comparer {
     }
 
     /// Begins and forgets comparisons as a step lists them. Returns those that it finishes, by topic.
-    fn update(&mut self, writer: &Writer, tables: Vec<ComparedTable>) -> BTreeMap<String, ComparedTable> {
+    fn update(&mut self, writer: &StepWriter, tables: Vec<ComparedTable>) -> BTreeMap<String, ComparedTable> {
         let source = &writer.source;
         // The events of an outbox are compared by their ids.
         let tables = tables.into_iter().filter(|table| source.takes(&table.name));
@@ -208,7 +208,7 @@ impl Comparer {
         tables
     }
 
-    fn begin(&mut self, writer: &Writer, topic: &str, table: &ComparedTable) {
+    fn begin(&mut self, writer: &StepWriter, topic: &str, table: &ComparedTable) {
         if let Some(known) = self.comparisons.get_mut(topic) {
             known.reason = table.reason;
             return;
@@ -242,7 +242,7 @@ impl Comparer {
         })
     }
 
-    fn report_held(&self, writer: &Writer) {
+    fn report_held(&self, writer: &StepWriter) {
         let held = self.comparisons.keys().filter(|topic| self.holds(topic)).cloned().collect::<Vec<_>>();
         let holds_all = self.holds_all && !held.is_empty();
         writer.context.status.send_modify(|status| (status.held_topics, status.holds_all) = (held, holds_all));
@@ -263,7 +263,7 @@ impl Comparer {
     }
 
     /// Adds records to the copies of their tables.
-    async fn keep_copies(&mut self, writer: &mut Writer, records: &[Record]) -> Result<(), CaptureError> {
+    async fn keep_copies(&mut self, writer: &mut StepWriter, records: &[Record]) -> Result<(), CaptureError> {
         if self.comparisons.is_empty() {
             return Ok(());
         }
@@ -287,7 +287,7 @@ impl Comparer {
     }
 
     /// Reads the topic to its end, or until `changes` are read.
-    async fn read_topic(&mut self, writer: &mut Writer, topic: &str, changes: u64) -> Result<(), CaptureError> {
+    async fn read_topic(&mut self, writer: &mut StepWriter, topic: &str, changes: u64) -> Result<(), CaptureError> {
         while let Some(Comparison { stored, copied: Some(_), .. }) = self.comparisons.get_mut(topic)
             && stored.rows.count < changes
         {
@@ -301,7 +301,7 @@ impl Comparer {
         Ok(())
     }
 
-    fn limit_memory(&mut self, writer: &mut Writer) -> Result<(), CaptureError> {
+    fn limit_memory(&mut self, writer: &mut StepWriter) -> Result<(), CaptureError> {
         loop {
             let mut sorters = Vec::new();
             for (topic, Comparison { stored, copied, .. }) in &mut self.comparisons {
@@ -319,7 +319,7 @@ impl Comparer {
     }
 
     /// Gives a comparison up. A table whose rows are out of date must then stop.
-    fn fail(&mut self, writer: &mut Writer, topic: &str, error: CaptureError) -> Result<(), CaptureError> {
+    fn fail(&mut self, writer: &mut StepWriter, topic: &str, error: CaptureError) -> Result<(), CaptureError> {
         let Some(comparison) = self.comparisons.get_mut(topic) else { return Ok(()) };
         (comparison.stored, comparison.copied, comparison.failure) = (TopicRows::default(), None, Some(error.clone()));
         if comparison.reason.holds_changes() { writer.refuse(topic, error) } else { Ok(()) }
@@ -327,7 +327,7 @@ impl Comparer {
 
     async fn finish(
         &mut self,
-        writer: &mut Writer,
+        writer: &mut StepWriter,
         step: &mut Step,
         topic: &str,
         table: ComparedTable,
@@ -367,7 +367,7 @@ impl Comparer {
 
     async fn merge(
         &mut self,
-        writer: &Writer,
+        writer: &StepWriter,
         topic: &str,
         table: &ComparedTable,
         template: &RowTemplate,
@@ -395,7 +395,7 @@ impl Comparer {
     /// Adds a difference to the step. A large one is written in parts, which become visible with the step.
     async fn publish(
         &mut self,
-        writer: &mut Writer,
+        writer: &mut StepWriter,
         step: &mut Step,
         topic: &str,
         template: &RowTemplate,
@@ -425,7 +425,12 @@ impl Comparer {
 
 impl Comparison {
     /// Adds a record to the copy, in the form that it would have in the topic.
-    async fn add(&mut self, record: &Record, writer: &Writer, decoder: &mut ValueDecoder) -> Result<(), CaptureError> {
+    async fn add(
+        &mut self,
+        record: &Record,
+        writer: &StepWriter,
+        decoder: &mut ValueDecoder,
+    ) -> Result<(), CaptureError> {
         if record.destination == Destination::NewCopy {
             (self.copied, self.failure) = (Some(Rows::default()), None);
             return Ok(());
@@ -455,13 +460,13 @@ impl Comparison {
 }
 
 /// Moves the records of a step into the open transaction.
-async fn write_part(writer: &mut Writer, step: &mut Step) -> Result<(), CaptureError> {
+async fn write_part(writer: &mut StepWriter, step: &mut Step) -> Result<(), CaptureError> {
     let records = std::mem::take(&mut step.records);
     writer.context.count(records.len() as u64, 0);
     writer.write(Step { records, is_open: true, ..Step::default() }).await.map(drop)
 }
 
-async fn encoder(writer: &Writer, topic: &str, fields: &[NamedShape]) -> Result<RecordEncoder, CaptureError> {
+async fn encoder(writer: &StepWriter, topic: &str, fields: &[NamedShape]) -> Result<RecordEncoder, CaptureError> {
     let shard = ShardClient::from(writer.context.shard().clone());
     Ok(RecordEncoder::of_shapes(&shard, topic, writer.source.format, fields).await?)
 }

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use crate::comparer::Comparer;
 use crate::follow_columns::ColumnFollower;
 use crate::writer::{PendingStep, check};
-use crate::{Keeper, Mark, Step, Writer};
+use crate::{Keeper, Mark, Step, StepWriter};
 
 /// Maximum number of steps proposed but not yet applied. Meanwhile, new changes accumulate into a larger step.
 const STEPS_IN_FLIGHT_MAX: usize = 4;
@@ -29,7 +29,7 @@ pub trait Changes: Send {
     fn refuse(&mut self, topic: String, error: CaptureError);
 }
 
-impl Writer {
+impl StepWriter {
     /// Returns only with an error. `changes` must continue after [`Self::progress`].
     pub async fn follow(mut self, upstream: &dyn Upstream, mut changes: impl Changes) -> Result<(), CaptureError> {
         let mut follower = ColumnFollower::new(upstream, &self);

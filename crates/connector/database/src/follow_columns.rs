@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::info;
 
-use crate::{Changes, Step, Writer, tables_for_sinks};
+use crate::{Changes, Step, StepWriter, tables_for_sinks};
 
 /// A migration can alter all tables, and each entry makes every reader of the definitions read them again.
 const TABLES_PER_ENTRY_MAX: usize = 100;
@@ -56,7 +56,7 @@ pub(crate) struct ColumnFollower<'a> {
 type Alteration = (Arc<CatalogItem>, CapturedTable);
 
 impl<'a> ColumnFollower<'a> {
-    pub fn new(upstream: &'a dyn Upstream, writer: &Writer) -> Self {
+    pub fn new(upstream: &'a dyn Upstream, writer: &StepWriter) -> Self {
         let context = writer.context.clone();
         let source = Arc::clone(&writer.source);
         let progress = writer.progress();

@@ -37,4 +37,4 @@ pub use step::{CapturedTopics, Destination, Keeper, Mark, OutboxEvent, Record, S
 pub use stopped_tables::{Obstacles, StoppedTables, can_stop_alone};
 pub use table::{Column, ColumnOf, Table, Value, fingerprint};
 pub use tracked_tables::{TableState, TrackedTables, read_progress};
-pub use writer::Writer;
+pub use writer::StepWriter;

@@ -34,7 +34,7 @@ const RECORD_BYTES_MAX: usize = 512 * 1024 * 1024;
 pub(crate) type PendingStep = Pending<Result<Advanced, AdvanceRefusal>>;
 
 /// Writes the steps of one connection.
-pub struct Writer {
+pub struct StepWriter {
     pub(crate) context: SourceContext,
     pub(crate) source: Arc<DatabaseSource>,
     /// The number of the last proposed step.
@@ -63,13 +63,13 @@ pub struct Writer {
     encoders: BTreeMap<TopicId, (Arc<[NamedShape]>, RecordEncoder)>,
 }
 
-impl std::fmt::Debug for Writer {
+impl std::fmt::Debug for StepWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Writer").field("step", &self.step).finish_non_exhaustive()
     }
 }
 
-impl Writer {
+impl StepWriter {
     /// Resumes after the last step in the log. Aborts a transaction that was left open.
     pub async fn open(context: &SourceContext) -> Result<Self, CaptureError> {
         let source = Arc::new(DatabaseSource::of(&context.source)?);

@@ -17,7 +17,7 @@ use crate::options::{MirrorOptions, matches};
 use crate::schemas::SchemaMirror;
 use crate::status::Observations;
 use crate::topics::{self, Layout};
-use crate::writer::Writer;
+use crate::writer::MirrorWriter;
 
 const TOPICS_INTERVAL: Duration = Duration::from_secs(3);
 /// The same while a broker reports errors for a partition.
@@ -31,7 +31,7 @@ pub(crate) struct Mirror<'a> {
     pub context: &'a SourceContext,
     pub options: MirrorOptions,
     pub schemas: Option<SchemaMirror<'a>>,
-    pub writer: Writer<'a>,
+    pub writer: MirrorWriter<'a>,
     /// The connection for topics. It is locked while they are copied, so that none is created twice.
     pub cluster: Mutex<Cluster>,
     pub observed: parking_lot::Mutex<Observations>,
@@ -65,7 +65,7 @@ impl Upstream for KafkaUpstream {
     async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
         let (options, schemas) = configure(context)?;
         let cluster = Mutex::new(options.connect().await?);
-        let writer = Writer::open(context).await?;
+        let writer = MirrorWriter::open(context).await?;
         let mirror = Mirror {
             context,
             options,

@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use crate::failure::failed;
 use crate::progress::Origins;
 
-pub(crate) struct Writer<'a> {
+pub(crate) struct MirrorWriter<'a> {
     context: &'a SourceContext,
     /// The number and the progress of the last proposed step.
     last: Mutex<(u64, Arc<Origins>)>,
@@ -17,7 +17,7 @@ pub(crate) struct Writer<'a> {
 
 pub(crate) struct PendingStep(Pending<Result<(), MirrorRefusal>>);
 
-impl<'a> Writer<'a> {
+impl<'a> MirrorWriter<'a> {
     pub async fn open(context: &'a SourceContext) -> Result<Self, CaptureError> {
         let stored = context.progress().await?;
         let origins = Origins::decode(stored.body)

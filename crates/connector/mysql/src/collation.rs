@@ -63,7 +63,7 @@ impl Catalog {
                 false => "run `daybook cluster upgrade`".to_owned(),
             };
             let collation = &column.collation;
-let column = &column.name;
+            let column = &column.name;
             Some((name, format!("queries do not compare {name}.{column} by its collation {collation}: {remedy}")))
         })
     }

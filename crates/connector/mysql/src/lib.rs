@@ -28,7 +28,7 @@ mod xa;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_capture::{CaptureError, SourceContext, Upstream};
-use daybook_database::Writer;
+use daybook_database::StepWriter;
 use daybook_source::{DatabaseSource, UpstreamTable};
 
 use crate::binlog::Binlog;
@@ -66,7 +66,7 @@ impl Upstream for MySqlUpstream {
     }
 
     async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
-        let writer = Writer::open(context).await?;
+        let writer = StepWriter::open(context).await?;
         let (output, mut steps) = output::channel(writer.may_append());
 
         let capture = Capture::open(context, &writer.progress(), output).await?;

@@ -140,7 +140,7 @@ impl Output {
         comparisons.append(&mut self.finished);
         // After a change of columns, the writer reads the progress of this step.
         let position = progress.captured.to_string();
-let progress = progress.write(self.may_append && !self.has_column_change);
+        let progress = progress.write(self.may_append && !self.has_column_change);
         let first_topics = std::mem::take(&mut self.first_topics);
         let step = Step { records, events, may_repeat, progress, position, topics, ..Step::default() };
         self.send(Step { first_topics, comparisons, ..step }).await;

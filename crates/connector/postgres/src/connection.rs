@@ -14,8 +14,8 @@ use daybook_bucket::{RdsError, RdsSignIn};
 use daybook_net::{Pem, system_certificates};
 use daybook_options::PostgresConnection;
 use daybook_source::{ChosenServer, ConnectorOptions, DatabaseSource};
-use pg_walstream::{PgReplicationConnection, PgResult};
 use daybook_world::platform;
+use pg_walstream::{PgReplicationConnection, PgResult};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_capture::{CaptureError, SourceContext, Upstream};
-use daybook_database::{ComparisonInputs, Writer};
+use daybook_database::{ComparisonInputs, StepWriter};
 use daybook_source::{DatabaseSource, UpstreamTable};
 
 use crate::connection::{Connection, Purpose};
@@ -23,7 +23,7 @@ impl Upstream for PostgresUpstream {
     }
 
     async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
-        let writer = Writer::open(context).await?;
+        let writer = StepWriter::open(context).await?;
         let source = DatabaseSource::of(&context.source)?;
         if writer.progress().is_empty() {
             // No statement has checked a source of the configuration file.

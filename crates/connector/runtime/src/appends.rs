@@ -15,7 +15,7 @@ use daybook_view::{RecordQuery, RecordRows};
 use crate::fault::Fault;
 use crate::parking::{Parked, RowId, WHOLE_RECORD};
 use crate::records::{self, Chunk, stable_end};
-use crate::writer::{Connection, Writer};
+use crate::writer::{Connection, TargetWriter};
 
 /// A round ends with the chunk that reaches this size, as records or as rows.
 const ROUND_BYTES: usize = 4 * 1024 * 1024;
@@ -24,7 +24,7 @@ const TOPIC_INTERVAL: Duration = Duration::from_millis(10);
 const ERASED: &str = "an erasure in its topic has removed the data and the reason; retry the row to see them again";
 
 struct Appends {
-    writer: Writer,
+    writer: TargetWriter,
     shard: ShardClient,
     topic: TopicId,
     query: Option<Box<RecordQuery>>,
@@ -38,7 +38,7 @@ pub(crate) async fn run(
     query: Option<Box<RecordQuery>>,
 ) -> Result<Infallible, Fault> {
     let shard = connection.log.shard.clone();
-    let writer = Writer::resume_appends(connection, topic).await?;
+    let writer = TargetWriter::resume_appends(connection, topic).await?;
     let mut sink = Appends { writer, shard, topic, query, next_partition: 0 };
 
     // A sink that never reaches the end of the topic still reaches this earlier cut.

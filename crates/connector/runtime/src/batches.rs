@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use crate::fault::Fault;
 use crate::parking::RowId;
 use crate::upserts::when_readable;
-use crate::writer::{Connection, Writer};
+use crate::writer::{Connection, TargetWriter};
 
 /// If the view needs longer to reach a mark, the input there is stored at once, because the log could forget it meanwhile.
 const MARK_WAIT: Duration = Duration::from_millis(200);
@@ -31,7 +31,7 @@ const UNKNOWN_ROWS: &str = "this member has computed the result again, and its i
     again";
 
 struct Batches {
-    writer: Writer,
+    writer: TargetWriter,
     input: GrowingView,
     /// The next row of the batch that is being sent.
     cursor: BatchCursor,
@@ -49,7 +49,7 @@ pub(crate) async fn check_view(input: &GrowingView, lsn: Lsn) -> Result<(), Faul
 }
 
 pub(crate) async fn run(connection: Connection, input: GrowingView) -> Result<Infallible, Fault> {
-    let writer = Writer::resume_batches(connection, &input).await?;
+    let writer = TargetWriter::resume_batches(connection, &input).await?;
     let mut progress = input.view.lsn();
     let mut sink = Batches { writer, input, cursor: BatchCursor::default(), next_batch_at: Instant::now() };
     sink.continue_batch().await?;

@@ -35,7 +35,7 @@ const CHANGELOG_FULL_BYTES: usize = 1024 * 1024;
 /// So a step of up to 16 MiB is in one entry.
 const CHANGELOG_ENTRY_BYTES: usize = CHANGELOG_FULL_BYTES + 16 * 1024 * 1024;
 /// Appends must be in the entry of their position.
-const ENTRY_BYTES_MAX: usize = 96 * 1024 * 1024;
+const COMMIT_ENTRY_BYTES_MAX: usize = 96 * 1024 * 1024;
 /// More than the header of a batch and the lengths in a record.
 const RECORD_OVERHEAD_BYTES: usize = 96;
 /// In a changelog: the number of rows with the key, if there are several.
@@ -281,9 +281,9 @@ impl TopicTarget {
                 Ok(self.append().await?)
             }
             SinkMode::Upsert if !self.is_changelog && bytes > ENTRY_BYTES => Ok(self.append().await?),
-            SinkMode::Append if bytes > ENTRY_BYTES_MAX => Err(TargetError::Invalid(format!(
+            SinkMode::Append if bytes > COMMIT_ENTRY_BYTES_MAX => Err(TargetError::Invalid(format!(
                 "one read of the input gives more than {} MiB of records; make the query return less",
-                ENTRY_BYTES_MAX >> 20
+                COMMIT_ENTRY_BYTES_MAX >> 20
             ))),
             _ => Ok(()),
         }

@@ -30,7 +30,7 @@ use crate::copies::CapturedTopics;
 use crate::fault::Fault;
 use crate::progress::Basis;
 use crate::table_progress::LoadState;
-use crate::writer::{Connection, Writer};
+use crate::writer::{Connection, TargetWriter};
 
 /// How often a view that is being built is asked again.
 const VIEW_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ const VIEW_INTERVAL: Duration = Duration::from_millis(20);
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Upserts {
-    writer: Writer,
+    writer: TargetWriter,
     shard: ShardClient,
     /// In the order of the connection's tables.
     tables: Vec<Table>,
@@ -107,8 +107,8 @@ pub(crate) async fn run(
 impl Upserts {
     async fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
         let bases = Vec::from_iter(views.iter().map(|view| basis_of(view, &connection)));
-        let writer = Writer::resume_upserts(connection, &bases).await?;
-        let Writer { connection, progress, position, .. } = &writer;
+        let writer = TargetWriter::resume_upserts(connection, &bases).await?;
+        let TargetWriter { connection, progress, position, .. } = &writer;
 
         let mut tables = Vec::new();
         let mut unloaded = BTreeSet::new();

@@ -59,7 +59,7 @@ pub(crate) struct ClaimedTable {
     pub had_position: bool,
 }
 
-pub(crate) struct Writer {
+pub(crate) struct TargetWriter {
     pub connection: Connection,
     pub progress: Progress,
     /// For upserts, the progress of each table as of its last commit.
@@ -104,7 +104,7 @@ struct Requests {
     parked_edited: Lsn,
 }
 
-impl Writer {
+impl TargetWriter {
     /// Reads from the log what users have requested: an early commit, or changes to parked rows. Call this after
     /// choosing the LSN of a round, so that the round includes all retries that were requested before it.
     pub async fn read_requests(&mut self) -> Result<(), Fault> {

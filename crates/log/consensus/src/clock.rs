@@ -23,11 +23,11 @@ pub struct ShardClock {
     system: Arc<dyn Clock>,
     /// The time of the last checkpoint. A clock that is behind it is wrong.
     floor: TimestampMs,
-    state: Mutex<State>,
+    state: Mutex<ClockState>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct State {
+struct ClockState {
     offset_ms: i64,
     basis: Basis,
     /// The offset after a jump that is not accepted yet, and the elapsed time at which it was seen.
@@ -65,7 +65,7 @@ impl ShardClock {
     /// Creates a clock that starts at the time of `system`. `floor` is a time that the log has already reached.
     pub fn new(system: Arc<dyn Clock>, floor: TimestampMs) -> Self {
         let offset_ms = system.now_ms().saturating_sub(system.elapsed_ms());
-        Self { system, floor, state: Mutex::new(State { offset_ms, basis: Basis::Unknown, jump: None }) }
+        Self { system, floor, state: Mutex::new(ClockState { offset_ms, basis: Basis::Unknown, jump: None }) }
     }
 
     /// Whether the time may be written into an entry.
@@ -104,7 +104,7 @@ impl ShardClock {
 
         let mut state = self.state.lock();
         if let Some(offset_ms) = std::iter::once(own_ms).chain(offsets()).find(has_majority) {
-            *state = State { offset_ms, basis: Basis::Majority, jump: None };
+            *state = ClockState { offset_ms, basis: Basis::Majority, jump: None };
             return;
         }
         if 2 * samples.len() <= voters || matches!(state.basis, Basis::Majority | Basis::Alone) {
@@ -119,7 +119,7 @@ impl ShardClock {
         if state.basis == Basis::Unknown {
             tracing::warn!("no majority of the voters agrees on the time, so retention is paused; check their clocks");
         }
-        *state = State { offset_ms: safest.offset_ms, basis: Basis::Disputed, jump: None };
+        *state = ClockState { offset_ms: safest.offset_ms, basis: Basis::Disputed, jump: None };
     }
 
     /// Follows the system clock as the only voter. A jump can be right, as in a virtual machine whose host was suspended.

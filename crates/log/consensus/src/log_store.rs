@@ -50,12 +50,12 @@ pub(crate) struct LogStore {
     pub witness: Arc<Witness>,
     /// The id of this member.
     pub member: u64,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<LogStoreState>>,
     unsynced: Arc<Unsynced>,
 }
 
 #[derive(Default)]
-struct State {
+struct LogStoreState {
     cache: EntryCache,
     vote: Option<Vote>,
     /// Whether the group has other members.
@@ -76,7 +76,7 @@ impl LogStore {
         restore_vote(&wal, &witness)?;
 
         let vote = wal.hard_state().map(decode_vote).transpose()?;
-        let state = Arc::new(Mutex::new(State { vote, ..State::default() }));
+        let state = Arc::new(Mutex::new(LogStoreState { vote, ..LogStoreState::default() }));
         Ok(Self { wal, witness: Arc::new(witness), member, state, unsynced: Arc::default() })
     }
 

@@ -40,14 +40,14 @@ pub(crate) struct Peers {
     pub options: ClusterOptions,
     /// Random, and also the first call number, so that an answer to an earlier run matches no call.
     pub session: u64,
-    state: Mutex<State>,
+    state: Mutex<PeersState>,
     requests: mpsc::UnboundedSender<Received>,
     control_room: Arc<Semaphore>,
     log_room: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct PeersState {
     calls_begun: u64,
     calls: BTreeMap<(u64, u64), mpsc::Sender<Answer>>,
     contacts: BTreeMap<u64, Contact>,
@@ -185,7 +185,7 @@ impl Peers {
     }
 }
 
-impl State {
+impl PeersState {
     fn contact(&mut self, id: MemberId) -> &mut Contact {
         if self.contacts.len() > CONTACTS_MAX {
             self.contacts.clear();

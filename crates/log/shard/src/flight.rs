@@ -18,13 +18,13 @@ const FULL_BYTES: usize = 256 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct InFlightEntries {
-    state: Mutex<State>,
+    state: Mutex<FlightState>,
     entry_completed: Notify,
     latency: metrics::Histogram,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct FlightState {
     begun: u64,
     entries: VecDeque<InFlight>,
     bytes: usize,
@@ -129,7 +129,7 @@ impl InFlightEntries {
 
     /// Answers `Unknown` to all callers. Consensus would report an entry only when its fate is known.
     pub fn abandon(&self) {
-        *self.state.lock() = State::default();
+        *self.state.lock() = FlightState::default();
     }
 
     /// Waits until an entry completes. Returns immediately if one has completed since the last call.

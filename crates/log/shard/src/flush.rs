@@ -28,11 +28,11 @@ pub(crate) struct Flusher {
     pub files: Arc<PartitionStore>,
     policy: SyncPolicy,
     share: BudgetShare,
-    state: Mutex<State>,
+    state: Mutex<FlushState>,
 }
 
 #[derive(Default)]
-struct State {
+struct FlushState {
     /// The partitions that the next checkpoint must record, and the bytes of records that they gained.
     touched: (Partitions, u64),
     /// The LSN and the bytes of each flush after the last checkpoint.

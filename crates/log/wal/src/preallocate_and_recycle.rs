@@ -41,12 +41,12 @@ pub(crate) struct Spares {
     dir: PathBuf,
     segment_bytes: u64,
     spares_max: usize,
-    state: Mutex<State>,
+    state: Mutex<SpareFilesState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SpareFilesState {
     ready: Vec<Spare>,
     next_number: u64,
     wanted: bool,
@@ -85,7 +85,7 @@ impl Spares {
                 disk.remove(path)?;
             }
         }
-        let state = State { ready, next_number: listing.next_spare, ..State::default() };
+        let state = SpareFilesState { ready, next_number: listing.next_spare, ..SpareFilesState::default() };
         Ok(Self {
             disk,
             dir: dir.to_owned(),
@@ -143,7 +143,7 @@ impl Spares {
         self.disk.sync_dir(&self.dir)
     }
 
-    fn wait_until_recycled(&self) -> MutexGuard<'_, State> {
+    fn wait_until_recycled(&self) -> MutexGuard<'_, SpareFilesState> {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| !state.free.is_empty() && !state.stuck && !state.stopping);
         state
@@ -306,7 +306,7 @@ fn may_come_back(file: &dyn DiskFile, next_seq: Seq) -> Result<bool, DiskError> 
     Ok(SegmentHeader::decode(&bytes).is_ok_and(|(header, _)| header.first_seq >= next_seq))
 }
 
-impl State {
+impl SpareFilesState {
     fn number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number - 1

@@ -29,7 +29,7 @@ pub(crate) struct Syncer {
     /// Unsynced bytes at which a sync starts unasked.
     due_bytes: Option<u64>,
     unsynced_bytes_max: u64,
-    state: Mutex<State>,
+    state: Mutex<SyncState>,
     /// There may be something to do.
     work: Condvar,
     /// Only in a log without threads: the task that waits for work.
@@ -41,7 +41,7 @@ pub(crate) struct Syncer {
 }
 
 #[derive(Default)]
-struct State {
+struct SyncState {
     waiting: Vec<OnDurable>,
     /// Callers that wait only until all segments have durable headers and names.
     waiting_for_names: Vec<OnDurable>,
@@ -63,7 +63,7 @@ struct State {
     stopping: bool,
 }
 
-impl std::fmt::Debug for State {
+impl std::fmt::Debug for SyncState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("State")
             .field("waiting", &self.waiting.len())
@@ -95,7 +95,7 @@ struct Batch {
 impl Syncer {
     /// All that was `written` so far is durable.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: &Options, written: Written, threads: bool) -> Self {
-        let state = State { written, durable_last: written.last, ..State::default() };
+        let state = SyncState { written, durable_last: written.last, ..SyncState::default() };
         let due_bytes = (options.sync == SyncPolicy::Os).then_some(OS_SYNC_SEGMENTS * options.segment_bytes);
         Self {
             disk,
@@ -343,12 +343,12 @@ impl Syncer {
         self.is_due(&state) || state.stopping
     }
 
-    fn is_due(&self, state: &State) -> bool {
+    fn is_due(&self, state: &SyncState) -> bool {
         !state.syncing
             && (self.are_records_due(state) || !state.provisional.is_empty() || !state.waiting_for_names.is_empty())
     }
 
-    fn are_records_due(&self, state: &State) -> bool {
+    fn are_records_due(&self, state: &SyncState) -> bool {
         state.asked || !state.waiting.is_empty() || self.due_bytes.is_some_and(|due| state.unsynced_bytes >= due)
     }
 
@@ -366,7 +366,7 @@ impl Syncer {
 }
 
 impl Batch {
-    fn take(&mut self, state: &mut State, with_records: bool) {
+    fn take(&mut self, state: &mut SyncState, with_records: bool) {
         state.syncing = true;
         self.waiting.append(&mut state.waiting_for_names);
         std::mem::swap(&mut self.provisional, &mut state.provisional);

@@ -25,7 +25,7 @@ use crate::provisional;
 use crate::read_entries::{self, Record};
 use crate::recovery::{Recovered, Resumed, resume};
 use crate::sync::{Syncer, Written};
-use crate::writer::{NewSegment, RecordRef, Shared, Writer, activate};
+use crate::writer::{NewSegment, RecordRef, WalContext, WalWriter, activate};
 
 /// The write-ahead log of one shard.
 ///
@@ -36,7 +36,7 @@ pub struct Wal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     policy: SyncPolicy,
-    writer: Mutex<Writer>,
+    writer: Mutex<WalWriter>,
     index: Arc<RwLock<Index>>,
     syncer: Arc<Syncer>,
     spares: Arc<Spares>,
@@ -121,7 +121,7 @@ impl Wal {
         let written = Written { seq: next_seq.before(), last: index.last().map(|(_, lsn)| lsn) };
         let syncer = Arc::new(Syncer::new(disk.clone(), dir.to_owned(), options, written, threads));
         let index = Arc::new(RwLock::new(index));
-        let shared = Shared {
+        let shared = WalContext {
             disk: disk.clone(),
             dir: dir.to_owned(),
             policy: options.sync,
@@ -133,7 +133,7 @@ impl Wal {
             disk,
             dir: dir.to_owned(),
             policy: options.sync,
-            writer: Mutex::new(Writer::new(shared, active, at, next_seq, prev, marked)),
+            writer: Mutex::new(WalWriter::new(shared, active, at, next_seq, prev, marked)),
             index,
             syncer: syncer.clone(),
             spares: spares.clone(),
@@ -275,7 +275,7 @@ impl Wal {
         }
     }
 
-    fn purge(&self, mut writer: parking_lot::MutexGuard<'_, Writer>, through: (Term, Lsn)) -> Result<(), Failure> {
+    fn purge(&self, mut writer: parking_lot::MutexGuard<'_, WalWriter>, through: (Term, Lsn)) -> Result<(), Failure> {
         let free = writer.purge(through)?;
         let spares = self.spares.clone();
         let release = Box::new(move |result: Result<(), Failure>| {

@@ -56,7 +56,7 @@ static ZEROS: [u8; PAGE_BYTES as usize] = [0; PAGE_BYTES as usize];
 
 /// State that the writer shares with other threads.
 #[derive(Debug, Clone)]
-pub(crate) struct Shared {
+pub(crate) struct WalContext {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
     pub policy: SyncPolicy,
@@ -66,8 +66,8 @@ pub(crate) struct Shared {
 }
 
 #[derive(Debug)]
-pub(crate) struct Writer {
-    shared: Shared,
+pub(crate) struct WalWriter {
+    shared: WalContext,
     active: Arc<SegmentFile>,
     at: u64,
     next_seq: Seq,
@@ -84,9 +84,9 @@ pub(crate) struct Writer {
     places: Vec<(LogId, u64, u64)>,
 }
 
-impl Writer {
+impl WalWriter {
     pub(crate) fn new(
-        shared: Shared,
+        shared: WalContext,
         active: Arc<SegmentFile>,
         at: u64,
         next_seq: Seq,
@@ -302,7 +302,7 @@ impl Writer {
         }
         assert!(self.active.first_seq < self.next_seq, "each segment begins with another record");
 
-        let Shared { disk, dir, index, syncer, .. } = &self.shared;
+        let WalContext { disk, dir, index, syncer, .. } = &self.shared;
         let before = index.read().last();
         let new = NewSegment { bytes, first_seq: self.next_seq, synced: syncer.durable_seq(), before, prev: self.prev };
         self.is_new_file = spare.is_none();

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use crate::cluster::Cluster;
 use crate::{CanStop, ClusterStatus, PromoteRequest, PromotionReport};
 
-type Shared = State<Arc<Cluster>>;
+type ClusterParameter = State<Arc<Cluster>>;
 
 #[derive(Serialize, ToSchema)]
 struct ClusterChanged {
@@ -88,21 +88,21 @@ pub fn routes(cluster: Arc<Cluster>) -> Routes {
         )
         .add(
             Route::delete("/cluster/members/{node}", "Remove a member", Administrator).audited("remove_member"),
-            |cluster: Shared, Path(node): Path<u32>| change(cluster, change::Kind::Remove(node)),
+            |cluster: ClusterParameter, Path(node): Path<u32>| change(cluster, change::Kind::Remove(node)),
         )
         .add(
             Route::post("/cluster/members/{node}/lead", "Make a member the leader", Administrator)
                 .audited("transfer_leadership"),
-            |cluster: Shared, Path(node): Path<u32>| change(cluster, change::Kind::Lead(node)),
+            |cluster: ClusterParameter, Path(node): Path<u32>| change(cluster, change::Kind::Lead(node)),
         )
         .add(
             Route::post("/cluster/jobs/{job}/cancel", "Cancel a move or a removal", Administrator)
                 .audited("cancel_job"),
-            |cluster: Shared, Path(job): Path<u64>| change(cluster, change::Kind::Cancel(job)),
+            |cluster: ClusterParameter, Path(job): Path<u64>| change(cluster, change::Kind::Cancel(job)),
         )
         .add(
             Route::post("/cluster/upgrade", "Complete a rolling upgrade", Administrator).audited("upgrade_cluster"),
-            |cluster: Shared| change(cluster, change::Kind::Upgrade(Empty {})),
+            |cluster: ClusterParameter| change(cluster, change::Kind::Upgrade(Empty {})),
         )
         .add(
             Route::post("/cluster/switchover", "Begin to move the voters to another region", Administrator)
@@ -111,7 +111,7 @@ pub fn routes(cluster: Arc<Cluster>) -> Routes {
         )
         .add(
             Route::post("/cluster/shards", "Create data shards", Administrator).audited("create_shards"),
-            |cluster: Shared, Json(body): Json<ShardCount>| change(cluster, change::Kind::Shards(body.count)),
+            |cluster: ClusterParameter, Json(body): Json<ShardCount>| change(cluster, change::Kind::Shards(body.count)),
         )
         .add(
             Route::post("/cluster/shards/{shard}/abandon", "Give up the records of a lost data shard", Administrator)
@@ -136,28 +136,31 @@ pub async fn starting() -> Problem {
     Problem::unavailable("this member has not caught up with a leader yet; see /readyz, or use another member")
 }
 
-async fn status(State(cluster): Shared, Client(identity): Client) -> Json<ClusterStatus> {
+async fn status(State(cluster): ClusterParameter, Client(identity): Client) -> Json<ClusterStatus> {
     let (status, placements) = tokio::join!(cluster.local.cluster_status(), cluster.local.placement_rows(&identity));
     Json(ClusterStatus { placements, ..status })
 }
 
-async fn can_stop(State(cluster): Shared, Path(node): Path<u32>) -> Result<Json<CanStop>, Problem> {
+async fn can_stop(State(cluster): ClusterParameter, Path(node): Path<u32>) -> Result<Json<CanStop>, Problem> {
     require_caught_up(&cluster).await?;
     Ok(Json(cluster.local.can_stop(NodeId(node)).await.map_err(problem)?))
 }
 
-async fn change(State(cluster): Shared, change: change::Kind) -> Result<Json<ClusterChanged>, Problem> {
+async fn change(State(cluster): ClusterParameter, change: change::Kind) -> Result<Json<ClusterChanged>, Problem> {
     require_caught_up(&cluster).await?;
     let Changed { node, rules, .. } = cluster.change(&change).await.map_err(problem)?;
     Ok(Json(ClusterChanged { node, rules }))
 }
 
-async fn switchover(cluster: Shared, Json(body): Json<SwitchoverRequest>) -> Result<Json<ClusterChanged>, Problem> {
+async fn switchover(
+    cluster: ClusterParameter,
+    Json(body): Json<SwitchoverRequest>,
+) -> Result<Json<ClusterChanged>, Problem> {
     let request = Switchover { region: body.region, accepts_one_voter: body.accept_one_voter };
     change(cluster, change::Kind::Switchover(request)).await
 }
 
-async fn abandon(State(cluster): Shared, Path(shard): Path<u32>) -> Result<Json<ShardAbandoned>, Problem> {
+async fn abandon(State(cluster): ClusterParameter, Path(shard): Path<u32>) -> Result<Json<ShardAbandoned>, Problem> {
     require_caught_up(&cluster).await?;
     cluster.local.require_lost(ShardId(shard)).await.map_err(problem)?;
 
@@ -167,7 +170,7 @@ async fn abandon(State(cluster): Shared, Path(shard): Path<u32>) -> Result<Json<
 }
 
 async fn recover(
-    State(cluster): Shared,
+    State(cluster): ClusterParameter,
     Path(shard): Path<u32>,
     Json(body): Json<ShardRecovery>,
 ) -> Result<Json<ShardRecovered>, Problem> {
@@ -178,7 +181,10 @@ async fn recover(
 }
 
 /// A standby that has restarted without a leader never catches up, so this uses the users that it knows.
-async fn promote(State(cluster): Shared, Json(body): Json<PromoteRequest>) -> Result<Json<PromotionReport>, Problem> {
+async fn promote(
+    State(cluster): ClusterParameter,
+    Json(body): Json<PromoteRequest>,
+) -> Result<Json<PromotionReport>, Problem> {
     Ok(Json(cluster.local.promote(&body).await.map_err(problem)?))
 }
 

@@ -67,7 +67,7 @@ impl HttpOptions {
 
 /// The routes, without a fallback: the owner of the port handles unknown paths.
 pub fn routes(store: EventStore, options: HttpOptions) -> Routes {
-    let api = Arc::new(Shared {
+    let api = Arc::new(EventRoutesContext {
         unrestricted_store: store,
         followers: Arc::new(Semaphore::new(options.followers_max)),
         options,
@@ -95,14 +95,14 @@ struct Api {
 
 /// State shared by all handlers.
 #[derive(Debug)]
-struct Shared {
+struct EventRoutesContext {
     unrestricted_store: EventStore,
     options: HttpOptions,
     /// One permit per event stream.
     followers: Arc<Semaphore>,
 }
 
-type SharedApi = Arc<Shared>;
+type SharedApi = Arc<EventRoutesContext>;
 type Group = RouteGroup<SharedApi>;
 
 impl Input for Api {}

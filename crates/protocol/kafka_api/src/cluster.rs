@@ -21,7 +21,7 @@ use crate::broker::{Broker, Caller, Endpoint};
 use crate::error_code::ErrorCode;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::BrokerId;
-use crate::wire::{Writer, text};
+use crate::wire::{ResponseEncoder, text};
 
 /// A member remains a broker until it has been silent for this long, which covers an election and a restart.
 const BROKER_SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -280,7 +280,7 @@ impl<'a> LeaderHints<'a> {
     }
 
     /// Writes `node_endpoints` of a Fetch or ShareFetch response.
-    pub fn write_endpoints(&self, out: &mut Writer) {
+    pub fn write_endpoints(&self, out: &mut ResponseEncoder) {
         out.length(self.endpoints.len());
         for endpoint in &self.endpoints {
             out.i32(endpoint.node.0);

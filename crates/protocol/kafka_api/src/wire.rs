@@ -78,12 +78,12 @@ pub(crate) fn uuid(id: daybook_types::TopicId) -> Uuid {
 }
 
 /// Encodes responses by hand, piece by piece, where the library's messages cannot be used, as for Fetch.
-pub(crate) struct Writer {
+pub(crate) struct ResponseEncoder {
     out: BytesMut,
     flexible: bool,
 }
 
-impl Writer {
+impl ResponseEncoder {
     pub fn new(flexible: bool) -> Self {
         Self { out: BytesMut::with_capacity(256), flexible }
     }

@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 pub struct LogLimit {
     lines_max: u32,
     window: Duration,
-    state: Mutex<State>,
+    state: Mutex<RateLimitState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct RateLimitState {
     window_start: Instant,
     lines: u32,
     suppressed: u64,
@@ -21,7 +21,7 @@ struct State {
 
 impl LogLimit {
     pub fn new(lines_max: u32, window: Duration, now: Instant) -> Self {
-        Self { lines_max, window, state: Mutex::new(State { window_start: now, lines: 0, suppressed: 0 }) }
+        Self { lines_max, window, state: Mutex::new(RateLimitState { window_start: now, lines: 0, suppressed: 0 }) }
     }
 
     /// If a line may be written now, returns the number of lines suppressed since the last one.

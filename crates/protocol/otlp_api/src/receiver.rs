@@ -21,7 +21,7 @@ use crate::transport::{PartialSuccess, Payload, Transport};
 use crate::{ExportError, Signal, for_each_row};
 
 /// The limit of an append of events, which is also one entry.
-const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
+const EXPORT_ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Exporters have ten seconds by default for all attempts of a request.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -84,8 +84,8 @@ impl OtlpReceiver {
         let deadline = Instant::now() + self.queue_timeout;
         let BatchedRows { appends, accepted, partial } = self.convert(signal, payload, topic, deadline).await?;
         let bytes: usize = appends.iter().map(|append| append.batch.len()).sum();
-        if bytes > ENTRY_BYTES_MAX {
-            return Err(ExportError::TooLarge { max: ENTRY_BYTES_MAX, unit: "bytes as compressed records" });
+        if bytes > EXPORT_ENTRY_BYTES_MAX {
+            return Err(ExportError::TooLarge { max: EXPORT_ENTRY_BYTES_MAX, unit: "bytes as compressed records" });
         }
         memory.resize(bytes)?;
 

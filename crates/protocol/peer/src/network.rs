@@ -32,14 +32,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The outgoing connections of one shard. Clones are cheap; the connections close when the last one is dropped.
 #[derive(Clone)]
 pub struct Network {
-    shared: Arc<Shared>,
+    shared: Arc<NetworkInner>,
     shard: ShardId,
     queues: Arc<Mutex<HashMap<(MemberId, Lane), Queue>>>,
     runtime: Handle,
 }
 
 /// What the shards of a node have in common.
-struct Shared {
+struct NetworkInner {
     credentials: Credentials,
     /// The shard that all members have.
     main: ShardId,
@@ -66,7 +66,7 @@ impl Network {
     /// The connections run on `runtime`, which needs its I/O driver.
     pub fn new(credentials: Credentials, shard: ShardId, runtime: Handle) -> Self {
         let (inbound, announced, recorded) = Default::default();
-        let shared = Shared { credentials, main: shard, inbound, announced, recorded };
+        let shared = NetworkInner { credentials, main: shard, inbound, announced, recorded };
         Self { shared: Arc::new(shared), shard, queues: Arc::default(), runtime }
     }
 
@@ -138,7 +138,7 @@ impl Transport for Network {
     }
 }
 
-impl Shared {
+impl NetworkInner {
     fn inbound_of(&self, shard: ShardId) -> Option<Inbound> {
         self.inbound.read().get(&shard).cloned()
     }

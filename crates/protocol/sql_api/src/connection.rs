@@ -36,7 +36,7 @@ const COMMAND_LINE_APPLICATION: &str = "daybook sql";
 
 /// State shared by all connections.
 #[derive(Clone)]
-pub struct Shared {
+pub struct SqlListenerContext {
     pub sql: Sql,
     pub options: Arc<Options>,
     pub cancels: Cancels,
@@ -58,7 +58,13 @@ pub struct Connection<R, W> {
 }
 
 /// Serves a socket until it ends.
-pub async fn serve<R, W>(shared: Shared, remote: Remote, socket: Option<RawFd>, reading: R, writing: W) -> End
+pub async fn serve<R, W>(
+    shared: SqlListenerContext,
+    remote: Remote,
+    socket: Option<RawFd>,
+    reading: R,
+    writing: W,
+) -> End
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
@@ -103,7 +109,7 @@ pub async fn refuse<W: AsyncWrite + Unpin>(writing: W) {
 }
 
 /// Opens a session if a connection is free for this user.
-fn admit(shared: &Shared, identity: Identity, client: &Client) -> Result<(Session, CancelKey), SqlError> {
+fn admit(shared: &SqlListenerContext, identity: Identity, client: &Client) -> Result<(Session, CancelKey), SqlError> {
     let options = &shared.options;
     let (reserved, share_percent) =
         if identity.is_administrator() { (0, 100) } else { (options.reserved_connections, options.user_share_percent) };
@@ -156,7 +162,7 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    fn new(shared: &Shared, session: Session, key: CancelKey, input: Input<R>, output: Output<W>) -> Self {
+    fn new(shared: &SqlListenerContext, session: Session, key: CancelKey, input: Input<R>, output: Output<W>) -> Self {
         let options = &shared.options;
         Self {
             guard: Guard::new(

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tracing::{debug, error};
 
 use crate::cancel::Cancels;
-use crate::connection::{self, Shared};
+use crate::connection::{self, SqlListenerContext};
 use crate::encryption;
 use crate::meter::Meter;
 use crate::options::Options;
@@ -26,7 +26,7 @@ const STARTING_CONNECTIONS_MAX: usize = 32;
 /// A node's SQL listener, bound but not yet accepting.
 pub struct Server {
     listener: Listener,
-    shared: Shared,
+    shared: SqlListenerContext,
     stop: watch::Sender<bool>,
 }
 
@@ -42,8 +42,13 @@ impl Server {
         let limits = Limits { connections_max, shutdown_grace: options.shutdown_grace };
         let listener = Listener::on(TcpListener::from_std(socket)?, limits)?.with_transport(options.transport.clone());
         let (stop, stopping) = watch::channel(false);
-        let shared =
-            Shared { sql, options: Arc::new(options), cancels: Cancels::default(), meter: Meter::new(), stopping };
+        let shared = SqlListenerContext {
+            sql,
+            options: Arc::new(options),
+            cancels: Cancels::default(),
+            meter: Meter::new(),
+            stopping,
+        };
         Ok(Self { listener, shared, stop })
     }
 
@@ -59,7 +64,7 @@ impl Server {
     }
 }
 
-impl Protocol for Shared {
+impl Protocol for SqlListenerContext {
     fn name(&self) -> &'static str {
         "sql"
     }

@@ -25,9 +25,9 @@ pub(crate) const USER_NAME_BYTES_MAX: usize = 255;
 
 /// Signs clients in. Clones are cheap.
 #[derive(Clone)]
-pub struct Access(pub(crate) Arc<Shared>);
+pub struct Access(pub(crate) Arc<AccessInner>);
 
-pub(crate) struct Shared {
+pub(crate) struct AccessInner {
     pub shard: ShardClient,
     pub options: AccessOptions,
     pub audit: AuditQueue,
@@ -112,7 +112,7 @@ impl Access {
     }
 
     fn with_audit(shard: ShardClient, options: AccessOptions, audit: AuditQueue) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(AccessInner {
             shard,
             audit,
             failures: FailureLimit::new(options.sign_in_failures_max, Instant::now()),

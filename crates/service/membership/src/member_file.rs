@@ -1,8 +1,8 @@
 //! `member.toml`: what a member remembers outside the log (`docs/formats/data-dir.md`). Only its owner can read it.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::io;
+use std::path::{Path, PathBuf};
 
 use daybook_world::{read_durable, write_durably};
 use parking_lot::Mutex;

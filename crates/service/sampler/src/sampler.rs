@@ -37,7 +37,7 @@ const REPORTED_READER_SIZE: usize = 20;
 
 /// The sampler of a member. Clones are cheap.
 #[derive(Clone)]
-pub struct Sampler(Arc<Shared>);
+pub struct Sampler(Arc<SamplerInner>);
 
 pub struct SamplerParts {
     pub shards: Shards,
@@ -72,7 +72,7 @@ pub trait NodeFigures: Send + Sync {
     fn latency_buckets(&self) -> Vec<(f64, u64)>;
 }
 
-struct Shared {
+struct SamplerInner {
     parts: SamplerParts,
     runtime: Handle,
     /// Locked while a sample is taken.
@@ -112,7 +112,7 @@ impl Sampler {
     /// Outside a Tokio runtime.
     pub fn new(parts: SamplerParts) -> Self {
         let checkpoint = parts.shards.of_metadata().status().borrow().checkpoint;
-        Self(Arc::new(Shared {
+        Self(Arc::new(SamplerInner {
             checkpoint: Mutex::new((checkpoint, Instant::now(), parts.options.checkpoint_interval)),
             parts,
             runtime: Handle::current(),
@@ -170,7 +170,7 @@ impl Sampler {
     }
 }
 
-impl Shared {
+impl SamplerInner {
     /// Callers that wait at the same time share the next sample.
     fn sample(&self) -> Arc<Sample> {
         let asked = Instant::now();

@@ -31,12 +31,12 @@ pub(crate) struct ChunkCache {
     dir: PathBuf,
     bytes_max: u64,
     share: BudgetShare,
-    state: Mutex<State>,
+    state: Mutex<CacheState>,
     download_ended: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct CacheState {
     /// The value of `clock` at the last use of each cached chunk.
     used: HashMap<Chunk, u64>,
     clock: u64,
@@ -125,7 +125,7 @@ impl ChunkCache {
         }
     }
 
-    fn remove(&self, state: &mut State, chunk: Chunk) {
+    fn remove(&self, state: &mut CacheState, chunk: Chunk) {
         if state.used.remove(&chunk).is_some() {
             state.bytes -= chunk.bytes().max(WEIGHT_MIN);
             // If this fails, the next start removes the file.
@@ -155,7 +155,7 @@ impl ChunkCache {
     }
 }
 
-impl State {
+impl CacheState {
     /// Returns whether the chunk is cached.
     fn touch(&mut self, chunk: Chunk) -> bool {
         self.clock += 1;
@@ -163,7 +163,7 @@ impl State {
     }
 }
 
-/// An entry of `State::downloading`, which is removed on drop.
+/// An entry of `CacheState::downloading`, which is removed on drop.
 struct Download {
     cache: Arc<ChunkCache>,
     chunk: Chunk,

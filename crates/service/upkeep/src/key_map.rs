@@ -10,7 +10,7 @@ use daybook_types::Offset;
 
 /// Worst-case memory per key, just after the table has grown: 24 bytes plus a control byte, with one eighth of the
 /// slots free, doubled, plus the old table.
-pub const ENTRY_BYTES_MAX: u64 = 86;
+pub const BYTES_PER_KEY_MAX: u64 = 86;
 
 /// From key to offset.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub struct Full;
 impl KeyMap {
     /// A map that grows on demand up to `bytes_max` of memory. It always has room for at least one key.
     pub fn new(bytes_max: u64) -> Self {
-        let keys_max = usize::try_from(bytes_max / ENTRY_BYTES_MAX).unwrap_or(usize::MAX).max(1);
+        let keys_max = usize::try_from(bytes_max / BYTES_PER_KEY_MAX).unwrap_or(usize::MAX).max(1);
         Self { hashers: [RandomState::new(), RandomState::new()], latest: HashMap::default(), keys_max }
     }
 

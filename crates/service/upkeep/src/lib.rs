@@ -30,7 +30,7 @@ pub use compact::Compacted;
 pub use compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 pub use error::CleanerError;
 pub use holds::{HeldRecords, Holds};
-pub use key_map::{ENTRY_BYTES_MAX, KeyMap};
+pub use key_map::{BYTES_PER_KEY_MAX, KeyMap};
 pub use removal_guard::{NotOnVoters, Removal, RemovalGuard, VoterCopies};
 pub use retention::{Limits, start_kept};
 pub use transaction_timeout::TransactionTimeout;

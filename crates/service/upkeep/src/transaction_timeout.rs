@@ -76,8 +76,8 @@ async fn sweep(shard: &ShardHandle, sweeps: Vec<SweepTransaction>) {
     for sweep in &sweeps {
         if let SweepTransaction::TimedOut { producer, .. } = sweep {
             let id = &producer.transactional_id;
-let epoch = producer.epoch.0;
-let producer = producer.id.0;
+            let epoch = producer.epoch.0;
+            let producer = producer.id.0;
             warn!(transactional_id = %id, producer, epoch, "aborting a transaction that timed out");
             metrics::counter!("daybook_transactions_timed_out_total").increment(1);
         }

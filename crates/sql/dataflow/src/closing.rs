@@ -7,7 +7,7 @@ use datafusion::common::cast::as_timestamp_microsecond_array;
 use daybook_query::ColumnWatermark;
 
 use crate::codec::RowCodec;
-use crate::state::{DueKeys, State};
+use crate::state::{DueKeys, OperatorState};
 use crate::{DataflowError, Times};
 
 pub(crate) struct Closing {
@@ -21,7 +21,7 @@ pub(crate) struct Closing {
 
 impl Closing {
     /// Call it after the operator has processed the input of the step.
-    pub fn step(&mut self, mut states: Vec<&mut dyn State>, times: &Times) -> Result<(), DataflowError> {
+    pub fn step(&mut self, mut states: Vec<&mut dyn OperatorState>, times: &Times) -> Result<(), DataflowError> {
         for keys in states.iter_mut().map(|state| state.take_new_keys()).filter(|keys| !keys.is_empty()) {
             let columns = self.key_codec.decode(keys.iter())?;
             let key_times = as_timestamp_microsecond_array(&columns[self.column])?;

@@ -17,7 +17,7 @@ use crate::compile::unique_keys::unique_keys;
 use crate::compile::{CompiledOperators, Node, NodeOperator, compile_plan};
 use crate::operator::StepContext;
 use crate::operator::source::SourceKind;
-use crate::state::{Size, State};
+use crate::state::{OperatorState, Size};
 use crate::state_layout::StateLayout;
 use crate::{CompileError, DataflowError, Failure, Growth, Input, Source, SourceId, StateTables, Times, ZBatch};
 
@@ -289,7 +289,7 @@ impl Dataflow {
 
     /// Frees about half of the state in memory, as far as it is committed.
     pub fn evict(&mut self) {
-        self.nodes.iter_mut().flat_map(RunningNode::states_mut).for_each(State::shrink);
+        self.nodes.iter_mut().flat_map(RunningNode::states_mut).for_each(OperatorState::shrink);
     }
 
     fn size(&self) -> Size {
@@ -383,21 +383,21 @@ impl RunningNode {
             || self.node.closing.as_ref().is_some_and(|closing| closing.keys.has_backlog())
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         let mut states = match &self.node.operator {
             NodeOperator::Source(source) => crate::operator::Operator::states(&**source),
             NodeOperator::Other(operator) => operator.states(),
         };
-        states.extend(self.node.closing.iter().map(|closing| &closing.keys as &dyn State));
+        states.extend(self.node.closing.iter().map(|closing| &closing.keys as &dyn OperatorState));
         states
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         let mut states = match &mut self.node.operator {
             NodeOperator::Source(source) => crate::operator::Operator::states_mut(&mut **source),
             NodeOperator::Other(operator) => operator.states_mut(),
         };
-        states.extend(self.node.closing.iter_mut().map(|closing| &mut closing.keys as &mut dyn State));
+        states.extend(self.node.closing.iter_mut().map(|closing| &mut closing.keys as &mut dyn OperatorState));
         states
     }
 

@@ -5,7 +5,7 @@
 
 use daybook_kv::{Tables, TablesBatch};
 
-use crate::state::{Cache, Deletions, LastRow, RowVersion, Size, Sorted, State};
+use crate::state::{Cache, Deletions, LastRow, OperatorState, RowVersion, Size, Sorted};
 use crate::{DataflowError, KeyedChange};
 
 /// The names of its tables, unless it belongs to a dataflow.
@@ -126,7 +126,7 @@ impl LastRows {
 
     /// Frees about half of the memory, as far as it is committed.
     pub fn evict(&mut self) {
-        self.states_mut().into_iter().for_each(State::shrink);
+        self.states_mut().into_iter().for_each(OperatorState::shrink);
     }
 
     /// The caller must commit `batch` before the next change, or drop this value.
@@ -138,11 +138,11 @@ impl LastRows {
         Ok(self.last.get(&change.key)?.is_some_and(|last| last.is_outranked(change.partition)))
     }
 
-    pub(crate) fn states(&self) -> Vec<&dyn State> {
+    pub(crate) fn states(&self) -> Vec<&dyn OperatorState> {
         vec![&self.last, &self.deletions.0]
     }
 
-    pub(crate) fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    pub(crate) fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.last, &mut self.deletions.0]
     }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use datafusion::physical_expr::PhysicalExpr;
 
 use crate::failure::Failures;
-use crate::state::State;
+use crate::state::OperatorState;
 use crate::{DataflowError, Growth, Times, ZBatch};
 
 /// What an operator knows about a step, in addition to its inputs.
@@ -50,7 +50,7 @@ pub(crate) trait Operator: Send {
 
     /// Whether the last step has left work that is due at its times.
     fn has_backlog(&self) -> bool {
-        self.follows_time() && self.states().into_iter().any(State::has_backlog)
+        self.follows_time() && self.states().into_iter().any(OperatorState::has_backlog)
     }
 
     /// The expressions that are evaluated over each row of an input. Rows over which one fails are removed from it.
@@ -83,11 +83,11 @@ pub(crate) trait Operator: Send {
         Growth::WithRows
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         Vec::new()
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         Vec::new()
     }
 }

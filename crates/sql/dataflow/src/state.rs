@@ -84,7 +84,7 @@ impl From<StateError> for ArrowError {
 }
 
 /// The dataflow's interface to operator state.
-pub(crate) trait State {
+pub(crate) trait OperatorState {
     fn size(&self) -> Size;
     fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), StateError>;
     /// Evicts about half of the clean entries, least recently used first.
@@ -133,7 +133,7 @@ pub(crate) struct Cache<E> {
     complete: bool,
     /// The indexes of the dirty slots, so that a commit needs no lookups.
     dirty: Vec<usize>,
-    /// `None` until [`State::take_new_keys`] is called.
+    /// `None` until [`OperatorState::take_new_keys`] is called.
     new_keys: Option<Arena>,
     /// The keys whose entries got a negative count in this step.
     negative_keys: Vec<Box<[u8]>>,
@@ -281,7 +281,7 @@ impl<E: Entry> Cache<E> {
     }
 }
 
-impl<E: Entry> State for Cache<E> {
+impl<E: Entry> OperatorState for Cache<E> {
     fn size(&self) -> Size {
         self.size
     }

@@ -1,7 +1,7 @@
 //! Makes all copies of a node return the same rows, where SQL allows it a choice.
 //!
 //! A plan has a copy of a WITH query for each reference, and a copy of the outer rows for each correlated subquery. If these
-//! contain a `LIMIT` with ties, for example, each copy could keep other rows. The copies are therefore marked as [`Shared`].
+//! contain a `LIMIT` with ties, for example, each copy could keep other rows. The copies are therefore marked as [`SharedRowsNode`].
 //! The optimizer moves nothing through this mark, so they stay equal. That is enough for a view, whose operators are
 //! deterministic. A query executes only one of them.
 
@@ -46,7 +46,7 @@ pub(crate) fn mark(plan: LogicalPlan, destination: Destination) -> Result<Logica
     let mut remaining = ids.iter();
     let marked = transform_plan(plan.data, &mut |node| {
         let Some(&Some(id)) = remaining.next() else { return Ok(directly_above_its_input(node)) };
-        let shared = |input| LogicalPlan::Extension(Extension { node: Arc::new(Shared { id, input }) });
+        let shared = |input| LogicalPlan::Extension(Extension { node: Arc::new(SharedRowsNode { id, input }) });
         let has_copies = ids.iter().filter(|other| **other == Some(id)).count() > 1;
         match choice(&node, destination)?.filter(|_| has_copies) {
             Some(choice) => with_result_columns(&node, shared(choice)).map(Transformed::yes),
@@ -60,7 +60,7 @@ pub(crate) fn mark(plan: LogicalPlan, destination: Destination) -> Result<Logica
 fn directly_above_its_input(mut node: LogicalPlan) -> Transformed<LogicalPlan> {
     if let LogicalPlan::Sort(sort) = &mut node
         && sort.expr.iter().any(has_subquery)
-        && let Some(shared) = Shared::of(&sort.input)
+        && let Some(shared) = SharedRowsNode::of(&sort.input)
     {
         sort.input = Arc::new(shared.input.clone());
         return Transformed::yes(node);
@@ -73,7 +73,7 @@ pub(crate) fn unmark_single(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut copies: HashMap<usize, usize> = HashMap::new();
     let mut count = |plan: &LogicalPlan| {
         plan.apply_with_subqueries(|node| {
-            if let Some(shared) = Shared::of(node) {
+            if let Some(shared) = SharedRowsNode::of(node) {
                 *copies.entry(shared.id).or_default() += 1;
             }
             Ok(TreeNodeRecursion::Continue)
@@ -90,7 +90,7 @@ pub(crate) fn unmark_single(plan: LogicalPlan) -> Result<LogicalPlan> {
     let named = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Subquery(mut own)
             if own.subquery.schema().fields().len() == 1
-                && has_node(&own.subquery, |node| Shared::of(node).is_some()) =>
+                && has_node(&own.subquery, |node| SharedRowsNode::of(node).is_some()) =>
         {
             own.subquery =
                 Arc::new(LogicalPlan::Projection(Projection::try_new(columns(&own.subquery), own.subquery)?));
@@ -107,7 +107,7 @@ pub(crate) fn without_sharing(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 fn unmark(plan: LogicalPlan, is_removed: &dyn Fn(usize) -> bool) -> Result<LogicalPlan> {
-    let unmarked = transform_plan(plan, &mut |node| match Shared::of(&node) {
+    let unmarked = transform_plan(plan, &mut |node| match SharedRowsNode::of(&node) {
         Some(shared) if is_removed(shared.id) => Ok(Transformed::yes(shared.input.clone())),
         _ => Ok(Transformed::no(node)),
     })?;
@@ -116,7 +116,7 @@ fn unmark(plan: LogicalPlan, is_removed: &dyn Fn(usize) -> bool) -> Result<Logic
 
 /// Fails if two copies of `plan` would compute different random values.
 pub(crate) fn check_repeatable(plan: &LogicalPlan) -> Result<()> {
-    let checked = plan.apply_with_subqueries(|node| match Shared::of(node) {
+    let checked = plan.apply_with_subqueries(|node| match SharedRowsNode::of(node) {
         Some(_) => Ok(TreeNodeRecursion::Jump),
         None if is_volatile(node) => {
             not_impl_err!("this correlated subquery cannot be computed for outer rows that depend on random values")
@@ -253,19 +253,19 @@ fn sources(plan: &LogicalPlan) -> Vec<*const ()> {
 
 /// Returns the rows of its input. All nodes with the same `id` return the same rows.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Hash)]
-struct Shared {
+struct SharedRowsNode {
     id: usize,
     input: LogicalPlan,
 }
 
-impl Shared {
+impl SharedRowsNode {
     fn of(node: &LogicalPlan) -> Option<&Self> {
         let LogicalPlan::Extension(extension) = node else { return None };
         extension.node.as_any().downcast_ref()
     }
 }
 
-impl UserDefinedLogicalNodeCore for Shared {
+impl UserDefinedLogicalNodeCore for SharedRowsNode {
     fn name(&self) -> &str {
         "Shared"
     }

@@ -34,11 +34,11 @@ pub(crate) struct Writers {
     /// 0 if the table is not in the log yet.
     created: Lsn,
     reader: Option<Codec>,
-    known: BTreeMap<SchemaId, Writer>,
+    known: BTreeMap<SchemaId, WriterCodec>,
 }
 
 #[derive(Debug)]
-struct Writer {
+struct WriterCodec {
     codec: Result<Codec, Mismatch>,
     /// The LSN of the registration, if the table is older.
     registered: Option<Lsn>,
@@ -127,8 +127,10 @@ impl Writers {
 
         let codec = schema_of(id, &self.shard).and_then(|schema| codec_of(&schema, &self.format, self.reader.as_ref()));
         let registered = (self.created != Lsn(0) && lsn > self.created).then_some(lsn);
-        self.known
-            .insert(id, Writer { codec: codec.map_err(|error| error.message), registered, first: BTreeMap::new() });
+        self.known.insert(
+            id,
+            WriterCodec { codec: codec.map_err(|error| error.message), registered, first: BTreeMap::new() },
+        );
     }
 }
 

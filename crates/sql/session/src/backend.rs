@@ -10,7 +10,7 @@ use daybook_text::sqlstate;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::running_statement::RunningStatement;
 use crate::{SqlError, SqlOptions, TransactionState};
 
@@ -26,7 +26,7 @@ pub(crate) struct Backends {
 
 /// Removes a backend from the open sessions when it is dropped. A subscription can keep it after its session has ended.
 pub(crate) struct Listing {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<EngineContext>,
     pub pid: i32,
 }
 

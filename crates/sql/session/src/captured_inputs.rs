@@ -13,7 +13,7 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 
 /// How long the status of a streaming source is used again. It lists all tables, and so costs more than a lookup by key.
 const STATUS_AGE_MAX: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ impl CapturedInputs {
     }
 
     /// The notices for a result as of `lsn`.
-    pub fn notices(&self, shared: &Shared, lsn: Lsn) -> Vec<SqlError> {
+    pub fn notices(&self, shared: &EngineContext, lsn: Lsn) -> Vec<SqlError> {
         if self.is_empty() {
             return Vec::new();
         }
@@ -63,7 +63,7 @@ impl CapturedInputs {
         notices.collect()
     }
 
-    fn are_complete(&self, shared: &Shared, lsn: Lsn) -> Vec<bool> {
+    fn are_complete(&self, shared: &EngineContext, lsn: Lsn) -> Vec<bool> {
         if *self.complete_at.lock() == Some(lsn) {
             return vec![true; self.tables.len()];
         }
@@ -76,7 +76,7 @@ impl CapturedInputs {
 }
 
 impl RecentStatuses {
-    fn get(&self, shared: &Shared, source: &str, altered: Lsn) -> Arc<SourceStatus> {
+    fn get(&self, shared: &EngineContext, source: &str, altered: Lsn) -> Arc<SourceStatus> {
         let key = (source.to_owned(), altered);
         let asked = Instant::now();
         let mut recent = self.0.lock();
@@ -99,7 +99,7 @@ impl RecentStatuses {
     }
 }
 
-fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<String> {
+fn problem(shared: &EngineContext, table: &CapturedTable, is_complete: bool) -> Option<String> {
     let definitions = shared.definitions();
     let Some(source) = definitions.source_of(table).filter(|_| !table.is_missing) else {
         let problem = match is_complete {

@@ -90,11 +90,11 @@ impl Default for SqlOptions {
 /// The SQL engine. Cheap to clone.
 #[derive(Clone)]
 pub struct Sql {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<EngineContext>,
 }
 
 /// State shared by all sessions.
-pub(crate) struct Shared {
+pub(crate) struct EngineContext {
     pub shard: ShardClient,
     pub follows_bucket: bool,
     pub access: Access,
@@ -132,7 +132,7 @@ impl Sql {
             .build()
             .expect("a runtime without caches can be made");
         let memory = QueryMemory::new(options.memory_bytes_max, options.user_share_percent);
-        let shared = Arc::new_cyclic(|shared| Shared {
+        let shared = Arc::new_cyclic(|shared| EngineContext {
             follows_bucket: shard.follows_bucket(),
             shard,
             access,
@@ -192,13 +192,13 @@ impl std::fmt::Debug for Sql {
     }
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for EngineContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shared").field("options", &self.options).finish_non_exhaustive()
     }
 }
 
-impl Shared {
+impl EngineContext {
     /// The runtime whose queries reserve the memory of this user.
     pub fn runtime_of(&self, identity: &Identity) -> Arc<RuntimeEnv> {
         let user = (!identity.is_administrator()).then(|| identity.name());

@@ -19,7 +19,7 @@ use daybook_view::{TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
 use crate::catalog;
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::internal_relations::is_internal;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, Readable};
 use crate::read_at::ReadAt;
@@ -32,7 +32,7 @@ use crate::settings::Settings;
 #[derive(Clone, Debug)]
 pub(crate) struct SessionNames {
     pub privileges: Privileges,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<EngineContext>,
     pub definitions: Arc<SqlCatalog>,
     pub at: Arc<ReadAt>,
     pub settings: Arc<Settings>,

@@ -18,14 +18,14 @@ use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_view::{OwnerCheck, OwnerVerdict};
 use parking_lot::Mutex;
 
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::privileges::{Basis, INSUFFICIENT_PRIVILEGE, Privileges};
 
 const REMEDY: &str = "grant that right, or choose another owner with ALTER … OWNER TO";
 
 /// The engine's answers so far. They are discarded when a right, a definition or a topic changes.
 pub(crate) struct OwnerRights {
-    shared: std::sync::Weak<Shared>,
+    shared: std::sync::Weak<EngineContext>,
     known: Mutex<Option<Arc<Answers>>>,
 }
 
@@ -54,11 +54,11 @@ pub fn source_loss(access: Access) -> impl Fn(&Definition, &Definitions) -> Opti
 }
 
 impl OwnerRights {
-    pub fn new(shared: std::sync::Weak<Shared>) -> Self {
+    pub fn new(shared: std::sync::Weak<EngineContext>) -> Self {
         Self { shared, known: Mutex::default() }
     }
 
-    fn answers(&self, shared: &Shared) -> Arc<Answers> {
+    fn answers(&self, shared: &EngineContext) -> Arc<Answers> {
         let definitions = shared.definitions();
         let access = shared.access.state();
         let topics = shared.shard.catalog();
@@ -103,7 +103,7 @@ impl OwnerCheck for OwnerRights {
 
 impl Answers {
     /// Views can be nested deeply, so this does not recurse. No lock is held while a definition is examined.
-    fn loss(&self, shared: &Arc<Shared>, definition: &Arc<CatalogItem>) -> Option<Arc<Loss>> {
+    fn loss(&self, shared: &Arc<EngineContext>, definition: &Arc<CatalogItem>) -> Option<Arc<Loss>> {
         let known = |each: &CatalogItem| self.by_id.lock().get(&each.id).cloned();
         if let Some(answer) = known(definition) {
             return answer;
@@ -165,7 +165,7 @@ impl Answers {
 
 /// What the owner of `definition` lacks, whether or not its inputs have stopped.
 pub(crate) fn own_loss(
-    shared: &Arc<Shared>,
+    shared: &Arc<EngineContext>,
     definition: &Arc<CatalogItem>,
     all: &Arc<SqlCatalog>,
 ) -> Option<Arc<Loss>> {
@@ -179,7 +179,7 @@ pub(crate) fn own_loss(
 
 /// A right that `identity` would lack as the owner of `definition`.
 pub(crate) fn missing_right(
-    shared: &Arc<Shared>,
+    shared: &Arc<EngineContext>,
     identity: Identity,
     definition: &CatalogItem,
     all: &Arc<SqlCatalog>,

@@ -21,7 +21,7 @@ use futures::TryStreamExt;
 use parking_lot::Mutex;
 
 pub(crate) use self::definitions::{Basis, OWN_TOPIC_KEY};
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::internal_relations::final_name;
 use crate::row_security::is_restricted;
 
@@ -33,7 +33,7 @@ const STALLED: &str = sqlstate::SYSTEM_ERROR;
 #[derive(Clone, Debug)]
 pub(crate) struct Privileges {
     pub identity: Identity,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<EngineContext>,
     /// The clones for one session share it.
     pub basis: Arc<Mutex<Basis>>,
 }

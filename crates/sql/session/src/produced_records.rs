@@ -1,7 +1,7 @@
 //! Checks records for a topic with the config `daybook.constraint.validation` (decision 173).
 //!
 //! Any reader of a topic can define a table over it. Such a table must not be able to stop the producers, so only some
-//! tables count: see [`Shared::validating_tables`].
+//! tables count: see [`EngineContext::validating_tables`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::Sql;
 use crate::checks::Checks;
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::running_statement::RunningStatement;
 
 /// The records that are decoded at once.
@@ -45,7 +45,7 @@ impl Sql {
     }
 }
 
-impl Shared {
+impl EngineContext {
     /// The table that was created with `topic`. Without one, the tables whose owners may alter the configs of the topic.
     pub fn validating_tables(&self, definitions: &SqlCatalog, topic: &str) -> Vec<Arc<CatalogItem>> {
         let reads_topic = |item: &&Arc<CatalogItem>| item.table().is_ok_and(|table| table.topic == topic);

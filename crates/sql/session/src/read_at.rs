@@ -12,7 +12,7 @@ use daybook_write::Writes;
 use parking_lot::Mutex;
 
 use crate::cursor::Declaration;
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::execute::write::WrittenRows;
 use crate::functions::set_config::SettingChange;
 use crate::notices::Notices;
@@ -52,7 +52,7 @@ pub(crate) struct ReadAt {
 }
 
 impl ReadAt {
-    pub fn definitions(&self, shared: &Shared) -> Arc<SqlCatalog> {
+    pub fn definitions(&self, shared: &EngineContext) -> Arc<SqlCatalog> {
         self.uncommitted.lock().clone().unwrap_or_else(|| self.temporary.add_to(shared.definitions()))
     }
 

@@ -6,14 +6,14 @@ use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use tokio::sync::watch;
 
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::session::Session;
 use crate::settings::ROLE;
 use crate::statement::{Kind, SettingStatement, Statement};
 
 const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-impl Shared {
+impl EngineContext {
     /// A receiver that is notified repeatedly while this member has no leader. One task checks that for all
     /// subscriptions.
     pub fn isolations(&self) -> watch::Receiver<()> {

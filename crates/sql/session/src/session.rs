@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use crate::backend::{Backend, Listing};
 use crate::cursor::Cursor;
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::execute::AccessChange;
 use crate::execute::pending::Pending;
 use crate::execute::setting::SettingsAtEnd;
@@ -33,7 +33,7 @@ use crate::{Answer, Described, Notices, SqlError, Statement, TransactionState};
 
 /// The settings, prepared statements and cursors of one connection.
 pub struct Session {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<EngineContext>,
     pub(crate) privileges: Privileges,
     /// The identity for each value that the setting `role` has had.
     pub(crate) roles: BTreeMap<String, Identity>,
@@ -142,7 +142,7 @@ impl Transaction {
 
 impl Session {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<EngineContext>,
         identity: Identity,
         user: &str,
         database: &str,

@@ -19,7 +19,7 @@ use daybook_write::{
     Destination, FindStored, Found, StoredKeys, TABLE_IS_BEHIND, Table, Writes, assign, in_background,
 };
 
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::index_scan::combinations;
 use crate::read_at::ReadAt;
 use crate::table_scan::table_error;
@@ -34,7 +34,7 @@ pub(crate) struct TableLookup {
     pub table: Arc<Table>,
     /// `None` if the transaction has created the table, or if it is suspended.
     stored: Option<TableHandle>,
-    shared: Arc<Shared>,
+    shared: Arc<EngineContext>,
     at: Arc<ReadAt>,
 }
 
@@ -43,7 +43,7 @@ impl TableLookup {
     pub fn of(
         relation: &Relation,
         stored: Option<TableHandle>,
-        shared: &Arc<Shared>,
+        shared: &Arc<EngineContext>,
         at: &Arc<ReadAt>,
     ) -> Option<Self> {
         let Relation::Table { definition, .. } = relation else { return None };
@@ -52,7 +52,7 @@ impl TableLookup {
         Some(Self::new(table, stored, shared, at))
     }
 
-    pub fn new(table: Arc<Table>, stored: Option<TableHandle>, shared: &Arc<Shared>, at: &Arc<ReadAt>) -> Self {
+    pub fn new(table: Arc<Table>, stored: Option<TableHandle>, shared: &Arc<EngineContext>, at: &Arc<ReadAt>) -> Self {
         Self { table, stored, shared: Arc::clone(shared), at: Arc::clone(at) }
     }
 

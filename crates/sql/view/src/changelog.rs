@@ -17,7 +17,7 @@ use daybook_types::{Lsn, PartitionIndex, TopicId, TopicName};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::{OwnerVerdict, ViewHandle};
 
 /// On every record of a changelog: an LSN at which it is valid.
@@ -93,7 +93,7 @@ impl ViewHandle {
     }
 }
 
-impl Shared {
+impl SharedView {
     /// Call it before the view opens, so that the topic exists once the view is readable. After a failure, the sink creates it.
     pub async fn create_changelog_topic(&self, (topic, partitions): &(String, i32)) {
         let leadership = self.shard.leads().filter(|_| self.shard.catalog().topic(topic).is_none());

@@ -34,7 +34,7 @@ pub(crate) use self::stored::CHUNKS;
 use crate::links::Role;
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::runner::Runner;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 
 /// The last column of each chunk. It finds a removed row without the other columns. SQL cannot give a column this name.
 const HASH_COLUMN: &str = "\0hash";
@@ -91,7 +91,7 @@ impl RelationChunks {
 
     /// Gives up chunks until the logs fit into `bytes_max`, and requests the work that does not wait for a scan. The
     /// caller must hold no lock.
-    pub fn maintain(self: &Arc<Self>, shared: &Arc<Shared>, bytes_max: usize) {
+    pub fn maintain(self: &Arc<Self>, shared: &Arc<SharedView>, bytes_max: usize) {
         let mut ranges = self.ranges.lock();
         let has_forgotten = ranges.limit_memory(bytes_max);
         let has_large_logs = ranges.has_large_logs();
@@ -116,7 +116,7 @@ impl RelationChunks {
     }
 
     /// Requests the work that would make the next scan faster. The caller must hold no lock.
-    fn note_scan(self: &Arc<Self>, shared: &Arc<Shared>, set: &ChunkSet) {
+    fn note_scan(self: &Arc<Self>, shared: &Arc<SharedView>, set: &ChunkSet) {
         set.note_scan();
         let mut ranges = self.ranges.lock();
         ranges.note_scan();
@@ -128,7 +128,7 @@ impl RelationChunks {
         }
     }
 
-    fn request(self: &Arc<Self>, shared: &Arc<Shared>, set: &ChunkSet) {
+    fn request(self: &Arc<Self>, shared: &Arc<SharedView>, set: &ChunkSet) {
         let chunks = Arc::downgrade(self);
         let shared = Arc::downgrade(shared);
         set.request(move |set| match chunks.upgrade().zip(shared.upgrade()) {
@@ -138,7 +138,7 @@ impl RelationChunks {
     }
 
     /// `None` if the relation cannot use the cache now. That includes rows which may have an erased record.
-    fn set(&self, shared: &Shared) -> Option<ChunkSet> {
+    fn set(&self, shared: &SharedView) -> Option<ChunkSet> {
         if self.cache.options().disk_bytes_max == 0 {
             return None;
         }
@@ -162,7 +162,7 @@ impl RelationChunks {
 }
 
 /// `None` unless the relation is the one that has its name now.
-fn cached_relation(shared: &Shared) -> Option<CachedRelation> {
+fn cached_relation(shared: &SharedView) -> Option<CachedRelation> {
     let links = shared.links();
     links.id.filter(|_| matches!(links.role, Role::Current { .. })).map(CachedRelation::Definition)
 }

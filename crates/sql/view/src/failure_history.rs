@@ -13,7 +13,7 @@ use daybook_types::Lsn;
 use crate::SnapshotError;
 use crate::failing_rows::{FailingRows, malformed};
 use crate::runner::RunError;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 
 const FORMAT_VERSION: u8 = 1;
 /// Beyond this many changes, the two oldest periods of failure are joined.
@@ -82,7 +82,7 @@ impl Periods {
     }
 }
 
-impl Shared {
+impl SharedView {
     /// Why the view cannot be read at `lsn`, which it must have reached. The reason can quote values.
     pub fn failure_at(&self, lsn: Lsn) -> Option<String> {
         self.failures.lock().effective().find_map(|periods| periods.at(lsn)).cloned()

@@ -19,7 +19,7 @@ use crate::index::IndexKey;
 use crate::links::Role;
 use crate::outbox::Outbox;
 use crate::rejected::{RejectedRecord, RejectedSummary};
-use crate::shared::{Shared, Stop};
+use crate::shared::{SharedView, Stop};
 use crate::snapshot::Snapshot;
 use crate::status::{ViewState, ViewStatus};
 use crate::subscription::Subscription;
@@ -27,7 +27,7 @@ use crate::subscription::Subscription;
 /// Reads one view. Clones are cheap.
 #[derive(Clone)]
 pub struct ViewHandle {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedView>,
 }
 
 /// A view without a definition. It is built from the log, maintained while this value lives, and removed on drop.

@@ -14,7 +14,7 @@ use crate::ViewHandle;
 use crate::change_history::{Change, Piece};
 use crate::marks::{MarkedBatch, MarkedInput};
 use crate::runner::RunError;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::subscription::Subscribers;
 
 /// The LSN up to which a view has stored the changes of its inputs. It holds all changes until its state is open.
@@ -95,7 +95,7 @@ impl ViewHandle {
         let read = self.latest();
         let stored = (*own.0.lock())?;
         let is_held =
-            |input: &Arc<Shared>| input.holders.lock().views.iter().any(|hold| hold.as_ptr() == Arc::as_ptr(own));
+            |input: &Arc<SharedView>| input.holders.lock().views.iter().any(|hold| hold.as_ptr() == Arc::as_ptr(own));
 
         let inputs = self.shared.upstreams().into_iter().filter(is_held);
         let of_changelog = self.shared.changelog_hold().and_then(|written| self.shared.held_bytes(written, written));
@@ -119,7 +119,7 @@ impl ViewHandle {
     }
 }
 
-impl Shared {
+impl SharedView {
     /// For a reader that has stored the changes up to `stored`, and has read those up to `read`.
     fn held_bytes(&self, stored: Lsn, read: Lsn) -> Option<HeldBytes> {
         let kept = self.kept.read();

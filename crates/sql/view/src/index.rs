@@ -24,7 +24,7 @@ use crate::difference::hash_of;
 use crate::result::{ResultRows, Rows};
 use crate::row_codec::{EncodedRows, RowCodec, place_of};
 use crate::runner::RunError;
-use crate::shared::{Published, Shared};
+use crate::shared::{Published, SharedView};
 use crate::snapshot::Snapshot;
 use crate::step::{cannot_encode, state_failed};
 
@@ -244,7 +244,7 @@ impl IndexBuilder {
     }
 
     /// Does a part of the work to create and drop indexes. Returns false if there is none.
-    pub fn maintain(&mut self, shared: &Arc<Shared>, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
+    pub fn maintain(&mut self, shared: &Arc<SharedView>, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
         let is_wanted = |prefix: &Vec<u8>| wanted.iter().any(|key| key.prefix == *prefix);
         self.index_build.take_if(|(prefix, _)| !is_wanted(prefix));
         let next = self.index_build.as_mut().map(|(prefix, rows)| (prefix.clone(), rows.next()));

@@ -6,7 +6,7 @@ use daybook_command::{Derivation, DerivedFrom};
 use daybook_shards::{NearestCut, PastPosition};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::{ViewHandle, ViewState};
 
 /// The position of a view in the flow of data.
@@ -82,7 +82,7 @@ impl ViewHandle {
     }
 }
 
-impl Shared {
+impl SharedView {
     /// The topics that the view reads directly or through its tables, and the next offset in each partition that it has read.
     pub fn read_offsets(&self) -> (Vec<TopicId>, BTreeMap<PartitionId, i64>) {
         let about = self.about.lock();

@@ -12,7 +12,7 @@ use daybook_types::Lsn;
 
 use crate::error::SnapshotError;
 use crate::index::IndexKey;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 
 #[derive(Clone, Default)]
 pub(crate) struct Links {
@@ -36,7 +36,7 @@ pub(crate) struct Links {
 #[derive(Clone)]
 pub(crate) struct UpstreamLink {
     pub name: String,
-    pub view: Arc<Shared>,
+    pub view: Arc<SharedView>,
     /// Before this LSN, another view may have had the name.
     pub since: Lsn,
 }
@@ -47,12 +47,12 @@ pub(crate) enum Role {
     #[default]
     Unnamed,
     /// Before `since`, the name belonged to `predecessor`.
-    Current { since: Lsn, predecessor: Weak<Shared> },
+    Current { since: Lsn, predecessor: Weak<SharedView> },
     /// It advances up to the LSN before `at`, for the readers that have not passed it.
-    Replaced { since: Lsn, at: Lsn, successor: Arc<Shared> },
+    Replaced { since: Lsn, at: Lsn, successor: Arc<SharedView> },
 }
 
-impl Shared {
+impl SharedView {
     pub fn links(&self) -> Arc<Links> {
         Arc::clone(&self.links.lock())
     }

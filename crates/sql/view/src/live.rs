@@ -25,7 +25,7 @@ use self::input::LiveInput;
 use self::output::LiveOutput;
 use self::state::LiveState;
 use crate::runner::{RunError, Runner, TICK};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::wake_ups::Ticks;
 
 pub(crate) struct Live<'a> {
@@ -103,7 +103,7 @@ impl Live<'_> {
     }
 
     /// The relations that this one waits for.
-    pub fn upstreams(&self) -> Vec<Arc<Shared>> {
+    pub fn upstreams(&self) -> Vec<Arc<SharedView>> {
         self.input.upstream_relations()
     }
 

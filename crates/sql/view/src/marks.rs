@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::holds::SinkProgress;
 use crate::outbox::RowsDigest;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::sink_input::outbox_of;
 
 /// The rows that a result has gained after the mark `start` and up to the mark `end`.
@@ -121,7 +121,7 @@ impl SinkMarks {
 impl Marks {
     /// Reads the marks up to the last applied entry. Returns false if the definitions are changing, which can rename a
     /// sink. The view must then wait for its new links.
-    pub fn refresh(&mut self, view: &Shared) -> bool {
+    pub fn refresh(&mut self, view: &SharedView) -> bool {
         // The rows of a table with keys are never appended.
         if view.is_table {
             return true;
@@ -177,7 +177,7 @@ impl Marks {
 }
 
 /// A replacement has the sinks of the view that it will replace.
-fn appending_sinks(view: &Shared, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem>> {
+fn appending_sinks(view: &SharedView, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem>> {
     if definitions.sinks().all(|sink| outbox_of(sink, definitions).is_none()) {
         return Vec::new();
     }

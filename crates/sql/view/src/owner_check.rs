@@ -52,7 +52,7 @@ impl OwnerCheckSlot {
     }
 }
 
-impl crate::shared::Shared {
+impl crate::shared::SharedView {
     /// The links give the id, because another definition can have taken the name since the view last advanced.
     pub fn owner_verdict(&self) -> OwnerVerdict {
         self.links().id.map_or(OwnerVerdict::Unknown, |id| self.owner_check.verdict(id, &self.shard))

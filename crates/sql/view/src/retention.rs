@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::placement::{can_lose_records, needed_topics};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::{ViewState, Views};
 
 const FORMAT_VERSION: u8 = 1;
@@ -304,9 +304,9 @@ impl Views {
         for relation in definitions.all() {
             let Some((created, mut topics)) = read_topics(relation, &catalog) else { continue };
             let running = self.running_state(&relation.name).filter(|found| found.links().id == Some(relation.id));
-            let is_stalled = running.as_deref().is_some_and(Shared::is_stalled);
-            let is_elsewhere = running.as_deref().is_some_and(Shared::is_elsewhere);
-            if running.as_deref().map_or(has_labels, Shared::is_absent) {
+            let is_stalled = running.as_deref().is_some_and(SharedView::is_stalled);
+            let is_elsewhere = running.as_deref().is_some_and(SharedView::is_elsewhere);
+            if running.as_deref().map_or(has_labels, SharedView::is_absent) {
                 let needed = needed_topics(relation, &definitions);
                 for topic in needed.existing(&catalog) {
                     *stored.of_absent.entry(topic.id).or_default() |= needed.needs_every_record(topic);
@@ -359,7 +359,7 @@ fn read_topics<'c>(relation: &CatalogItem, catalog: &'c Catalog) -> Option<(Lsn,
     Some((binding.origin.as_ref().map_or(relation.altered, |origin| origin.lsn), binding.topics.existing(catalog)))
 }
 
-impl Shared {
+impl SharedView {
     /// Whether its placement is the reason why retention cannot rely on this member's checkpoint.
     fn is_absent(&self) -> bool {
         match self.presence() {

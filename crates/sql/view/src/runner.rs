@@ -25,7 +25,7 @@ use crate::log_chunks::LogChunks;
 use crate::memory_budget::MemoryShare;
 use crate::options::ViewOptions;
 use crate::removed_input::ViewOrigin;
-use crate::shared::{Shared, Stop};
+use crate::shared::{SharedView, Stop};
 use crate::status::ViewState;
 use crate::step::{broken_invariant, relation_failed};
 use crate::wake_ups::{Ticks, WakeUps};
@@ -42,7 +42,7 @@ const STARTS_MAX: usize = 10;
 
 /// The context in which a view runs.
 pub(crate) struct Runner {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SharedView>,
     pub compiled: Compiled,
     pub definition: ViewDefinition,
     /// Distinguishes this definition from earlier and later ones with the same name.
@@ -274,7 +274,7 @@ impl Runner {
         live.take_turn()
     }
 
-    fn watch_inputs(&self, live: &mut Live<'_>, upstreams: &[Arc<Shared>]) {
+    fn watch_inputs(&self, live: &mut Live<'_>, upstreams: &[Arc<SharedView>]) {
         let inherited = upstreams.iter().flat_map(|view| view.interest.topics.lock().clone());
         let topics = live.topics().into_iter().chain(inherited);
         self.wake_ups.watch(&self.shared.interest, topics.collect());

@@ -38,7 +38,7 @@ const ELSEWHERE: &str = "it is placed on other members; daybook.placements lists
 const STOPS_MAX: usize = 1024;
 
 /// One view's state, written by its runner and read by any number of readers.
-pub(crate) struct Shared {
+pub(crate) struct SharedView {
     /// It changes with a rename.
     pub name: Mutex<String>,
     pub schema: SchemaRef,
@@ -76,7 +76,7 @@ pub(crate) struct Shared {
     pub copies: AtomicU64,
     pub links: Mutex<Arc<Links>>,
     /// The run that used the same state before this one.
-    pub earlier: Mutex<Weak<Shared>>,
+    pub earlier: Mutex<Weak<SharedView>>,
     /// Set while this member writes its changelog.
     pub changelog: Mutex<Weak<Mutex<ChangelogProgress>>>,
     /// Whether an erasure is about to replace the view, or to end it if it is temporary.
@@ -159,7 +159,7 @@ pub(crate) struct StatusDetails {
     pub report: ViewReport,
 }
 
-impl Shared {
+impl SharedView {
     pub fn name(&self) -> String {
         self.name.lock().clone()
     }

@@ -15,7 +15,7 @@ use crate::change_history::{Change, Piece};
 use crate::error::SnapshotError;
 use crate::result::Rows;
 use crate::row_codec::RowCodec;
-use crate::shared::{Published, Shared};
+use crate::shared::{Published, SharedView};
 
 /// Rows per batch.
 pub(crate) const BATCH_ROWS: usize = 8192;
@@ -24,7 +24,7 @@ pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Unordered batches of rows. Blocks while reading from disk.
 pub struct Snapshot {
-    view: Arc<Shared>,
+    view: Arc<SharedView>,
     codec: Arc<RowCodec>,
     pub lsn: Lsn,
     rows: Pieces,
@@ -45,7 +45,7 @@ struct Pieces {
 /// Storage keys with their rows.
 pub(crate) type Entries = Box<dyn Iterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + Send>;
 
-impl Shared {
+impl SharedView {
     /// As of `at`, or as of now.
     pub(crate) fn snapshot(self: &Arc<Self>, at: Option<Lsn>) -> Result<Snapshot, SnapshotError> {
         let kept = self.kept.read();
@@ -156,7 +156,7 @@ impl Shared {
 impl Snapshot {
     /// The rows of `entries` without the `later` changes.
     pub(crate) fn of_entries(
-        view: &Arc<Shared>,
+        view: &Arc<SharedView>,
         kept: &Published,
         lsn: Lsn,
         entries: Entries,

@@ -26,7 +26,7 @@ pub use self::selection::{RowSelection, SelectedRows};
 use crate::change_history::{Change, HistoryGap};
 use crate::error::{SnapshotError, SubscriptionError};
 use crate::handle::ViewHandle;
-use crate::shared::{Published, Shared};
+use crate::shared::{Published, SharedView};
 
 /// Changes that are taken from the window at once.
 const TAKEN_MAX: usize = 256;
@@ -35,7 +35,7 @@ const TAKEN_BYTES_MAX: usize = 64 * 1024;
 
 /// Follows one view or table.
 pub struct Subscription {
-    view: Arc<Shared>,
+    view: Arc<SharedView>,
     /// The columns at its start.
     schema: SchemaRef,
     continuation: Option<Box<Continuation>>,
@@ -106,7 +106,7 @@ impl ViewHandle {
 
 impl Subscription {
     /// Starts after `from`.
-    pub(crate) fn new(view: Arc<Shared>, from: Lsn) -> Self {
+    pub(crate) fn new(view: Arc<SharedView>, from: Lsn) -> Self {
         let lsn = view.lsn.subscribe();
         let copies = view.copies.load(Ordering::Acquire);
         let history = view.kept.read().as_ref().filter(|kept| kept.is_exact).map(Published::history);

@@ -38,7 +38,7 @@ use crate::links::Role;
 use crate::names::StoredResult;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner};
-use crate::shared::{Published, Shared};
+use crate::shared::{Published, SharedView};
 use crate::sink_input::nullable;
 use crate::snapshot::Snapshot;
 use crate::step::{cannot_encode, state_failed};
@@ -274,7 +274,7 @@ impl Upstreams {
 
 impl Upstream {
     /// The changes of `view` after `from` and up to `to` that are not consumed yet, if they continue the consumed rows.
-    fn changes(&self, view: &Shared, kept: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
+    fn changes(&self, view: &SharedView, kept: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
         if self.history != Some(kept.history()) || !kept.is_readable(&view.shard) {
             return None;
         }
@@ -292,7 +292,7 @@ impl Upstream {
     }
 
     /// The input for a step from `from` to `to`. `None` if `view` cannot be read at `to`.
-    fn feed(&self, view: &Arc<Shared>, from: Lsn, to: Lsn) -> Result<Option<Feed>, RunError> {
+    fn feed(&self, view: &Arc<SharedView>, from: Lsn, to: Lsn) -> Result<Option<Feed>, RunError> {
         // The log is still being applied.
         if to < self.cursor.lsn {
             return Ok(None);
@@ -332,20 +332,20 @@ impl Upstream {
     }
 
     /// The rows at `lsn` of the view with the history `id`, if `successor` has replaced it a short time ago.
-    fn replaced_rows(&self, successor: &Shared, id: u64, lsn: Lsn) -> Option<Snapshot> {
+    fn replaced_rows(&self, successor: &SharedView, id: u64, lsn: Lsn) -> Option<Snapshot> {
         let predecessor = match &successor.links().role {
             Role::Current { predecessor, .. } => predecessor.upgrade(),
             Role::Unnamed | Role::Replaced { .. } => None,
         };
         let mut known = self.followed.iter().map(|followed| Arc::clone(&followed.view)).chain(predecessor);
 
-        let has_history = |view: &Arc<Shared>| view.kept.read().as_ref().is_some_and(|kept| kept.history() == id);
+        let has_history = |view: &Arc<SharedView>| view.kept.read().as_ref().is_some_and(|kept| kept.history() == id);
         let old = known.find(|view| matches!(view.links().role, Role::Replaced { .. }) && has_history(view))?;
         old.snapshot(Some(lsn)).ok().filter(|_| self.cursor.lsn <= lsn)
     }
 
     /// A materialized view is planned again when its input changes in this way, but a subscription is not.
-    fn check_columns(&self, view: &Shared) -> Result<(), RunError> {
+    fn check_columns(&self, view: &SharedView) -> Result<(), RunError> {
         let ViewInput { key, read, .. } = &self.input;
         let exists = |field: &FieldRef| {
             view.schema.field_with_name(field.name()).is_ok_and(|found| found.data_type() == field.data_type())

@@ -54,7 +54,7 @@ use crate::pool::{Job, Pool};
 use crate::rejected::RejectedRecords;
 use crate::removed_input::ViewOrigin;
 use crate::runner::Runner;
-use crate::shared::{Shared, StatusDetails, Stop};
+use crate::shared::{SharedView, StatusDetails, Stop};
 use crate::status::ViewState;
 use crate::table::TableHandle;
 use crate::wake_ups::WakeUps;
@@ -104,14 +104,14 @@ struct Set {
     /// Views that are ending, and temporary ones.
     ending: Vec<Job>,
     /// Each with the LSN that was applied before it started.
-    temporary: Vec<(Lsn, Weak<Shared>)>,
+    temporary: Vec<(Lsn, Weak<SharedView>)>,
     is_closed: bool,
 }
 
 struct Running {
     /// `None` if it is temporary or has no plan.
     planned: Option<Planned>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedView>,
     /// For a relation that has moved away, the job that removes its state.
     job: Option<Job>,
     account: Option<Account>,
@@ -357,7 +357,7 @@ impl Views {
     }
 
     /// It does not wait for planning, so the state can be that of an earlier definition with this name.
-    pub(crate) fn running_state(&self, name: &str) -> Option<Arc<Shared>> {
+    pub(crate) fn running_state(&self, name: &str) -> Option<Arc<SharedView>> {
         self.inner.running.lock().views.get(name).map(|running| Arc::clone(&running.shared))
     }
 
@@ -474,9 +474,9 @@ impl Inner {
         Running { planned: None, shared, job: None, account: None, dir }
     }
 
-    fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<Shared> {
+    fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<SharedView> {
         let interest = self.wake_ups.register();
-        Arc::new(Shared {
+        Arc::new(SharedView {
             name: Mutex::new(view.name.clone()),
             schema,
             key,
@@ -517,7 +517,7 @@ impl Inner {
         StateStart { version, created, is_new, moved_to, is_successor, removal }: StateStart,
         definition: ViewDefinition,
         compiled: Compiled,
-        shared: Arc<Shared>,
+        shared: Arc<SharedView>,
         dir: PathBuf,
         owner: Owner,
     ) -> Running {

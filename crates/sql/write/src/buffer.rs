@@ -13,7 +13,7 @@ use bytes::Bytes;
 use daybook_record::Record;
 use daybook_text::{SqlError, sqlstate};
 
-use crate::commit::ENTRY_BYTES_MAX;
+use crate::commit::TRANSACTION_ENTRY_BYTES_MAX;
 use crate::error::unreadable;
 use crate::writes::BATCH_BYTES;
 
@@ -36,7 +36,14 @@ pub(crate) struct Buffer {
 
 impl Buffer {
     pub fn new(directory: PathBuf) -> Self {
-        Self { directory, first: Vec::new(), file: None, end: 0, memory_bytes_max: ENTRY_BYTES_MAX, total_bytes: None }
+        Self {
+            directory,
+            first: Vec::new(),
+            file: None,
+            end: 0,
+            memory_bytes_max: TRANSACTION_ENTRY_BYTES_MAX,
+            total_bytes: None,
+        }
     }
 
     /// A buffer for a temporary table, whose size is counted in `total_bytes`.

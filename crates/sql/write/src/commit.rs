@@ -25,7 +25,7 @@ use crate::writes::{BATCH_BYTES, Start, TopicWrites};
 use crate::{KeyHash, Writes, in_background};
 
 /// A larger transaction is written in several entries.
-pub(crate) const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(crate) const TRANSACTION_ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bounds what repeated attempts add to the log.
 const ATTEMPTS_MAX: u32 = 32;
 /// Staging needs more entries, and leaves aborted records after a conflict, so it begins only after this many attempts.
@@ -70,7 +70,7 @@ impl Commit {
         let bytes = writes.topics.iter().flat_map(|topic| &topic.batches).map(|(_, range)| range.len()).sum();
         let mut staging = None;
         writes.reads.check(&self.shard.erasures())?;
-        if bytes > ENTRY_BYTES_MAX {
+        if bytes > TRANSACTION_ENTRY_BYTES_MAX {
             staging = Some(self.stage(&writes, bytes, &mut command).await?);
             checked = self.check(&writes, checked).await?;
         } else {

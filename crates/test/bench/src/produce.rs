@@ -72,7 +72,7 @@ pub async fn drive(bench_topic: &mut BenchTopic, load: &Load, plan: Plan) -> any
     let lanes = bench_topic.lanes(load.connections).await?;
     let started = Instant::now();
     for lane in lanes {
-        let writer = Writer {
+        let writer = ProducingConnection {
             topic: bench_topic.topic.name.clone(),
             topic_id: bench_topic.topic.id,
             lane,
@@ -115,7 +115,7 @@ pub async fn drive(bench_topic: &mut BenchTopic, load: &Load, plan: Plan) -> any
 }
 
 /// One connection.
-struct Writer {
+struct ProducingConnection {
     topic: String,
     topic_id: TopicId,
     lane: Lane,
@@ -141,7 +141,7 @@ struct Done {
     answered: Latencies,
 }
 
-impl Writer {
+impl ProducingConnection {
     async fn run(mut self) -> anyhow::Result<Done> {
         while !self.is_over() {
             self.wait_for_the_rate().await?;

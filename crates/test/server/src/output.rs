@@ -10,12 +10,12 @@ const KEPT_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct Output {
-    shared: Arc<Shared>,
+    shared: Arc<OutputInner>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct OutputInner {
     gathered: Mutex<Gathered>,
     grown: Condvar,
 }
@@ -28,7 +28,7 @@ struct Gathered {
 
 impl Output {
     pub(crate) fn gather(mut from: impl Read + Send + 'static) -> Self {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(OutputInner::default());
         let theirs = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
             let mut piece = vec![0; 64 * 1024];
@@ -78,7 +78,7 @@ impl Output {
     }
 }
 
-impl Shared {
+impl OutputInner {
     fn lock(&self) -> MutexGuard<'_, Gathered> {
         self.gathered.lock().expect("gathering doesn't panic")
     }

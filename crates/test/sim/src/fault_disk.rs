@@ -55,13 +55,13 @@ pub enum FaultPoint {
 
 #[derive(Debug)]
 struct Machine {
-    state: Mutex<State>,
+    state: Mutex<DiskState>,
     /// Signaled when the state of paused syncs changes.
     paused: Condvar,
 }
 
 #[derive(Debug)]
-struct State {
+struct DiskState {
     names: Names,
     alive: bool,
     capacity_bytes: Option<u64>,
@@ -100,7 +100,7 @@ impl FaultDisk {
     }
 
     fn with(names: Names, capacity_bytes: Option<u64>, seed: u64) -> Self {
-        let state = State {
+        let state = DiskState {
             names,
             alive: true,
             capacity_bytes,
@@ -195,7 +195,7 @@ impl FaultDisk {
         }
     }
 
-    fn alive(&self, verb: Verb, path: &Path) -> Result<MutexGuard<'_, State>, DiskError> {
+    fn alive(&self, verb: Verb, path: &Path) -> Result<MutexGuard<'_, DiskState>, DiskError> {
         self.machine.alive(verb, path)
     }
 
@@ -205,13 +205,13 @@ impl FaultDisk {
 }
 
 impl Machine {
-    fn alive(&self, verb: Verb, path: &Path) -> Result<MutexGuard<'_, State>, DiskError> {
+    fn alive(&self, verb: Verb, path: &Path) -> Result<MutexGuard<'_, DiskState>, DiskError> {
         let state = self.state.lock();
         if state.alive { Ok(state) } else { Err(fail(verb, path, io::Error::other("the power was cut"))) }
     }
 }
 
-impl State {
+impl DiskState {
     /// The failure planned for this operation, if its turn has come.
     fn planned(&mut self, point: FaultPoint) -> Option<io::ErrorKind> {
         let mut due = None;

@@ -110,7 +110,7 @@ fn a_backup_of_a_running_server_is_incremental_and_can_be_restored() {
 fn damage_in_the_log_needs_a_repair_only_after_the_checkpoint() {
     let data = dir();
     let wal = data.path().join("shard-0/wal");
-let data = data.path();
+    let data = data.path();
     let server = start(data);
     produce(&server, 0..10);
     stop(server);
@@ -138,7 +138,7 @@ let data = data.path();
 fn a_lost_checkpoint_is_reported_before_any_segment_is_removed() {
     let data = dir();
     let partitions = data.path().join("shard-0/partitions");
-let data = data.path();
+    let data = data.path();
     let server = start(data);
     produce(&server, 0..3);
     stop(server);

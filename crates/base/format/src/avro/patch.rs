@@ -2,7 +2,7 @@
 
 use super::read;
 use super::schema::{Schema, Type, TypeId};
-use super::write::Writer;
+use super::write::AvroWriter;
 use crate::extract::{Extractor, Target};
 use crate::input::{Input, find, in_field, unknown_field};
 use crate::patch::{self, NOT_EXACT};
@@ -46,6 +46,6 @@ pub(super) fn value(schema: &Schema, id: TypeId, bytes: &[u8], steps: &[Step], n
 
 fn encoded(schema: &Schema, id: TypeId, json: &str) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
-    Writer::new(schema, json.len(), &mut out).value(id, Input::parse(json)?)?;
+    AvroWriter::new(schema, json.len(), &mut out).value(id, Input::parse(json)?)?;
     Ok(out)
 }

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::read;
 use super::schema::{Field, Record, Schema, Type};
-use super::write::Writer;
+use super::write::AvroWriter;
 use crate::extract::{Extractor, Target};
 
 pub(super) fn resolve(writer: &mut Schema, reader: &Schema) {
@@ -51,7 +51,7 @@ fn resolve_record(written: &mut Record, wanted: &Record, reader: &Schema) {
 fn default_json(field: &Field, schema: &Schema) -> Option<String> {
     let default = field.default.as_ref()?;
     let mut bytes = Vec::new();
-    Writer::new(schema, default.len(), &mut bytes).default_value(field.id, default).ok()?;
+    AvroWriter::new(schema, default.len(), &mut bytes).default_value(field.id, default).ok()?;
 
     let mut out = Extractor::new(&mut [], bytes.len());
     read::value(schema, field.id, &bytes, Target::Json, &mut out).ok()?;

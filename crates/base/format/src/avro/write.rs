@@ -19,7 +19,7 @@ const WORK_MIN: usize = 1024 * 1024;
 
 type Written = Result<(), String>;
 
-pub(super) struct Writer<'a> {
+pub(super) struct AvroWriter<'a> {
     schema: &'a Schema,
     out: &'a mut Vec<u8>,
     depth: usize,
@@ -28,7 +28,7 @@ pub(super) struct Writer<'a> {
     is_default: bool,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> AvroWriter<'a> {
     /// Creates a writer that appends to `out`. Its work is limited in proportion to `bytes`, the size of the input.
     pub fn new(schema: &'a Schema, bytes: usize, out: &'a mut Vec<u8>) -> Self {
         Self { schema, out, depth: 0, work_left: WORK_MIN + bytes * WORK_PER_BYTE, is_default: false }

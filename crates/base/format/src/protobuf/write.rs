@@ -22,7 +22,7 @@ pub(super) fn message(schema: &Schema, id: MessageId, input: Input<'_>, depth: u
     let mut values: Vec<_> = fields.iter().zip(input.arranged(fields, |field| &field.name)?).collect();
     values.sort_by_key(|(field, _)| field.number);
 
-    let writer = Writer { schema, depth };
+    let writer = ProtobufWriter { schema, depth };
     let mut oneofs = Vec::new();
     for (field, value) in values {
         match value.filter(|value| !value.is_null()) {
@@ -42,7 +42,7 @@ pub(super) fn message(schema: &Schema, id: MessageId, input: Input<'_>, depth: u
 pub(super) fn field(schema: &Schema, field: &Field, input: Input<'_>) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
     if !input.is_null() {
-        Writer { schema, depth: 0 }.field(field, input, &mut out)?;
+        ProtobufWriter { schema, depth: 0 }.field(field, input, &mut out)?;
     } else if field.is_required {
         return Err(missing_field(&field.name));
     }
@@ -53,12 +53,12 @@ pub(super) fn oneof_conflict(field: &Field) -> String {
     format!("field \"{}\" and another field of its oneof both have a value", field.name)
 }
 
-struct Writer<'a> {
+struct ProtobufWriter<'a> {
     schema: &'a Schema,
     depth: usize,
 }
 
-impl Writer<'_> {
+impl ProtobufWriter<'_> {
     fn field(&self, field: &Field, input: Input<'_>, out: &mut Vec<u8>) -> Written {
         let Field { number, kind, .. } = field;
         match kind {

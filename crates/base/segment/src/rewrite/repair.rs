@@ -10,7 +10,7 @@ use daybook_record::{BatchHeader, empty_batch, verify};
 use daybook_types::{LeaderEpoch, Offset, PartitionId};
 use daybook_world::DiskError;
 
-use super::writer::Writer;
+use super::writer::GenerationWriter;
 use crate::file_names::FileKind;
 use crate::tiered::check_reachable;
 use crate::{FileEnds, PartitionFiles, PartitionStore, ReadError, SegmentEnds};
@@ -48,7 +48,7 @@ impl PartitionStore {
             Err(error) if error.is_missing() => 0,
             file => file?.read_at(&mut bytes, 0)?,
         };
-        let mut writer = Writer::new(&files, &[ends], INDEX_INTERVAL_BYTES);
+        let mut writer = GenerationWriter::new(&files, &[ends], INDEX_INTERVAL_BYTES);
         if write {
             self.shared.disk.create_dir_all(&files.dir())?;
         }

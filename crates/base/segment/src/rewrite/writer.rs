@@ -18,7 +18,7 @@ const WRITE_BYTES: usize = 1024 * 1024;
 pub(crate) const SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Writes a new generation of a segment.
-pub(super) struct Writer<'a> {
+pub(super) struct GenerationWriter<'a> {
     files: &'a PartitionFiles,
     generation: u32,
     index_interval_bytes: u64,
@@ -33,7 +33,7 @@ pub(super) struct Writer<'a> {
     indexed_at: u64,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> GenerationWriter<'a> {
     pub fn new(files: &'a PartitionFiles, old: &[SegmentEnds], index_interval_bytes: u64) -> Self {
         Self {
             files,

@@ -33,15 +33,15 @@ const INVALID: Malformed = Malformed("a JSON value is invalid");
 pub(super) fn write(document: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
     // A column that was added as NOT NULL is empty in the existing rows.
     let (kind, data) = document.split_first().unwrap_or((&LITERAL, &[0]));
-    Writer { length_max: out.len() + document.len() * EXPANSION_MAX, out }.value(*kind, Input(data), 0)
+    JsonTextWriter { length_max: out.len() + document.len() * EXPANSION_MAX, out }.value(*kind, Input(data), 0)
 }
 
-struct Writer<'a> {
+struct JsonTextWriter<'a> {
     out: &'a mut Vec<u8>,
     length_max: usize,
 }
 
-impl Writer<'_> {
+impl JsonTextWriter<'_> {
     fn value(&mut self, kind: u8, mut input: Input<'_>, depth: usize) -> Result<(), Malformed> {
         if depth > DEPTH_MAX || self.out.len() > self.length_max {
             return Err(INVALID);

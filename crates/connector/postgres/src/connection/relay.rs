@@ -7,8 +7,8 @@
 
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_net::{ClientTls, Pem, TLS_READ_BYTES, provider};

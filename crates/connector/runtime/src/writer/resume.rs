@@ -8,14 +8,14 @@ use daybook_sink_target::{Origin, ParkedAppend, SinkPosition, TargetError, Write
 use daybook_types::{Lsn, TopicId};
 use tokio::time::Instant;
 
-use super::{Connection, Input, Requests, Writer};
+use super::{Connection, Input, Requests, TargetWriter};
 use crate::fault::Fault;
 use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{Basis, Progress, from_json};
 use crate::records::stable_end;
 use crate::table_progress::{LoadState, StoredTables};
 
-impl Writer {
+impl TargetWriter {
     /// Continues at the offsets that the target has.
     pub async fn resume_appends(connection: Connection, topic: TopicId) -> Result<Self, Fault> {
         let stored = connection.log.stored();

@@ -8,7 +8,7 @@ use daybook_sink_target::{Origin, SinkPosition};
 use daybook_types::{Lsn, Offset, PartitionIndex};
 use daybook_view::GrowingView;
 
-use super::{Connection, Input, Writer};
+use super::{Connection, Input, TargetWriter};
 use crate::fault::Fault;
 use crate::parking::{Parked, RowId, WHOLE_RECORD};
 
@@ -16,7 +16,7 @@ const LOST_PARKED_ROWS: &str = "the target can lack rows that were parked in ent
 const REPEATED_ROWS: &str = "the log has lost the entries that describe the last commit of the target, so the target can \
     have the rows after the last known batch twice";
 
-impl Writer {
+impl TargetWriter {
     /// Continues at the row that the target needs next. The view must have reached the last mark.
     pub async fn resume_batches(connection: Connection, input: &GrowingView) -> Result<Self, Fault> {
         let stored = connection.log.stored();

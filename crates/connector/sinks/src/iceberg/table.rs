@@ -32,7 +32,7 @@ pub(super) struct Table {
     pub schema: SchemaRef,
     pub files: LiveFiles,
     /// What the next commit stores.
-    pub state: State,
+    pub state: IcebergState,
     pub storage: Storage,
     storage_options: TargetOptions,
     pub requests: Requests,
@@ -40,7 +40,7 @@ pub(super) struct Table {
 
 /// A table property, because snapshots expire.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct IcebergState {
     epoch: Epoch,
     /// Names the directory of one connection's files.
     writer: Uuid,
@@ -69,13 +69,13 @@ impl Table {
 
         let schema = metadata.schema()?.to_arrow()?;
         let files = LiveFiles::default();
-        let state = State::default();
+        let state = IcebergState::default();
         Ok(Self { spec, catalog, metadata, schema, files, state, storage, storage_options, requests })
     }
 
     pub(super) fn claim(&mut self, epoch: Epoch) -> Result<()> {
         let earlier = self.reload(epoch)?;
-        self.state = State { epoch, writer: Uuid::new_v4(), files: 0, ..earlier.clone() };
+        self.state = IcebergState { epoch, writer: Uuid::new_v4(), files: 0, ..earlier.clone() };
         if self.is_rolled_back() {
             // Upserts need a load, because the key index does not have the rows that came back.
             let snapshot = self.last_own_snapshot().filter(|_| self.spec.mode == SinkMode::Append);
@@ -131,7 +131,7 @@ impl Table {
         format!("{}/{}", self.data_directory(&self.state), file_name(self.state.files))
     }
 
-    fn reload(&mut self, epoch: Epoch) -> Result<State> {
+    fn reload(&mut self, epoch: Epoch) -> Result<IcebergState> {
         let loaded = self.catalog.load()?.ok_or_else(|| TargetError::unavailable("the table was dropped"))?;
         let options = self.catalog.storage_options(&loaded);
         if options != self.storage_options {
@@ -143,9 +143,11 @@ impl Table {
     }
 
     /// Makes `metadata` the base of the next commit, and returns the state in it.
-    fn adopt(&mut self, metadata: Metadata, epoch: Epoch) -> Result<State> {
-        let stored =
-            metadata.properties.get(STATE_PROPERTY).map_or(Ok(State::default()), |text| serde_json::from_str(text));
+    fn adopt(&mut self, metadata: Metadata, epoch: Epoch) -> Result<IcebergState> {
+        let stored = metadata
+            .properties
+            .get(STATE_PROPERTY)
+            .map_or(Ok(IcebergState::default()), |text| serde_json::from_str(text));
         let stored = stored.map_err(|error| {
             TargetError::Invalid(format!("the table property {STATE_PROPERTY} is damaged: {error}; use a new table"))
         })?;
@@ -180,7 +182,7 @@ impl Table {
         json!({"action": "set-properties", "updates": properties})
     }
 
-    fn data_directory(&self, state: &State) -> String {
+    fn data_directory(&self, state: &IcebergState) -> String {
         format!("{}/data/{}", self.metadata.directory(), state.writer)
     }
 }

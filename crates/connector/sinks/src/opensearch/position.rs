@@ -10,14 +10,14 @@ use super::index::create;
 
 pub(super) struct PositionDocument {
     path: String,
-    pub state: State,
+    pub state: OpenSearchState,
     /// `None` if the document does not exist.
     revision: Option<(u64, u64)>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct State {
+pub(super) struct OpenSearchState {
     pub sink: Option<String>,
     pub epoch: Epoch,
     /// The [`super::Index::history`] to which the position belongs.
@@ -30,7 +30,7 @@ struct Stored {
     _seq_no: u64,
     _primary_term: u64,
     #[serde(default)]
-    _source: State,
+    _source: OpenSearchState,
 }
 
 impl PositionDocument {
@@ -41,7 +41,8 @@ impl PositionDocument {
             create(client, positions, &json!({"settings": settings, "mappings": {"dynamic": false}})).await?;
         }
 
-        let mut document = Self { path: format!("{positions}/_doc/{index}"), state: State::default(), revision: None };
+        let mut document =
+            Self { path: format!("{positions}/_doc/{index}"), state: OpenSearchState::default(), revision: None };
         document.read(client).await?;
         Ok(document)
     }

@@ -17,7 +17,7 @@ use super::names::list;
 use super::positions;
 use super::prepare::prepare;
 use super::table::Table;
-use super::write::{Encoded, Writer};
+use super::write::{Encoded, LockedTableWriter};
 
 /// An idle sink checks this many tables at a time, in rotation.
 const IDLE_TABLES_MAX: usize = 64;
@@ -74,7 +74,7 @@ impl Session {
         encoded: Encoded,
     ) -> Result<RefusedRows, TargetError> {
         let table = &self.tables[number];
-        let writer = Writer { connection: &self.connection, table, delayed: &mut self.delayed };
+        let writer = LockedTableWriter { connection: &self.connection, table, delayed: &mut self.delayed };
 
         // The rows are sent without waiting for the check. If that fails, they are never committed.
         let lock = self.transaction.lock(&self.connection, vec![table]);
@@ -86,7 +86,7 @@ impl Session {
     pub async fn remove(&mut self, number: usize, ids: &[Bytes]) -> Result<(), TargetError> {
         let table = &self.tables[number];
         self.transaction.lock(&self.connection, vec![table]).await?;
-        Writer { connection: &self.connection, table, delayed: &mut self.delayed }.remove(ids).await
+        LockedTableWriter { connection: &self.connection, table, delayed: &mut self.delayed }.remove(ids).await
     }
 
     pub async fn flush(&mut self) -> Result<Vec<RefusedRows>, TargetError> {

@@ -28,7 +28,7 @@ pub(super) struct Changes {
 }
 
 /// The table is locked in an open transaction.
-pub(super) struct Writer<'a> {
+pub(super) struct LockedTableWriter<'a> {
     pub connection: &'a Connection,
     pub table: &'a Table,
     pub delayed: &'a mut Delayed,
@@ -62,7 +62,7 @@ impl Changes {
     }
 }
 
-impl Writer<'_> {
+impl LockedTableWriter<'_> {
     pub async fn write(mut self, batch: &SinkBatch, encoded: Encoded) -> Result<Vec<RefusedRow>, TargetError> {
         let Changes { mut deleted, mut written, mut added } = match encoded {
             Encoded::Text(changes) => *changes,

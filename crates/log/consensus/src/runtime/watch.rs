@@ -12,19 +12,19 @@ pub struct OrderedWatch;
 pub struct Sender<T>(Arc<WakeOnDrop<T>>);
 
 pub struct Receiver<T> {
-    shared: Arc<Shared<T>>,
+    shared: Arc<WatchChannel<T>>,
     senders: Weak<WakeOnDrop<T>>,
     seen: u64,
 }
 
 /// Owned once by all senders together, and once by each receiver.
-struct Shared<T> {
+struct WatchChannel<T> {
     /// The value, and how often it has changed.
     current: RwLock<(T, u64)>,
     changed: Notify,
 }
 
-struct WakeOnDrop<T>(Arc<Shared<T>>);
+struct WakeOnDrop<T>(Arc<WatchChannel<T>>);
 
 impl Watch for OrderedWatch {
     type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
@@ -32,14 +32,14 @@ impl Watch for OrderedWatch {
     type Ref<'a, T: OptionalSend + 'a> = MappedRwLockReadGuard<'a, T>;
 
     fn channel<T: Send + Sync>(value: T) -> (Sender<T>, Receiver<T>) {
-        let shared = Shared { current: RwLock::new((value, 0)), changed: Notify::new() };
+        let shared = WatchChannel { current: RwLock::new((value, 0)), changed: Notify::new() };
         let sender = Sender(Arc::new(WakeOnDrop(Arc::new(shared))));
         let receiver = sender.subscribe();
         (sender, receiver)
     }
 }
 
-impl<T> Shared<T> {
+impl<T> WatchChannel<T> {
     fn value(&self) -> MappedRwLockReadGuard<'_, T> {
         RwLockReadGuard::map(self.current.read(), |(value, _)| value)
     }
@@ -50,7 +50,7 @@ impl<T> Shared<T> {
 }
 
 impl<T> Sender<T> {
-    fn shared(&self) -> &Arc<Shared<T>> {
+    fn shared(&self) -> &Arc<WatchChannel<T>> {
         &self.0.0
     }
 }

@@ -43,12 +43,12 @@ pub struct Node {
     pub disk: FaultDisk,
     pub kv: Arc<Store>,
     pub sync_time: Arc<Mutex<Duration>>,
-    pub state: Arc<Mutex<State>>,
+    pub state: Arc<Mutex<MemberState>>,
     lost_power: bool,
 }
 
 #[derive(Default)]
-pub struct State {
+pub struct MemberState {
     pub values: Vec<u8>,
     pub times: Vec<TimestampMs>,
     /// The next checkpoint completes only when the sender is dropped.
@@ -77,7 +77,7 @@ struct Wire {
     queue: mpsc::UnboundedSender<(Instant, usize, Bytes)>,
 }
 
-struct Values(Arc<Mutex<State>>);
+struct Values(Arc<Mutex<MemberState>>);
 
 #[derive(Debug)]
 struct FixedClock(i64);

@@ -19,7 +19,7 @@ use super::write_json;
 use crate::kurrent::persistent::permissions::Permissions;
 
 #[derive(Clone)]
-struct Shared {
+struct SubscriptionRoutesContext {
     store: EventStore,
     subscriptions: ServiceHandle<Subscriptions>,
 }
@@ -90,7 +90,7 @@ pub fn routes(store: EventStore, subscriptions: ServiceHandle<Subscriptions>) ->
     let read = ByHandler("READ on the group and on its source");
     let alter = ByHandler("ALTER_CONFIGS on the group, and READ on its source");
 
-    Routes::group("Persistent subscriptions", Shared { store, subscriptions })
+    Routes::group("Persistent subscriptions", SubscriptionRoutesContext { store, subscriptions })
         .add(Route::get("/subscriptions", "List subscriptions", describe).on_leader(), list)
         .add(Route::get("/subscriptions/{stream}/{group}", "Get a subscription", describe).on_leader(), show)
         .add(Route::get("/subscriptions/{stream}/{group}/parked", "List parked messages", read).on_leader(), parked)
@@ -99,7 +99,7 @@ pub fn routes(store: EventStore, subscriptions: ServiceHandle<Subscriptions>) ->
 }
 
 async fn list(
-    State(shared): State<Shared>,
+    State(shared): State<SubscriptionRoutesContext>,
     client: Client,
     paging: Paging,
 ) -> Result<Json<Page<PersistentSubscription>>, Problem> {
@@ -126,7 +126,7 @@ async fn list(
 }
 
 async fn show(
-    State(shared): State<Shared>,
+    State(shared): State<SubscriptionRoutesContext>,
     client: Client,
     name: Name,
 ) -> Result<Json<PersistentSubscription>, Problem> {
@@ -135,7 +135,7 @@ async fn show(
 }
 
 async fn parked(
-    State(shared): State<Shared>,
+    State(shared): State<SubscriptionRoutesContext>,
     client: Client,
     name: Name,
     Query(range): Query<ParkedRange>,
@@ -160,7 +160,7 @@ async fn parked(
 }
 
 async fn replay(
-    State(shared): State<Shared>,
+    State(shared): State<SubscriptionRoutesContext>,
     client: Client,
     name: Name,
     Json(replay): Json<Replay>,
@@ -179,7 +179,7 @@ async fn replay(
     .await?
 }
 
-impl Shared {
+impl SubscriptionRoutesContext {
     fn permissions(&self, client: &Client) -> Permissions {
         Permissions(self.store.for_caller(client.0.clone()))
     }

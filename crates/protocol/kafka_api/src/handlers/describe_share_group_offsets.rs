@@ -17,7 +17,7 @@ use crate::error_code::{self, ErrorCode};
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::DescribeShareGroupOffsetsRequest;
 use crate::wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use crate::wire::{Writer, uuid};
+use crate::wire::{ResponseEncoder, uuid};
 
 pub(super) use crate::wire::share_v2::decode_describe_offsets as decode;
 
@@ -44,7 +44,7 @@ pub(super) async fn answer(
     correlation_id: i32,
     request: DescribeShareGroupOffsetsRequest,
 ) -> Result<Answer, super::RequestError> {
-    let mut out = Writer::new(true);
+    let mut out = ResponseEncoder::new(true);
     out.i32(correlation_id);
     out.no_tags();
     out.i32(0); // throttle time
@@ -117,7 +117,7 @@ fn reported(id: PartitionId, kept: Option<&StoredShareOffset>) -> Partition {
     Partition { index: id.index.0, start, lag: kept.and_then(|kept| kept.lag).unwrap_or(-1), error: None }
 }
 
-fn write(out: &mut Writer, version: i16, broker: &Broker, topic: &Topic) {
+fn write(out: &mut ResponseEncoder, version: i16, broker: &Broker, topic: &Topic) {
     out.text(&topic.name);
     out.uuid(topic.id);
     out.length(topic.partitions.len());

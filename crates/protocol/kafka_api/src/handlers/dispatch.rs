@@ -192,7 +192,7 @@ macro_rules! call_handler {
 macro_rules! call_with_own_codec {
     ($module:ident, $broker:ident, $caller:ident, $head:ident, $body:ident) => {{
         let request = read($head, &$body, $module::decode)?;
-        let mut out = wire::Writer::new(true);
+        let mut out = wire::ResponseEncoder::new(true);
         let handled = busy($module::handle($broker, $caller, request, &mut out)).await;
         let throttle_ms = $broker.throttle_request($caller, handled.busy);
         let response = wire::streams::response($head.correlation_id, throttle_ms, &out.split());

@@ -9,7 +9,7 @@ use daybook_group_coordinator::streams::{Member, Topology};
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
-use crate::wire::Writer;
+use crate::wire::ResponseEncoder;
 use crate::wire::reader::{Read, Reader};
 use crate::wire::streams::{write_endpoint, write_error, write_tasks};
 
@@ -25,7 +25,7 @@ pub(super) fn decode(from: &mut Reader<'_>) -> Read<Request> {
     Ok(Request { groups: from.list(Reader::text)?, include_authorized_operations: from.bool()? })
 }
 
-pub(super) async fn handle(broker: &Broker, caller: &Caller, mut request: Request, out: &mut Writer) {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, mut request: Request, out: &mut ResponseEncoder) {
     // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     request.groups.retain(|id| seen.insert(id.clone()));
@@ -49,7 +49,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, mut request: Reques
     });
 }
 
-fn write_topology(out: &mut Writer, topology: &Topology) {
+fn write_topology(out: &mut ResponseEncoder, topology: &Topology) {
     out.i32(TOPOLOGY_EPOCH);
     out.structs(&topology.0, |out, (id, part)| {
         out.text(id);
@@ -68,7 +68,7 @@ fn write_topology(out: &mut Writer, topology: &Topology) {
     out.no_tags();
 }
 
-fn write_member(out: &mut Writer, member: &Member) {
+fn write_member(out: &mut ResponseEncoder, member: &Member) {
     out.text(member.id.as_str());
     out.i32(member.epoch.0);
     out.optional_text(member.instance.as_ref().map(InstanceId::as_str));
@@ -90,14 +90,14 @@ fn write_member(out: &mut Writer, member: &Member) {
     out.i8(0);
 }
 
-fn write_optional<T>(out: &mut Writer, value: Option<&T>, write: fn(&mut Writer, &T)) {
+fn write_optional<T>(out: &mut ResponseEncoder, value: Option<&T>, write: fn(&mut ResponseEncoder, &T)) {
     out.i8(if value.is_some() { 1 } else { -1 });
     if let Some(value) = value {
         write(out, value);
     }
 }
 
-fn write_pairs(out: &mut Writer, pairs: &BTreeMap<Arc<str>, Arc<str>>) {
+fn write_pairs(out: &mut ResponseEncoder, pairs: &BTreeMap<Arc<str>, Arc<str>>) {
     out.structs(pairs, |out, (key, value)| {
         out.text(key);
         out.text(value);

@@ -13,7 +13,7 @@ use crate::error_code::ErrorCode;
 use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use crate::wire::messages::{CreateTopicsRequest, TopicName};
 use crate::wire::streams::{write_endpoint, write_error, write_tasks};
-use crate::wire::{Writer, text};
+use crate::wire::{ResponseEncoder, text};
 
 mod request;
 
@@ -27,7 +27,7 @@ const SHUTDOWN_APPLICATION: i8 = 4;
 const ACCEPTABLE_RECOVERY_LAG: i32 = 10_000;
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 
-pub(super) async fn handle(broker: &Broker, caller: &Caller, request: Request, out: &mut Writer) {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: Request, out: &mut ResponseEncoder) {
     let Request { group, heartbeat, refusal } = request;
     let heartbeat = StreamsHeartbeat {
         client_id: word(&caller.client_id),
@@ -101,7 +101,12 @@ async fn create(broker: &Broker, caller: &Caller, topics: &InternalTopics) -> St
     }
 }
 
-fn write_answer(out: &mut Writer, request: &StreamsHeartbeat, answer: &StreamsAnswer, statuses: &[(i8, String)]) {
+fn write_answer(
+    out: &mut ResponseEncoder,
+    request: &StreamsHeartbeat,
+    answer: &StreamsAnswer,
+    statuses: &[(i8, String)],
+) {
     out.text(request.member.as_str());
     out.i32(answer.epoch.0);
     out.i32(i32::try_from(answer.interval_ms).unwrap_or(i32::MAX));
@@ -122,7 +127,7 @@ fn write_answer(out: &mut Writer, request: &StreamsHeartbeat, answer: &StreamsAn
         for topics in by_role {
             out.structs(topics, |out, (topic, partitions)| {
                 out.text(topic);
-                out.list(partitions.iter().copied(), Writer::i32);
+                out.list(partitions.iter().copied(), ResponseEncoder::i32);
             });
         }
     });

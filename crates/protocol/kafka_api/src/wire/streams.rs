@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use daybook_group_coordinator::streams::{Endpoint, Role, Tasks};
 
-use super::{Writer, count};
+use super::{ResponseEncoder, count};
 use crate::handlers::{Refusal, code_and_text};
 
 /// A whole response: length, header, throttle time, and then `fields`.
@@ -17,14 +17,14 @@ pub(crate) fn response(correlation_id: i32, throttle_ms: u32, fields: &[u8]) -> 
 }
 
 /// The error code and the error message.
-pub(crate) fn write_error<T>(out: &mut Writer, outcome: &Result<T, Refusal>) {
+pub(crate) fn write_error<T>(out: &mut ResponseEncoder, outcome: &Result<T, Refusal>) {
     let (code, message) = code_and_text(outcome);
     out.i16(code);
     out.optional_text(message.as_deref());
 }
 
 /// The lists of active, standby and warm-up tasks. The last is always empty.
-pub(crate) fn write_tasks(out: &mut Writer, tasks: &Tasks) {
+pub(crate) fn write_tasks(out: &mut ResponseEncoder, tasks: &Tasks) {
     for wanted in [Role::Active, Role::Standby] {
         let mut by_subtopology: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for (task, _) in tasks.iter().filter(|(_, role)| **role == wanted) {
@@ -32,13 +32,13 @@ pub(crate) fn write_tasks(out: &mut Writer, tasks: &Tasks) {
         }
         out.structs(by_subtopology, |out, (id, partitions)| {
             out.text(id);
-            out.list(partitions, Writer::i32);
+            out.list(partitions, ResponseEncoder::i32);
         });
     }
     out.length(0);
 }
 
-pub(crate) fn write_endpoint(out: &mut Writer, endpoint: &Endpoint) {
+pub(crate) fn write_endpoint(out: &mut ResponseEncoder, endpoint: &Endpoint) {
     out.text(&endpoint.host);
     out.i16(endpoint.port.cast_signed());
     out.no_tags();

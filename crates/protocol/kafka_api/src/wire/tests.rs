@@ -2,7 +2,7 @@ use bytes::{Buf, BytesMut};
 use kafka_protocol::messages::{ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use super::{Writer, decode, encode};
+use super::{ResponseEncoder, decode, encode};
 
 #[test]
 fn an_answer_starts_with_its_length_and_the_callers_number() {
@@ -31,7 +31,7 @@ fn bytes_after_a_request_are_let_pass() {
 
 #[test]
 fn lengths_are_varints_in_flexible_versions() {
-    let mut out = Writer::new(true);
+    let mut out = ResponseEncoder::new(true);
     out.length(0);
     out.length(127);
     out.text("ab");
@@ -43,7 +43,7 @@ fn lengths_are_varints_in_flexible_versions() {
 
 #[test]
 fn lengths_are_integers_before() {
-    let mut out = Writer::new(false);
+    let mut out = ResponseEncoder::new(false);
     out.length(5);
     out.text("ab");
     out.null_list();

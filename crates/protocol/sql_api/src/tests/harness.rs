@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::cancel::Cancels;
-use crate::connection::{Shared, serve};
+use crate::connection::{SqlListenerContext, serve};
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::termination::End;
@@ -25,7 +25,7 @@ const PIPE_BYTES: usize = 4096;
 
 pub struct TestServer {
     pub stop: watch::Sender<bool>,
-    shared: Shared,
+    shared: SqlListenerContext,
     log: TestShard,
 }
 
@@ -57,13 +57,13 @@ impl TestServer {
         });
         let (stop, stopping) = watch::channel(false);
         let options = Arc::new(Options { message_bytes_max: 1024 * 1024, ..Options::default() });
-        let shared = Shared { sql, options, cancels: Cancels::default(), meter: Meter::new(), stopping };
+        let shared = SqlListenerContext { sql, options, cancels: Cancels::default(), meter: Meter::new(), stopping };
         Self { stop, shared, log }
     }
 
     /// The SQL routes of the HTTP port.
     pub fn router(&self) -> axum::Router {
-        let Shared { sql, options, stopping, .. } = &self.shared;
+        let SqlListenerContext { sql, options, stopping, .. } = &self.shared;
         let anonymous = sql.access().anonymous(sql.access().internal().origin());
         crate::http::router(sql.clone(), self.log.handle().into(), Options::clone(options), stopping.clone())
             .layer(axum::Extension(anonymous))

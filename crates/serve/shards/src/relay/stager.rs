@@ -27,10 +27,10 @@ type Answers = Vec<Result<Appended, AppendRefusal>>;
 
 /// Accepts batches for one data shard in one term. Clones are cheap.
 #[derive(Clone, Debug)]
-pub struct Stager(Arc<Shared>);
+pub struct Stager(Arc<StagerInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct StagerInner {
     replica: ShardHandle,
     queue: Arc<Semaphore>,
     /// Shared by the requests that are not answered yet, and exclusive during a pause.
@@ -47,7 +47,7 @@ impl Stager {
         is_open: watch::Receiver<bool>,
     ) -> Self {
         let queue = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
-        Self(Arc::new(Shared { replica, queue, active: Arc::default(), answers, is_open }))
+        Self(Arc::new(StagerInner { replica, queue, active: Arc::default(), answers, is_open }))
     }
 
     /// The term of the data shard.

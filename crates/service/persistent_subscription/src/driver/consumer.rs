@@ -121,14 +121,14 @@ impl Drop for Consumer {
 
 #[derive(Debug)]
 pub(super) struct Outbox {
-    state: Mutex<State>,
+    state: Mutex<ConsumerState>,
     arrived: Notify,
     departed: AtomicBool,
     departures: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct ConsumerState {
     waiting: VecDeque<Delivery>,
     /// The held items, and whether the consumer has received each.
     held: HashMap<ItemId, bool>,

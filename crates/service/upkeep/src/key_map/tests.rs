@@ -1,6 +1,6 @@
 use daybook_types::Offset;
 
-use super::{ENTRY_BYTES_MAX, Full, KeyMap};
+use super::{BYTES_PER_KEY_MAX, Full, KeyMap};
 
 #[test]
 fn the_latest_offset_counts() {
@@ -17,7 +17,7 @@ fn the_latest_offset_counts() {
 
 #[test]
 fn a_full_map_accepts_only_known_keys() {
-    let mut map = KeyMap::new(3 * ENTRY_BYTES_MAX);
+    let mut map = KeyMap::new(3 * BYTES_PER_KEY_MAX);
     for key in 0..3_u8 {
         map.put(&[key], Offset(key.into())).unwrap();
     }

@@ -17,7 +17,7 @@ use super::{Growth, Operator, StepContext};
 use crate::arena::Arena;
 use crate::codec::{RowCodec, batch_of};
 use crate::failure::Failures;
-use crate::state::{Cache, Group, State};
+use crate::state::{Cache, Group, OperatorState};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) use call::{Call, Extreme, Kind};
@@ -97,16 +97,16 @@ impl Operator for Aggregate {
         Growth::of_keys(&self.keys)
     }
 
-    fn states(&self) -> Vec<&dyn State> {
-        let extremes = self.extremes.iter().map(|extreme| &extreme.values as &dyn State);
-        let extremes = extremes.chain(self.folds.iter().map(|fold| &fold.stored as &dyn State));
-        [&self.groups as &dyn State].into_iter().chain(extremes).collect()
+    fn states(&self) -> Vec<&dyn OperatorState> {
+        let extremes = self.extremes.iter().map(|extreme| &extreme.values as &dyn OperatorState);
+        let extremes = extremes.chain(self.folds.iter().map(|fold| &fold.stored as &dyn OperatorState));
+        [&self.groups as &dyn OperatorState].into_iter().chain(extremes).collect()
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
-        let extremes = self.extremes.iter_mut().map(|extreme| &mut extreme.values as &mut dyn State);
-        let extremes = extremes.chain(self.folds.iter_mut().map(|fold| &mut fold.stored as &mut dyn State));
-        [&mut self.groups as &mut dyn State].into_iter().chain(extremes).collect()
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
+        let extremes = self.extremes.iter_mut().map(|extreme| &mut extreme.values as &mut dyn OperatorState);
+        let extremes = extremes.chain(self.folds.iter_mut().map(|fold| &mut fold.stored as &mut dyn OperatorState));
+        [&mut self.groups as &mut dyn OperatorState].into_iter().chain(extremes).collect()
     }
 }
 

@@ -21,7 +21,7 @@ use crate::arena::Arena;
 use crate::batch::take_rows;
 use crate::codec::{Encoded, RowCodec, batch_of};
 use crate::failure::Failures;
-use crate::state::{Cache, Group, State};
+use crate::state::{Cache, Group, OperatorState};
 use crate::{DataflowError, ZBatch};
 use output::Output;
 
@@ -90,11 +90,11 @@ impl Operator for Join {
         self.residual.as_mut().map(|residual| &mut residual.failures)
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         vec![&self.left.rows, &self.right.rows]
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.left.rows, &mut self.right.rows]
     }
 }

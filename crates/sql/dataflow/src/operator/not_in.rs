@@ -11,7 +11,7 @@ use super::{Operator, StepContext};
 use crate::arena::Arena;
 use crate::codec::{Encoded, batch_of};
 use crate::operator::join::Side;
-use crate::state::{Cache, Group, State};
+use crate::state::{Cache, Group, OperatorState};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct NotIn {
@@ -67,11 +67,11 @@ impl Operator for NotIn {
         [&self.left, &self.right][input].keys.clone()
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         vec![&self.left.rows, &self.right.rows, &self.nulls, &self.totals]
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.left.rows, &mut self.right.rows, &mut self.nulls, &mut self.totals]
     }
 }

@@ -14,7 +14,7 @@ use crate::batch::expand;
 use crate::batch_plan::SlotPlan;
 use crate::codec::RowCodec;
 use crate::failure::Failures;
-use crate::state::{Cache, Group, State};
+use crate::state::{Cache, Group, OperatorState};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct Recompute {
@@ -105,11 +105,11 @@ impl Operator for Recompute {
         Some(&mut self.failures)
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         vec![&self.rows]
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.rows]
     }
 }

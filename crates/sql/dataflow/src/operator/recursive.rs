@@ -27,7 +27,7 @@ use super::{Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
 use crate::failure::Failures;
 use crate::recursion_limit::{ROW_BYTES_MAX, ROW_OVERHEAD_BYTES};
-use crate::state::{Cache, Copies, Derivations, Sorted, State, StateError};
+use crate::state::{Cache, Copies, Derivations, OperatorState, Sorted, StateError};
 use crate::{Arena, DataflowError, Failure, RecursionLimit, ZBatch, varint};
 
 /// The keys in [`Recursive::progress`].
@@ -107,11 +107,11 @@ impl Operator for Recursive {
         Some(&mut self.failures)
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         vec![&self.rows, &self.progress]
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.rows, &mut self.progress]
     }
 }

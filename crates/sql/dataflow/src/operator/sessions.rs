@@ -15,7 +15,7 @@ use daybook_query::ColumnWatermark;
 use super::project::evaluate;
 use super::{Growth, Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
-use crate::state::{DueKeys, Sorted, State, StateError, split_time, time_prefix};
+use crate::state::{DueKeys, OperatorState, Sorted, StateError, split_time, time_prefix};
 use crate::{Arena, DataflowError, ZBatch};
 
 pub(crate) struct Sessions {
@@ -114,11 +114,11 @@ impl Operator for Sessions {
         if self.watermark.is_some() { Growth::Bounded } else { Growth::WithRows }
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         vec![&self.rows, &self.ends]
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.rows, &mut self.ends]
     }
 }

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Operator, StepContext};
 use crate::batch::take_rows;
 use crate::codec::{Encoded, RowCodec, batch_of};
-use crate::state::State;
+use crate::state::OperatorState;
 use crate::{DataflowError, Input, KeyedChange, LastRows, Origin, RowChanges, SourceId, ZBatch};
 
 /// An input: the only kind of operator that does not read from other operators.
@@ -171,14 +171,14 @@ impl Operator for SourceOperator {
         Ok(ZBatch::empty(SchemaRef::clone(&self.schema)))
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         match &self.kind {
             SourceKind::Changes => Vec::new(),
             SourceKind::Keyed { rows, .. } => rows.states(),
         }
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         match &mut self.kind {
             SourceKind::Changes => Vec::new(),
             SourceKind::Keyed { rows, .. } => rows.states_mut(),

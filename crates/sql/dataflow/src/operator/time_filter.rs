@@ -20,7 +20,7 @@ use super::filter::keep;
 use super::project::evaluate_one;
 use super::{Growth, Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
-use crate::state::{Sorted, State, StateError, split_time, time_prefix};
+use crate::state::{OperatorState, Sorted, StateError, split_time, time_prefix};
 use crate::{Arena, DataflowError, ZBatch, evaluate_rows};
 
 /// The size of the stored changes that one step releases.
@@ -120,11 +120,11 @@ impl Operator for TimeFilter {
         if comparisons.any(ClockComparison::expires) { Growth::Bounded } else { Growth::WithRows }
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         vec![&self.future]
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.future]
     }
 }

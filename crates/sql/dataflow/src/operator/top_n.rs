@@ -13,7 +13,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use super::project::evaluate;
 use super::{Growth, Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
-use crate::state::{Cache, Group, State};
+use crate::state::{Cache, Group, OperatorState};
 use crate::{Arena, DataflowError, ZBatch, ordered_row};
 
 pub(crate) struct TopN {
@@ -106,11 +106,11 @@ impl Operator for TopN {
         true
     }
 
-    fn states(&self) -> Vec<&dyn State> {
+    fn states(&self) -> Vec<&dyn OperatorState> {
         vec![&self.rows]
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.rows]
     }
 }

@@ -22,7 +22,7 @@ use super::project::evaluate;
 use super::{Growth, Operator, StepContext};
 use crate::codec::{Encoded, RowCodec, batch_of};
 use crate::failure::{Failure, Failures};
-use crate::state::{Sorted, State, Timers, time_prefix};
+use crate::state::{OperatorState, Sorted, Timers, time_prefix};
 use crate::{Arena, DataflowError, Times, ZBatch, ordered_row, varint};
 pub(crate) use call::{Call, FrameEnd, Method};
 pub(crate) use reach::{Extent, Reach};
@@ -117,15 +117,19 @@ impl Operator for Window {
         Some(&mut self.failures)
     }
 
-    fn states(&self) -> Vec<&dyn State> {
-        self.timers.iter().map(|timers| timers as &dyn State).chain([&self.rows as &dyn State]).collect()
+    fn states(&self) -> Vec<&dyn OperatorState> {
+        self.timers
+            .iter()
+            .map(|timers| timers as &dyn OperatorState)
+            .chain([&self.rows as &dyn OperatorState])
+            .collect()
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         self.timers
             .iter_mut()
-            .map(|timers| timers as &mut dyn State)
-            .chain([&mut self.rows as &mut dyn State])
+            .map(|timers| timers as &mut dyn OperatorState)
+            .chain([&mut self.rows as &mut dyn OperatorState])
             .collect()
     }
 }

@@ -4,7 +4,7 @@
 
 use daybook_kv::TablesBatch;
 
-use super::{Size, Sorted, State, StateError, split_time, time_prefix};
+use super::{OperatorState, Size, Sorted, StateError, split_time, time_prefix};
 use crate::{Arena, varint};
 
 /// The keys in one stored row.
@@ -61,7 +61,7 @@ impl DueKeys {
     }
 }
 
-impl State for DueKeys {
+impl OperatorState for DueKeys {
     fn size(&self) -> Size {
         self.queue.size()
     }

@@ -9,7 +9,7 @@ mod tests;
 
 use daybook_kv::TablesBatch;
 
-use super::{Cache, Entry, Size, State, StateError};
+use super::{Cache, Entry, OperatorState, Size, StateError};
 use crate::Arena;
 use page::Page;
 
@@ -273,7 +273,7 @@ impl Sorted {
     }
 }
 
-impl State for Sorted {
+impl OperatorState for Sorted {
     fn size(&self) -> Size {
         self.pages.size()
     }

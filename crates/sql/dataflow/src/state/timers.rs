@@ -3,7 +3,7 @@
 use daybook_kv::TablesBatch;
 use daybook_query::ColumnWatermark;
 
-use super::{DueKeys, Size, Sorted, State, StateError};
+use super::{DueKeys, OperatorState, Size, Sorted, StateError};
 use crate::{Arena, Times};
 
 /// Times are rounded up to a multiple of about a second, so that the rows of a key share their timers.
@@ -31,7 +31,7 @@ impl Timers {
     }
 }
 
-impl State for Timers {
+impl OperatorState for Timers {
     fn size(&self) -> Size {
         Size { rows: 0, ..self.queue.size() }
     }

@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
-use super::Shared;
+use super::SharedRowsNode;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -51,7 +51,9 @@ impl ExtensionPlanner for SharedPlanner {
         _: &dyn Session,
         _: &PhysicalPlanningContext,
     ) -> Result<Option<Plan>> {
-        let (Some(&Shared { id, .. }), [input]) = (node.as_any().downcast_ref(), inputs) else { return Ok(None) };
+        let (Some(&SharedRowsNode { id, .. }), [input]) = (node.as_any().downcast_ref(), inputs) else {
+            return Ok(None);
+        };
         Ok(Some(shared(id, Arc::clone(input), Arc::clone(self.0.lock().entry(id).or_default()))))
     }
 }

@@ -9,14 +9,14 @@ use daybook_distance::{Distance, LossCause, Reader, ReaderKind, ReaderPartition,
 use daybook_query::SqlError;
 
 use super::system_table::{Row, SystemTable, bigint, float, integer, moment, number, text, texts, time};
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::privileges::Privileges;
 
 /// Finding keys reads records, so only the busiest topics are examined.
 const KEYED_TOPICS_MAX: usize = 20;
 
 /// Empty if the engine runs without a node.
-pub(super) fn sample(shared: &Shared) -> Result<Arc<Sample>, SqlError> {
+pub(super) fn sample(shared: &EngineContext) -> Result<Arc<Sample>, SqlError> {
     shared.distances.get().map_or_else(|| Ok(Arc::default()), |distances| distances.sample().map_err(unavailable))
 }
 

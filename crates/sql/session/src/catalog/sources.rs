@@ -12,7 +12,7 @@ use daybook_source::{CaughtUp, CopyingRows, InquiryAction, Promotion, SourceStat
 
 use super::sinks::result;
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::privileges::Privileges;
 use crate::table_scan::table_error;
 use crate::{Answer, Described};
@@ -116,7 +116,7 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
         text("rejected_reason"),
     ];
     let counting = Arc::clone(&privileges.shared);
-let privileges = privileges.clone();
+    let privileges = privileges.clone();
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
         for (name, status) in statuses(&privileges) {
@@ -210,7 +210,7 @@ fn wait_schema() -> SchemaRef {
 }
 
 /// Reports for each topic the SQL table that rejects the most rows.
-fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> bool) -> Result<(), SqlError> {
+fn count_rejected(shared: &EngineContext, rows: &mut [Row], is_cancelled: &dyn Fn() -> bool) -> Result<(), SqlError> {
     let definitions = shared.definitions();
     let applied = shared.shard.applied();
     let by_topic: HashMap<_, _> = rows.iter().enumerate().rev().map(|(at, row)| (row[TOPIC].to_string(), at)).collect();

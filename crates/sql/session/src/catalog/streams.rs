@@ -21,7 +21,7 @@ use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
 use super::system_table::{batch, bigint, boolean, number, text, texts};
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::forward_scan::forward_scan;
 use crate::privileges::Privileges;
 
@@ -114,7 +114,7 @@ impl Streams {
 #[derive(Clone)]
 struct Pages {
     schema: SchemaRef,
-    shared: Arc<Shared>,
+    shared: Arc<EngineContext>,
     topics: VecDeque<(TopicId, String)>,
 }
 

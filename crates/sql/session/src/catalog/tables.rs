@@ -41,7 +41,7 @@ pub(super) fn tables(names: &SessionNames) -> SystemTable {
     assert_eq!(fields.len(), STATUS_COLUMNS.end);
 
     let of_status = names.unchecked();
-let names = names.unchecked();
+    let names = names.unchecked();
     let unknown = fields[STATUS_COLUMNS].iter().map(|field| ScalarValue::try_from(field.data_type()));
     let unknown = Vec::from_iter(unknown.map(|null| null.unwrap_or(ScalarValue::Null)));
 

@@ -14,7 +14,7 @@ use daybook_view::{FailingRow, RejectedRecord, ViewHandle, ViewState, ViewStatus
 
 use super::distances::{count, rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::names::SessionNames;
 use crate::relations::snapshot_error;
 use crate::row_security::is_restricted;
@@ -63,7 +63,7 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
     .with_slow_columns(LAG_COLUMNS, move |rows, _| add_lag(&shared, rows))
 }
 
-fn add_lag(shared: &Shared, rows: &mut [Row]) -> Result<(), SqlError> {
+fn add_lag(shared: &EngineContext, rows: &mut [Row]) -> Result<(), SqlError> {
     let sample = sample(shared)?;
     let views = sample.readers.iter().filter(|reader| reader.kind == ReaderKind::View);
     let distances: HashMap<_, _> = views.map(|view| (view.name.as_str(), view.distance)).collect();
@@ -158,7 +158,7 @@ pub(super) fn indexes(names: &SessionNames) -> SystemTable {
     fields.extend([boolean("is_unique"), bigint("bytes")]);
 
     let of_sizes = names.unchecked();
-let names = names.unchecked();
+    let names = names.unchecked();
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
         for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
@@ -196,7 +196,7 @@ fn index_bytes(names: &SessionNames, row: &Row) -> Option<u64> {
     stored_rows(&names.shared, relation)?.index_bytes(&index.parts)
 }
 
-fn stored_rows(shared: &Shared, relation: &CatalogItem) -> Option<ViewHandle> {
+fn stored_rows(shared: &EngineContext, relation: &CatalogItem) -> Option<ViewHandle> {
     shared.views.table(relation).map(|table| table.rows).or_else(|| shared.views.view(&relation.name))
 }
 
@@ -236,7 +236,7 @@ pub(super) fn errors(names: &SessionNames) -> SystemTable {
     })
 }
 
-fn failing_row(shared: &Shared, view: &str, row: FailingRow) -> Row {
+fn failing_row(shared: &EngineContext, view: &str, row: FailingRow) -> Row {
     let catalog = shared.shard.catalog();
     let record = row.record.as_ref();
     let topic = record.and_then(|record| catalog.topic_by_id(record.partition.topic));
@@ -252,7 +252,7 @@ fn failing_row(shared: &Shared, view: &str, row: FailingRow) -> Row {
     ]
 }
 
-pub(super) fn error_row(shared: &Shared, table: &str, record: &RejectedRecord) -> Row {
+pub(super) fn error_row(shared: &EngineContext, table: &str, record: &RejectedRecord) -> Row {
     let topic = shared.shard.catalog().topic_by_id(record.partition.topic).map(|topic| topic.name.as_str().to_owned());
     vec![
         texts(table),

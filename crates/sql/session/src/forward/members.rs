@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::{Call, Connection, MEMBER_LOST};
 use super::message::{DECLINED, Message, Reply};
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::privileges::Privileges;
 use crate::{Notices, Sql};
 
@@ -173,7 +173,7 @@ impl Member {
     }
 
     /// Returns the open connection, or opens one. `None` if the member cannot be reached.
-    async fn connect(&self, shared: &Arc<Shared>, node: NodeId) -> Option<Arc<Connection>> {
+    async fn connect(&self, shared: &Arc<EngineContext>, node: NodeId) -> Option<Arc<Connection>> {
         if let Some(open) = self.open_connection() {
             return Some(open);
         }
@@ -196,14 +196,14 @@ impl Member {
 }
 
 /// A relation can move to this member while a statement looks for another one.
-fn connect_to_self(shared: &Arc<Shared>) -> io::Result<UnixStream> {
+fn connect_to_self(shared: &Arc<EngineContext>) -> io::Result<UnixStream> {
     let (near, far) = UnixStream::pair()?;
     tokio::spawn(Sql { shared: Arc::clone(shared) }.answer_forwarded(far));
     Ok(near)
 }
 
 /// Finds the members of a relation. It uses the latest definition, because the relation can have moved since the statement was planned.
-fn locate(shared: &Shared, input: &Arc<CatalogItem>) -> Location {
+fn locate(shared: &EngineContext, input: &Arc<CatalogItem>) -> Location {
     let definitions = shared.definitions();
     let latest = definitions.by_id(input.id).and_then(|latest| definitions.get(&latest.name));
     let input = latest.unwrap_or(input);

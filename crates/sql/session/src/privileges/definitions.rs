@@ -14,13 +14,13 @@ use daybook_view::Draft;
 use parking_lot::Mutex;
 
 use super::{INSUFFICIENT_PRIVILEGE, Privileges, Readable, permission_denied, resource_of};
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::internal_relations::is_internal;
 
 /// The property of a table that has the id of the topic that was created with it.
 pub(crate) const OWN_TOPIC_KEY: &str = "own_topic_id";
 
-impl Shared {
+impl EngineContext {
     /// Whether the topic of `table` was created with it. A later topic with the same name can belong to someone else.
     pub fn has_own_topic(&self, table: &CatalogItem) -> bool {
         let Some(name) = table.own_topic() else { return false };
@@ -44,7 +44,7 @@ pub(crate) enum Basis {
 
 impl Privileges {
     /// The privileges of `identity`, according to the owners and grants of the committed definitions.
-    pub fn new(identity: Identity, shared: Arc<Shared>) -> Self {
+    pub fn new(identity: Identity, shared: Arc<EngineContext>) -> Self {
         Self { identity, shared, basis: Arc::default() }
     }
 

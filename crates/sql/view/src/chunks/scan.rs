@@ -24,7 +24,7 @@ use crate::ViewHandle;
 use crate::error::SnapshotError;
 use crate::result::Rows;
 use crate::row_codec::RowCodec;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::snapshot::Snapshot;
 
 /// A range without chunks is divided into parts of at least this fraction of a full chunk.
@@ -63,7 +63,7 @@ pub struct ScannedRows {
 
 /// The rows of one range of keys.
 struct RangeRows {
-    view: Arc<Shared>,
+    view: Arc<SharedView>,
     /// A relation gets a new codec whenever it opens its state.
     codec: Arc<RowCodec>,
     at: Lsn,
@@ -153,7 +153,7 @@ impl Iterator for ColumnRows {
     }
 }
 
-impl Shared {
+impl SharedView {
     /// The ascending `columns` of the rows at `at`, from the chunks that exist.
     pub(crate) fn scan_columns(self: &Arc<Self>, at: Lsn, columns: Vec<usize>) -> Result<ColumnRows, SnapshotError> {
         let chunks = self.readable(self.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;

@@ -9,7 +9,7 @@ use super::change_log::LaterChanges;
 use super::ranges::Places;
 use crate::error::SnapshotError;
 use crate::result::{ResultRows, Rows};
-use crate::shared::{Published, Shared};
+use crate::shared::{Published, SharedView};
 use crate::snapshot::Entries;
 
 /// The current entries of each range, ascending. They do not change afterwards, and can have no rows.
@@ -41,7 +41,7 @@ pub(super) fn keys_between(first: &[u8], last: &[u8], count: usize) -> Vec<Bytes
     (1..count as u64).filter(|_| distance > 0).map(key).collect()
 }
 
-impl Shared {
+impl SharedView {
     /// Like [`Self::later`], for each range.
     pub(super) fn later_in(
         &self,

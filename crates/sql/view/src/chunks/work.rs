@@ -17,7 +17,7 @@ use super::change_log::{LaterChanges, NetChanges};
 use super::range_chunks::{ChunkIds, ChunkLabel, ChunksById, RangeChunks, hash_of, in_batches, selected};
 use super::ranges::Task;
 use super::store_ranges::open_ranges;
-use crate::shared::{Shared, Stop};
+use crate::shared::{SharedView, Stop};
 use crate::snapshot::{BATCH_BYTES, BATCH_ROWS, Entries};
 
 /// The pause while the relation is in the middle of a large step.
@@ -37,7 +37,7 @@ struct BaseStart {
 
 impl RelationChunks {
     /// Deletes the chunks that no range uses, and does the most urgent task.
-    pub(super) fn work(&self, shared: &Shared, set: &ChunkSet) -> Result<Progress, CacheError> {
+    pub(super) fn work(&self, shared: &SharedView, set: &ChunkSet) -> Result<Progress, CacheError> {
         let _working = self.working.lock();
         if !self.is_open_in(shared) {
             return Ok(Progress::Done);
@@ -69,7 +69,7 @@ impl RelationChunks {
     }
 
     /// Writes the rows of a range from the store. If they are too many for one chunk, the range is divided.
-    fn write_base(&self, shared: &Shared, set: &ChunkSet, index: usize) -> Result<Progress, CacheError> {
+    fn write_base(&self, shared: &SharedView, set: &ChunkSet, index: usize) -> Result<Progress, CacheError> {
         let mut writer = set.writer()?;
         let Some(start) = self.begin_base(shared, index) else { return Ok(Progress::After(STEP_PAUSE)) };
 
@@ -92,7 +92,7 @@ impl RelationChunks {
     }
 
     /// `None` if the rows cannot be read now.
-    fn begin_base(&self, shared: &Shared, index: usize) -> Option<BaseStart> {
+    fn begin_base(&self, shared: &SharedView, index: usize) -> Option<BaseStart> {
         let kept = shared.kept.read();
         let kept = kept.as_ref().filter(|kept| std::ptr::eq(&*kept.chunks, self) && kept.is_readable(&shared.shard))?;
 
@@ -143,7 +143,7 @@ impl RelationChunks {
     /// loses its chunks.
     fn write_patch(
         &self,
-        shared: &Shared,
+        shared: &SharedView,
         set: &ChunkSet,
         index: usize,
         chunks: &RangeChunks,
@@ -195,14 +195,14 @@ impl RelationChunks {
     }
 
     /// An idle relation takes no checkpoint unless it is woken.
-    fn note_new_chunk(&self, shared: &Shared) {
+    fn note_new_chunk(&self, shared: &SharedView) {
         if !self.has_new_chunks.swap(true, Ordering::AcqRel) {
             shared.interest.wake(Lsn(0));
         }
     }
 
     /// False once the relation is stopping, because its last checkpoint can name chunks that the ranges no longer use.
-    fn is_open_in(&self, shared: &Shared) -> bool {
+    fn is_open_in(&self, shared: &SharedView) -> bool {
         let is_running = *shared.stop.borrow() == Stop::Not;
         is_running && shared.kept.read().as_ref().is_some_and(|kept| std::ptr::eq(&*kept.chunks, self))
     }

@@ -17,7 +17,7 @@ use daybook_types::Lsn;
 use super::{IndexKey, LOOKUP_BYTES_MAX, entry};
 use crate::result::Rows;
 use crate::row_codec::{PLACE_BYTES_MAX, place_of};
-use crate::shared::{Published, Shared};
+use crate::shared::{Published, SharedView};
 use crate::{SnapshotError, ViewHandle};
 
 /// If the first rows do not pass the conditions of the query, at least this many more are tested at once.
@@ -81,7 +81,7 @@ impl ViewHandle {
     }
 }
 
-impl Shared {
+impl SharedView {
     fn read_range(
         &self,
         kept: &Published,

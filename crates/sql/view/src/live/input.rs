@@ -26,7 +26,7 @@ use crate::position::Position;
 use crate::rebuild::USE_REMAINING_RECORDS;
 use crate::rejected::RejectedRecord;
 use crate::runner::{RunError, Runner};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::step::{Step, reject, relation_failed, state_failed, table_name};
 use crate::upstream::Upstreams;
 
@@ -132,7 +132,7 @@ impl<'a> LiveInput<'a> {
     }
 
     /// The views and tables whose rows are the input at the position.
-    pub fn upstream_relations(&self) -> Vec<Arc<Shared>> {
+    pub fn upstream_relations(&self) -> Vec<Arc<SharedView>> {
         let spans = self.upstreams.spans(&self.runner.shared.links(), self.position.lsn);
         spans.into_iter().map(|span| span.view).collect()
     }

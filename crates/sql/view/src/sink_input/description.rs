@@ -6,7 +6,7 @@ use daybook_sink::ColumnDescription;
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::Lsn;
 
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::{SnapshotError, ViewHandle};
 
 const REMEDY: &str = "change the value in the database, or give the column a type that can hold it, such as TEXT";
@@ -54,7 +54,7 @@ impl ViewHandle {
     /// The number of current rows that lack a value, or are omitted because of one, in this table or in the tables that
     /// this view reads.
     pub fn unfit_value_count(&self) -> u64 {
-        let count = |relation: &Shared| Some(relation.kept.read().as_ref()?.table.as_ref()?.unfit_rows);
+        let count = |relation: &SharedView| Some(relation.kept.read().as_ref()?.table.as_ref()?.unfit_rows);
         self.shared.with_all_upstreams().iter().filter_map(|relation| count(relation)).sum()
     }
 }

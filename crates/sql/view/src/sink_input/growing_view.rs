@@ -15,7 +15,7 @@ use crate::compiled::Shape;
 use crate::links::Role;
 use crate::marks::{MarkedBatch, MarkedInput, SinkMarks};
 use crate::outbox::{BatchCursor, Outbox, RowsDigest};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::{SnapshotError, ViewHandle, Views};
 
 /// The view of a sink that appends. All methods block. [`SnapshotError::NotYet`] means that the caller should wait for it.
@@ -98,7 +98,7 @@ impl GrowingView {
     }
 }
 
-impl Shared {
+impl SharedView {
     /// For the replacement of a view, whether its sink must first send more rows of the old state.
     ///
     /// The sink announces a batch before it looks at the replacement, and this looks in the opposite order. So either the

@@ -19,7 +19,7 @@ use crate::change_history::{Change, Piece};
 use crate::error::{SnapshotError, SubscriptionError};
 use crate::row_codec::RowCodec;
 use crate::runner::RunError;
-use crate::shared::{Published, Shared};
+use crate::shared::{Published, SharedView};
 use crate::step::cannot_encode;
 use crate::upstream::with_columns;
 
@@ -31,7 +31,7 @@ pub type ChangeFilter = Box<dyn Fn(&ZBatch) -> bool + Send + Sync>;
 
 /// Belongs to the continuing subscriptions of one table, and ends with the last of them.
 pub(crate) struct Subscribers {
-    latest_run: Mutex<Weak<Shared>>,
+    latest_run: Mutex<Weak<SharedView>>,
     /// By the LSN after which each step began: the start of the window then, and the time of its last piece.
     large_steps: Mutex<BTreeMap<Lsn, (Lsn, Instant)>>,
 }
@@ -60,7 +60,7 @@ impl Subscribers {
     }
 }
 
-impl Shared {
+impl SharedView {
     /// Holds the window and the step after the LSN `after` for the subscribers. Call it before each piece of that step.
     pub(crate) fn hold_large_step(&self, after: Lsn) {
         let Some(subscribers) = self.holders.lock().subscribers.upgrade() else { return };

@@ -20,7 +20,7 @@ use super::selection::{Key, keys_of, with_rows};
 use super::{RowSelection, Subscription, Taken};
 use crate::change_history::Change;
 use crate::links::Role;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 
 const INBOX_BYTES_MAX: usize = 64 * 1024;
 /// A change with more selected rows than this is not copied to an inbox.
@@ -58,14 +58,14 @@ struct Inbox {
 
 /// The entry of one subscription in the router. It is removed on drop.
 pub(super) struct Route {
-    view: Arc<Shared>,
+    view: Arc<SharedView>,
     id: RouteId,
     pub selection: RowSelection,
     changed: Arc<Notify>,
 }
 
 impl Route {
-    pub fn new(view: &Arc<Shared>, selection: RowSelection) -> Self {
+    pub fn new(view: &Arc<SharedView>, selection: RowSelection) -> Self {
         let latest = *view.lsn.borrow();
         let reader = reader_after(view, latest);
 
@@ -130,7 +130,7 @@ impl Drop for Route {
     }
 }
 
-fn reader_after(view: &Arc<Shared>, lsn: Lsn) -> Subscription {
+fn reader_after(view: &Arc<SharedView>, lsn: Lsn) -> Subscription {
     Subscription::new(Arc::clone(view), lsn).continuing(Box::new(|_| true))
 }
 

@@ -14,7 +14,7 @@ use hashbrown::HashMap;
 
 use crate::change_history::{Change, Piece, Shortened};
 use crate::row_codec::RowCodec;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::{SnapshotError, TableHandle};
 
 /// The columns that follow those of the table.
@@ -26,7 +26,7 @@ const BATCH_ROWS: usize = 1024;
 pub struct RowVersions {
     /// The bounds of the last step that has combined several LSNs. The versions between them are missing.
     pub skipped: Option<(Lsn, Lsn)>,
-    table: Arc<Shared>,
+    table: Arc<SharedView>,
     codec: Arc<RowCodec>,
     schema: SchemaRef,
     current: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send>,
@@ -111,7 +111,7 @@ impl TableHandle {
     }
 }
 
-impl Shared {
+impl SharedView {
     /// The rows of a piece from [`Self::retained_up_to`], which has returned `codec`.
     fn retained_in(&self, codec: &Arc<RowCodec>, piece: &Piece, at: Lsn) -> Result<Option<Arc<Change>>, SnapshotError> {
         let kept = self.kept.read();

@@ -14,7 +14,7 @@ use crate::difference::{counted_once, difference};
 use crate::error::SnapshotError;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::snapshot::Snapshot;
 
 pub(crate) struct Feed {
@@ -33,7 +33,7 @@ pub(super) enum FeedRows {
 
 /// An uninterrupted sequence of changes, and the relation that has it.
 pub(crate) struct History {
-    pub(super) view: Arc<Shared>,
+    pub(super) view: Arc<SharedView>,
     /// A view gets a new codec whenever it opens its state.
     pub(super) opening: Arc<RowCodec>,
     pub(super) id: u64,

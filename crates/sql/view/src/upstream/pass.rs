@@ -7,12 +7,12 @@ use daybook_types::Lsn;
 use super::{Upstream, Upstreams};
 use crate::change_history::{HistoryGap, Piece};
 use crate::links::{Links, Role, UpstreamLink};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::status::ViewState;
 
 /// An upstream view, and the first and last LSN at which it is the input.
 pub(crate) struct Span {
-    pub view: Arc<Shared>,
+    pub view: Arc<SharedView>,
     pub first: Lsn,
     pub last: Lsn,
 }

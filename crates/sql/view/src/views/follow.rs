@@ -27,7 +27,7 @@ use crate::names::DefinedNames;
 use crate::placement::Placement;
 use crate::planner::Planner;
 use crate::runner::catching_panics;
-use crate::shared::{Shared, Stop};
+use crate::shared::{SharedView, Stop};
 use crate::sink_input::{indexes_for_sinks, sink_of_outbox, sinks_of};
 use crate::status::ViewState;
 
@@ -420,7 +420,7 @@ impl Set {
     }
 
     /// A temporary view follows a renamed view. It keeps its link to a dropped one, and stops with that view.
-    pub(super) fn link_temporary(&self, temporary: &Shared) {
+    pub(super) fn link_temporary(&self, temporary: &SharedView) {
         let Some(definitions) = self.definitions.clone() else { return };
 
         let links = temporary.links();
@@ -433,7 +433,7 @@ impl Set {
         temporary.set_links(Links { definitions: Arc::clone(definitions.stored()), upstreams, ..Links::default() });
     }
 
-    pub(super) fn link(&self, reader: &Shared, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
+    pub(super) fn link(&self, reader: &SharedView, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
         let view = Arc::clone(&self.views.get(name)?.shared);
         let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);
         let since = if view.is_table { Lsn(0) } else { known.unwrap_or(definitions.get(name)?.altered) };

@@ -12,7 +12,7 @@ use crate::dump::state_name;
 use crate::handle::ViewHandle;
 use crate::links::Role;
 use crate::placement::{Placement, inputs_of, state_of};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::status::ViewState;
 
 /// Where a relation is. For a sink, where it may run and where its stored inputs are.
@@ -152,7 +152,7 @@ impl Views {
     }
 
     /// An open transaction can have given `item` another name.
-    fn own_state(&self, item: &CatalogItem) -> Option<Arc<Shared>> {
+    fn own_state(&self, item: &CatalogItem) -> Option<Arc<SharedView>> {
         let definitions = self.definitions();
         let name = &definitions.by_id(item.id).filter(|_| item.is_stored_relation())?.name;
         if !self.inner.is_current(name) {
@@ -162,7 +162,7 @@ impl Views {
     }
 }
 
-impl Shared {
+impl SharedView {
     pub(super) fn report(&self) -> ViewReport {
         let known = self.about.lock().report;
         let is_stalled = known.has_lost_input || self.is_stopped();

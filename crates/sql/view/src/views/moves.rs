@@ -19,7 +19,7 @@ use super::{Inner, Running, Views};
 use crate::checkpoint::has_checkpoint;
 use crate::dump::state_name;
 use crate::placement::{Placement, state_of, with_inputs};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::sink_input::sink_of_outbox;
 use crate::{ViewHandle, ViewState};
 
@@ -52,7 +52,7 @@ struct Handover {
 /// A relation that runs on this member.
 struct LocalRelation {
     item: Arc<CatalogItem>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedView>,
     dir: PathBuf,
 }
 

@@ -18,12 +18,12 @@ struct Connection {
     wire: Wire,
     topic: TopicView,
     events: Events,
-    writers: Vec<Writer>,
+    writers: Vec<AppendingClient>,
     waiting: VecDeque<Waiting>,
     batch_bytes: usize,
 }
 
-struct Writer {
+struct AppendingClient {
     streams: Vec<Stream>,
     turn: usize,
 }
@@ -56,7 +56,8 @@ pub async fn run(
             name: format!("{}-{run:08x}-{writer}-{number}", bench.topic),
             next_version: 0,
         };
-        let writer = |writer| Writer { streams: (0..streams).map(|number| stream(writer, number)).collect(), turn: 0 };
+        let writer =
+            |writer| AppendingClient { streams: (0..streams).map(|number| stream(writer, number)).collect(), turn: 0 };
         all.push(Connection {
             wire: cluster.open_leader(&topic.name, topic.partitions[0].partition).await?,
             topic: topic.clone(),
@@ -135,7 +136,7 @@ impl Connection {
     }
 }
 
-impl Writer {
+impl AppendingClient {
     /// The stream to append to next.
     fn stream(&mut self) -> &mut Stream {
         let count = self.streams.len();

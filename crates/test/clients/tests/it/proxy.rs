@@ -18,11 +18,11 @@ const ANSWER_BYTES: Range<usize> = 1_000..2_500;
 
 pub struct Proxy {
     address: String,
-    shared: Arc<Shared>,
+    shared: Arc<ProxyInner>,
     acceptor: Option<JoinHandle<()>>,
 }
 
-struct Shared {
+struct ProxyInner {
     broker: Mutex<Option<String>>,
     /// Chooses where each connection is dropped.
     rng: Mutex<StdRng>,
@@ -39,7 +39,7 @@ impl Proxy {
 
     pub fn listen_on(listener: TcpListener, seed: u64) -> Self {
         let address = listener.local_addr().unwrap().to_string();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProxyInner {
             broker: Mutex::new(None),
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
             is_cutting: AtomicBool::new(false),
@@ -80,7 +80,7 @@ impl Drop for Proxy {
     }
 }
 
-fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
+fn accept(listener: &TcpListener, shared: &Arc<ProxyInner>) {
     for client in listener.incoming() {
         if shared.is_over.load(Ordering::Relaxed) {
             return;
@@ -101,7 +101,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
 }
 
 /// Passes on at most `bytes_max` bytes, then closes both.
-fn pass(mut from: TcpStream, mut to: TcpStream, bytes_max: usize, shared: &Shared) {
+fn pass(mut from: TcpStream, mut to: TcpStream, bytes_max: usize, shared: &ProxyInner) {
     let mut left = bytes_max;
     let mut buffer = vec![0; 16 * 1024];
     while left > 0 {

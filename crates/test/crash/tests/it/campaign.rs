@@ -16,7 +16,7 @@ use crate::commits::Committer;
 use crate::history::PartitionHistory;
 use crate::network::cluster;
 use crate::topics::TopicMaker;
-use crate::writing::Writer;
+use crate::writing::WritingClient;
 use crate::{reading, tearing};
 
 const TOPICS: i32 = 3;
@@ -61,7 +61,7 @@ pub struct TestPartition {
 }
 
 /// State shared by all clients.
-pub struct Shared {
+pub struct CampaignContext {
     pub address: String,
     /// Sorted by topic.
     pub places: Vec<TestPartition>,
@@ -71,20 +71,20 @@ pub struct Shared {
     pub acknowledged: AtomicU64,
 }
 
-impl Shared {
+impl CampaignContext {
     pub fn is_idempotent(&self, writer: u32) -> bool {
         writer < IDEMPOTENT_WRITERS
     }
 }
 
 struct Clients {
-    writers: Vec<Writer>,
+    writers: Vec<WritingClient>,
     committers: Vec<Committer>,
     topic_maker: TopicMaker,
 }
 
 struct Running {
-    writers: Vec<JoinHandle<Result<Writer, String>>>,
+    writers: Vec<JoinHandle<Result<WritingClient, String>>>,
     committers: Vec<JoinHandle<Result<Committer, String>>>,
     topic_maker: JoinHandle<Result<TopicMaker, String>>,
     follower: JoinHandle<Result<(), String>>,
@@ -202,7 +202,7 @@ fn explain(when: &str, fault: String, server: &Server) -> String {
     format!("{when}: {fault}; server log:\n{}", server.log())
 }
 
-async fn make_places(address: &str) -> Result<Shared, String> {
+async fn make_places(address: &str) -> Result<CampaignContext, String> {
     let mut cluster = cluster(address).await?;
     let mut places = Vec::new();
     for topic in 0..TOPICS {
@@ -212,7 +212,7 @@ async fn make_places(address: &str) -> Result<Shared, String> {
         cluster.create_topic(&topic).await.map_err(|error| error.to_string())?;
         places.extend((0..PARTITIONS).map(|partition| TestPartition { topic: name.clone(), partition }));
     }
-    Ok(Shared {
+    Ok(CampaignContext {
         address: address.to_owned(),
         histories: places.iter().map(|_| Mutex::default()).collect(),
         places,
@@ -225,7 +225,7 @@ impl Clients {
         let writer = |number: u32| {
             // Each writes to some partitions, and each partition has several writers.
             let of_writer = (0..places).filter(|place| !(place + number).is_multiple_of(3)).collect();
-            Writer::new(number, number < IDEMPOTENT_WRITERS, of_writer, seed)
+            WritingClient::new(number, number < IDEMPOTENT_WRITERS, of_writer, seed)
         };
         Self {
             writers: (0..IDEMPOTENT_WRITERS + PLAIN_WRITERS).map(writer).collect(),
@@ -234,8 +234,8 @@ impl Clients {
         }
     }
 
-    fn start(self, shared: &Arc<Shared>) -> Running {
-        let spawn_writer = |writer: Writer| tokio::spawn(writer.run(Arc::clone(shared)));
+    fn start(self, shared: &Arc<CampaignContext>) -> Running {
+        let spawn_writer = |writer: WritingClient| tokio::spawn(writer.run(Arc::clone(shared)));
         let spawn_committer = |committer: Committer| tokio::spawn(committer.run(Arc::clone(shared)));
         Running {
             writers: self.writers.into_iter().map(spawn_writer).collect(),
@@ -245,7 +245,7 @@ impl Clients {
         }
     }
 
-    async fn verify(&mut self, shared: &Shared, is_full: bool) -> Result<(), String> {
+    async fn verify(&mut self, shared: &CampaignContext, is_full: bool) -> Result<(), String> {
         let from = |place: usize| if is_full { 0 } else { shared.histories[place].lock().seen_end() };
         reading::verify(shared, from).await?;
         for committer in &mut self.committers {
@@ -257,7 +257,7 @@ impl Clients {
 
 impl Running {
     /// Returns false if a client stopped early. Joining it gives the reason.
-    async fn await_acknowledged(&self, shared: &Shared, target: u64) -> Result<bool, String> {
+    async fn await_acknowledged(&self, shared: &CampaignContext, target: u64) -> Result<bool, String> {
         let deadline = Instant::now() + TEST_TIMEOUT;
         while shared.acknowledged.load(Ordering::Relaxed) < target {
             let has_stopped = self.writers.iter().any(JoinHandle::is_finished)

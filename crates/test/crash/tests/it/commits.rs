@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_kafka_client::TopicPartition;
 use daybook_types::{Offset, PartitionIndex};
 
-use crate::campaign::{Shared, TestPartition};
+use crate::campaign::{CampaignContext, TestPartition};
 use crate::network::{Stop, cluster, cluster_without_retries};
 
 /// A client that repeatedly commits increasing offsets for all partitions of one group.
@@ -22,14 +22,14 @@ impl Committer {
     }
 
     /// Commits until the server is gone.
-    pub async fn run(mut self, shared: Arc<Shared>) -> Result<Self, String> {
+    pub async fn run(mut self, shared: Arc<CampaignContext>) -> Result<Self, String> {
         match self.commit(&shared).await {
             Err(Stop::Fault(fault)) => Err(format!("group {}: {fault}", self.group)),
             Err(Stop::Gone) | Ok(()) => Ok(self),
         }
     }
 
-    async fn commit(&mut self, shared: &Shared) -> Result<(), Stop> {
+    async fn commit(&mut self, shared: &CampaignContext) -> Result<(), Stop> {
         let mut cluster = cluster_without_retries(&shared.address).await?;
         loop {
             self.attempted += 1;
@@ -39,7 +39,7 @@ impl Committer {
     }
 
     /// After a restart.
-    pub async fn verify(&mut self, shared: &Shared) -> Result<(), String> {
+    pub async fn verify(&mut self, shared: &CampaignContext) -> Result<(), String> {
         let mut cluster = cluster(&shared.address).await?;
         let found = cluster.committed_offsets(&self.group).await.map_err(|error| error.to_string())?;
         let found: BTreeMap<_, _> = found.into_iter().map(|(at, committed)| (at, committed.offset)).collect();
@@ -65,7 +65,7 @@ impl Committer {
 }
 
 /// The same offset in every partition.
-fn offsets(shared: &Shared, offset: i64) -> BTreeMap<TopicPartition, Offset> {
+fn offsets(shared: &CampaignContext, offset: i64) -> BTreeMap<TopicPartition, Offset> {
     let at =
         |place: &TestPartition| (TopicPartition::new(&place.topic, PartitionIndex(place.partition)), Offset(offset));
     shared.places.iter().map(at).collect()

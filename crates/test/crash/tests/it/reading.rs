@@ -8,18 +8,18 @@ use daybook_kafka_client::{ClientError, Cluster, FetchLimits, OffsetQuery, Topic
 use daybook_record::BatchError;
 use daybook_types::{Offset, PartitionIndex};
 
-use crate::campaign::Shared;
+use crate::campaign::CampaignContext;
 use crate::network::{Stop, cluster, cluster_without_retries};
 
 /// Reads new records until the server is killed. Records that were read must also persist.
-pub async fn follow(shared: Arc<Shared>) -> Result<(), String> {
+pub async fn follow(shared: Arc<CampaignContext>) -> Result<(), String> {
     match follow_until(&shared).await {
         Stop::Gone => Ok(()),
         Stop::Fault(fault) => Err(format!("following: {fault}")),
     }
 }
 
-async fn follow_until(shared: &Shared) -> Stop {
+async fn follow_until(shared: &CampaignContext) -> Stop {
     let mut cluster = match cluster_without_retries(&shared.address).await {
         Ok(cluster) => cluster,
         Err(stop) => return stop,
@@ -41,7 +41,7 @@ async fn follow_until(shared: &Shared) -> Stop {
 }
 
 /// Reads everything from `from` on, of a partition by its index, to the end.
-pub async fn verify(shared: &Shared, from: impl Fn(usize) -> i64) -> Result<(), String> {
+pub async fn verify(shared: &CampaignContext, from: impl Fn(usize) -> i64) -> Result<(), String> {
     let text = |error: ClientError| error.to_string();
     let mut cluster = cluster(&shared.address).await?;
     let starts = ends(shared, &mut cluster, OffsetQuery::Earliest).await.map_err(text)?;
@@ -72,7 +72,7 @@ pub async fn verify(shared: &Shared, from: impl Fn(usize) -> i64) -> Result<(), 
 }
 
 async fn ends(
-    shared: &Shared,
+    shared: &CampaignContext,
     cluster: &mut Cluster,
     query: OffsetQuery,
 ) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
@@ -81,7 +81,7 @@ async fn ends(
     Ok(found.into_iter().map(|(at, found)| (at, found.offset.unwrap_or(Offset::NONE))).collect())
 }
 
-fn positions(shared: &Shared, from: impl Fn(usize) -> i64) -> BTreeMap<TopicPartition, Offset> {
+fn positions(shared: &CampaignContext, from: impl Fn(usize) -> i64) -> BTreeMap<TopicPartition, Offset> {
     let position = |(index, place): (usize, &crate::campaign::TestPartition)| {
         (TopicPartition::new(&place.topic, PartitionIndex(place.partition)), Offset(from(index)))
     };
@@ -89,7 +89,7 @@ fn positions(shared: &Shared, from: impl Fn(usize) -> i64) -> BTreeMap<TopicPart
 }
 
 /// Records the data starting at `from`. Returns the offset after the last record.
-fn read(shared: &Shared, at: &TopicPartition, from: i64, records: &Bytes) -> Result<i64, String> {
+fn read(shared: &CampaignContext, at: &TopicPartition, from: i64, records: &Bytes) -> Result<i64, String> {
     let is_place =
         |place: &crate::campaign::TestPartition| place.topic == at.topic && place.partition == at.partition.0;
     let place = shared.places.iter().position(is_place).expect("only these are asked for");

@@ -11,7 +11,7 @@ use daybook_types::{PartitionIndex, TopicId};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::campaign::Shared;
+use crate::campaign::CampaignContext;
 use crate::content::RecordId;
 use crate::network::{Stop, cluster_without_retries, connect};
 
@@ -20,7 +20,7 @@ const REQUESTS_IN_FLIGHT_MAX: usize = 5;
 const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 
 /// A client that writes to some partitions over one connection at a time.
-pub struct Writer {
+pub struct WritingClient {
     number: u32,
     is_idempotent: bool,
     identity: Option<ProducerIdentity>,
@@ -42,7 +42,7 @@ struct Batch {
     records: Bytes,
 }
 
-impl Writer {
+impl WritingClient {
     pub fn new(number: u32, is_idempotent: bool, places: Vec<u32>, seed: u64) -> Self {
         let next_number = vec![0; places.len()];
         let rng = StdRng::seed_from_u64(seed ^ u64::from(number));
@@ -50,7 +50,7 @@ impl Writer {
     }
 
     /// Writes until the server is gone.
-    pub async fn run(mut self, shared: Arc<Shared>) -> Result<Self, String> {
+    pub async fn run(mut self, shared: Arc<CampaignContext>) -> Result<Self, String> {
         match self.write(&shared).await {
             Err(Stop::Fault(fault)) => Err(format!("writer {}: {fault}", self.number)),
             Err(Stop::Gone) | Ok(()) => {
@@ -63,7 +63,7 @@ impl Writer {
         }
     }
 
-    async fn write(&mut self, shared: &Shared) -> Result<(), Stop> {
+    async fn write(&mut self, shared: &CampaignContext) -> Result<(), Stop> {
         let mut wire = connect(&shared.address).await?;
         if self.is_idempotent && self.identity.is_none() {
             self.identity = Some(cluster_without_retries(&shared.address).await?.init_producer().await?);
@@ -115,7 +115,7 @@ impl Writer {
     }
 }
 
-async fn send(wire: &mut Wire, shared: &Shared, request: &[Batch]) -> Result<(), Stop> {
+async fn send(wire: &mut Wire, shared: &CampaignContext, request: &[Batch]) -> Result<(), Stop> {
     // Partitions are sorted by topic, so the batches of a topic are adjacent.
     let batches: Vec<_> = request
         .iter()
@@ -134,7 +134,7 @@ async fn send(wire: &mut Wire, shared: &Shared, request: &[Batch]) -> Result<(),
 
 /// Records the acknowledgements in a response. If any batch needs a retry, the whole request is retried on a new
 /// connection.
-fn note(shared: &Shared, request: &[Batch], answer: &[ProducedPartition]) -> Result<(), Stop> {
+fn note(shared: &CampaignContext, request: &[Batch], answer: &[ProducedPartition]) -> Result<(), Stop> {
     let mut is_retried = false;
     for row in answer {
         let is_row = |batch: &&Batch| {

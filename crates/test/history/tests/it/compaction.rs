@@ -239,7 +239,7 @@ async fn random_histories_keep_the_latest_of_each_key() {
             }
             log = log.restart().await;
             // Sometimes the key map is too small for all keys, which requires several runs.
-            let bytes = if log.random.random_bool(0.3) { 14 * daybook_upkeep::ENTRY_BYTES_MAX } else { PLENTY };
+            let bytes = if log.random.random_bool(0.3) { 14 * daybook_upkeep::BYTES_PER_KEY_MAX } else { PLENTY };
             let compacted = log.compact(bytes).await;
             assert!(!compacted.is_empty());
             log.check(keeps_tombstones);

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::http::Connection;
 use crate::recorder::Recorder;
-use crate::writer::{CATEGORIES, Seen, ServerState, Shared, Writer};
+use crate::writer::{CATEGORIES, EventClient, Seen, ServerState, WritersContext};
 use crate::{kafka, reading, store};
 
 /// The timeout for that many responses on the slowest machine.
@@ -95,7 +95,7 @@ impl Campaign {
         let (state, states) = watch::channel(ServerState::Up);
         let shared = Arc::new(self.share(&cluster, states));
         make_topics(&shared).await?;
-        let writer = |number| tokio::spawn(Writer::new(Arc::clone(&shared), number, self.seed).run());
+        let writer = |number| tokio::spawn(EventClient::new(Arc::clone(&shared), number, self.seed).run());
         let writers: Vec<_> = (0..self.writers as usize).map(writer).collect();
         let mut rng = StdRng::seed_from_u64(self.seed);
         let begin = Instant::now();
@@ -136,12 +136,12 @@ impl Campaign {
         Ok(history)
     }
 
-    fn share(self, cluster: &Cluster, states: watch::Receiver<ServerState>) -> Shared {
+    fn share(self, cluster: &Cluster, states: watch::Receiver<ServerState>) -> WritersContext {
         // A cluster also answers while a member is down or starting.
         let requests = self.requests * (self.kills + 1) * if self.members > 1 { 8 } else { 1 };
         let tags = requests / REQUESTS_PER_TAG + 1;
         let stream = |number: u64| format!("{}-{number}", CATEGORIES[number as usize % CATEGORIES.len()]);
-        Shared {
+        WritersContext {
             http: cluster.members().map(|member| member.http().to_owned()).collect(),
             recorder: Recorder::default(),
             streams: (0..self.streams).map(stream).map(Seen::new).collect(),
@@ -155,7 +155,7 @@ impl Campaign {
     }
 
     /// Waits for answers.
-    async fn load(self, shared: &Shared) -> Result<(), String> {
+    async fn load(self, shared: &WritersContext) -> Result<(), String> {
         let target = shared.recorder.answered() + self.requests;
         let deadline = Instant::now() + TEST_TIMEOUT;
         while shared.recorder.answered() < target && !shared.is_over.load(Ordering::Relaxed) {
@@ -169,7 +169,7 @@ impl Campaign {
 }
 
 /// Kafka's producers would make topics without an index of streams.
-async fn make_topics(shared: &Shared) -> Result<(), String> {
+async fn make_topics(shared: &WritersContext) -> Result<(), String> {
     let mut connection = Connection::open(&shared.http[0]).await.map_err(|error| error.to_string())?;
     for category in CATEGORIES {
         let part =

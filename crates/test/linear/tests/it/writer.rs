@@ -18,7 +18,7 @@ pub const CATEGORIES: [&str; 3] = ["order", "account", "cart"];
 const ATTEMPTS_MAX: u32 = 10;
 
 /// State shared by all writers.
-pub struct Shared {
+pub struct WritersContext {
     /// One address per member.
     pub http: Vec<String>,
     pub recorder: Recorder,
@@ -46,8 +46,8 @@ pub struct Seen {
     next: AtomicU64,
 }
 
-pub struct Writer {
-    shared: Arc<Shared>,
+pub struct EventClient {
+    shared: Arc<WritersContext>,
     number: usize,
     rng: StdRng,
     connection: Option<Connection>,
@@ -67,7 +67,7 @@ impl Seen {
     }
 }
 
-impl Shared {
+impl WritersContext {
     fn fail(&self, fault: String) {
         self.fault.lock().get_or_insert(fault);
         self.is_over.store(true, Ordering::Relaxed);
@@ -78,8 +78,8 @@ impl Shared {
     }
 }
 
-impl Writer {
-    pub fn new(shared: Arc<Shared>, number: usize, seed: u64) -> Self {
+impl EventClient {
+    pub fn new(shared: Arc<WritersContext>, number: usize, seed: u64) -> Self {
         Self { shared, number, rng: StdRng::seed_from_u64(seed ^ (number as u64) << 32), connection: None }
     }
 
@@ -243,7 +243,7 @@ impl Writer {
 }
 
 /// Request generation.
-impl Writer {
+impl EventClient {
     fn next_request(&mut self) -> Request {
         match self.rng.random_range(0..100) {
             // One stream.

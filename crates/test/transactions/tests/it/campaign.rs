@@ -22,7 +22,7 @@ use crate::instance::Instance;
 use crate::reading;
 use crate::recorder::Recorder;
 use crate::transformer::Transformer;
-use crate::writer::Writer;
+use crate::writer::TransactionalClient;
 
 /// Writers write to the first one, transformers from there to the second.
 pub const TOPICS: [&str; 2] = ["noted", "transformed"];
@@ -45,13 +45,13 @@ pub struct Campaign {
 }
 
 /// State shared by all clients.
-pub struct Shared {
+pub struct CampaignContext {
     pub bootstrap: String,
     pub recorder: Arc<Recorder>,
     is_over: AtomicBool,
 }
 
-impl Shared {
+impl CampaignContext {
     pub fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }
@@ -126,7 +126,7 @@ impl Campaign {
             .set("checkpoint.interval_ms", "100");
         let mut cluster = Cluster::start(launch, self.members);
         make_topics(&cluster.addresses(Server::kafka))?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(CampaignContext {
             bootstrap: cluster.addresses(Server::kafka),
             recorder: Arc::default(),
             is_over: AtomicBool::new(false),
@@ -163,7 +163,7 @@ impl Campaign {
         self.writers as u32 + PARTITIONS_PER_TOPIC as u32 + 1
     }
 
-    fn begin_work(self, shared: &Arc<Shared>, fault: &Arc<Mutex<Option<String>>>) -> Vec<Work> {
+    fn begin_work(self, shared: &Arc<CampaignContext>, fault: &Arc<Mutex<Option<String>>>) -> Vec<Work> {
         let writers = self.writers as u32;
         let mut workers = Vec::new();
         let mut spawn = |work: Box<dyn FnOnce() -> Result<(), String> + Send>| {
@@ -177,7 +177,7 @@ impl Campaign {
             }));
         };
         for number in 0..writers {
-            let writer = Writer::new(shared, number, self.seed);
+            let writer = TransactionalClient::new(shared, number, self.seed);
             spawn(Box::new(move || writer.run()));
         }
         for place in 0..PARTITIONS_PER_TOPIC {
@@ -194,7 +194,7 @@ impl Campaign {
     }
 
     /// Waits for transactions to end.
-    fn load(self, shared: &Shared) -> Result<(), String> {
+    fn load(self, shared: &CampaignContext) -> Result<(), String> {
         let target = shared.recorder.ended() + self.ended;
         let deadline = Instant::now() + TEST_TIMEOUT;
         while shared.recorder.ended() < target && !shared.is_over() {
@@ -212,7 +212,7 @@ impl Campaign {
         self,
         kill: u64,
         cluster: &mut Cluster,
-        shared: &Arc<Shared>,
+        shared: &Arc<CampaignContext>,
         rng: &mut StdRng,
     ) -> Result<(), String> {
         let instance = Instance::open(shared, self.transactional_ids() - 1, 60_000)?;
@@ -248,7 +248,7 @@ impl Campaign {
 }
 
 /// The run continues until every kind of transaction outcome has occurred.
-fn await_every_kind(shared: &Shared) -> Result<(), String> {
+fn await_every_kind(shared: &CampaignContext) -> Result<(), String> {
     let deadline = Instant::now() + TEST_TIMEOUT;
     while !shared.recorder.kinds().are_all() && !shared.is_over() {
         if Instant::now() > deadline {

@@ -9,14 +9,14 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::campaign::{Shared, TEST_TIMEOUT};
+use crate::campaign::{CampaignContext, TEST_TIMEOUT};
 use crate::client::{self, Deliveries, Remedy, remedy};
 
 /// The timeout of one call, after which it is retried.
 const CALL: Duration = Duration::from_secs(1);
 
 pub struct Instance {
-    shared: Arc<Shared>,
+    shared: Arc<CampaignContext>,
     number: usize,
     producer: BaseProducer<Deliveries>,
 }
@@ -31,7 +31,7 @@ pub enum After {
 
 impl Instance {
     /// Acquires a transactional id, retrying across kills.
-    pub fn open(shared: &Arc<Shared>, transactional_id: u32, timeout_ms: u32) -> Result<Self, String> {
+    pub fn open(shared: &Arc<CampaignContext>, transactional_id: u32, timeout_ms: u32) -> Result<Self, String> {
         let number = shared.recorder.instance(transactional_id);
         let producer = client::producer(&shared.bootstrap, transactional_id, timeout_ms, &shared.recorder);
         let deadline = Instant::now() + TEST_TIMEOUT;

@@ -9,7 +9,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::campaign::{PARTITIONS_PER_TOPIC, Shared, TEST_TIMEOUT, TOPICS};
+use crate::campaign::{CampaignContext, PARTITIONS_PER_TOPIC, TEST_TIMEOUT, TOPICS};
 use crate::client::{self, is_transient};
 
 const POLL: Duration = Duration::from_millis(50);
@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(50);
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Reads records as they arrive until the run ends.
-pub fn follow(shared: &Arc<Shared>, isolation: Isolation) -> Result<(), String> {
+pub fn follow(shared: &Arc<CampaignContext>, isolation: Isolation) -> Result<(), String> {
     let consumer = client::consumer(&shared.bootstrap, isolation);
     assign(shared, &consumer, 0..shared.places());
     let mut polled = Vec::new();
@@ -37,7 +37,7 @@ pub fn follow(shared: &Arc<Shared>, isolation: Isolation) -> Result<(), String> 
 }
 
 /// Polls last stable offsets and group offsets until the run ends.
-pub fn look(shared: &Arc<Shared>) -> Result<(), String> {
+pub fn look(shared: &Arc<CampaignContext>) -> Result<(), String> {
     let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
     let check_history =
         |error: KafkaError| if is_transient(&error) { Ok(()) } else { Err(format!("looking: {error}")) };
@@ -62,7 +62,7 @@ pub fn look(shared: &Arc<Shared>) -> Result<(), String> {
 }
 
 /// Reads every partition from beginning to end.
-pub fn find(shared: &Shared) -> Result<Found, String> {
+pub fn find(shared: &CampaignContext) -> Result<Found, String> {
     let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
     let group = |place| shared.group_offset(&consumer, place, TEST_TIMEOUT).map_err(|error| error.to_string());
     Ok(Found {
@@ -72,7 +72,7 @@ pub fn find(shared: &Shared) -> Result<Found, String> {
     })
 }
 
-fn find_all(shared: &Shared, isolation: Isolation) -> Result<Vec<Vec<FoundRecord>>, String> {
+fn find_all(shared: &CampaignContext, isolation: Isolation) -> Result<Vec<Vec<FoundRecord>>, String> {
     let mut all = vec![Vec::new(); shared.places()];
     for topic in 0..TOPICS.len() {
         let consumer = client::consumer(&shared.bootstrap, isolation);
@@ -93,7 +93,7 @@ fn find_all(shared: &Shared, isolation: Isolation) -> Result<Vec<Vec<FoundRecord
     Ok(all)
 }
 
-fn assign(shared: &Shared, consumer: &BaseConsumer, places: std::ops::Range<usize>) {
+fn assign(shared: &CampaignContext, consumer: &BaseConsumer, places: std::ops::Range<usize>) {
     let mut assignment = TopicPartitionList::new();
     for place in places {
         let (topic, partition) = shared.topic_partition(place);

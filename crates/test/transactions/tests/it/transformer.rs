@@ -12,7 +12,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::campaign::{PARTITIONS_PER_TOPIC, Shared, TEST_TIMEOUT};
+use crate::campaign::{CampaignContext, PARTITIONS_PER_TOPIC, TEST_TIMEOUT};
 use crate::client::{self, is_transient};
 use crate::instance::{After, Instance};
 
@@ -22,7 +22,7 @@ const CALL: Duration = Duration::from_secs(1);
 const NEXT_RECORD_TIMEOUT: Duration = Duration::from_millis(20);
 
 pub struct Transformer {
-    shared: Arc<Shared>,
+    shared: Arc<CampaignContext>,
     transactional_id: u32,
     /// The input partition.
     place: usize,
@@ -31,7 +31,7 @@ pub struct Transformer {
 }
 
 impl Transformer {
-    pub fn new(shared: &Arc<Shared>, transactional_id: u32, place: usize, seed: u64) -> Self {
+    pub fn new(shared: &Arc<CampaignContext>, transactional_id: u32, place: usize, seed: u64) -> Self {
         let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
         let rng = StdRng::seed_from_u64(seed ^ u64::from(transactional_id) << 32);
         Self { shared: Arc::clone(shared), transactional_id, place, consumer, rng }

@@ -7,7 +7,7 @@ use daybook_transactions::Plan;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::campaign::{PARTITIONS_PER_TOPIC, Shared};
+use crate::campaign::{CampaignContext, PARTITIONS_PER_TOPIC};
 use crate::instance::{After, Instance};
 
 /// The shortest timeout that librdkafka accepts.
@@ -17,15 +17,15 @@ const TIMED_OUT: Duration = Duration::from_millis(TIMEOUT_MS as u64 + 500);
 /// Each writer begins with these, beginning at its own number.
 const FIRST: [Plan; 5] = [Plan::Fence, Plan::Commit, Plan::TimeOut, Plan::Leave, Plan::Abort];
 
-pub struct Writer {
-    shared: Arc<Shared>,
+pub struct TransactionalClient {
+    shared: Arc<CampaignContext>,
     transactional_id: u32,
     instance: Option<Instance>,
     rng: StdRng,
 }
 
-impl Writer {
-    pub fn new(shared: &Arc<Shared>, number: u32, seed: u64) -> Self {
+impl TransactionalClient {
+    pub fn new(shared: &Arc<CampaignContext>, number: u32, seed: u64) -> Self {
         let rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 32);
         Self { shared: Arc::clone(shared), transactional_id: number, instance: None, rng }
     }

@@ -79,7 +79,7 @@ struct Summary<'a> {
 pub async fn run(session: &Session, client: Client, arguments: AppendArguments) -> anyhow::Result<()> {
     let metadata = arguments.metadata.as_deref().map(serde_json::from_str::<Value>).transpose();
     let metadata = metadata.context("--metadata is not valid JSON")?;
-    let mut writer = Writer {
+    let mut writer = EventAppender {
         client,
         path: Target::stream(&arguments.stream).text(),
         expected: arguments.expected.clone(),
@@ -115,7 +115,7 @@ pub async fn run(session: &Session, client: Client, arguments: AppendArguments) 
 }
 
 /// Gathers events and appends them.
-struct Writer<'a> {
+struct EventAppender<'a> {
     client: Client,
     path: String,
     /// Expected version for the next append.
@@ -130,7 +130,7 @@ struct Writer<'a> {
     last: Option<Answer>,
 }
 
-impl Writer<'_> {
+impl EventAppender<'_> {
     fn add(&mut self, data: &[u8], place: &str) -> anyhow::Result<()> {
         if self.is_json && data.iter().all(u8::is_ascii_whitespace) {
             return Ok(());

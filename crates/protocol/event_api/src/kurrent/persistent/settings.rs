@@ -53,8 +53,8 @@ pub(super) fn to_create(request: CreateReq) -> Result<Definition, Status> {
         None => {
             #[allow(deprecated)]
             let identifier = options.stream_identifier;
-#[allow(deprecated)]
-let revision = asked.revision;
+            #[allow(deprecated)]
+            let revision = asked.revision;
             let name = name::text(&identifier.ok_or_else(name::no_stream)?)?;
             (Source::named(&name, FilterText::default()), at(revision))
         }
@@ -92,8 +92,8 @@ pub(super) fn to_update(request: UpdateReq) -> Result<Definition, Status> {
         None => {
             #[allow(deprecated)]
             let identifier = options.stream_identifier;
-#[allow(deprecated)]
-let revision = asked.revision;
+            #[allow(deprecated)]
+            let revision = asked.revision;
             let name = name::text(&identifier.ok_or_else(name::no_stream)?)?;
             (Source::named(&name, FilterText::default()), at(revision))
         }

@@ -11,7 +11,7 @@ use crate::fetch_session::NO_SESSION;
 use crate::handlers::fetch::read_partitions::PartitionReadResult;
 use crate::topic_ref::{PartitionRef, TopicRef};
 use crate::wire::messages::BrokerId;
-use crate::wire::{LENGTH_BYTES, Writer};
+use crate::wire::{LENGTH_BYTES, ResponseEncoder};
 
 const FLEXIBLE_FROM: i16 = 12;
 const LEADER_FROM: i16 = 16;
@@ -96,8 +96,8 @@ fn head(
     error: Option<ErrorCode>,
     session_id: i32,
     topics: usize,
-) -> Writer {
-    let mut out = Writer::new(version >= FLEXIBLE_FROM);
+) -> ResponseEncoder {
+    let mut out = ResponseEncoder::new(version >= FLEXIBLE_FROM);
     out.i32(correlation_id);
     out.no_tags();
     out.i32(throttle_ms as i32);
@@ -111,7 +111,7 @@ fn head(
 
 fn partition(
     version: i16,
-    out: &mut Writer,
+    out: &mut ResponseEncoder,
     pieces: &mut Vec<AnswerPiece>,
     index: i32,
     gathered: PartitionReadResult,

@@ -12,7 +12,7 @@ use crate::cluster::LeaderHints;
 use crate::error_code::{self, ErrorCode};
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::BrokerId;
-use crate::wire::{LENGTH_BYTES, Writer, uuid};
+use crate::wire::{LENGTH_BYTES, ResponseEncoder, uuid};
 
 /// The response for one partition.
 #[derive(Default)]
@@ -70,15 +70,15 @@ pub(super) fn encode(
     with_length(pieces).throttled(throttle_ms)
 }
 
-fn head(correlation_id: i32, throttle_ms: u32) -> Writer {
-    let mut out = Writer::new(true);
+fn head(correlation_id: i32, throttle_ms: u32) -> ResponseEncoder {
+    let mut out = ResponseEncoder::new(true);
     out.i32(correlation_id);
     out.no_tags();
     out.i32(i32::try_from(throttle_ms).unwrap_or(i32::MAX));
     out
 }
 
-fn outcome(out: &mut Writer, error: Option<ErrorCode>, message: Option<&str>, lock_ms: u64, topics: usize) {
+fn outcome(out: &mut ResponseEncoder, error: Option<ErrorCode>, message: Option<&str>, lock_ms: u64, topics: usize) {
     out.i16(error_code::code(error));
     match message {
         Some(message) => out.text(message),
@@ -89,7 +89,7 @@ fn outcome(out: &mut Writer, error: Option<ErrorCode>, message: Option<&str>, lo
 }
 
 fn partition(
-    out: &mut Writer,
+    out: &mut ResponseEncoder,
     pieces: &mut Vec<AnswerPiece>,
     index: i32,
     reported: SharePartitionResponse,

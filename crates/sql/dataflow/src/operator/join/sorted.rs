@@ -18,7 +18,7 @@ use crate::codec::batch_of;
 use crate::failure::Failures;
 use crate::operator::filter::keep;
 use crate::operator::{Growth, Operator, StepContext};
-use crate::state::{Sorted, SortedRow, State, Timers, split_time, time_prefix};
+use crate::state::{OperatorState, Sorted, SortedRow, Timers, split_time, time_prefix};
 use crate::{DataflowError, Times, ZBatch, varint};
 
 /// The fields are those of [`super::Join`]. Only an inner join can lack a residual condition.
@@ -88,20 +88,20 @@ impl Operator for SortedJoin {
         self.residual.as_mut().map(|residual| &mut residual.failures)
     }
 
-    fn states(&self) -> Vec<&dyn State> {
-        let mut states: Vec<&dyn State> = Vec::new();
+    fn states(&self) -> Vec<&dyn OperatorState> {
+        let mut states: Vec<&dyn OperatorState> = Vec::new();
         for Side { rows, .. } in &self.sides {
             states.push(&rows.sorted);
-            states.extend(rows.timers.iter().map(|timers| timers as &dyn State));
+            states.extend(rows.timers.iter().map(|timers| timers as &dyn OperatorState));
         }
         states
     }
 
-    fn states_mut(&mut self) -> Vec<&mut dyn State> {
-        let mut states: Vec<&mut dyn State> = Vec::new();
+    fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
+        let mut states: Vec<&mut dyn OperatorState> = Vec::new();
         for Side { rows, .. } in &mut self.sides {
             states.push(&mut rows.sorted);
-            states.extend(rows.timers.iter_mut().map(|timers| timers as &mut dyn State));
+            states.extend(rows.timers.iter_mut().map(|timers| timers as &mut dyn OperatorState));
         }
         states
     }

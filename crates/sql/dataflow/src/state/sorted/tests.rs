@@ -6,7 +6,7 @@ use daybook_kv::{Tables, TablesBatch};
 use proptest::prelude::*;
 
 use super::{Sorted, SortedRow};
-use crate::state::{Cache, State};
+use crate::state::{Cache, OperatorState};
 
 /// Some rows are longer than a key of a table can be.
 fn row_of(number: u8) -> Vec<u8> {

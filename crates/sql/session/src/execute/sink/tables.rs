@@ -11,7 +11,7 @@ use daybook_text::{PUBLIC, is_temporary, sqlstate};
 use tokio::time::{Instant, sleep};
 
 use crate::Sql;
-use crate::engine::Shared;
+use crate::engine::EngineContext;
 use crate::row_security::{is_restricted, refuse_stored_result};
 use crate::search_path::unknown_schema;
 use crate::session::Session;
@@ -116,7 +116,7 @@ impl Session {
     }
 }
 
-impl Shared {
+impl EngineContext {
     /// If the source of `sink` captures tables that have no SQL table: their names, and the remedy.
     pub(crate) fn omitted_tables(&self, sink: &SinkDefinition) -> Option<String> {
         let SinkInput::Source(name) = &sink.input else { return None };

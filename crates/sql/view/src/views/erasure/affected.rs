@@ -16,7 +16,7 @@ use super::{before, erasures_of};
 use crate::Views;
 use crate::checkpoint::has_checkpoint;
 use crate::dump::state_name;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 
 /// All materialized views, as of definitions that are not older than the erasures.
 pub(super) struct Survey {
@@ -30,7 +30,7 @@ pub(super) struct Survey {
 
 pub(super) struct SurveyedView {
     pub definition: Arc<CatalogItem>,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SharedView>,
     pub state: String,
     pub is_replacement: bool,
     /// `None` if the view has no plan.
@@ -138,7 +138,7 @@ impl Survey {
     }
 
     /// A table is never read with erased rows, so it is outdated only for the report.
-    fn judge_table(&self, definition: Arc<CatalogItem>, shared: Arc<Shared>, dir: &Path) -> SurveyedView {
+    fn judge_table(&self, definition: Arc<CatalogItem>, shared: Arc<SharedView>, dir: &Path) -> SurveyedView {
         let topics = BTreeSet::from_iter(definition.relation().map(|table| self.topics_of(table)).unwrap_or_default());
         let last = erasures_of(&self.erasures, &topics).next().filter(|last| last.lsn >= definition.created).cloned();
 
@@ -166,7 +166,7 @@ impl Survey {
     }
 
     /// The views that it reads must have been judged.
-    fn judge(&self, definition: Arc<CatalogItem>, shared: Arc<Shared>, topics: BTreeSet<TopicId>) -> SurveyedView {
+    fn judge(&self, definition: Arc<CatalogItem>, shared: Arc<SharedView>, topics: BTreeSet<TopicId>) -> SurveyedView {
         let binding = Binding::of(&definition);
         let (state, origin) = binding.origin.clone().map(|origin| (origin.state, origin.lsn)).unwrap_or_default();
         let read = binding.results().filter_map(|name| self.views.get(name));

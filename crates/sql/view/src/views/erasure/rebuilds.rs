@@ -7,7 +7,7 @@ use daybook_command::{ChangeDefinitions, DefinitionChange, DropDefinition};
 use daybook_types::Lsn;
 
 use super::affected::{Condition, Survey, SurveyedView};
-use crate::shared::Shared;
+use crate::shared::SharedView;
 use crate::{Draft, DraftError, Replacement, ViewHandle, ViewState, Views};
 
 /// In the names of the replacements.
@@ -53,7 +53,7 @@ impl Views {
     }
 
     /// The new state that an erasure is building for the view `name`.
-    pub(crate) fn replacement_for_erasure(&self, name: &str) -> Option<Arc<Shared>> {
+    pub(crate) fn replacement_for_erasure(&self, name: &str) -> Option<Arc<SharedView>> {
         self.running_state(&format!("{name} ({PURPOSE})"))
     }
 

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::affected::Survey;
-use crate::shared::Shared;
+use crate::shared::SharedView;
 
 /// How long a plan waits for a table that is opening or is being written again.
 const OPENING_MAX: Duration = Duration::from_secs(60);
@@ -105,7 +105,7 @@ impl StoredMatches {
 }
 
 /// `None` if the table is stalled. The erasure then waits for it, and must not be refused because of it.
-fn records_of(table: &Shared) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
+fn records_of(table: &SharedView) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
     let began = Instant::now();
     while !table.is_stopped() {
         let kept = table.kept.read();
@@ -124,7 +124,7 @@ fn records_of(table: &Shared) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlErro
     Ok(None)
 }
 
-fn unreadable(table: &Shared, cause: impl std::fmt::Display) -> SqlError {
+fn unreadable(table: &SharedView, cause: impl std::fmt::Display) -> SqlError {
     let message = format!("the rows of table \"{}\" can't be searched: {cause}; try again later", table.name());
     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }

@@ -63,11 +63,11 @@ pub struct Machine {
     clock: Arc<WallClock>,
     /// Set if the machine has replaced another. Messages are still delivered by node id.
     inherited_address: OnceLock<String>,
-    pub state: Mutex<State>,
+    pub state: Mutex<MachineState>,
 }
 
 #[derive(Default)]
-pub struct State {
+pub struct MachineState {
     pub disk: FaultDisk,
     index: Option<Arc<Store>>,
     pub process: Option<Arc<Process>>,

@@ -30,13 +30,13 @@ pub enum Link {
 
 #[derive(Default)]
 pub struct Network {
-    state: Mutex<State>,
+    state: Mutex<NetworkState>,
     sent: Notify,
     far_nodes: &'static [NodeId],
 }
 
 #[derive(Default)]
-struct State {
+struct NetworkState {
     listeners: BTreeMap<NodeId, Inbound>,
     faults: BTreeMap<(NodeId, NodeId), Link>,
     /// By time of arrival and number.
@@ -167,7 +167,7 @@ impl Network {
     }
 }
 
-impl State {
+impl NetworkState {
     fn queue(&mut self, at_ms: u64, to: NodeId, message: Bytes) {
         self.messages += 1;
         self.in_flight.insert((at_ms, self.messages), (to, message));

@@ -16,10 +16,10 @@ use tokio::sync::Notify;
 use crate::run::sleep_ms;
 
 #[derive(Clone, Default)]
-pub struct Turns(Arc<Shared>);
+pub struct Turns(Arc<TurnsInner>);
 
 #[derive(Default)]
-struct Shared {
+struct TurnsInner {
     given: Mutex<u64>,
     due: Mutex<BTreeMap<u64, Waker>>,
     woken: Notify,
