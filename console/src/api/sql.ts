@@ -6,6 +6,10 @@ import type { Paged, SqlRequest, SqlResult } from "./types";
 
 const NAMES_MAX = 10_000;
 
+/** For `useNames`: all tables and views, except those that sinks keep for their own queries. */
+export const RELATIONS = `daybook.definitions
+  WHERE kind IN ('table', 'view', 'materialized view') AND name NOT LIKE '(sink) %'`;
+
 /** The names of the types of numbers. */
 export const NUMERIC = /^((small|big)int|integer|int\d|float\d|real|double precision|numeric(\(.*\))?)$/;
 

@@ -3,7 +3,7 @@
 import { Plus, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { useGet } from "../../api/hooks";
-import { identifier, qualified, useNames } from "../../api/sql";
+import { identifier, qualified, RELATIONS, useNames } from "../../api/sql";
 import type { Grant } from "../../api/types";
 import { words } from "../../format";
 import { Checkbox, Field } from "../../ui/controls";
@@ -18,14 +18,14 @@ const CLASSES = [
   {
     title: "Table or view",
     kinds: ["table", "view", "materialized view"],
-    list: "daybook.definitions WHERE kind IN ('table', 'view', 'materialized view')",
+    list: RELATIONS,
     privileges: ["SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE"],
     sql: (name: string) => `TABLE ${qualified(name)}`,
   },
   {
     title: "Schema",
     kinds: ["schema"],
-    list: "(SELECT name FROM daybook.definitions WHERE kind = 'schema' UNION SELECT 'public') AS schemas",
+    list: "(SELECT rtrim(name, '.') AS name FROM daybook.definitions WHERE kind = 'schema' UNION SELECT 'public') AS schemas",
     privileges: ["USAGE", "CREATE"],
     sql: (name: string) => `SCHEMA ${identifier(name)}`,
   },

@@ -3,7 +3,7 @@
 import { Pencil } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { lacksAdministrator } from "../../api/rights";
-import { identifier, qualified, useNames } from "../../api/sql";
+import { identifier, qualified, RELATIONS, useNames } from "../../api/sql";
 import type { Connection } from "../../api/types";
 import { link, parameter } from "../../route";
 import { Checkbox, Field } from "../../ui/controls";
@@ -23,7 +23,7 @@ const INPUTS = {
   relation: {
     title: "A table or a view",
     label: "Table or view",
-    list: "daybook.definitions WHERE kind IN ('table', 'view', 'materialized view')",
+    list: RELATIONS,
     sql: qualified,
   },
   source: {

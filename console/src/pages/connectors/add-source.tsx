@@ -67,8 +67,8 @@ export function AddSourcePage() {
           {connection && <TestResult kind={connection.kind} preview={preview} />}
           {connection?.kind === "postgres" && (
             <small>
-              PostgreSQL needs <code>wal_level = logical</code>. The user needs the <code>REPLICATION</code> attribute,
-              and must own the tables.
+              PostgreSQL needs <code>wal_level = logical</code>. The user needs the <code>REPLICATION</code> attribute
+              and <code>CREATE</code> on the database, and must own the tables.
             </small>
           )}
         </Card>

@@ -11,7 +11,7 @@ interface Edited<T> {
 }
 
 const SECRET_FORMS = {
-  "": { title: "In Daybook", noun: "", hint: "It is never shown again, but it is stored in the log and in backups." },
+  "": { title: "In Daybook", noun: "", hint: "Daybook stores it in its log and in backups." },
   _file: {
     title: "In a file on the server",
     noun: " file",

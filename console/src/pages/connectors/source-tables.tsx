@@ -96,7 +96,7 @@ function progress({ copy_progress, rows_copied, rows_about }: SourceTable) {
       <Bar share={copy_progress} />
       {percent(copy_progress)}
       <small>
-        {count(rows_copied)} of about {count(rows_about)}
+        {count(rows_copied)} {rows_about ? `of about ${count(rows_about)}` : "rows"}
       </small>
     </div>
   );

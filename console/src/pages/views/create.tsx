@@ -3,7 +3,7 @@
 import { Play, Plus, X } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { useLoad } from "../../api/hooks";
-import { identifier, NUMERIC, qualified, selectRows, useNames } from "../../api/sql";
+import { identifier, NUMERIC, qualified, RELATIONS, selectRows, useNames } from "../../api/sql";
 import { link } from "../../route";
 import { Button, Checkbox, Field } from "../../ui/controls";
 import { Card, Page } from "../../ui/layout";
@@ -94,7 +94,7 @@ export function CreateViewPage() {
 
 function QueryFields({ draft, onDraft }: { draft: Draft; onDraft: (draft: Draft) => void }) {
   const { input, columns, totals, condition } = draft;
-  const inputs = useNames("daybook.definitions WHERE kind IN ('table', 'view', 'materialized view')");
+  const inputs = useNames(RELATIONS);
   const described = useLoad(
     input || null,
     "",

@@ -21,7 +21,7 @@ const VIEWS = `SELECT d.name, d.kind, coalesce(nullif(r.status, 'ok'), v.state) 
   LEFT JOIN daybook.views v ON v.name = d.name
   LEFT JOIN daybook.readers r ON r.name = d.name AND r.kind = 'view'
   WHERE d.kind IN ('view', 'materialized view')`;
-const ORDER = "coalesce(status, 'live') IN ('live', 'elsewhere'), name";
+const ORDER = "coalesce(status, 'live') IN ('live', 'idle', 'elsewhere'), name";
 
 export function ViewsPage() {
   const placed = usePlacedViews();
