@@ -1,6 +1,5 @@
 """Runs the examples of docs/reference/statements. All pages share one server, which is emptied after each of them."""
 
-import os
 import re
 import signal
 import subprocess
@@ -16,6 +15,7 @@ SEPARATOR = "end-of-block"
 
 REMOVE_OBJECTS = r"""
 \set ON_ERROR_STOP on
+DISCARD ALL;
 SET daybook.allow_data_loss = on;
 SELECT 'DROP ' || kind || ' ' || name FROM daybook.definitions WHERE kind IN ('sink', 'source') ORDER BY kind \gexec
 SELECT DISTINCT 'DROP OWNED BY ' || owner || ' CASCADE' FROM daybook.definitions WHERE owner IS NOT NULL \gexec
@@ -41,16 +41,14 @@ class Servers:
         for block, _ in examples(DIRECTORY / "README.md"):
             self.postgres.sql(f"SET ROLE app; {block}", "shop")
 
-        self.daybook = Daybook(f"{directory}/daybook")
+        self.daybook = Daybook(f"{directory}/daybook", {"wal.sync": "os"})
         self.daybook.environment["DAYBOOK_SECURITY_ADMIN_PASSWORD"] = PASSWORD
         self.daybook.start()
         cleanup.callback(self.daybook.kill)
 
     def run(self, blocks):
         """Returns the output of each block, and then removes what the blocks have created."""
-        outputs = self.psql(blocks)
-
-        _, topics = self.psql([REMOVE_OBJECTS, LIST_TOPICS])
+        *outputs, _, topics = self.psql([*blocks, REMOVE_OBJECTS, LIST_TOPICS])
         for topic in topics.split():
             self.daybook.run("--user", "admin", "--password", PASSWORD, "topic", "delete", topic)
         self.daybook.check()
@@ -60,7 +58,7 @@ class Servers:
         """Runs the blocks in one session. Their outputs include notices and errors."""
         script = f"\\echo {SEPARATOR}\n".join(blocks).replace(POSTGRES, f"127.0.0.1:{self.postgres.port}")
         url = f"postgresql://admin:{PASSWORD}@{self.daybook.addresses['sql']}/daybook"
-        ran = subprocess.run(["psql", "-Xq", url], input=script, env={"PATH": os.environ["PATH"], "LANG": "C.UTF-8"},
+        ran = subprocess.run([Postgres.program("psql"), "-Xq", url], input=script, env={"LANG": "C.UTF-8"},
                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=WAIT_SECONDS_MAX)
         if ran.returncode:
             raise RuntimeError(self.daybook.explain(f"did not run this script:\n{script}\n{ran.stdout}"))
