@@ -63,7 +63,7 @@ export function ParkedRows({ sink: { name, parked_rows } }: { sink: Sink }) {
                 { title: "Parked at", cell: (row) => time(row.parked_at) },
                 rows.some((row) => row.table_name) && { title: "Table", cell: (row) => row.table_name },
                 { title: "Change", cell: (row) => words(row.operation) },
-                { title: "Row", kind: "wrap", cell: (row) => <Preview text={row.data} length={120} /> },
+                { title: "Row", cell: (row) => <Preview text={row.data} length={48} /> },
                 { title: "Reason", kind: "wrap", cell: (row) => sentence(row.reason) },
                 { title: "Actions", kind: "actions", cell: discard },
               ]}
