@@ -8,7 +8,7 @@ const STATEMENTS: &str = "CREATE SCHEMA shop; CREATE TABLE shop.t (id int PRIMAR
 
 fn names(server: &Server, kind: &str) -> Vec<String> {
     let rows = server.json(&[kind, "list"]);
-    rows.as_array().unwrap().iter().map(|row| row["name"].as_str().unwrap().to_owned()).collect()
+    rows.as_array().expect("a list").iter().map(|row| row["name"].as_str().expect("a name").to_owned()).collect()
 }
 
 #[test]
