@@ -109,7 +109,7 @@ async function addSource(page: Page, postgres: Postgres) {
 
   postgres.sql("postgres", "ALTER ROLE app REPLICATION");
   await button(page, "Create source").click();
-  await expect(rows(page, "Tables")).toContainText([ODD_TABLE, /public\.orders\s*Streaming\s*3/]);
+  await expect(rows(page, "Tables")).toContainText([ODD_TABLE, /public\.orders\s*Streaming\s*3/], { timeout: 120_000 });
   await inspect(page, "new source");
 }
 

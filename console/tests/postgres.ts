@@ -23,15 +23,7 @@ export async function withPostgres(use: (postgres: Postgres) => Promise<void>) {
     execFileSync(join(programs, program), flags, { ...account, cwd: data, input, stdio: "pipe" })
       .toString()
       .trim();
-  run("initdb", [
-    "--no-sync",
-    "--no-locale",
-    "-EUTF8",
-    "-Upostgres",
-    "--auth-local=trust",
-    "--auth-host=scram-sha-256",
-    data,
-  ]);
+  run("initdb", ["--no-sync", "--no-locale", "-EUTF8", "-Upostgres", "--auth-local=trust", "--auth-host=md5", data]);
 
   const port = await freePort();
   const flags = ["-D", data, "-k", data, "-h", "127.0.0.1", "-p", port, "--wal_level=logical", "--fsync=off"];
