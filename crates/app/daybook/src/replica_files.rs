@@ -42,7 +42,7 @@ impl DataDir {
         Ok(Vec::from_iter(shards))
     }
 
-    /// Reads what the replica of `shard` has stored outside its log. Fails with `NotFound` if there is no such replica.
+    /// Reads what the replica of `shard` has stored outside its log. Fails with `NotFound` if that replica does not exist.
     pub fn replica_file(&self, shard: ShardId) -> io::Result<ReplicaFile> {
         toml::from_str(&read_durable(&self.replica_path(shard))?).map_err(io::Error::other)
     }
