@@ -99,7 +99,8 @@ impl Queue {
         loop {
             let mut state = self.state.lock();
             if state.buffer.is_empty() && state.dropped == 0 {
-                (state.has_unwritten, state.is_stalled) = (false, false);
+                state.has_unwritten = false;
+                state.is_stalled = false;
                 self.changed.notify_all();
                 self.changed.wait_while(&mut state, |state| !state.has_unwritten);
             }

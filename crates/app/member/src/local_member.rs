@@ -371,7 +371,8 @@ impl LocalMember {
                 _ => {}
             }
             if let Some(Ending::DifferentState(majority)) = &ending {
-                (file.replace_state_from, file.replace_state_at) = (majority.clone(), local.main.shard.applied().0);
+                file.replace_state_from = majority.clone();
+                file.replace_state_at = local.main.shard.applied().0;
             }
         })?;
         // Another leader may have sent the log during the pull. Only a damaged state may go back, and the WAL must

@@ -330,7 +330,8 @@ impl Scanner<'_> {
             Some(b'[') => self.nested(|scanner| scanner.array(wanted, slots)).map(|()| Kind::Array)?,
             Some(b'"') => {
                 let is_plain = self.string()?;
-                (start, end) = (start + 1, Some(self.at - 1));
+                start = start + 1;
+                end = Some(self.at - 1);
                 if is_plain { Kind::Plain } else { Kind::Escaped }
             }
             Some(b't') => self.word(b"true").map(|()| Kind::True)?,

@@ -226,7 +226,9 @@ impl JsonSchema {
     /// Adds the constraints of a schema that values must also match.
     fn add(&mut self, mut other: Self) {
         if self.types.is_empty() {
-            (self.types, self.format, self.items) = (other.types, other.format, other.items);
+            self.types = other.types;
+            self.format = other.format;
+            self.items = other.items;
         }
 
         other.properties.retain(|(name, _)| self.properties.iter().all(|(known, _)| known != name));

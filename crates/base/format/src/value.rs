@@ -239,7 +239,8 @@ pub fn iso_interval(text: &str) -> Option<(i32, i32, i64)> {
     let mut is_time = false;
     while !rest.is_empty() {
         if let Some(after) = rest.strip_prefix('T').filter(|_| !is_time) {
-            (rest, is_time) = (after, true);
+            rest = after;
+            is_time = true;
         }
         let (number, after) = rest.split_at(rest.find(|c: char| c.is_ascii_alphabetic())?);
         let (unit, after) = after.split_at(1);

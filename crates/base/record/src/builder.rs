@@ -65,7 +65,9 @@ impl BatchBuilder {
     /// Marks the batch as an idempotent producer's.
     #[must_use]
     pub fn producer(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: i32) -> Self {
-        (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
+        self.producer_id = id;
+        self.producer_epoch = epoch;
+        self.base_sequence = base_sequence;
         self
     }
 

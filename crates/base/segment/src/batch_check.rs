@@ -45,11 +45,14 @@ impl BatchCheck {
     pub fn update(&mut self, mut bytes: &[u8], mut each: impl FnMut(LocatedBatch)) -> Result<(), Damage> {
         while !bytes.is_empty() {
             let (count, completed) = self.take(bytes)?;
-            (bytes, self.received_to) = (&bytes[count..], self.received_to + count as u64);
+            bytes = &bytes[count..];
+            self.received_to = self.received_to + count as u64;
 
             if let Some(header) = completed {
                 each(LocatedBatch { at: self.at, header });
-                (self.at, self.next_offset, self.is_exact) = (self.received_to, header.next_offset(), false);
+                self.at = self.received_to;
+                self.next_offset = header.next_offset();
+                self.is_exact = false;
             }
         }
 

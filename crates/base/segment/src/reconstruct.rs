@@ -165,8 +165,9 @@ impl Reconstruction<'_> {
 
             match damaged.last_mut().filter(|last| last.bytes.end == extent.bytes.start) {
                 Some(last) => {
-                    (last.bytes.end, last.offsets.end, last.is_last) =
-                        (extent.bytes.end, extent.offsets.end, extent.is_last);
+                    last.bytes.end = extent.bytes.end;
+                    last.offsets.end = extent.offsets.end;
+                    last.is_last = extent.is_last;
                 }
                 None => damaged.push(extent),
             }
@@ -187,7 +188,8 @@ impl Reconstruction<'_> {
                 let bytes = rest.bytes.start..at;
                 let offsets = rest.offsets.start..entry.offset;
                 extents.push(Extent { bytes, offsets, is_last: false });
-                (rest.bytes.start, rest.offsets.start) = (at, entry.offset);
+                rest.bytes.start = at;
+                rest.offsets.start = entry.offset;
             }
         }
         extents.push(rest);

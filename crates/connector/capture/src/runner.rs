@@ -237,5 +237,7 @@ impl Runner {
 /// An old figure would make the source look current.
 fn forget_figures(status: &mut SourceStatus) {
     status.server_lsn = 0;
-    (status.behind_records, status.behind_ms, status.wal_retained_bytes) = (None, None, None);
+    status.behind_records = None;
+    status.behind_ms = None;
+    status.wal_retained_bytes = None;
 }

@@ -258,7 +258,8 @@ impl Comparer {
             listed.iter().map(|(topic, is_complete)| (topic.clone(), kept(topic).unwrap_or(*is_complete))).collect()
         };
         if self.passed.as_ref() != Some(&passed) {
-            (self.passed, self.has_new_topics) = (Some(passed), true);
+            self.passed = Some(passed);
+            self.has_new_topics = true;
         }
     }
 
@@ -321,7 +322,9 @@ impl Comparer {
     /// Gives a comparison up. A table whose rows are out of date must then stop.
     fn fail(&mut self, writer: &mut StepWriter, topic: &str, error: CaptureError) -> Result<(), CaptureError> {
         let Some(comparison) = self.comparisons.get_mut(topic) else { return Ok(()) };
-        (comparison.stored, comparison.copied, comparison.failure) = (TopicRows::default(), None, Some(error.clone()));
+        comparison.stored = TopicRows::default();
+        comparison.copied = None;
+        comparison.failure = Some(error.clone());
         if comparison.reason.holds_changes() { writer.refuse(topic, error) } else { Ok(()) }
     }
 
@@ -411,7 +414,8 @@ impl Comparer {
             }
             if bytes >= PART_BYTES {
                 write_part(writer, step).await?;
-                (bytes, has_parts) = (0, has_parts || !writer.refused.contains(topic));
+                bytes = 0;
+                has_parts = has_parts || !writer.refused.contains(topic);
             }
         }
 
@@ -432,7 +436,8 @@ impl Comparison {
         decoder: &mut ValueDecoder,
     ) -> Result<(), CaptureError> {
         if record.destination == Destination::NewCopy {
-            (self.copied, self.failure) = (Some(Rows::default()), None);
+            self.copied = Some(Rows::default());
+            self.failure = None;
             return Ok(());
         }
         let Some(copied) = &mut self.copied else { return Ok(()) };

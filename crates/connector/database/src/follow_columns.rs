@@ -99,7 +99,8 @@ impl<'a> ColumnFollower<'a> {
             }
         };
         if let Some(progress) = capture.take_column_change() {
-            (self.progress, self.compared) = (progress, Lsn(0));
+            self.progress = progress;
+            self.compared = Lsn(0);
             self.follow().await?;
         }
         if step.topics.is_some() {

@@ -151,7 +151,8 @@ impl RowIndex {
                 if first <= search.pass.end {
                     return Ok(None);
                 }
-                (search.next, search.pass) = (first, search.pass.end..first);
+                search.next = first;
+                search.pass = search.pass.end..first;
             }
 
             let node = self.chains.node(search.next)?;

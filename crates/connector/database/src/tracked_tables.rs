@@ -129,7 +129,8 @@ impl<K: Ord + Clone, V: TableState> TrackedTables<K, V> {
             let matching = |holds: fn(&V) -> bool| {
                 BTreeSet::from_iter(self.all.iter().filter(|(_, state)| holds(state)).map(|(table, _)| table.clone()))
             };
-            (self.busy, self.incomplete) = (matching(V::is_busy), matching(|state| !state.has_all_rows()));
+            self.busy = matching(V::is_busy);
+            self.incomplete = matching(|state| !state.has_all_rows());
             self.completed = 0;
             return true;
         };
@@ -192,7 +193,8 @@ impl<K, V> Deref for TrackedTables<K, V> {
 
 impl<K, V> DerefMut for TrackedTables<K, V> {
     fn deref_mut(&mut self) -> &mut BTreeMap<K, V> {
-        (self.unchecked, self.stored.get_mut().unwritten) = (None, None);
+        self.unchecked = None;
+        self.stored.get_mut().unwritten = None;
         &mut self.all
     }
 }

@@ -207,7 +207,8 @@ impl StepWriter {
         let is_proposed = |topics| self.proposed_topics.as_ref().is_some_and(|last| Arc::ptr_eq(last, topics));
         match &self.topics {
             Some(topics) if !is_proposed(topics) || self.proposed_refusals != self.refused.version() => {
-                (self.proposed_topics, self.proposed_refusals) = (Some(Arc::clone(topics)), self.refused.version());
+                self.proposed_topics = Some(Arc::clone(topics));
+                self.proposed_refusals = self.refused.version();
                 let mut complete = Vec::new();
                 let mut copying = Vec::new();
                 // The log would refuse the whole step for a topic of another source.

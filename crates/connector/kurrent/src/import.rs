@@ -137,7 +137,8 @@ impl<'a> Import<'a> {
                 START_AGAIN,
             ));
         }
-        (self.step, self.last) = (self.step + 1, Some(last));
+        self.step = self.step + 1;
+        self.last = Some(last);
         self.next_versions.clear();
         self.context.count(0, events.len() as u64);
         self.report();

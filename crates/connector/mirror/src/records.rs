@@ -163,7 +163,8 @@ impl Mirror<'_> {
                 copy_without_producer(&header, &batch, &mut copy);
                 records += u64::from(header.record_count.unsigned_abs());
             }
-            (cursor.offset, cursor.epoch) = (header.next_offset(), header.leader_epoch);
+            cursor.offset = header.next_offset();
+            cursor.epoch = header.leader_epoch;
         }
 
         if records > 0 {
@@ -201,7 +202,8 @@ impl Mirror<'_> {
         self.observed.lock().last_loss = Some(lost);
 
         // The first remaining batch can begin before the start, so the local partition is extended together with it.
-        (cursor.offset, cursor.epoch) = (held.start, NO_EPOCH);
+        cursor.offset = held.start;
+        cursor.epoch = NO_EPOCH;
         Ok(held.is_empty().then(|| cursor.append()))
     }
 }

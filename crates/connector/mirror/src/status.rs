@@ -114,8 +114,8 @@ impl Mirror<'_> {
             let copied = offsets(local.start_offset, local.end_offset);
             let left = observed.first_end.map_or(1, |end| offsets(local.end_offset, end));
             let rows = topics.entry(observed.topic.as_str()).or_insert(CopyingRows { copied: 0, of_about: 0 });
-            (rows.copied, rows.of_about) =
-                (rows.copied.saturating_add(copied), rows.of_about.saturating_add(copied + left));
+            rows.copied = rows.copied.saturating_add(copied);
+            rows.of_about = rows.of_about.saturating_add(copied + left);
         }
 
         let tables = Vec::from_iter(topics.into_iter().map(|(topic, rows)| SourceTable {

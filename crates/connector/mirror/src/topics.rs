@@ -111,7 +111,8 @@ impl Mirror<'_> {
             origins.retain(|id, _| catalog.topic_by_id(*id).is_some());
             for (id, upstream_id, configs) in changed {
                 let origin = origins.entry(id).or_default();
-                (origin.id, origin.configs) = (upstream_id, configs);
+                origin.id = upstream_id;
+                origin.configs = configs;
             }
         };
         self.writer.submit(step, update).await?.applied().await

@@ -244,7 +244,8 @@ fn recover(
     let recovery = Some(lost.accept(source, &progress.captured.to_string())?);
     let first = progress.history.first.take().filter(|_| lost.loss != Loss::Database);
     progress.history = History { last: None, first, recovery };
-    (progress.captured, progress.reread_after) = (start, None);
+    progress.captured = start;
+    progress.reread_after = None;
     if source.snapshot == SnapshotMode::Never {
         return Ok(());
     }

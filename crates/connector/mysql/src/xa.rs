@@ -39,7 +39,9 @@ impl PreparedTransactions {
     pub fn hold(&self, held: &mut HeldEvents, event: &Event) {
         held.bytes += size_of::<Event>() + event.data().len();
         if held.is_too_large || self.bytes + held.bytes > HELD_BYTES_MAX {
-            (held.events, held.bytes, held.is_too_large) = (Vec::new(), 0, true);
+            held.events = Vec::new();
+            held.bytes = 0;
+            held.is_too_large = true;
         } else {
             held.events.push(event.clone());
         }

@@ -96,7 +96,8 @@ pub(crate) fn resume(
         ));
     }
     if std::mem::replace(&mut history.publication, publication) != publication {
-        (history.since, history.last) = (None, None);
+        history.since = None;
+        history.last = None;
     }
     history.recovery.take_if(|recovery| recovery.warning().is_none());
 
@@ -144,7 +145,8 @@ pub(crate) fn after_error(source: &DatabaseSource, error: CaptureError) -> Captu
 impl History {
     /// Notes that the source reads its slot from `lsn` on, and has no use for anything before.
     pub fn begin(&mut self, lsn: u64) {
-        (self.since, self.last) = (Some(lsn), None);
+        self.since = Some(lsn);
+        self.last = None;
     }
 
     /// Notes a message of the stream. If that ends a transaction or is outside one, returns the position after it.

@@ -128,7 +128,8 @@ impl Progress {
         if table.is_complete() || self.comparisons.reason(&oid).is_some() {
             self.comparisons.add(oid, reason);
         }
-        (table.copying, self.has_new_copies) = (Some(Copying::default()), true);
+        table.copying = Some(Copying::default());
+        self.has_new_copies = true;
     }
 
     /// Whether the first copy of a table has ended, so that the table can be compared. Until then, the stream can have
@@ -175,7 +176,8 @@ impl Progress {
     fn restarted(mut self) -> Self {
         for (oid, _) in self.comparisons.iter() {
             if let Some(copying) = self.tables.get_mut(oid).and_then(|table| table.copying.as_mut()) {
-                (copying.pieces, copying.rows) = (Vec::new(), 0);
+                copying.pieces = Vec::new();
+                copying.rows = 0;
             }
         }
         for oid in self.comparisons.take_reports() {

@@ -57,9 +57,11 @@ impl Upstream for PostgresUpstream {
         let slot = slot.unwrap_or_default();
         let tables = progress.statuses(&source, &catalog::tables(connection)?);
         context.status.send_modify(|status| {
-            (status.server_lsn, status.wal_retained_bytes) = (server_lsn, Some(slot.retained_bytes));
+            status.server_lsn = server_lsn;
+            status.wal_retained_bytes = Some(slot.retained_bytes);
             status.spare_bytes = slot.spare_bytes;
-            (status.tables, status.warnings) = (tables, slot.warnings(&source));
+            status.tables = tables;
+            status.warnings = slot.warnings(&source);
         });
         Ok(())
     }

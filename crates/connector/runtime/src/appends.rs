@@ -96,7 +96,8 @@ impl Appends {
             let index = self.next_partition % ends.len();
             let (partition, end) = ends[index];
             let next = Offset(self.writer.position.offsets[index]);
-            (self.next_partition, passed) = (index + 1, passed + 1);
+            self.next_partition = index + 1;
+            passed = passed + 1;
             if next >= end {
                 continue;
             }
@@ -125,7 +126,8 @@ impl Appends {
             bytes += read_bytes.max(found.rows.get_array_memory_size());
             origins.extend(origins_of(partition, &found.offsets));
             parts.push(found.rows);
-            (self.writer.position.offsets[index], passed) = (next.0, 0);
+            self.writer.position.offsets[index] = next.0;
+            passed = 0;
         }
 
         let rows = concat_batches(self.writer.connection.tables[0].keys.schema(), &parts)?;

@@ -188,7 +188,8 @@ impl Parking {
 
     /// A row that was parked before keeps its id.
     pub fn park(&mut self, mut parked: Parked, last_id: &mut u64) -> Result<(), Fault> {
-        (parked.shown, parked.reason) = (shortened(&parked.shown), shortened(&parked.reason));
+        parked.shown = shortened(&parked.shown);
+        parked.reason = shortened(&parked.reason);
         self.deliver(&parked.row);
         if self.rows.len() >= ROWS_MAX || self.bytes + parked.bytes() > BYTES_MAX {
             return Err(TargetError::Invalid(format!(

@@ -212,7 +212,8 @@ impl Progress {
     /// The epoch makes the number higher than those of lost entries.
     pub fn begin_generation(&mut self, epoch: Epoch) {
         self.generation = (self.generation + 1).max(epoch.0.into());
-        (self.committed, self.start) = (None, Vec::new());
+        self.committed = None;
+        self.start = Vec::new();
     }
 
     /// Whether the target has a commit that this log has never announced.

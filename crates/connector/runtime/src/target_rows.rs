@@ -116,7 +116,8 @@ impl TargetRows {
         self.recent.drain().try_for_each(|(key, entry)| batch.put(&table, &key, entry))?;
         tables.commit(batch, false)?;
 
-        (self.stored, self.recent_bytes) = (Some((tables, table)), 0);
+        self.stored = Some((tables, table));
+        self.recent_bytes = 0;
         Ok(())
     }
 

@@ -129,7 +129,9 @@ impl Target for OpenSearchTarget {
         if state.history != self.index.history {
             state.position = None;
         }
-        (state.sink, state.epoch, state.history) = (Some(self.spec.owner()), epoch, self.index.history.clone());
+        state.sink = Some(self.spec.owner());
+        state.epoch = epoch;
+        state.history = self.index.history.clone();
 
         // If two writers claim at once, both can add their alias. The second store ends one before it writes.
         self.document.store(&self.client).await?;

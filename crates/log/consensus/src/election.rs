@@ -48,7 +48,8 @@ impl<M: ApplyTarget> Consensus<M> {
     /// after its start, because it then has all that it has ever acknowledged.
     pub fn note_caught_up(&self) {
         let mut local = self.local.lock();
-        (local.may_have_lost_writes, local.started_at) = (false, None);
+        local.may_have_lost_writes = false;
+        local.started_at = None;
         if std::mem::take(&mut local.is_log_incomplete) {
             self.local_changed.notify_waiters();
         }

@@ -73,7 +73,8 @@ impl<M: ApplyTarget> Consensus<M> {
                  voters answer; check the disk"
             );
             let mut local = self.local.lock();
-            (local.may_have_lost_writes, local.is_log_incomplete) = (true, true);
+            local.may_have_lost_writes = true;
+            local.is_log_incomplete = true;
         }
 
         // A snapshot can make a new member a voter before it has appended anything.

@@ -224,7 +224,8 @@ fn read_append(from: &mut Reader, sender: u64, purpose: Purpose) -> Result<Body,
     for _ in 0..count {
         let record: Record = from.get()?;
         require(record.lsn == next && (least_term..=leader_term).contains(&record.term))?;
-        (least_term, next) = (record.term, next.next());
+        least_term = record.term;
+        next = next.next();
         let entry = match decode_record(record) {
             Ok(entry) => entry,
             Err(error) => {

@@ -107,7 +107,8 @@ impl CheckpointTrigger {
         let wal_bytes = self.wal.bytes_after(status.checkpoint);
         self.space.follow(self.unflushed_bytes(status.checkpoint));
         if status.checkpoint > self.last.0 {
-            (self.last, self.is_requested) = ((status.checkpoint, now), false);
+            self.last = (status.checkpoint, now);
+            self.is_requested = false;
             self.purge(consensus, status).await?;
         }
         if consensus.options().mode == StartMode::Follow
@@ -158,7 +159,8 @@ impl CheckpointTrigger {
         while low < high {
             let middle = low.midpoint(high);
             if self.wal.bytes_after(Lsn(middle)) >= bytes {
-                (found, low) = (Some(Lsn(middle)), middle + 1);
+                found = Some(Lsn(middle));
+                low = middle + 1;
             } else {
                 high = middle;
             }

@@ -199,7 +199,9 @@ impl DiskSpace {
             (true, false) => tracing::info!(free_bytes, "the disk has room again; records are accepted"),
             _ => {}
         }
-        (self.free_bytes, self.wal_free_bytes, self.is_full) = (Some(free_bytes), Some(wal_free_bytes), is_full);
+        self.free_bytes = Some(free_bytes);
+        self.wal_free_bytes = Some(wal_free_bytes);
+        self.is_full = is_full;
 
         let usable_bytes = free_bytes.saturating_sub(self.pending.total()).min(wal_free_bytes);
         let mut room = self.admission.room.lock();

@@ -75,13 +75,16 @@ impl Publisher {
         let interval = consensus.options().election_timeout;
         if age >= interval || self.samples[0] == Lsn(0) {
             let older = if (interval..2 * interval).contains(&age) { self.samples[1] } else { status.applied };
-            (self.samples, self.sampled_at) = ([older, status.applied], Instant::now());
+            self.samples = [older, status.applied];
+            self.sampled_at = Instant::now();
         }
         let unreached = std::mem::take(&mut self.unreached);
         let mut members = consensus.members(self.samples[0]);
         for member in &mut members {
             if !status.is_leader {
-                (member.matched, member.silent_for, member.in_sync) = (None, None, false);
+                member.matched = None;
+                member.silent_for = None;
+                member.in_sync = false;
             } else if member.silent_for.is_none() {
                 let since = unreached.get(&member.id).copied().unwrap_or_else(Instant::now);
                 self.unreached.insert(member.id, since);
@@ -94,7 +97,8 @@ impl Publisher {
     pub fn publish_storage(&self, is_disk_full: bool, is_log_purged: bool) {
         self.sender.send_if_modified(|shown| {
             let before = (shown.is_disk_full, shown.is_log_purged);
-            (shown.is_disk_full, shown.is_log_purged) = (is_disk_full, is_log_purged);
+            shown.is_disk_full = is_disk_full;
+            shown.is_log_purged = is_log_purged;
             before != (is_disk_full, is_log_purged)
         });
     }

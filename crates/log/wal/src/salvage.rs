@@ -178,7 +178,9 @@ impl Salvage {
                 RecordHeader { crc: 0, payload_bytes, prev, what, kind, seq, synced: seq.before(), log_id };
             let bytes = header.encode(&seed, std::slice::from_ref(&payload));
             file.write_all_at(&[&bytes[..], &payload, padding(payload_bytes)].map(IoSlice::new), at)?;
-            (at, seq, prev) = (at + header.record_bytes(), seq.next(), header.crc);
+            at = at + header.record_bytes();
+            seq = seq.next();
+            prev = header.crc;
             Ok::<_, DiskError>(())
         };
         for entry in self.entries() {
@@ -312,7 +314,8 @@ impl Replay {
                     self.lose(Some(lsn));
                     self.lost.push(IntactEntry { id, segment, at, header });
                 }
-                (self.last, self.missing) = (Some(id), 0);
+                self.last = Some(id);
+                self.missing = 0;
             }
             (RecordType::Truncate, last) => self.ends_at(last),
             (what, through) => {
@@ -350,7 +353,8 @@ impl Replay {
         } else {
             self.lose(last.map(|(_, lsn)| lsn));
         }
-        (self.last, self.missing) = (last, 0);
+        self.last = last;
+        self.missing = 0;
     }
 
     fn lose(&mut self, last: Option<Lsn>) {

@@ -41,7 +41,8 @@ impl AsyncRead for PacedStream {
         if *bytes_until_pause == 0 {
             // Returning `Pending` once would not be enough: the socket is polled again after each request that starts.
             ready!(pause.get_or_insert_with(|| Box::pin(sleep(PAUSE))).as_mut().poll(context));
-            (*bytes_until_pause, *pause) = (STEP_BYTES, None);
+            *bytes_until_pause = STEP_BYTES;
+            *pause = None;
         }
         let mut step = stream.take(*bytes_until_pause);
         ready!(Pin::new(&mut step).poll_read(context, buffer))?;

@@ -60,7 +60,8 @@ impl HttpRefusal {
         }
         let mut document = json!({ "type": format!("urn:daybook:problem:{kind}"), "title": self.to_string(), "status": status.as_u16() });
         if client == ClientKind::Registry {
-            (document["error_code"], document["message"]) = (status.as_u16().into(), self.to_string().into());
+            document["error_code"] = status.as_u16().into();
+            document["message"] = self.to_string().into();
         }
 
         let mut response = (status, [(header::CONTENT_TYPE, PROBLEM)], document.to_string()).into_response();

@@ -121,7 +121,8 @@ impl Cluster {
         if let Some((node, epoch)) = shard.established_leader()
             && let Some(leader) = self.brokers.iter().find(|broker| broker.node == broker_id(node))
         {
-            (self.leader, self.leader_epoch) = (leader.clone(), epoch.0);
+            self.leader = leader.clone();
+            self.leader_epoch = epoch.0;
         }
         let voters = || members.iter().filter(|member| member.role == Role::Voter);
         self.replicas = voters().map(|member| broker_id(member.id.node)).collect();

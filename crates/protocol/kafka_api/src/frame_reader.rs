@@ -88,7 +88,8 @@ impl FrameReader {
 
     /// Sets the limit and the kind of the frames whose length has not been read yet.
     pub fn expect(&mut self, bytes_max: usize, is_bare: bool) {
-        (self.bytes_max, self.is_bare) = (bytes_max, is_bare);
+        self.bytes_max = bytes_max;
+        self.is_bare = is_bare;
     }
 
     /// The next request; `None` when the peer has closed its side. Nothing is lost if the future is dropped.

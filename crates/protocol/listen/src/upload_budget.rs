@@ -64,7 +64,8 @@ impl Upload {
             0 => reserved.by_user.remove(&self.user),
             _ => reserved.by_user.insert(Arc::clone(&self.user), of_user),
         };
-        (reserved.free_bytes, self.bytes) = (free_bytes, bytes);
+        reserved.free_bytes = free_bytes;
+        self.bytes = bytes;
         Ok(())
     }
 

@@ -167,7 +167,8 @@ impl Picked {
         }
 
         let Some((ahead, next)) = read_ahead(shard, partition, offset, is_run)? else { return Ok(None) };
-        (self.ahead, self.covered) = (ahead, offset..next);
+        self.ahead = ahead;
+        self.covered = offset..next;
         Ok(among(&self.ahead))
     }
 }

@@ -179,7 +179,8 @@ impl VisibleRecords {
             fetched.batches.advance(bytes.len());
             let is_full = found.expanded_bytes >= CHUNK_BYTES || found.invalid.is_some();
             if is_full && !fetched.batches.is_empty() {
-                (self.next, self.ahead) = (header.next_offset(), Some(fetched));
+                self.next = header.next_offset();
+                self.ahead = Some(fetched);
                 return Ok(found);
             }
         }

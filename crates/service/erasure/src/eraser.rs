@@ -169,7 +169,8 @@ impl Eraser {
             let text = fs::read_to_string(self.storage.erased_file()).unwrap_or_default();
             let mut ids = text.lines().filter_map(|line| Uuid::parse_str(line).ok());
             if let Some(done) = ids.next_back().and_then(|id| erasures.get(id)) {
-                (self.rewritten_to, self.with_invalid) = (done.lsn, ids.map(TopicId).collect());
+                self.rewritten_to = done.lsn;
+                self.with_invalid = ids.map(TopicId).collect();
                 self.shard.set_erased_to(done.lsn);
             }
         }

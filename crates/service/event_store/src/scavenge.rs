@@ -310,7 +310,8 @@ impl Run {
         drop(self);
         scavenger.report.send_modify(|report| {
             if let Some(report) = report {
-                (report.state, report.ended) = (state, Some(ended));
+                report.state = state;
+                report.ended = Some(ended);
             }
         });
     }

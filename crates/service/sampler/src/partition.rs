@@ -125,7 +125,8 @@ impl Partition {
             }
         };
         if is_due && let Some(layout) = shard.layout(id) {
-            (self.layout, self.requested_at) = (layout, now);
+            self.layout = layout;
+            self.requested_at = now;
         }
 
         if is_due || has_changed {

@@ -296,7 +296,8 @@ fn repeat(task: &'static str, tier: &Tier, stop: &Stop, mut round: impl FnMut() 
                 }
             }
             Ok(()) if failures > 0 => {
-                (failures, reported) = (0, None);
+                failures = 0;
+                reported = None;
                 tracing::info!(task, shard, "object storage works again");
             }
             Ok(()) => {}

@@ -116,7 +116,8 @@ impl Uploader {
             self.published = None;
             let id = self.ownership.next_list(self.node)?;
             id.write(&self.bucket, &list)?;
-            (self.list, self.published) = (list, Some(id));
+            self.list = list;
+            self.published = Some(id);
             self.bucket.delete(listing.lists.iter().filter(|old| old.node == self.node).map(ListId::name))?;
         }
         self.ownership.confirm()?;

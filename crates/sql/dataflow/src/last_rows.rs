@@ -188,7 +188,8 @@ impl LastRows {
         let mut present = 0_u64;
         let mut absent = 1_u64;
         while exists(absent)? {
-            (present, absent) = (absent, absent * 2);
+            present = absent;
+            absent = absent * 2;
         }
         while absent - present > 1 {
             let middle = present.midpoint(absent);

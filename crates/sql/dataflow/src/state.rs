@@ -295,7 +295,8 @@ impl<E: Entry> OperatorState for Cache<E> {
             if slot.in_table || !slot.entry.is_empty() {
                 slot.entry.save(&table, key, batch)?;
             }
-            (slot.dirty, slot.in_table) = (false, true);
+            slot.dirty = false;
+            slot.in_table = true;
             self.size.bytes = self.size.bytes + slot.entry.bytes() - bytes;
             if slot.entry.is_empty() {
                 self.forget(index);

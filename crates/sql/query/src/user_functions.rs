@@ -103,7 +103,8 @@ impl<'a> Expansion<'a> {
         let outside = std::mem::replace(&mut self.names, inside);
         self.depth += 1;
         *expr = self.value_of(&function, call)?;
-        (self.names, self.depth) = (outside, self.depth - 1);
+        self.names = outside;
+        self.depth = self.depth - 1;
         Ok(())
     }
 

@@ -105,7 +105,8 @@ fn for_each_sampled(
                 };
                 for record in records.iter().take(limit - read) {
                     each(record, partition);
-                    (next, read) = (record.offset.next(), read + 1);
+                    next = record.offset.next();
+                    read = read + 1;
                 }
                 if read == limit {
                     break;

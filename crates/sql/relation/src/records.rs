@@ -27,7 +27,8 @@ pub enum RecordPart {
 impl Relation {
     pub fn records(topic: &str) -> Result<Self, SqlError> {
         let mut table = TableDefinition::parse(TABLE)?;
-        (table.name, table.topic) = (format!("records('{topic}')"), topic.to_owned());
+        table.name = format!("records('{topic}')");
+        table.topic = topic.to_owned();
 
         for (column, part) in PRINTED {
             table.columns[column].place = ColumnOrigin::Printed(part);

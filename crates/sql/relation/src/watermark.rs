@@ -70,7 +70,8 @@ impl TableDefinition {
             return Some((Relation::table(table), column));
         }
 
-        (table.columns, table.primary_key) = (vec![table.columns.swap_remove(column)], Vec::new());
+        table.columns = vec![table.columns.swap_remove(column)];
+        table.primary_key = Vec::new();
         Some((Relation::table(table), 0))
     }
 }

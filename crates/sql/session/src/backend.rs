@@ -141,9 +141,12 @@ impl Backend {
         }
 
         let now = Some(SystemTime::now());
-        (activity.state, activity.state_change, activity.query_start) = ("active", now, now);
+        activity.state = "active";
+        activity.state_change = now;
+        activity.query_start = now;
         activity.transaction_start = activity.transaction_start.or(now);
-        (activity.query, activity.statement) = (Arc::clone(&statement.text), Arc::downgrade(statement));
+        activity.query = Arc::clone(&statement.text);
+        activity.statement = Arc::downgrade(statement);
 
         if *self.is_terminated.borrow() {
             statement.account.interrupt(Interruption::Terminated);
@@ -158,7 +161,8 @@ impl Backend {
             TransactionState::Failed => "idle in transaction (aborted)",
         };
         activity.transaction_start.take_if(|_| transaction == TransactionState::Idle);
-        (activity.state_change, activity.statement) = (Some(SystemTime::now()), Weak::new());
+        activity.state_change = Some(SystemTime::now());
+        activity.statement = Weak::new();
     }
 
     fn signal(&self, reason: Interruption) {

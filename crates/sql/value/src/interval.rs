@@ -21,7 +21,8 @@ pub(crate) fn write_interval(out: &mut BytesMut, value: IntervalMonthDayNano) {
         let plus = if after_negative && number > 0 { "+" } else { "" };
         let plural = if number == 1 { "" } else { "s" };
         write!(out, "{blank}{plus}{number} {unit}{plural}").expect("a buffer grows");
-        (is_first, after_negative) = (false, number < 0);
+        is_first = false;
+        after_negative = number < 0;
     }
     if micros == 0 && !is_first {
         return;

@@ -165,7 +165,9 @@ impl Parts {
         let length = digits.len();
         match (self.year, self.month, self.day) {
             (Some(_), None, None) if length == 3 && (1..=366).contains(&number) => {
-                (self.month, self.day, self.more_days) = (Some(1), Some(1), number - 1);
+                self.month = Some(1);
+                self.day = Some(1);
+                self.more_days = number - 1;
             }
             (None, month, None) if length > 2 && (month.is_none() || self.is_month_named) => {
                 self.year = Some((number, length))

@@ -100,7 +100,8 @@ impl<F: FnMut(ZBatch) -> Result<(), RunError>> Output<'_, F> {
         }
 
         let rows = self.codec.decode(self.rows.iter().map(|row| &row[..])).map_err(cannot_encode)?;
-        (self.rows, self.bytes) = (Vec::new(), 0);
+        self.rows = Vec::new();
+        self.bytes = 0;
         (self.emit)(ZBatch { rows, weights: std::mem::take(&mut self.weights) })
     }
 }

@@ -121,7 +121,8 @@ impl FailingRows {
     pub fn add(&mut self, failure: Failure, record: Option<FailingRecord>) -> Result<(), RunError> {
         let Failure { id, weight, message, row, is_permanent, .. } = failure;
         let new = FailingRow { reason: message, values: row, record, weight };
-        (self.count, self.has_changed) = (self.count + weight, true);
+        self.count = self.count + weight;
+        self.has_changed = true;
         if self.count < 0 {
             return Err(crate::step::broken_invariant("the number of failing rows is negative"));
         }

@@ -260,7 +260,8 @@ impl IndexBuilder {
             }
             Some((prefix, None)) => {
                 indexes.by_prefix.entry(prefix).and_modify(|index| index.is_complete = true);
-                (self.index_build, self.has_completed) = (None, true);
+                self.index_build = None;
+                self.has_completed = true;
             }
             None => {}
         }

@@ -139,7 +139,8 @@ impl Upkeep {
             }
         }
 
-        (self.applied, self.trim_count) = (applied, trim_count);
+        self.applied = applied;
+        self.trim_count = trim_count;
         self.rounds += 1;
     }
 

@@ -78,7 +78,8 @@ impl MemoryShare {
             if size > rest / sharing {
                 break;
             }
-            (rest, sharing) = (rest - size, sharing - 1);
+            rest = rest - size;
+            sharing = sharing - 1;
         }
         rest / sharing
     }

@@ -246,7 +246,9 @@ impl Pieces {
 
     /// Loads more rows: first from the table, then rows that have since been deleted. Returns false at the end.
     fn refill(&mut self) -> Result<bool, PieceError> {
-        (self.next, self.bytes, self.ends) = (0, Vec::new(), Vec::new());
+        self.next = 0;
+        self.bytes = Vec::new();
+        self.ends = Vec::new();
         if let Some((mut rest, in_memory)) = self.rest.take() {
             while let Some(found) = rest.next() {
                 let (place, rows) = found?;

@@ -104,7 +104,8 @@ impl StoredTable {
     pub fn publish(&mut self, position: &Position) {
         let mut records = self.records.lock();
         records.position = position.to_cut();
-        (self.counts, self.superseded) = (records.counts(), records.superseded());
+        self.counts = records.counts();
+        self.superseded = records.superseded();
         self.has_respelled_keys = records.has_respelled_keys();
         self.unfit_rows = records.unfit_rows();
         self.corrected_at = records.publish_corrections(position.lsn);

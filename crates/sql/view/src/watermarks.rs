@@ -193,8 +193,8 @@ impl TableReader {
 
         if to.end.0 - from.end.0 > UNREAD_OFFSETS_MAX {
             let start = shard.partition(partition).map_or(to.end, |ends| ends.start_offset);
-            (from, earliest_us) =
-                (PartitionCut { end: start.max(Offset(to.end.0 - TAIL_OFFSETS)), open: Vec::new() }, i64::MIN);
+            from = PartitionCut { end: start.max(Offset(to.end.0 - TAIL_OFFSETS)), open: Vec::new() };
+            earliest_us = i64::MIN;
         }
 
         for records in shard.visible(partition, &from, to) {

@@ -167,7 +167,8 @@ impl History {
     pub(crate) fn restore(&mut self, first: Lsn, bytes: Bytes, applied: Lsn) -> Result<(), DecodeError> {
         let (level, steps) = decode(bytes.clone())?;
         if level == 0 && items(&steps) < BLOCK_ITEMS {
-            (self.open_items, self.open) = (items(&steps), steps);
+            self.open_items = items(&steps);
+            self.open = steps;
         } else {
             self.blocks.insert(first, (level, bytes));
         }

@@ -209,7 +209,8 @@ impl Steps {
 
     fn forget_oldest(&mut self) {
         let Some(step) = self.steps.pop_front() else { return };
-        (self.from, self.from_time) = (step.lsn, step.time);
+        self.from = step.lsn;
+        self.from_time = step.time;
         for id in self.changed.drain(..step.changes as usize) {
             // A deleted partition has no history, or that of a recreated partition.
             let Some(history) = self.partitions.get_mut(&id) else { continue };

@@ -79,8 +79,9 @@ impl SinkProgress {
         match change {
             SinkChange::Claim { epoch_min } => sink.epoch = sink.epoch.saturating_add(1).max(*epoch_min),
             SinkChange::Advance { progress, needed, parked, .. } => {
-                (sink.progress, sink.needed, sink.restored_ends) =
-                    (Bytes::copy_from_slice(progress), needed.clone(), None);
+                sink.progress = Bytes::copy_from_slice(progress);
+                sink.needed = needed.clone();
+                sink.restored_ends = None;
                 for (id, row) in parked.iter().filter(|(id, _)| *id != HEAD) {
                     match row {
                         Some(row) => {

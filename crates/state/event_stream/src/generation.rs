@@ -47,7 +47,9 @@ impl Touched {
     pub fn skip_to(&mut self, version: StreamVersion) {
         if self.stream.next < version {
             self.before_gaps.push((self.from, std::mem::take(&mut self.places)));
-            (self.stream.next, self.stream.created_version, self.from) = (version, version, version);
+            self.stream.next = version;
+            self.stream.created_version = version;
+            self.from = version;
         }
     }
 

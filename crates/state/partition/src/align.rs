@@ -41,7 +41,8 @@ impl Partition {
             if copy.compaction != compaction {
                 copy.compaction = compaction.clone();
                 copy.log.show_compaction(compaction.bounds);
-                (copy.changed.partition, copy.changed.compaction) = (true, true);
+                copy.changed.partition = true;
+                copy.changed.compaction = true;
             }
         }
     }

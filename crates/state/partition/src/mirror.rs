@@ -31,7 +31,8 @@ impl Partition {
             if !is_plain || !is_in_order || !(end..append.end).contains(&header.last_offset()) {
                 return Err(invalid());
             }
-            (base_min, end) = (header.next_offset(), header.next_offset());
+            base_min = header.next_offset();
+            end = header.next_offset();
         }
         Ok(())
     }

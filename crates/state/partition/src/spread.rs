@@ -98,7 +98,8 @@ impl Partition {
         self.changed.compaction |= !std::mem::take(&mut self.compaction).is_none();
         self.log.show_compaction(self.compaction.bounds);
 
-        (self.changed.partition, self.changed.placement) = (true, true);
+        self.changed.partition = true;
+        self.changed.placement = true;
         self.log.wake();
     }
 

@@ -340,7 +340,8 @@ impl Transactional {
         if self.is_exhausted() {
             next.rotate(epoch, &mut ids);
         } else {
-            (next.previous_epoch, next.epoch) = (epoch, epoch.next());
+            next.previous_epoch = epoch;
+            next.epoch = epoch.next();
         }
         Ok(Some((next, ending)))
     }

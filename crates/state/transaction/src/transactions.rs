@@ -106,7 +106,8 @@ impl Transactions {
     pub fn fence_all(&mut self) {
         for (id, mut fenced) in self.by_id.clone() {
             fenced.epoch = fenced.epoch.max(LAST_EPOCH);
-            (fenced.previous_producer, fenced.previous_epoch) = (ProducerId::NONE, ProducerEpoch::NONE);
+            fenced.previous_producer = ProducerId::NONE;
+            fenced.previous_epoch = ProducerEpoch::NONE;
             fenced.timeout_ms = 0;
             self.put(id, fenced);
         }

@@ -16,7 +16,8 @@ use crate::report::{Latencies, Report, RunCounters};
 pub async fn run(session: &Session, bench: &SyncBench) -> anyhow::Result<Report> {
     let mut load = bench.load.clone();
     // Fixed by the definition of this benchmark; the report shows these values.
-    (load.connections, load.in_flight) = (1, 1);
+    load.connections = 1;
+    load.in_flight = 1;
     if load.acks == Acks::None {
         anyhow::bail!("--acks 0 gets no response to wait for; use 1 or all");
     }

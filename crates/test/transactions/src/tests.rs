@@ -239,7 +239,8 @@ fn records_in_another_order() {
     let input = &mut model.history.found.uncommitted[INPUT];
     let first = input[0].value.clone();
     let second = input[1].value.clone();
-    (input[0].value, input[1].value) = (second, first);
+    input[0].value = second;
+    input[1].value = first;
     assert!(matches!(model.violation(), Violation::Order { place: INPUT, .. }));
     let mut model = one_aborted();
     model.history.found.uncommitted[INPUT].reverse();

@@ -180,7 +180,8 @@ fn wait(client: &Client, report: &mut ErasureReport) -> anyhow::Result<()> {
         let line = printable(&format!("erasure {lsn} is waiting for {}: {}", place.place, place.reason));
         if line != shown && shown_at.elapsed() >= PROGRESS_INTERVAL {
             crate::standard_error::write(format!("{line}\n"));
-            (shown, shown_at) = (line, Instant::now());
+            shown = line;
+            shown_at = Instant::now();
         }
 
         std::thread::sleep(POLL_INTERVAL);

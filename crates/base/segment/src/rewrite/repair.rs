@@ -73,7 +73,8 @@ fn each_intact_batch(
     let mut has_skipped = false;
     while at < bytes.len() {
         let Some(mut header) = intact_batch(&bytes[at..]) else {
-            (at, has_skipped) = (at + 1, true);
+            at = at + 1;
+            has_skipped = true;
             continue;
         };
         let place = at..at + header.batch_bytes;
@@ -96,7 +97,9 @@ fn each_intact_batch(
         let batch = &mut bytes[place];
         batch[..8].copy_from_slice(&header.base_offset.0.to_be_bytes());
         keep(&header, batch)?;
-        (next, epoch, has_skipped) = (header.next_offset(), header.leader_epoch, false);
+        next = header.next_offset();
+        epoch = header.leader_epoch;
+        has_skipped = false;
     }
     if next < ends.next_offset {
         lost.push(next..ends.next_offset);

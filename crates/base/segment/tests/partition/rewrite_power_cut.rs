@@ -113,7 +113,8 @@ impl Committed {
             return;
         }
         after.extend(batches);
-        (self.ends, self.batches) = (files.ends(), after);
+        self.ends = files.ends();
+        self.batches = after;
         if reaches == LastStep::Publish {
             files.publish();
         }

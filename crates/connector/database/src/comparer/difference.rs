@@ -138,7 +138,8 @@ impl Merged {
         if let Some(key) = key.filter(|_| is_different || copied.count > stored.count)
             && rules.is_erased(key, &copied.json, (stored.count > 0).then_some(&stored.json[..]))
         {
-            (copied, is_different) = (stored.clone(), false);
+            copied = stored.clone();
+            is_different = false;
         }
 
         let missing = copied.count.saturating_sub(stored.count);

@@ -127,7 +127,8 @@ impl Capture {
         let all = missed.chain(collated.map(|warning| (warning, KnownDifference::Collation)));
         let (differences, warnings) =
             all.map(|((name, warning), kind)| ((source.topic_of(name), kind), warning)).unzip();
-        (cascades.differences, cascades.warnings) = (differences, warnings);
+        cascades.differences = differences;
+        cascades.warnings = warnings;
     }
 
     /// The tables after a stopped one miss its cascades, even if it continues before the next plan.

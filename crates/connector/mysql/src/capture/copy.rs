@@ -78,7 +78,8 @@ impl Capture {
     /// Does the next step of a copy. Returns `false` if the binlog must be read first.
     pub(super) async fn copy(&mut self) -> Result<bool, CaptureError> {
         if !self.copier.has_work {
-            (self.copier.connection, self.copier.snapshot) = (None, None);
+            self.copier.connection = None;
+            self.copier.snapshot = None;
             return Ok(false);
         }
         self.begin_outbox().await?;
@@ -111,7 +112,8 @@ impl Capture {
                 connection.execute("COMMIT").await?;
             }
             Some(snapshot) => {
-                (copier.failed_attempts, copier.warning) = (0, None);
+                copier.failed_attempts = 0;
+                copier.warning = None;
                 if let Err(error) = self.copy_chunk(&mut connection, &snapshot).await {
                     // If the connection still works, the cause is in the table.
                     if connection.execute("ROLLBACK").await.is_err() {
@@ -140,7 +142,8 @@ impl Capture {
         let mut connection = self.connection.another(&self.source).await?;
         let mut snapshot = self.open_snapshot(&mut connection, &table).await?;
         self.copier.outbox_end = Some(std::mem::replace(&mut snapshot.end, self.binlog.position));
-        (self.copier.connection, self.copier.snapshot) = (Some(connection), Some(snapshot));
+        self.copier.connection = Some(connection);
+        self.copier.snapshot = Some(snapshot);
         self.copier.paused_until = Instant::now();
         Ok(())
     }
@@ -308,7 +311,8 @@ impl Capture {
                 }
                 self.output.flush(&self.progress).await;
             }
-            (count, last) = (count + 1, Some(row));
+            count = count + 1;
+            last = Some(row);
         }
         Ok((count, last.map(|row| key_literals(table, &row)).unwrap_or_default()))
     }

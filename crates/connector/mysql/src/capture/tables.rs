@@ -117,7 +117,8 @@ impl Capture {
                 if asked > table.asked || (may_copy && is_new) || has_other_order {
                     table.restart_copy(false);
                 }
-                (table.asked, table.options) = (asked, options);
+                table.asked = asked;
+                table.options = options;
                 continue;
             }
 
@@ -128,7 +129,8 @@ impl Capture {
             } else {
                 (asked > table.asked).then_some(ComparisonReason::Request)
             };
-            (table.asked, table.options) = (asked, options);
+            table.asked = asked;
+            table.options = options;
             let Some(reason) = reason else { continue };
 
             table.key = key;

@@ -200,7 +200,8 @@ impl Capture {
         if self.mapped.len() > MAPPED_TABLES_MAX {
             self.mapped.clear();
         }
-        (self.monitor.has_moved, self.monitor.committed_us) = (true, Some(open.provenance.committed_us));
+        self.monitor.has_moved = true;
+        self.monitor.committed_us = Some(open.provenance.committed_us);
         if open.is_reread { Ok(()) } else { self.publish(open.changes).await }
     }
 

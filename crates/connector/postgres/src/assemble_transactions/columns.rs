@@ -84,7 +84,8 @@ impl Assembly {
             let streamed = streamed.map(|column| (&*column.name, column.type_id, column.type_modifier));
             let listed = known.columns.iter().map(|column| (&*column.name, column.type_oid, column.type_modifier));
             if known.name != name || !streamed.eq(listed) {
-                (self.is_catalog_stale, self.has_column_change) = (true, true);
+                self.is_catalog_stale = true;
+                self.has_column_change = true;
             }
         }
         let mut of_catalog = None;

@@ -45,7 +45,8 @@ impl StoredPosition {
                 let records = cluster.read_committed(from, &mut next).await.map_err(failure)?;
                 last = records.into_iter().rfind(|record| record.key.as_deref() == Some(key.as_bytes())).or(last);
             }
-            (unread.end, length) = (start, length.saturating_mul(16));
+            unread.end = start;
+            length = length.saturating_mul(16);
         }
 
         last.and_then(|record| record.value).map(|value| serde_json::from_slice(&value)).transpose().map_err(|error| {

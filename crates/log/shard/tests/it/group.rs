@@ -211,7 +211,8 @@ impl Group {
 
     pub async fn cut_power(&mut self, node: usize) {
         let own = &mut self.nodes[node];
-        (own.disk, own.lost_power) = (own.disk.power_cut(self.starts + node as u64), true);
+        own.disk = own.disk.power_cut(self.starts + node as u64);
+        own.lost_power = true;
         own.shard.take().unwrap().abort().await;
     }
 

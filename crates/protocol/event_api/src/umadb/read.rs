@@ -100,7 +100,8 @@ impl Read {
             match page {
                 Ok(page) => self.take(page),
                 Err(error) => {
-                    (self.ended, self.answered) = (true, true);
+                    self.ended = true;
+                    self.answered = true;
                     return Some(Err(of_read(&error)));
                 }
             }

@@ -23,7 +23,8 @@ impl EntryParts {
     pub fn add(&mut self, work: usize) {
         if self.last > 0 && self.work + work > ENTRY_WORK_MAX {
             self.earlier.push(self.last);
-            (self.last, self.work) = (0, 0);
+            self.last = 0;
+            self.work = 0;
         }
         self.last += 1;
         self.work += work;

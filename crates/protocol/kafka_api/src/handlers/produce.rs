@@ -266,7 +266,8 @@ impl Waiting {
             return self.spread.add(index, StageBatch { partition, transaction, batch }, replicas);
         }
 
-        (self.stage, self.replicas) = (self.stage.and(stage), self.replicas.max(replicas));
+        self.stage = self.stage.and(stage);
+        self.replicas = self.replicas.max(replicas);
         self.parts.add(index_work);
         self.commands.push(match transaction {
             Some(StagedTransaction { id, joins, .. }) => {

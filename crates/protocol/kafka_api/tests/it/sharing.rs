@@ -226,7 +226,8 @@ async fn a_fetch_waits_for_new_and_released_records() {
 #[tokio::test]
 async fn a_record_with_an_expired_lock_is_redelivered() {
     let mut options: Options = options();
-    (options.share.lock_ms, options.share.lock_ms_min) = (300, 1);
+    options.share.lock_ms = 300;
+    options.share.lock_ms_min = 1;
     let node = Node::start(options).await;
     let (_, topic) = six_records(&node, "g").await;
     let mut slow = Member::new(&node, "g", "slow", topic).await;

@@ -342,7 +342,8 @@ async fn newer_producers_get_an_epoch_a_transaction() {
     assert_eq!((again.error_code, again.producer_epoch), (0, reported.producer_epoch));
     // A batch of the transaction that is over can't get into the next.
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"late"]).await, INVALID_PRODUCER_EPOCH);
-    (producer.epoch, producer.sequence) = (reported.producer_epoch, 0);
+    producer.epoch = reported.producer_epoch;
+    producer.sequence = 0;
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"second"]).await, 0);
     assert_eq!(producer.end(5, true).await.error_code, 0);
     let found = read(&fetch(&mut client, 1, 0, 0).await).0;

@@ -57,14 +57,18 @@ impl VisibleGroup {
         }
         if let Some(shared) = api.coordinators.share.get()?.describe(id) {
             let state = if shared.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
-            (group.exists, group.kind, group.state) = (true, SHARE, state.as_str());
+            group.exists = true;
+            group.kind = SHARE;
+            group.state = state.as_str();
             group.offsets =
                 shard.share_group(id).into_iter().flatten().map(|(id, each)| (id, Some(each.start.0))).collect();
             for each in shared.members {
                 group.add_member(each.member.as_str(), &each.client_id, &each.client_host, each.assignment);
             }
         } else if let Some(listed) = coordinator.listed(id).map_err(unavailable)? {
-            (group.exists, group.kind, group.state) = (true, listed.kind.as_str(), listed.state);
+            group.exists = true;
+            group.kind = listed.kind.as_str();
+            group.state = listed.state;
             group.read_members(&coordinator, listed.kind, &catalog).map_err(unavailable)?;
         }
 

@@ -250,7 +250,8 @@ impl Scan {
 
         let scanned = self.merge.scanned;
         self.merge = open(&self.api, topic, partition, Start::Offset(0), &self.merge.positions().collect())?;
-        (self.merge.scanned, self.merge.total) = (scanned, self.merge.total.saturating_add(scanned));
+        self.merge.scanned = scanned;
+        self.merge.total = self.merge.total.saturating_add(scanned);
         Ok(self.merge.is_finished().then_some(watch))
     }
 

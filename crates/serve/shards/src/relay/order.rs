@@ -108,7 +108,9 @@ impl<'a> Orders<'a> {
         let at = order.at;
 
         self.in_flight.push_back((next, main.submit(order).await.map_err(|_| Interrupted)?));
-        (self.next, self.reported, self.report_at) = (next, at, None);
+        self.next = next;
+        self.reported = at;
+        self.report_at = None;
         Ok(())
     }
 

@@ -37,7 +37,8 @@ impl EventStore {
             let requested = self.shard.scavenge_requested();
             if done.finished > finished {
                 backoff.reset();
-                (finished, pause) = (done.finished, backoff.next_pause());
+                finished = done.finished;
+                pause = backoff.next_pause();
                 remember(finished);
             }
 
@@ -47,7 +48,8 @@ impl EventStore {
             if state == Some(ScavengeState::Running) {
                 ran_at = Instant::now();
             } else if (requested > done.ended || is_retry_due) && is_ready && self.start_run(false).is_ok() {
-                (pause, ran_at) = (backoff.next_pause(), Instant::now());
+                pause = backoff.next_pause();
+                ran_at = Instant::now();
             }
         }
     }

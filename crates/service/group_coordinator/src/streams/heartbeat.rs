@@ -236,7 +236,8 @@ impl StreamsGroup {
         match self.members.get_mut(id) {
             Some(member) if epoch == Generation::AWAY && member.instance.is_some() => {
                 // Its target reserves its tasks until it returns or its session ends.
-                (member.epoch, member.previous_epoch) = (epoch, epoch);
+                member.epoch = epoch;
+                member.previous_epoch = epoch;
                 member.assigned.clear();
                 member.to_revoke.clear();
                 self.endpoints = None;

@@ -152,7 +152,8 @@ impl Stage {
         }
         let mut client = client.clone();
         if let Some(once) = once {
-            (client.id, client.generation) = (once.id, once.generation);
+            client.id = once.id;
+            client.generation = once.generation;
         }
         client
     }

@@ -33,7 +33,8 @@ fn host(layout: &mut Layout, node: u32) -> &mut Host {
 
 fn lose(layout: &mut Layout, node: u32) {
     let host = host(layout, node);
-    (host.works, host.is_lost) = (false, true);
+    host.works = false;
+    host.is_lost = true;
 }
 
 /// Returns whether there was any.
@@ -45,7 +46,9 @@ fn start_moves(layout: &mut Layout) -> bool {
         }
         for plan in plans {
             let shard = layout.shards.iter_mut().find(|shard| shard.id == plan.shard).unwrap();
-            (shard.wanted, shard.phase, shard.is_overdue) = (plan.nodes, Phase::Moving, false);
+            shard.wanted = plan.nodes;
+            shard.phase = Phase::Moving;
+            shard.is_overdue = false;
         }
     }
     panic!("the plans do not end: {layout:?}");
@@ -56,7 +59,9 @@ fn complete_moves(layout: &mut Layout) -> Vec<NodeId> {
     let mut receivers = Vec::new();
     for shard in &mut layout.shards {
         receivers.extend(shard.wanted.iter().filter(|node| !shard.voters.contains(node)));
-        (shard.voters, shard.in_sync, shard.phase) = (shard.wanted.clone(), shard.wanted.clone(), Phase::Settled);
+        shard.voters = shard.wanted.clone();
+        shard.in_sync = shard.wanted.clone();
+        shard.phase = Phase::Settled;
     }
     receivers
 }

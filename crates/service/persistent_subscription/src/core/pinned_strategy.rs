@@ -56,7 +56,8 @@ impl Pins {
                 bucket.owner = None;
             }
             if bucket.holder == Some(id) {
-                (bucket.holder, bucket.held) = (None, 0);
+                bucket.holder = None;
+                bucket.held = 0;
             }
         }
     }

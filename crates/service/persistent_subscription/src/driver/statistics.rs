@@ -33,7 +33,8 @@ impl Counter {
         let recent = self.total - self.seen;
         let span = now.duration_since(self.looked);
         let per_second = if span.is_zero() { 0 } else { (recent as f64 / span.as_secs_f64()) as u64 };
-        (self.seen, self.looked) = (self.total, now);
+        self.seen = self.total;
+        self.looked = now;
         Rate { total: self.total, recent, per_second }
     }
 }

@@ -48,7 +48,8 @@ impl HoldTrack {
 
         let is_first = until_loss.is_some_and(|own| distance.until_loss_seconds.is_none_or(|other| own < other));
         if is_first || status > distance.status {
-            (distance.until_loss_seconds, distance.loss_cause) = (until_loss, Some(LossCause::HeldChanges));
+            distance.until_loss_seconds = until_loss;
+            distance.loss_cause = Some(LossCause::HeldChanges);
         }
         Distance {
             status: distance.status.max(status),

@@ -305,14 +305,16 @@ fn read_spans(
             }
             if let Some(aborted) = skipped(committed_in, &fetched.pieces)? {
                 looked.aborted.push(at..=aborted);
-                (at, read_to) = (next, next);
+                at = next;
+                read_to = next;
                 continue;
             }
             records += span.last.map_or(next, |last| next.min(last + 1)) - at;
             looked.batches.push((at, next));
             looked.pieces.push((fetched.pieces, fetched.bytes));
             looked.bytes += fetched.bytes;
-            (at, read_to) = (next, next);
+            at = next;
+            read_to = next;
         }
     }
     Ok(looked)

@@ -41,7 +41,8 @@ impl Worker {
             && self.have_data_shards_begun()?
         {
             self.take_point()?;
-            (self.damage_at_point, self.abandoned_at_point) = (damage, abandoned);
+            self.damage_at_point = damage;
+            self.abandoned_at_point = abandoned;
         }
         Ok(())
     }

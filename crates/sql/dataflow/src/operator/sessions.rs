@@ -166,7 +166,8 @@ impl Sessions {
             let row = TimedRow::decode(found.row, found.weight);
             let is_near = is_near(row.last, first, gap_us);
             if is_near {
-                (first, last) = (row.first, last.max(row.last));
+                first = row.first;
+                last = last.max(row.last);
                 rows.push(found.row);
                 weights.push(found.weight);
             }
@@ -176,7 +177,8 @@ impl Sessions {
         let mut count = 0;
         let mut extend_to = |mut last: i64| {
             while let Some((_, next)) = changes.get(count).filter(|(_, next)| is_near(last, next.first, gap_us)) {
-                (last, count) = (last.max(next.last), count + 1);
+                last = last.max(next.last);
+                count = count + 1;
             }
             last
         };
@@ -258,7 +260,8 @@ fn cover_sessions(mut rows: &mut [TimedRow<'_>], gap_us: i64) {
     while let Some(TimedRow { first, mut last, .. }) = rows.first().copied() {
         let mut count = 1;
         while let Some(next) = rows.get(count).filter(|next| is_near(last, next.first, gap_us)) {
-            (last, count) = (last.max(next.last), count + 1);
+            last = last.max(next.last);
+            count = count + 1;
         }
 
         let (session, later) = rows.split_at_mut(count);

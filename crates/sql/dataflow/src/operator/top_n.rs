@@ -169,7 +169,8 @@ impl Selection {
         for (row, tally) in group.iter().filter(|(_, tally)| tally.weight > 0) {
             let sort_key = self.numbering.has_ties().then(|| ordered_row::sort_key(row));
             if sort_key.is_none() || sort_key != peers {
-                (place, peers) = (if self.numbering == Numbering::DenseRank { place + 1 } else { passed }, sort_key);
+                place = if self.numbering == Numbering::DenseRank { place + 1 } else { passed };
+                peers = sort_key;
             }
             if place >= self.end {
                 break;
@@ -215,7 +216,8 @@ impl NumberedRows {
             let removed = if order.is_le() { before.weights[old] } else { 0 };
             let added = if order.is_ge() { after.weights[new] } else { 0 };
             self.push(row, added - removed);
-            (old, new) = (old + usize::from(order.is_le()), new + usize::from(order.is_ge()));
+            old = old + usize::from(order.is_le());
+            new = new + usize::from(order.is_ge());
         }
     }
 

@@ -121,7 +121,8 @@ fn balance(expr: &mut Expr, op: &BinaryOperator) {
     while let Expr::BinaryOp { left, op: other, .. } = at
         && other == op
     {
-        (depth, at) = (depth + 1, left);
+        depth = depth + 1;
+        at = left;
     }
     if depth <= DEPTH {
         return;

@@ -158,7 +158,8 @@ fn counted(query: &Query) -> Option<Query> {
     }
     let count = parse_query("SELECT count(*) > 0").ok()?;
     let SetExpr::Select(count) = *count.body else { return None };
-    (select.distinct, select.projection) = (None, count.projection);
+    select.distinct = None;
+    select.projection = count.projection;
     Some(query)
 }
 

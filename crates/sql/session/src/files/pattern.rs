@@ -97,7 +97,8 @@ fn name_matches(wanted: &str, name: &str) -> bool {
                     if rest.next().is_none() {
                         return false;
                     }
-                    (wanted, name) = (after_star.clone(), rest.clone());
+                    wanted = after_star.clone();
+                    name = rest.clone();
                 }
             },
         }

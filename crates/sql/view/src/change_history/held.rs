@@ -186,7 +186,8 @@ impl HeldChanges {
             if is_needed {
                 // A step that has not ended is after all steps that have.
                 let last = self.pieces.front().filter(|_| lsn == UNFINISHED).map_or(lsn, |first| first.after.next());
-                (self.has_overflowed, self.lost_up_to) = (true, last);
+                self.has_overflowed = true;
+                self.lost_up_to = last;
             }
             self.oldest = lsn;
             while let Some(piece) = self.pieces.pop_front_if(|piece| piece.lsn == lsn) {
@@ -197,7 +198,8 @@ impl HeldChanges {
 
     pub fn clear(&mut self) {
         self.pieces.clear();
-        (self.bytes, self.dirty_bytes) = (0, 0);
+        self.bytes = 0;
+        self.dirty_bytes = 0;
     }
 
     pub fn bytes(&self) -> usize {
@@ -250,7 +252,8 @@ impl HeldChanges {
     /// Call it after the batch from `commit_into` is committed.
     pub fn committed(&mut self) {
         self.pieces.iter_mut().rev().map_while(|piece| piece.rows.take()).for_each(drop);
-        (self.stored, self.dirty_bytes) = (self.first_number()..self.next, 0);
+        self.stored = self.first_number()..self.next;
+        self.dirty_bytes = 0;
     }
 
     fn first_number(&self) -> u64 {
@@ -261,7 +264,9 @@ impl HeldChanges {
     fn add(&mut self, piece: Piece) {
         if piece.lsn != UNFINISHED {
             for earlier in self.pieces.iter_mut().rev().take_while(|earlier| earlier.lsn == UNFINISHED) {
-                (earlier.lsn, earlier.time, earlier.skips_lsns) = (piece.lsn, piece.time, piece.skips_lsns);
+                earlier.lsn = piece.lsn;
+                earlier.time = piece.time;
+                earlier.skips_lsns = piece.skips_lsns;
             }
         }
         self.bytes += piece.bytes;

@@ -150,7 +150,10 @@ impl ChunkRanges {
         let rows = rows as i64 + log.growth;
         let remaining = range.rows - rows;
         assert!(remaining == 0 || end.is_some() && remaining > 0, "new chunks and their log have the rows of a range");
-        (range.rows, range.chunks, range.log, range.scan_cost) = (rows, Some(chunks), Some(log), 0);
+        range.rows = rows;
+        range.chunks = Some(chunks);
+        range.log = Some(log);
+        range.scan_cost = 0;
 
         if let Some(start) = end {
             self.all
@@ -218,7 +221,9 @@ impl ChunkRange {
     }
 
     fn forget(&mut self) {
-        (self.chunks, self.log, self.scan_cost) = (None, None, 0);
+        self.chunks = None;
+        self.log = None;
+        self.scan_cost = 0;
     }
 
     fn task(&self, chunks: &ChunksById, rows_min: usize) -> Option<Task> {

@@ -423,7 +423,8 @@ impl Part for QueryPart {
             statistics.distinct_count = Precision::Inexact(kept.result.count() as usize);
         }
         if let Some([min, max]) = view.values_at_ends(column) {
-            (statistics.min_value, statistics.max_value) = (Precision::Inexact(min), Precision::Inexact(max));
+            statistics.min_value = Precision::Inexact(min);
+            statistics.max_value = Precision::Inexact(max);
         }
         statistics
     }

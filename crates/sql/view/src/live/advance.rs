@@ -244,7 +244,8 @@ impl Live<'_> {
 
     fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         let is_partial = self.is_chunk_full(step);
-        (step.records, step.input_bytes) = (0, 0);
+        step.records = 0;
+        step.input_bytes = 0;
         let changes = self.state.step(std::mem::take(&mut step.inputs)).map_err(|error| match error {
             RunError::OutOfMemory(reason) if self.needs_new_state(is_partial) => RunError::Reload(reason),
             error => error,

@@ -173,7 +173,8 @@ impl<'a> LiveInput<'a> {
                 "{gone} was deleted after the view was created. {USE_REMAINING_RECORDS}"
             )));
         }
-        (self.topics, self.has_found_topics) = (topics, true);
+        self.topics = topics;
+        self.has_found_topics = true;
         let mut about = self.runner.shared.about.lock();
         about.topics = self.topics.keys().copied().collect();
         for topic in self.topics.keys().filter_map(|id| catalog.topic_by_id(*id)) {

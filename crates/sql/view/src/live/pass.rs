@@ -215,7 +215,8 @@ impl Live<'_> {
         let position = self.input.position().to_cut();
         for change in self.input.upstreams().changes(spans, position.lsn, *last)? {
             let mut cut = steps.range(..=change.lsn).next_back().map_or(&position, |(_, cut)| cut).clone();
-            (cut.lsn, cut.time) = (change.lsn, change.time.max(cut.time));
+            cut.lsn = change.lsn;
+            cut.time = change.time.max(cut.time);
             steps.insert(change.lsn, cut);
         }
         if steps.len() <= steps_max {

@@ -71,7 +71,8 @@ impl<'a> Live<'a> {
         *runner.shared.rejected.lock() = rejected;
         let mut about = runner.shared.about.lock();
         about.names = topics;
-        (about.report.missed, about.report.has_lost_input) = (input.missed(), false);
+        about.report.missed = input.missed();
+        about.report.has_lost_input = false;
         about.ends = input.position().partitions.iter().map(|(partition, cut)| (*partition, cut.end.0)).collect();
         about.stored_offsets = if phase.is_exact() { input.position().first_unread() } else { Default::default() };
         about.checkpoint = (!is_new).then_some((lsn, progress.time));

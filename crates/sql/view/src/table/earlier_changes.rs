@@ -116,7 +116,8 @@ impl CommonColumns {
         let mut shortened = window.shortened;
         for piece in retained() {
             if !self.keeps_meaning || self.converted(&load(piece)?.batch, codec, result)?.is_none() {
-                (oldest, shortened) = (piece.lsn, Some(Shortened { time: piece.time, cause: ShortenedBy::Columns }));
+                oldest = piece.lsn;
+                shortened = Some(Shortened { time: piece.time, cause: ShortenedBy::Columns });
             }
         }
 

@@ -71,7 +71,8 @@ fn memory_changes_nothing() {
                 result.committed();
                 assert_eq!(contents(&result), expected);
                 assert_eq!(result.count() as i64, expected.values().sum::<i64>());
-                (*count, *bytes) = (result.count() as i64, result.total_bytes());
+                *count = result.count() as i64;
+                *bytes = result.total_bytes();
                 if *bytes_max == 0 {
                     result.evict();
                     assert_eq!(contents(&result), expected);

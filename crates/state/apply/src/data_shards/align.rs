@@ -84,7 +84,8 @@ impl ShardState {
 
         let queue = self.queue(shard);
         let mut order = queue.lock();
-        (order.term, order.at) = (Term(order.term.max(last.term).0 + 1), order.at.max(last.lsn).next());
+        order.term = Term(order.term.max(last.term).0 + 1);
+        order.at = order.at.max(last.lsn).next();
         order.decisions.forget_below(u64::MAX);
 
         let mut map = self.derived.copy_shard_map();

@@ -45,7 +45,9 @@ pub fn send(
     timestamp: Option<i64>,
 ) -> Result<DeliveryFuture, KafkaError> {
     let mut record: FutureRecord<'_, [u8], [u8]> = FutureRecord::to(topic).partition(partition);
-    (record.key, record.payload, record.timestamp) = (content.key.as_deref(), content.value.as_deref(), timestamp);
+    record.key = content.key.as_deref();
+    record.payload = content.value.as_deref();
+    record.timestamp = timestamp;
     if !content.headers.is_empty() {
         let add = |headers: OwnedHeaders, (key, value): &(String, Option<Vec<u8>>)| {
             headers.insert(Header { key, value: value.as_ref() })

@@ -172,7 +172,8 @@ impl Cluster {
                 machine.crash(Crash::PowerCut).await;
             }
             let mut state = machine.state.lock();
-            (state.sync_delay_ms, state.may_fail) = (0, false);
+            state.sync_delay_ms = 0;
+            state.may_fail = false;
             drop(state);
             machine.start(self);
         }

@@ -93,7 +93,8 @@ pub fn damage(machine: &Machine, damage: Damage, path: &Path, earlier: &Files) {
     }
 
     let mut state = machine.state.lock();
-    (state.is_damaged, state.was_ever_damaged) = (true, true);
+    state.is_damaged = true;
+    state.was_ever_damaged = true;
 }
 
 /// Verifies the WAL of a running member, as the background scrub does. Returns whether it is damaged.

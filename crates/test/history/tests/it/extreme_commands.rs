@@ -127,7 +127,8 @@ async fn write_dead_letters(handle: &ShardHandle, generator: &mut Generator) -> 
     let mut is_accepted = false;
     for _ in 0..ATTEMPTS {
         let Command::WriteDeadLetters(mut write) = generator.command("write_dead_letters") else { unreachable!() };
-        (write.put.partition, write.letters.partition) = (partition, partition);
+        write.put.partition = partition;
+        write.letters.partition = partition;
         write.put.only_if = None;
         is_accepted |= handle.propose(write).await.unwrap().is_ok();
     }

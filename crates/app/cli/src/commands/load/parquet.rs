@@ -74,7 +74,8 @@ impl ParquetRows {
             }
             let Some(batch) = self.batches.next().transpose()? else { return Ok(false) };
             let columns = self.fields.iter().zip(batch.columns()).map(|(field, array)| cells_of(field, array));
-            (self.batch, self.unread) = (columns.collect::<Result<_, _>>()?, 0..batch.num_rows());
+            self.batch = columns.collect::<Result<_, _>>()?;
+            self.unread = 0..batch.num_rows();
         };
 
         for (cells, sql_type) in self.batch.iter().zip(&self.types) {

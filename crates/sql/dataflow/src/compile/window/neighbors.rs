@@ -40,7 +40,8 @@ impl Compiler<'_> {
         let mut schema = Arc::clone(window.input.schema());
         for calls in window.window_expr.chunk_by(|one, other| keys_of(one) == keys_of(other)) {
             let part = Window::try_new(calls.to_vec(), Arc::new(batch_plan::leaf(schema)))?;
-            (input, schema) = (self.window_operator(&part, input)?, part.schema);
+            input = self.window_operator(&part, input)?;
+            schema = part.schema;
         }
         Ok(Some(input))
     }

@@ -114,7 +114,9 @@ impl Walk {
 
     fn begin(&mut self, role: Role) {
         self.origin.clone_from(&self.previous);
-        (self.role, self.rows, self.groups) = (role, 0, 0);
+        self.role = role;
+        self.rows = 0;
+        self.groups = 0;
     }
 
     fn is_within(&self, extent: Extent, sort_key: &[u8]) -> bool {

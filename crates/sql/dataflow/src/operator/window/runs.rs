@@ -142,7 +142,8 @@ impl Runs {
 
         state.ascend(key, change, |stored| {
             while let Some((next, rest)) = changes.split_first().filter(|(next, _)| **next <= stored.row) {
-                (change, *changes) = (*next, rest);
+                change = *next;
+                *changes = rest;
                 walk.restart(sort_key(change));
                 end = self.len();
             }

@@ -22,7 +22,8 @@ pub async fn idempotent(workload: Arc<Workload>) {
         if producer.is_none() || chance(25) {
             let new = workload.retry(AllocateProducerId).await;
             assert!(workload.producer_ids.lock().insert(new.id), "{:?} was given twice", new.id);
-            (producer, sequence) = (Some(new), 0);
+            producer = Some(new);
+            sequence = 0;
         }
         let producer = producer.unwrap();
         let mut unanswered = Vec::new();

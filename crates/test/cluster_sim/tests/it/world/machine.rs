@@ -187,7 +187,8 @@ impl Machine {
         if state.process.is_none() {
             self.trace("starts");
             let process = Process::new(state.index.take().unwrap_or_else(|| Arc::new(Store::in_memory())));
-            (state.process, state.failure) = (Some(process.clone()), None);
+            state.process = Some(process.clone());
+            state.failure = None;
             tokio::spawn(self.clone().run(cluster.clone(), process));
         }
     }
@@ -267,7 +268,9 @@ impl Machine {
         self.trace(if was_orderly { "has stopped".to_owned() } else { format!("has crashed: {crash:?}") });
 
         let mut state = self.state.lock();
-        (state.process, state.running, state.index) = (None, None, Some(index.clone()));
+        state.process = None;
+        state.running = None;
+        state.index = Some(index.clone());
         state.is_pulling = false;
         match crash {
             Crash::Kill => cluster.network.close_connections(self.id),
@@ -286,7 +289,8 @@ impl Machine {
             self.trace(format_args!("installs a snapshot at {lsn:?}"));
             copy_files(&state.disk, &snapshot.disk, Path::new(WAL_DIR));
             copy_files(&state.disk, &snapshot.disk, Path::new(WITNESS));
-            (state.disk, state.index) = (snapshot.disk, Some(snapshot.index));
+            state.disk = snapshot.disk;
+            state.index = Some(snapshot.index);
             state.snapshots += 1;
         }
         drop(state);

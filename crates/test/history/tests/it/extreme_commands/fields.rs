@@ -178,7 +178,9 @@ impl Generator {
 
         let mut batch = builder.build().unwrap().to_vec();
         let mut header = BatchHeader::read(&batch).unwrap();
-        (header.base_offset, header.base_timestamp, header.max_timestamp) = (self.offset(0), self.time(), self.time());
+        header.base_offset = self.offset(0);
+        header.base_timestamp = self.time();
+        header.max_timestamp = self.time();
         header.attributes = header.attributes.with_control(self.usually(false, &[true, false]));
         if self.flag() {
             header.last_offset_delta = self.i32(header.last_offset_delta);

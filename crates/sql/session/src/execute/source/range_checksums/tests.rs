@@ -30,7 +30,8 @@ fn equal_rows_need_one_pass() {
 fn the_second_pass_names_the_keys() {
     let expected = Vec::from_iter((0..20_000).map(|id| (id, Some(""))));
     let mut actual = expected.clone();
-    (actual[5].1, actual[7].0) = (None, -1);
+    actual[5].1 = None;
+    actual[7].0 = -1;
 
     let mut found = compare(&[0], &expected, &actual).unwrap();
     found.examples.sort_by(|a, b| a.1.cmp(&b.1));
