@@ -2,6 +2,7 @@
 
 mod failing_rows;
 mod recursion;
+mod state_growth;
 mod stateless;
 
 use std::sync::Arc;
@@ -266,7 +267,7 @@ impl Dataflow {
 
     /// The operators, the one that gives the result first, each before its inputs.
     pub fn operators(&self) -> Vec<OperatorStatus> {
-        let growth = Growth::of_states(self.nodes.iter().map(|running| &running.node));
+        let growth = state_growth::of_nodes(self.nodes.iter().map(|running| &running.node));
 
         let mut operators = Vec::new();
         let mut waiting = vec![(self.root, 0)];

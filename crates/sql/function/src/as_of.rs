@@ -10,7 +10,8 @@ use datafusion::logical_expr::function::{PartitionEvaluatorArgs, WindowUDFFieldA
 use datafusion::logical_expr::{Expr, PartitionEvaluator, ScalarUDF, Signature, Volatility, WindowUDF, WindowUDFImpl};
 use daybook_text::sqlstate;
 
-use crate::{Call, Function, Returns, failure};
+use crate::builder::{Call, Returns};
+use crate::{Function, failure};
 
 /// Marks the condition of an `ASOF` join. Its argument has no meaning.
 pub const ASOF_MARK: &str = "daybook_asof";

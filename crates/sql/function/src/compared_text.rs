@@ -11,8 +11,9 @@ use datafusion::logical_expr::{ColumnarValue, Expr, ReturnFieldArgs, ScalarFunct
 use daybook_text::sqlstate;
 use daybook_value::{COMPARISON_KEY, Comparison, money_digits};
 
+use crate::builder::{Call, Returns};
 use crate::number_casts::map_elements;
-use crate::{Call, Function, Returns, failure};
+use crate::{Function, failure};
 
 /// A conversion of text that has a [`Comparison`].
 #[derive(Clone, Copy, Debug)]

@@ -14,7 +14,7 @@ use daybook_text::sqlstate;
 use daybook_types::is_space;
 use daybook_value::array_elements;
 
-use crate::json::time_zone;
+use crate::fields::time_zone;
 use crate::text::outputs;
 use crate::{Function, Type, corrected, external, failure, numbers, work};
 

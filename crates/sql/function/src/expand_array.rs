@@ -14,14 +14,15 @@ use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUD
 use daybook_text::sqlstate;
 
 use crate::Function;
+use crate::builder::{Call, Returns};
 
-const NUMBERS: crate::Returns =
+const NUMBERS: Returns =
     |_, _| Ok(Arc::new(Field::new_list("value", Field::new_list_field(DataType::Int32, true), true)));
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let any = Signature::any(1, Volatility::Immutable);
-    let returns: crate::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::List(item()), true)));
-    let number: crate::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::Int32, true)));
+    let returns: Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::List(item()), true)));
+    let number: Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::Int32, true)));
     let any_two = Signature::any(2, Volatility::Immutable);
     vec![
         Function::new(
@@ -46,7 +47,7 @@ pub fn positions(list: Expr) -> Expr {
 
 /// Returns an array of arrays unchanged, or fails if those are NULL, empty or of different lengths.
 pub fn rectangular(arrays: Expr) -> Expr {
-    let check: crate::Call = |args, _| {
+    let check: Call = |args, _| {
         for rows in args.args[0].to_array(1)?.as_list_opt::<i32>().into_iter().flat_map(ListArray::iter).flatten() {
             let mut lengths: Vec<_> = rows
                 .as_list_opt::<i32>()

@@ -22,3 +22,13 @@ pub(crate) fn marked(name: &str, data_type: DataType, pg_type: &str) -> Field {
     let metadata = HashMap::from([(PG_TYPE_KEY.to_owned(), pg_type.to_owned())]);
     Field::new(name, data_type, true).with_metadata(metadata)
 }
+
+/// The time zone of the timestamps in a value of this type.
+pub(super) fn time_zone(data_type: &DataType) -> Option<&str> {
+    match data_type {
+        DataType::Timestamp(_, zone) => zone.as_deref(),
+        DataType::List(item) => time_zone(item.data_type()),
+        DataType::Struct(fields) => fields.iter().find_map(|field| time_zone(field.data_type())),
+        _ => None,
+    }
+}

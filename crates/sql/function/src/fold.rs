@@ -20,8 +20,9 @@ use datafusion::logical_expr::{
 use datafusion::physical_expr::PhysicalExpr;
 use daybook_text::{SqlError, sqlstate};
 
+use crate::builder::Returns;
 use crate::work::check_interruption;
-use crate::{Function, Returns, external, failure};
+use crate::{Function, external, failure};
 
 /// Packs its text arguments into the input of a fold.
 pub const FOLD_INPUT: &str = "daybook_fold_input";

@@ -7,7 +7,6 @@ mod path;
 
 use std::borrow::Cow;
 
-use datafusion::arrow::datatypes::DataType;
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::Json;
 
@@ -197,14 +196,4 @@ fn raw_at_path(row: &Row<'_>) -> Answer {
 fn raw_values(row: &Row<'_>, bracket: char) -> Answer {
     let Some(members) = members(row.text(0), bracket) else { return mismatch(row, document(row)) };
     Ok(members.iter().map(|(_, value)| raw_output(row, Some(value))).collect())
-}
-
-/// The time zone of the timestamps in a value of this type.
-pub(super) fn time_zone(data_type: &DataType) -> Option<&str> {
-    match data_type {
-        DataType::Timestamp(_, zone) => zone.as_deref(),
-        DataType::List(item) => time_zone(item.data_type()),
-        DataType::Struct(fields) => fields.iter().find_map(|field| time_zone(field.data_type())),
-        _ => None,
-    }
 }

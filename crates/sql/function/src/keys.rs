@@ -20,8 +20,9 @@ use datafusion::logical_expr::{
 use daybook_value::{NUMERIC, Numeric};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::builder::{Call, Returns};
 use crate::number_casts::map_elements;
-use crate::{Call, Function, Returns, json};
+use crate::{Function, json};
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const DAY_NANOS: i128 = 86_400_000_000_000;

@@ -9,6 +9,7 @@ use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
 use crate::Function;
+use crate::builder::Returns;
 use crate::text::{text_field, texts_of};
 
 /// The field metadata key that holds the length of a `char(n)`.
@@ -19,7 +20,7 @@ const REPEATED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let any = |count| Signature::any(count, Volatility::Immutable);
-    let whole: crate::Returns = |_, _| Ok(Arc::new(Field::new("length", DataType::Int32, true)));
+    let whole: Returns = |_, _| Ok(Arc::new(Field::new("length", DataType::Int32, true)));
     vec![
         Function::new("length", any(1), whole, |args, _| length(&args)).build(),
         Function::new("repeat", any(2), |_, _| Ok(text_field()), |args, _| repeat(&args)).build(),

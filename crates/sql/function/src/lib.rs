@@ -46,7 +46,6 @@ use datafusion::execution::session_state::SessionState;
 pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
 pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest};
 pub use builder::Function;
-use builder::{Call, Returns};
 pub use checked::checked_operator;
 pub use compared_text::{ComparedText, comparison_refused};
 pub use conversions::{cast_literal_arguments, converted, correct_conversion};
@@ -69,20 +68,11 @@ pub use overloads::{
     Parameter, Type, adds_time_zone, bind, check_texts, function as overloaded, move_to_utc, parameters,
 };
 pub use quantified::QUANTIFIED;
-pub use session::VERSION;
+pub use session::{FunctionSettings, VERSION};
 pub use session_window::{SESSION_END, SESSION_START};
 pub use text::texts;
 pub use time::{NOW_FUNCTIONS, time_input_error};
 pub use tumble_hop::fixed_length_us;
-
-/// The settings of a session on which the results of functions depend.
-#[derive(Clone, Copy, Debug)]
-pub struct FunctionSettings<'a> {
-    /// An IANA name or an offset.
-    pub time_zone: &'a str,
-    pub user: &'a str,
-    pub database: &'a str,
-}
 
 /// Adds the functions that a query can call by name. `state` must have DataFusion's functions, some of which are replaced.
 pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {

@@ -10,9 +10,10 @@ use daybook_text::sqlstate;
 use daybook_value::Rounding::{Down, Nearest, TowardZero, Up};
 use daybook_value::{NUMERIC, Numeric, NumericError};
 
+use crate::builder::Returns;
 use crate::number_casts::{numeric_array, numeric_failure, numerics_of};
 use crate::work::check_interruption;
-use crate::{Function, Returns, STAND_IN, external, failure};
+use crate::{Function, STAND_IN, external, failure};
 
 /// The factorial of the next number has too many digits.
 const FACTORIAL_MAX: i128 = 32_177;

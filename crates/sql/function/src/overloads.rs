@@ -23,13 +23,9 @@ use daybook_value::Zone;
 
 use crate::work::check_interruption;
 use crate::{external, json, strings, time, to_char, to_char_number, to_timestamp};
-pub(super) use row::{Datum, Row};
+use row::Body;
+pub(super) use row::{Answer, Datum, Row, Table};
 pub use types::Type;
-
-pub(super) type Answer<T = Datum> = std::result::Result<T, SqlError>;
-type Body = fn(&Row<'_>) -> Answer;
-/// Signatures with their bodies. Several signatures of one body are separated by `;`.
-pub(super) type Table = &'static [(&'static str, Body)];
 
 /// The maximum output of one call for a batch of rows. Arrow's offsets have 31 bits.
 const RESULT_BYTES_MAX: usize = 1 << 30;

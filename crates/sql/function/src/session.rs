@@ -7,10 +7,19 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Signature, Volatility};
 
-use crate::{Function, FunctionSettings};
+use crate::Function;
 
 /// The result of version(): the emulated PostgreSQL version, which clients parse, and Daybook's version.
 pub const VERSION: &str = concat!("PostgreSQL 16.0 (Daybook ", env!("CARGO_PKG_VERSION"), ")");
+
+/// The settings of a session on which the results of functions depend.
+#[derive(Clone, Copy, Debug)]
+pub struct FunctionSettings<'a> {
+    /// An IANA name or an offset.
+    pub time_zone: &'a str,
+    pub user: &'a str,
+    pub database: &'a str,
+}
 
 pub(super) fn functions(settings: FunctionSettings<'_>) -> Vec<Arc<ScalarUDF>> {
     vec![

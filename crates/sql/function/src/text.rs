@@ -13,7 +13,8 @@ use daybook_types::is_space;
 use daybook_value::{Cells, Zone, write_text};
 
 use crate::Function;
-use crate::json::time_zone;
+use crate::builder::Call;
+use crate::fields::time_zone;
 
 /// The key words that cannot be used as every kind of name (appendix C of PostgreSQL's documentation).
 const KEY_WORDS: &str = "\
@@ -75,7 +76,7 @@ pub(super) fn texts_of(args: &ScalarFunctionArgs, at: usize) -> Result<StringArr
     Ok(cast(&args.args[at].to_array(args.number_rows)?, &DataType::Utf8)?.as_string::<i32>().clone())
 }
 
-fn over_text(name: &'static str, call: crate::Call) -> Arc<ScalarUDF> {
+fn over_text(name: &'static str, call: Call) -> Arc<ScalarUDF> {
     Function::new(name, Signature::string(1, Volatility::Immutable), |_, _| Ok(text_field()), call).build()
 }
 

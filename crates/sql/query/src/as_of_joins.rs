@@ -22,8 +22,7 @@ use datafusion::logical_expr::{
 };
 use daybook_function::{ASOF_MARK, SYSTEM_TIME_MARK, external, latest};
 
-use crate::subquery_order::columns;
-use crate::walk::plan::transform_plan;
+use crate::walk::plan::{columns, transform_plan};
 use crate::{Names, SqlError};
 
 /// The columns of the merged rows. All but the first two are followed by a number.

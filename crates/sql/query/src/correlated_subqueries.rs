@@ -30,15 +30,14 @@ use datafusion::logical_expr::{
 use daybook_function::single_row;
 
 use free_columns::free_columns;
-pub(crate) use free_columns::{in_subqueries, subquery_mut};
+pub(crate) use free_columns::{in_subqueries, is_correlated, subquery_mut};
 use outer::{Outer, Rows, conditions, key};
 use pull_up::{is_for_datafusion, is_plain, is_simple};
 pub(crate) use random_values::{WithNames, refuse_shared_random_values};
 pub(crate) use uncorrelated::JoinUncorrelated;
 
 use crate::shared_rows::is_volatile;
-use crate::typing::has_node;
-use crate::walk::plan::{transform_expr, transform_plan};
+use crate::walk::plan::{has_node, transform_expr, transform_plan};
 
 /// A condition with more terms is not split, because each term adds a level to the rebuilt expression.
 const SPLIT_TERMS_MAX: usize = 100;
@@ -85,11 +84,6 @@ pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
         size::check(&plan)?;
     }
     ties::order_ties(plan)
-}
-
-/// Whether `plan` refers to a column of an enclosing query.
-pub(crate) fn is_correlated(plan: &LogicalPlan) -> bool {
-    !free_columns(plan, &[]).is_empty()
 }
 
 /// Whether `subquery` computes random values for rows that depend on the outer row.

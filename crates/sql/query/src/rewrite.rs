@@ -27,16 +27,18 @@ use std::ops::ControlFlow;
 
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
-    Ident, ObjectName, Query, Select, SetExpr, TableFactor, Value,
+    AccessExpr, BinaryOperator, Expr, Ident, ObjectName, Query, Select, SetExpr, TableFactor, Value,
 };
 use daybook_text::sqlstate;
 
 use crate::SqlError;
+use crate::build::call;
 use crate::parse::operator_chains;
 use crate::subquery_order::Destination;
 use crate::walk::ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
+use arguments::unnested;
 pub(crate) use arrays::arrays_as_calls;
+use from::row_function;
 pub(crate) use ignored::{aggregate_clause, refuse_ignored};
 pub(crate) use invalid::reads;
 pub(crate) use labels::add_labels;
@@ -296,33 +298,6 @@ fn expand_set(expr: &mut Expr) -> Result<(), SqlError> {
         *expr = inner.clone();
     }
     Ok(())
-}
-
-fn unnested(expr: &mut Expr) -> Option<&mut Expr> {
-    let Expr::Function(function) = expr else { return None };
-    if result_names::last(&function.name)? == "unnest" { arguments::values(function).pop() } else { None }
-}
-
-fn row_function(expr: &Expr) -> Option<&Function> {
-    match expr {
-        Expr::Function(function) if from::is_row_function(&function.name) => Some(function),
-        _ => None,
-    }
-}
-
-/// A call of a function by name.
-pub(crate) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
-    let args = arguments.into_iter().map(|expr| FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))).collect();
-    Expr::Function(Function {
-        name: ObjectName::from(vec![Ident::new(name)]),
-        uses_odbc_syntax: false,
-        parameters: FunctionArguments::None,
-        args: FunctionArguments::List(FunctionArgumentList { duplicate_treatment: None, args, clauses: vec![] }),
-        filter: None,
-        null_treatment: None,
-        over: None,
-        within_group: vec![],
-    })
 }
 
 /// A view's columns must have different names.

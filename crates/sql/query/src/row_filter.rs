@@ -12,8 +12,7 @@ use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, LogicalPlan, TableProviderFilterPushDown};
 use datafusion::sql::sqlparser::ast::{self, LimitClause, Offset, OffsetRows, Query, SelectItem, Value};
 
-use crate::typing::has_node;
-use crate::walk::plan::{subquery, transform_expr, transform_plan};
+use crate::walk::plan::{has_node, subquery, transform_expr, transform_plan};
 use crate::workarounds::restricted_rules::is_barrier;
 use crate::{Named, Names, build};
 

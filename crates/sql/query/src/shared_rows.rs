@@ -23,9 +23,8 @@ use daybook_function::ORDERED_AGGREGATES;
 pub(crate) use execution::SharedPlanner;
 
 use crate::correlated_subqueries::is_correlated;
-use crate::subquery_order::{Destination, POSITIONAL_FUNCTIONS, columns, has_subquery, is_placeholder};
-use crate::typing::has_node;
-use crate::walk::plan::{transform_plan, visit_plan_expressions};
+use crate::subquery_order::{Destination, POSITIONAL_FUNCTIONS, has_subquery, is_placeholder};
+use crate::walk::plan::{columns, has_node, transform_plan, visit_plan_expressions};
 
 /// Marks each node that has a choice. Copies that are made afterwards keep the mark.
 pub(crate) fn mark(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {

@@ -26,8 +26,7 @@ pub(crate) use row_identity::{PastPlaceholders, is_placeholder, replace_placehol
 
 use crate::correlated_subqueries::is_correlated;
 use crate::shared_rows::depends_on_order;
-use crate::typing::has_node;
-use crate::walk::plan::{transform_expr, transform_plan};
+use crate::walk::plan::{columns, has_node, transform_expr, transform_plan};
 
 pub(crate) const POSITIONAL_FUNCTIONS: [&str; 7] =
     ["row_number", "ntile", "lag", "lead", "first_value", "last_value", "nth_value"];
@@ -319,10 +318,6 @@ fn without_unused_sorts(plan: LogicalPlan) -> Result<LogicalPlan> {
         })
     })?;
     Ok(rewritten.data)
-}
-
-pub(crate) fn columns(plan: &LogicalPlan) -> Vec<Expr> {
-    plan.schema().columns().into_iter().map(Expr::Column).collect()
 }
 
 fn project(input: LogicalPlan, columns: Vec<Expr>) -> Result<LogicalPlan> {

@@ -5,17 +5,20 @@
 //! different bytes. Every column keeps its name, so the nodes above still find it.
 
 mod aggregates;
+mod alternatives;
 mod calls;
 mod compared_text;
 mod constants;
 mod expressions;
 mod grouping;
 mod json;
+mod keys;
 mod lists;
 mod numbers;
 mod padded;
 mod pairs;
 mod parameters;
+mod projection;
 mod refusals;
 mod repeated;
 mod sampling;
@@ -27,23 +30,23 @@ mod uuids;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Column, DFSchemaRef, JoinConstraint, JoinType, NullEquality, Result};
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchemaRef, JoinConstraint, JoinType, NullEquality, Result};
 use datafusion::datasource::cte_worktable::CteWorkTable;
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Aggregate, Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, TableScan, TableSource,
-    Union,
+    Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Subquery, TableScan, TableSource, Union,
 };
 
 use crate::correlated_subqueries::is_correlated;
 use crate::subquery_order::Destination;
-use crate::walk::plan::transform_expr;
-pub(crate) use expressions::needs_key;
-use expressions::{comparable, key, order_keys};
+use crate::walk::plan::{has_node, transform_expr};
+pub(crate) use keys::needs_key;
+use keys::{comparable, key, order_keys};
 use numbers::narrowed;
 pub(crate) use numbers::{element, is_untyped, with_element};
+use projection::{named, project};
 pub(crate) use stand_in::{for_planner, original, source};
 
 /// Must run once, on a plan into which all views have been expanded.
@@ -63,13 +66,6 @@ pub(crate) fn widened_by_using(plan: &LogicalPlan) -> Vec<String> {
             crate::subquery_order::preserve(plan.clone(), Destination::OuterQuery).and_then(|plan| typing.plan(plan));
     }
     typing.widened
-}
-
-pub(crate) fn has_node(plan: &LogicalPlan, test: fn(&LogicalPlan) -> bool) -> bool {
-    let search = plan.apply_with_subqueries(|node| {
-        Ok(if test(node) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-    });
-    matches!(search, Ok(TreeNodeRecursion::Stop))
 }
 
 #[derive(Default)]
@@ -267,24 +263,4 @@ impl Typing {
         let part = json::annotated(expressions::typed(part, schema)?, schema)?;
         Ok(compared_text::marked(lists::hidden(uuids::annotated(part, schema)), comparison))
     }
-}
-
-/// Computes `values` under `names`.
-fn project(input: Arc<LogicalPlan>, values: Vec<Expr>, names: Vec<Column>) -> Result<LogicalPlan> {
-    // The analyzer removes this column when it resolves `grouping(…)`.
-    let columns = values.into_iter().zip(names).filter(|(_, column)| column.name != Aggregate::INTERNAL_GROUPING_ID);
-    Projection::try_new(columns.map(named).collect(), input).map(LogicalPlan::Projection)
-}
-
-fn named((value, column): (Expr, Column)) -> Expr {
-    let name = (column.relation, column.name);
-    if value.qualified_name() == name && !matches!(value, Expr::Cast(_)) {
-        value
-    } else {
-        value.unalias().alias_qualified(name.0, name.1)
-    }
-}
-
-fn columns(plan: &LogicalPlan) -> Vec<Expr> {
-    plan.schema().columns().into_iter().map(Expr::Column).collect()
 }

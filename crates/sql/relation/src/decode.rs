@@ -11,8 +11,8 @@ use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::definition::TableDefinition;
+use crate::error::RelationError;
 use crate::events::EventsDecoder;
-use crate::relation::RelationError;
 use crate::table::{Identity, TableDecoder};
 use crate::uncommitted::UNCOMMITTED_OFFSET;
 use crate::watermark::Lateness;

@@ -11,9 +11,7 @@ use daybook_types::Lsn;
 pub use daybook_value::PG_TYPE_KEY;
 use daybook_value::{COMPARISON_KEY, Comparison};
 
-use crate::records::RecordPart;
 use crate::time_unit::TimeUnit;
-use crate::versions::VersionRows;
 
 /// A table over a topic.
 #[derive(Clone, Debug, PartialEq)]
@@ -139,6 +137,24 @@ pub struct Watermark {
     pub delay_us: i64,
     /// The time without records after which a partition is idle, if declared.
     pub idle_us: Option<i64>,
+}
+
+/// A part of a record that `records('topic')` shows as text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordPart {
+    Key,
+    Value,
+    /// A JSON object. Of several headers with one name, it has the last.
+    Headers,
+}
+
+/// The columns of the relation that has one row for each change of a keyed table. `versions` builds these rows.
+#[derive(Clone, Debug, PartialEq)]
+pub struct VersionRows {
+    /// The column with the time of a version. If there is none, or it is NULL, the record's timestamp is used.
+    pub(crate) time_column: Option<usize>,
+    pub(crate) time_type: DataType,
+    pub(crate) schema: SchemaRef,
 }
 
 impl TableDefinition {

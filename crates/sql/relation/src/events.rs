@@ -24,8 +24,8 @@ use crate::chunks::count;
 use crate::columns::micros_of_text;
 use crate::decode::{Decoded, Rejected, Remembered};
 use crate::definition::PG_TYPE_KEY;
+use crate::error::RelationError;
 use crate::jsonb;
-use crate::relation::RelationError;
 
 /// Events of one stream that are loaded at a time.
 const STREAM_BLOCK: usize = 256;

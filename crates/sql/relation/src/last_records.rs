@@ -29,7 +29,8 @@ use self::key_records::KeyRecords;
 use self::omitted::Omitted;
 use crate::decode::{Change, Decoded, Decoder, Rejected};
 use crate::definition::{Envelope, TableDefinition};
-use crate::relation::{Relation, RelationError};
+use crate::error::RelationError;
+use crate::relation::Relation;
 use crate::scan_report::RecordCounts;
 
 /// The keys of one part of a truncation, and of one batch of rows.

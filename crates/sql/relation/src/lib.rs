@@ -12,6 +12,7 @@ mod columns;
 mod debezium;
 mod decode;
 mod definition;
+mod error;
 mod events;
 mod infer;
 mod jsonb;
@@ -36,16 +37,16 @@ pub use chunks::{ChunkBuilder, ChunkReader, ChunkRows, ScannedRanges, TopicChunk
 pub use daybook_format::{JsonPath, Step, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{
-    Check, Column, ColumnIdentity, ColumnOrigin, Envelope, Format, Generation, OwnTopic, PG_TYPE_KEY, TableDefinition,
-    Watermark,
+    Check, Column, ColumnIdentity, ColumnOrigin, Envelope, Format, Generation, OwnTopic, PG_TYPE_KEY, RecordPart,
+    TableDefinition, Watermark,
 };
+pub use error::RelationError;
 pub use infer::Inferred;
 pub use last_records::{FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges};
 pub use parse::{CreateTable, OnCommit, UniqueConstraint};
 pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};
-pub use records::RecordPart;
-pub use relation::{Relation, RelationError, RelationId};
+pub use relation::{Relation, RelationId};
 pub use renamed_fields::refuse_renamed_fields;
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};

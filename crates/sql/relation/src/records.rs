@@ -7,6 +7,7 @@ use daybook_record::Record;
 use daybook_text::SqlError;
 use serde_json::Value;
 
+use crate::definition::RecordPart;
 use crate::{ColumnOrigin, Relation, TableDefinition};
 
 const TABLE: &str = "CREATE TABLE records (
@@ -15,14 +16,6 @@ const TABLE: &str = "CREATE TABLE records (
 ) FROM TOPIC records FORMAT BYTES";
 /// The columns whose origin `CREATE TABLE` cannot express.
 const PRINTED: [(usize, RecordPart); 3] = [(3, RecordPart::Key), (4, RecordPart::Value), (5, RecordPart::Headers)];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordPart {
-    Key,
-    Value,
-    /// A JSON object. Of several headers with one name, it has the last.
-    Headers,
-}
 
 impl Relation {
     pub fn records(topic: &str) -> Result<Self, SqlError> {

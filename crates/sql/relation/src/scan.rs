@@ -30,9 +30,10 @@ use self::conditions::WantedRecords;
 use self::parts::{PartScan, THREAD_ROWS_MIN};
 use crate::chunks::{TopicChunks, count};
 use crate::decode::Decoded;
+use crate::error::RelationError;
 use crate::events;
 use crate::last_records::LastRecords;
-use crate::relation::{Relation, RelationError, RelationId};
+use crate::relation::{Relation, RelationId};
 use crate::scan_report::{PartId, RecordCounts, ScanReport};
 use crate::uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 

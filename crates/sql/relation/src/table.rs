@@ -29,12 +29,10 @@ pub use self::removals::{REMOVAL_HEADER, is_removal};
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Operation};
 use crate::decode::{Change, Decoded, Rejected};
-use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition};
+use crate::definition::{Column, ColumnOrigin, Envelope, RecordPart, TableDefinition, VersionRows};
+use crate::error::RelationError;
 use crate::reader::Reader;
-use crate::records::RecordPart;
-use crate::relation::RelationError;
 use crate::subject::Part;
-use crate::versions::VersionRows;
 use crate::watermark::Lateness;
 
 /// The reason for a late record, which is valid but ignored.

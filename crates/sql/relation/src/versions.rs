@@ -13,24 +13,15 @@ use datafusion::arrow::array::{
     TimestampMicrosecondArray, UInt64Array,
 };
 use datafusion::arrow::compute::take_arrays;
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit, TimestampMicrosecondType};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, TimeUnit, TimestampMicrosecondType};
 use datafusion::arrow::error::ArrowError;
 use daybook_text::SqlError;
 use daybook_types::PartitionId;
 
 use crate::decode::{Change, Decoded};
-use crate::definition::TableDefinition;
+use crate::definition::{TableDefinition, VersionRows};
 use crate::relation::Relation;
 use crate::watermark::Lateness;
-
-/// Converts the changes of a table to rows.
-#[derive(Clone, Debug, PartialEq)]
-pub struct VersionRows {
-    /// The column with the time of a version. If there is none, or it is NULL, the record's timestamp is used.
-    time_column: Option<usize>,
-    time_type: DataType,
-    schema: SchemaRef,
-}
 
 impl Relation {
     /// The versions of a table, and its primary key. `None` if it has no such key.

@@ -12,7 +12,13 @@ use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano};
 use datafusion::common::{Result, exec_datafusion_err};
+use daybook_text::SqlError;
 use daybook_value::{Cells, Zone};
+
+pub(crate) type Answer<T = Datum> = std::result::Result<T, SqlError>;
+pub(crate) type Body = fn(&Row<'_>) -> Answer;
+/// Signatures with their bodies. Several signatures of one body are separated by `;`.
+pub(crate) type Table = &'static [(&'static str, Body)];
 
 pub(super) struct Column {
     cells: Cells,

@@ -8,7 +8,7 @@ use datafusion::logical_expr::{
 };
 
 use super::{Conditions, Lookup, latest_in, named_like, reads_only, refusal, unsupported_condition};
-use crate::subquery_order::columns;
+use crate::walk::plan::columns;
 use crate::{Names, Versions};
 
 pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &dyn Names) -> Result<Lookup> {

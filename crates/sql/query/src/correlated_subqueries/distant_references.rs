@@ -13,8 +13,7 @@ use datafusion::logical_expr::{Expr, Join, LogicalPlan, LogicalPlanBuilder, Subq
 
 use super::free_columns::{free_columns, has_subquery, in_subqueries, own_free_columns, subquery_mut};
 use super::outer::{Outer, Rows};
-use crate::subquery_order::columns;
-use crate::walk::plan::transform_expr;
+use crate::walk::plan::{columns, transform_expr};
 
 pub(super) fn shorten(plan: LogicalPlan, joined: &mut usize) -> Result<LogicalPlan> {
     let shortened = plan.transform_down_with_subqueries(|node| match node {

@@ -11,6 +11,11 @@ use datafusion::logical_expr::{Expr, LogicalPlan, Subquery};
 
 use crate::walk::plan::subquery;
 
+/// Whether `plan` refers to a column of an enclosing query.
+pub(crate) fn is_correlated(plan: &LogicalPlan) -> bool {
+    !free_columns(plan, &[]).is_empty()
+}
+
 /// `before` has the relations that precede `plan` in its FROM clause. A column can be listed more than once.
 pub(super) fn free_columns(plan: &LogicalPlan, before: &[&DFSchema]) -> Vec<Column> {
     let mut columns = match plan {

@@ -8,8 +8,7 @@ use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan, Window};
 
 use super::outer::is_key;
-use crate::subquery_order::columns;
-use crate::walk::plan::transform_plan;
+use crate::walk::plan::{columns, transform_plan};
 
 pub(super) fn order_ties(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut limits = 0_usize;

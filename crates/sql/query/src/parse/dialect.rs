@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-use crate::rewrite::call;
+use crate::build::call;
 
 /// Arguments cannot be named by expressions, as in `f('a' : 1)`. To detect that form the parser reads each argument
 /// twice, which takes exponential time for nested calls.

@@ -8,8 +8,9 @@ use daybook_text::sqlstate;
 
 use super::literals::text;
 use super::result_names::{folded, last};
-use super::{call, rows};
+use super::rows;
 use crate::SqlError;
+use crate::build::call;
 
 /// The functions that convert their arguments to JSON.
 const TO_JSON: [&str; 9] = [
@@ -117,4 +118,9 @@ fn constructed(row: &Expr) -> Option<Expr> {
         "json_of_row",
         columns.flat_map(|(value, at)| [text(&format!("f{at}")), constructed(&value).unwrap_or(value)]).collect(),
     ))
+}
+
+pub(super) fn unnested(expr: &mut Expr) -> Option<&mut Expr> {
+    let Expr::Function(function) = expr else { return None };
+    if last(&function.name)? == "unnest" { values(function).pop() } else { None }
 }

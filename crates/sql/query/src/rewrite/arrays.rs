@@ -3,9 +3,9 @@
 use datafusion::sql::sqlparser::ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
 use datafusion::sql::sqlparser::ast::{DataType, Expr, Query, UnaryOperator};
 
-use super::call;
 use super::result_names::last;
 use super::synonyms::cast;
+use crate::build::call;
 use crate::walk::ast::visit_expressions;
 
 /// These return unsigned integers in DataFusion.

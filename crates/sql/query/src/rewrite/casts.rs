@@ -4,8 +4,8 @@ use datafusion::sql::sqlparser::ast::{
     Array, ArrayElemTypeDef, CastKind, CharacterLength, DataType, Expr, Parens, Value, ValueWithSpan,
 };
 
-use super::call;
 use crate::SqlError;
+use crate::build::call;
 
 /// Rewrites `x::type` or `type '…'`. Fails for a malformed array literal or an unsupported type.
 pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {

@@ -2,13 +2,14 @@
 //! becomes a subquery.
 
 use datafusion::sql::sqlparser::ast::{
-    DataType, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, ObjectNamePart, SetExpr, TableAlias,
+    DataType, Expr, Function, FunctionArg, FunctionArgExpr, Ident, ObjectName, ObjectNamePart, SetExpr, TableAlias,
     TableAliasColumnDef, TableFactor, TableFunctionArgs, TableWithJoins, UnaryOperator, Value,
 };
 
 use super::result_names::last;
-use super::{call, synonyms};
+use super::synonyms;
 use crate::SqlError;
+use crate::build::call;
 use crate::parse::parse_query;
 
 /// Functions that return a list here but a set of rows in PostgreSQL.
@@ -265,4 +266,11 @@ fn records(factor: &TableFactor) -> Option<TableFactor> {
     let subquery = parse_query(&format!("SELECT {columns} FROM {source}")).ok()?;
     let alias = Some(TableAlias { columns: vec![], ..alias.clone() });
     Some(TableFactor::Derived { lateral: true, subquery: Box::new(subquery), alias, sample: None })
+}
+
+pub(super) fn row_function(expr: &Expr) -> Option<&Function> {
+    match expr {
+        Expr::Function(function) if is_row_function(&function.name) => Some(function),
+        _ => None,
+    }
 }

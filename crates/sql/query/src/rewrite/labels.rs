@@ -6,8 +6,9 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{Expr, Query, Value};
 
-use super::{OPTIONAL, call};
+use super::OPTIONAL;
 use crate::SqlError;
+use crate::build::call;
 use crate::walk::ast::{Pass, walk};
 
 pub(crate) fn add_labels(query: &mut Query) {

@@ -4,7 +4,8 @@ use datafusion::sql::sqlparser::ast::{
     DataType, ExactNumberInfo, Expr, Query, SelectItem, SetExpr, Value, ValueWithSpan,
 };
 
-use super::{OPTIONAL, call, synonyms};
+use super::{OPTIONAL, synonyms};
+use crate::build::call;
 
 /// The digits of a 128-bit decimal.
 const DIGITS_MAX: usize = 38;

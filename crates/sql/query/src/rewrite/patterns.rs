@@ -3,8 +3,8 @@
 use datafusion::sql::sqlparser::ast::BinaryOperator::{PGRegexIMatch, PGRegexMatch, PGRegexNotIMatch, PGRegexNotMatch};
 use datafusion::sql::sqlparser::ast::{Expr, UnaryOperator, Value};
 
-use super::call;
 use super::literals::string;
+use crate::build::call;
 
 pub(super) fn as_call(expr: &mut Expr) {
     let text = |text: &str| Expr::value(Value::SingleQuotedString(text.to_owned()));

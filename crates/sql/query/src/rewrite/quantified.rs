@@ -4,10 +4,10 @@ use datafusion::sql::sqlparser::ast::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtE
 use datafusion::sql::sqlparser::ast::{Expr, Value};
 use daybook_function::QUANTIFIED;
 
-use super::call;
 use super::literals::{array, string, text};
 use super::rows::{binary, check_repeatable, columns, combined};
 use crate::SqlError;
+use crate::build::call;
 
 /// The parser wraps `BETWEEN SYMMETRIC` in a call.
 fn symmetric(expr: &mut Expr) -> Result<(), SqlError> {

@@ -2,8 +2,9 @@
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Select, SelectItem, TableFactor, VisitMut};
 
+use super::arguments::unnested;
+use super::from::row_function;
 use super::result_names::last;
-use super::{row_function, unnested};
 use crate::SqlError;
 use crate::walk::ast::{EachExpr, visit_own_expressions, walk};
 

@@ -5,7 +5,8 @@ use datafusion::sql::sqlparser::ast::{
     SelectItem, SetExpr, TableFactor, UnaryOperator, VisitMut,
 };
 
-use super::{call, rows};
+use super::rows;
+use crate::build::call;
 use crate::parse::parse_query;
 use crate::walk::ast::visit_own_expressions;
 

@@ -6,10 +6,11 @@ use datafusion::sql::sqlparser::ast::{
     ObjectNamePart, OrderBySort, Query, SetExpr, TimezoneInfo, UnaryOperator, Value,
 };
 
+use super::arguments;
 use super::literals::{string, text};
 use super::result_names::last;
-use super::{arguments, call};
 use crate::SqlError;
+use crate::build::call;
 
 const FUNCTIONS: [(&str, &str); 9] = [
     // Without the `_all` suffix, these affect only the first match.

@@ -6,9 +6,10 @@ use daybook_types::is_space;
 use daybook_value::{Unit, interval_of_text};
 
 use super::literals::{string, text};
+use super::rows;
 use super::synonyms::cast;
-use super::{call, rows};
 use crate::SqlError;
+use crate::build::call;
 
 /// Rewrites casts to these types, interval constants, `EXTRACT` and `OVERLAPS`.
 pub(super) fn rewrite(expr: &mut Expr) -> Result<(), SqlError> {

@@ -9,9 +9,9 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, SortExpr, Union, lit};
 
 use super::elements::Elements;
-use super::{by_last_columns, columns, project, with_keys};
+use super::{by_last_columns, project, with_keys};
 use crate::correlated_subqueries::is_correlated;
-use crate::typing::has_node;
+use crate::walk::plan::{columns, has_node};
 
 /// Returns `union` with the number of the branch and the sort keys of all branches as additional last columns, and the order by
 /// those. Returns nothing if it is enough to read the branches in turn.

@@ -11,7 +11,8 @@ use datafusion::logical_expr::{Expr, LogicalPlan, Sort, SortExpr, Unnest, Values
 use daybook_function::positions;
 
 use super::row_identity::with_placeholder;
-use super::{before_projection, by_last_columns, columns, has_subquery, project, unused_names, with_keys};
+use super::{before_projection, by_last_columns, has_subquery, project, unused_names, with_keys};
+use crate::walk::plan::columns;
 
 /// Which elements get their positions as sort keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

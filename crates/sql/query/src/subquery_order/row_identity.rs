@@ -14,8 +14,8 @@ use datafusion::logical_expr::{Expr, ExprFunctionExt, Filter, LogicalPlan, SortE
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use daybook_function::row_hash;
 
-use super::{columns, project, unused_names};
-use crate::walk::plan::transform_plan;
+use super::{project, unused_names};
+use crate::walk::plan::{columns, transform_plan};
 
 /// The partition key of a placeholder, in which `rank` stands for the hash and `dense_rank` for the number.
 const MARK: &str = "daybook_row_identity";

@@ -21,8 +21,7 @@ use datafusion::logical_expr::{
 use self::operands::Operands;
 use self::step::Step;
 use crate::transform_plan;
-use crate::typing::has_node;
-use crate::walk::plan::transform_expr;
+use crate::walk::plan::{has_node, transform_expr};
 
 /// Compares a value of the clock, such as `current_date - 7`, with its argument, which is a date or a timestamp.
 #[derive(Clone, Debug)]

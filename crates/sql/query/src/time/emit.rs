@@ -18,10 +18,9 @@ use daybook_text::sqlstate;
 
 use super::finality::{CLOCK_CAUSE, PlanFinality, TimeColumn, has_subquery};
 use super::{EMIT_MARK, TimeCondition, has_zone};
-use crate::subquery_order::columns;
-use crate::typing::{has_node, original};
+use crate::typing::original;
 use crate::walk::node_rule::NodeRule;
-use crate::walk::plan::{rewrite, transform_plan, visit_plan_expressions};
+use crate::walk::plan::{columns, has_node, rewrite, transform_plan, visit_plan_expressions};
 use crate::{Finality, Names, SqlError, WatermarkKey};
 
 /// With this offset, every watermark has passed the time. It is used for the matched rows of an outer join.

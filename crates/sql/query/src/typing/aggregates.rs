@@ -21,10 +21,12 @@ use daybook_function::{
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
-use super::expressions::{key, operands, order_keys};
-use super::numbers::{Class, class, convert, decimal, digits, narrowed, type_of, unify};
+use super::alternatives::unify;
+use super::keys::{key, order_keys};
+use super::numbers::{Class, class, convert, decimal, digits, narrowed, operands, type_of};
+use super::projection::named;
 use super::uuids::holds_uuids;
-use super::{compared_text, json, named, parameters};
+use super::{compared_text, json, parameters};
 
 /// A sum has this many more digits than its argument.
 const SUM_DIGITS: i32 = 10;

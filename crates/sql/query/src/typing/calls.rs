@@ -14,10 +14,12 @@ use daybook_function::{
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
-use super::expressions::{self, keyed_type, operands};
+use super::alternatives::unify;
+use super::expressions;
+use super::keys::keyed_type;
 use super::numbers::{
     Class, class, common, convert, convert_all, decimal, digits, for_operator, is_untyped, narrowed, number_types,
-    type_of, unify,
+    operands, type_of,
 };
 use super::repeated::check_repeatable;
 use super::{element, with_element};

@@ -14,9 +14,8 @@ use daybook_function::comparison_refused;
 use daybook_value::Comparison;
 
 use super::constants::is_comparison;
-use super::expressions::operands;
 use super::json::is_open;
-use super::numbers::{Operand, type_of};
+use super::numbers::{Operand, operands, type_of};
 use super::padded::sees_padding;
 
 /// The aggregate and window functions that return values of their first argument, without comparing them.

@@ -7,23 +7,21 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::core::expr_ext::FieldAccessor;
-use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
-use datafusion::logical_expr::{
-    BinaryExpr, Expr, LogicalPlanBuilder, Operator, SortExpr, Subquery, binary_expr, cast, lit,
-};
-use daybook_function::{
-    STAND_IN, checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
-};
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlanBuilder, Operator, Subquery, binary_expr, cast, lit};
+use daybook_function::{STAND_IN, checked_operator, converted, failure, numeric_call, overloaded};
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
+use super::alternatives::unify;
+use super::keys::{comparable, key};
 use super::numbers::{
-    Class, Operand, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types,
-    type_of, unify,
+    Class, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types, operands,
+    type_of,
 };
 use super::repeated::check_repeatable;
-use super::{calls, columns, compared_text, element, json, parameters, times, uuids, with_element};
-use crate::typing::constants::{is_comparison, read_strings};
+use super::{calls, element, parameters, with_element};
+use crate::typing::constants::is_comparison;
+use crate::walk::plan::columns;
 
 /// The operands of `expr` already have their final types.
 pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
@@ -135,68 +133,6 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
         _ => {}
     }
     Ok(expr)
-}
-
-pub(super) fn operands<'a>(values: impl IntoIterator<Item = &'a mut Expr>, schema: &'a DFSchema) -> Vec<Operand<'a>> {
-    values.into_iter().map(|value| (value, schema)).collect()
-}
-
-/// Replaces the operands of a comparison by values whose order in Arrow is their order in PostgreSQL.
-pub(super) fn comparable(operands: &mut [Operand<'_>]) -> Result<()> {
-    read_strings(operands)?;
-    compared_text::equatable(operands)?;
-    uuids::read_constants(operands)?;
-    times::unify(operands)?;
-    json::comparable(operands)?;
-    if let Some(kinds) = number_types(operands)? {
-        // The optimizer and the scans recognize comparisons of plain columns.
-        let to = for_operator(&kinds);
-        if digits(&to).is_none()
-            || to.is_decimal() && operands.iter().any(|(value, schema)| digits(&type_of(value, schema)).is_none())
-        {
-            convert_all(operands, &to)?;
-        }
-    }
-    // DataFusion's comparisons of floats already treat -0 as 0.
-    if let Some(kind) = keyed_type(operands).filter(|kind| !kind.is_floating()) {
-        for (value, schema) in operands {
-            **value = sort_key(convert(take(*value), &kind, schema)?);
-        }
-    }
-    Ok(())
-}
-
-/// The common type of the operands, if it has a sort key.
-pub(super) fn keyed_type(operands: &[Operand<'_>]) -> Option<DataType> {
-    let kinds = operands.iter().map(|(value, schema)| type_of(value, schema)).filter(has_sort_key);
-    kinds.reduce(|one, other| comparison_coercion(&one, &other).unwrap_or(one))
-}
-
-/// Replaces a value by the key with which it is sorted and partitioned.
-pub(super) fn key(value: &mut Expr, schema: &DFSchema) {
-    if compared_text::needs_key(value, schema) {
-        compared_text::key(value, schema);
-    }
-    if has_sort_key(&type_of(value, schema)) {
-        *value = sort_key(take(value));
-    } else if json::is_jsonb(value, schema) {
-        *value = json::key(take(value));
-    }
-}
-
-/// Also removes repeated keys, on which some of DataFusion's operators fail.
-pub(super) fn order_keys(order: &mut Vec<SortExpr>, schema: &DFSchema) {
-    for mut next in take(order) {
-        compared_text::order_key(&mut next.expr, schema);
-        key(&mut next.expr, schema);
-        if order.iter().all(|earlier| earlier.expr != next.expr) {
-            order.push(next);
-        }
-    }
-}
-
-pub(crate) fn needs_key(value: &Expr, schema: &DFSchema) -> bool {
-    has_key(&type_of(value, schema)) || json::is_jsonb(value, schema) || compared_text::needs_key(value, schema)
 }
 
 fn with_subquery(value: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {

@@ -16,10 +16,11 @@ use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, LogicalPl
 use daybook_function::{comparison_key, representative, representative_in_set};
 
 use super::aggregates::Calls;
-use super::expressions::{key, needs_key};
+use super::keys::{key, needs_key};
 use super::numbers::narrowed;
-use super::{columns, compared_text, json, named, project};
-use crate::walk::plan::transform_expr;
+use super::projection::{named, project};
+use super::{compared_text, json};
+use crate::walk::plan::{columns, transform_expr};
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut names = node.schema.columns();

@@ -11,8 +11,10 @@ use daybook_text::sqlstate;
 use daybook_value::{Comparison, NUMERIC};
 
 use super::numbers::{Operand, convert};
+use super::projection::project;
 use super::repeated::check_repeatable;
-use super::{columns, compared_text, project, uuids};
+use super::{compared_text, uuids};
+use crate::walk::plan::columns;
 
 const GETTERS: [&str; 4] = ["json_get", "json_get_text", "json_get_path", "json_get_path_text"];
 

@@ -25,6 +25,10 @@ pub(super) enum Class {
 /// An expression, and the columns that it can refer to.
 pub(super) type Operand<'a> = (&'a mut Expr, &'a DFSchema);
 
+pub(super) fn operands<'a>(values: impl IntoIterator<Item = &'a mut Expr>, schema: &'a DFSchema) -> Vec<Operand<'a>> {
+    values.into_iter().map(|value| (value, schema)).collect()
+}
+
 pub(super) fn class(kind: &DataType) -> Option<Class> {
     match kind {
         Float32 => Some(Class::Real),
@@ -142,15 +146,6 @@ pub(super) fn for_operator(kinds: &[DataType]) -> DataType {
         Float32 if kinds.iter().any(|kind| *kind != Float32) => Float64,
         kind => kind,
     }
-}
-
-/// Gives the alternatives of one value, such as the results of a CASE, the same type if they are numbers.
-pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
-    crate::typing::constants::read_strings(operands)?;
-    super::parameters::read_texts(operands)?;
-    super::uuids::read_constants(operands)?;
-    super::times::unify(operands)?;
-    number_types(operands)?.map_or(Ok(()), |kinds| convert_all(operands, &common(&kinds, true)))
 }
 
 /// Converts numbers, and the elements of arrays.

@@ -9,8 +9,8 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{Between, Case, Expr, Operator, binary_expr, lit};
 use daybook_function::{QUANTIFIED, Type};
 
-use super::expressions::operands;
-use super::numbers::{convert_all, for_operator, number_types, unify};
+use super::alternatives::unify;
+use super::numbers::{convert_all, for_operator, number_types, operands};
 use super::refusals::kind;
 use super::repeated::check_repeatable;
 

@@ -15,12 +15,12 @@ use daybook_text::sqlstate;
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::{NUMERIC, interval_of_text};
 
-use super::columns;
 use super::json::is_open;
 use super::numbers::{digits, type_of};
 use crate::SqlError;
 use crate::rewrite::repeated_random_value;
 use crate::typing::constants::is_comparison;
+use crate::walk::plan::columns;
 
 /// 100,000 years, as intervals are compared. With a longer offset, the bound of a frame could overflow.
 const OFFSET_DAYS_MAX: i64 = 36_000_000;

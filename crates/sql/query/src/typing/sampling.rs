@@ -11,7 +11,8 @@ use daybook_function::failure;
 use daybook_text::sqlstate;
 
 use super::grouping::precompute_random;
-use super::{columns, project};
+use super::projection::project;
+use crate::walk::plan::columns;
 
 /// The optimizer moves no condition below the projection that computes its random value.
 pub(super) fn filter(mut node: Filter) -> Result<LogicalPlan> {

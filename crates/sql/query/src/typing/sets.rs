@@ -10,11 +10,13 @@ use daybook_function::{STAND_IN, Type, comparison_refused, failure};
 use daybook_text::sqlstate;
 use daybook_value::{Comparison, NUMERIC};
 
-use super::expressions::operands;
-use super::numbers::{Class, Operand, class, convert, is_untyped, type_of, unify};
+use super::alternatives::unify;
+use super::numbers::{Class, Operand, class, convert, is_untyped, operands, type_of};
+use super::projection::project;
 use super::uuids::{self, holds_uuids};
-use super::{Typing, columns, compared_text, element, json, padded, project, refusals, with_element};
+use super::{Typing, compared_text, element, json, padded, refusals, with_element};
 use crate::rewrite::OPTIONAL;
+use crate::walk::plan::columns;
 
 fn with_values(input: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {
     if values == columns(input) {

@@ -17,8 +17,8 @@ use daybook_function::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan};
 use daybook_text::quote_identifier;
 
 use super::{Expansion, cast, expression, not_an_expression, signature};
+use crate::build::call;
 use crate::parse::create_function::{Body, CreateFunction, invalid};
-use crate::rewrite::call;
 use crate::walk::ast::visit_own_expressions;
 use crate::{Named, Names, QueryContext, SqlError, parse_query, to_sql_error};
 

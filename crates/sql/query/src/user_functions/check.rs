@@ -9,7 +9,7 @@ use daybook_text::{quote_identifier, sqlstate};
 use super::aggregate::TextColumns;
 use super::{Expansion, cast, not_an_expression, signature};
 use crate::parse::create_function::{Body, CreateFunction, invalid};
-use crate::typing::has_node;
+use crate::walk::plan::has_node;
 use crate::{QueryContext, SqlError};
 
 /// Some built-in functions are rewritten only if they have the right number of arguments, which is at most this.

@@ -65,3 +65,16 @@ pub(crate) fn subquery(value: &Expr) -> Option<&Subquery> {
         _ => None,
     }
 }
+
+/// Whether `test` holds for a node of `plan` or of its subqueries.
+pub(crate) fn has_node(plan: &LogicalPlan, test: fn(&LogicalPlan) -> bool) -> bool {
+    let search = plan.apply_with_subqueries(|node| {
+        Ok(if test(node) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    });
+    matches!(search, Ok(TreeNodeRecursion::Stop))
+}
+
+/// The output columns of `plan`, as expressions.
+pub(crate) fn columns(plan: &LogicalPlan) -> Vec<Expr> {
+    plan.schema().columns().into_iter().map(Expr::Column).collect()
+}

@@ -20,10 +20,9 @@ use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 use datafusion::sql::sqlparser::ast::{self, GroupByExpr, Query, Select, Value};
 
 use crate::SqlError;
-use crate::subquery_order::columns;
 use crate::walk::ast::{Pass, walk};
 use crate::walk::node_rule::NodeRule;
-use crate::walk::plan::transform_plan;
+use crate::walk::plan::{columns, transform_plan};
 
 const EXTRA_KEY: &str = "daybook_extra_key";
 

@@ -19,9 +19,8 @@ use datafusion::logical_expr::{
 use daybook_function::optional;
 
 use crate::correlated_subqueries::is_correlated;
-use crate::subquery_order::columns;
 use crate::walk::node_rule::{NodeRule, rewrite_matching};
-use crate::walk::plan::{transform_expr, transform_plan};
+use crate::walk::plan::{columns, transform_expr, transform_plan};
 
 pub(crate) fn respect_nulls(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = transform_plan(plan, &mut |mut node| {

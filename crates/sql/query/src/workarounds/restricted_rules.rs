@@ -10,7 +10,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, FetchType, LogicalPlan, Skip
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
 use crate::optimize::Rule;
-use crate::typing::has_node;
+use crate::walk::plan::has_node;
 
 /// Applies `rule` except to the plans for which `skips` is true.
 pub(crate) fn unless(skips: fn(&LogicalPlan) -> bool, rule: Rule) -> Rule {

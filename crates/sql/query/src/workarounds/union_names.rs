@@ -12,8 +12,7 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{LogicalPlan, Projection};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
-use crate::subquery_order::columns;
-use crate::walk::plan::transform_plan;
+use crate::walk::plan::{columns, transform_plan};
 
 /// A physical union takes its names from its first branch.
 pub(crate) fn restore(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {

@@ -29,7 +29,8 @@ use datafusion::sql::sqlparser::ast::{self, GroupByExpr, Query, Select, SelectIt
 use daybook_function::UNTYPED;
 
 use crate::SqlError;
-use crate::rewrite::{call, folded, reads};
+use crate::build::call;
+use crate::rewrite::{folded, reads};
 use crate::walk::ast::{Pass, visit_own_expressions, walk};
 use crate::walk::plan::transform_plan;
 

@@ -13,7 +13,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use super::incomplete::IncompleteRows;
 use super::marked::MarkedRecords;
 use crate::decode::Rejected;
-use crate::relation::RelationError;
+use crate::error::RelationError;
 use crate::scan_report::RecordCounts;
 
 const COUNTS: &str = "record counts";

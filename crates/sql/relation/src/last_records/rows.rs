@@ -13,7 +13,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex};
 use super::LastRecords;
 use super::key_records::KeyRecords;
 use crate::decode::{Decoded, Rejected};
-use crate::relation::RelationError;
+use crate::error::RelationError;
 
 /// The rows of some keys.
 pub(super) struct KeyRows {

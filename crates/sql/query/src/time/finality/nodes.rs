@@ -14,11 +14,10 @@ use daybook_function::{NOW_FUNCTIONS, STAND_IN};
 use super::Finality;
 use super::joins::{Side, of_join};
 use crate::correlated_subqueries::is_correlated;
-use crate::subquery_order::columns;
 use crate::time::emit::AT_ONCE_US;
 use crate::time::{TimeCondition, clock, has_zone};
 use crate::typing::{element, needs_key};
-use crate::walk::plan::subquery;
+use crate::walk::plan::{columns, subquery};
 
 /// Besides [`NOW_FUNCTIONS`].
 const CLOCK_FUNCTIONS: [&str; 4] = ["today", "current_date", "current_time", "localtime"];

@@ -1,0 +1,26 @@
+//! Derives the growth of each state in a dataflow from its operator and its inputs.
+
+use crate::Growth;
+use crate::compile::{Node, NodeOperator};
+use crate::operator::Operator;
+
+/// The growth of the state of each node. Neither its state nor its output grows faster than its inputs.
+pub(super) fn of_nodes<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<Growth> {
+    let mut states = Vec::new();
+    let mut outputs = Vec::new();
+    for node in nodes {
+        let (operator, of_inputs): (&dyn Operator, _) = match &node.operator {
+            NodeOperator::Source(source) if node.key.is_some() || !source.states().is_empty() => {
+                (&**source, Growth::WithKeys)
+            }
+            NodeOperator::Source(source) => (&**source, Growth::WithRows),
+            NodeOperator::Other(operator) => {
+                (&**operator, node.inputs.iter().map(|input| outputs[*input]).fold(Growth::Bounded, Growth::max))
+            }
+        };
+
+        states.push(if node.closing.is_some() { Growth::Bounded } else { operator.growth().min(of_inputs) });
+        outputs.push(operator.output_growth().min(of_inputs));
+    }
+    states
+}

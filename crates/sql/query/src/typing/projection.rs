@@ -1,0 +1,22 @@
+//! Projections that keep the names of columns whose expressions have changed.
+
+use std::sync::Arc;
+
+use datafusion::common::{Column, Result};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Projection};
+
+/// Computes `values` under `names`.
+pub(super) fn project(input: Arc<LogicalPlan>, values: Vec<Expr>, names: Vec<Column>) -> Result<LogicalPlan> {
+    // The analyzer removes this column when it resolves `grouping(…)`.
+    let columns = values.into_iter().zip(names).filter(|(_, column)| column.name != Aggregate::INTERNAL_GROUPING_ID);
+    Projection::try_new(columns.map(named).collect(), input).map(LogicalPlan::Projection)
+}
+
+pub(super) fn named((value, column): (Expr, Column)) -> Expr {
+    let name = (column.relation, column.name);
+    if value.qualified_name() == name && !matches!(value, Expr::Cast(_)) {
+        value
+    } else {
+        value.unalias().alias_qualified(name.0, name.1)
+    }
+}
