@@ -3,6 +3,16 @@
 //!
 //! Work runs inside an [`Account`]. To end work, its account is interrupted, which the work notices between two batches.
 //! A thread cannot be stopped from outside, so work that does not notice ends the process.
+//!
+//! Where to look:
+//!
+//! - `account`: the account of one statement or view, and its interruption.
+//! - `allocator`, `counters`: how memory is counted.
+//! - `threads`: which account each thread works for.
+//! - `monitor`: the thread that notices timeouts, disconnects and a shortage of memory.
+//! - `fatal`: ending the process with a log line that names the cause.
+//! - `temporary_files`: files for rows that do not fit in memory.
+//! - `system`: the calls of the C library.
 
 mod account;
 mod allocator;

@@ -33,7 +33,7 @@ static OFF: LazyLock<CacheOptions> = LazyLock::new(|| CacheOptions { disk_bytes_
 
 type Exists = Arc<dyn Fn(&SetIdentity) -> bool + Send + Sync>;
 
-/// Clones are cheap. The default is off.
+/// A handle to the cached chunks of all relations. Clones are cheap. The default value is a cache that is off.
 #[derive(Clone, Default)]
 pub struct ColumnCache(Option<Arc<CacheInner>>);
 
@@ -133,7 +133,7 @@ impl ColumnCache {
         self.0.as_ref().map(|inner| inner.all()).unwrap_or_default()
     }
 
-    /// `None` if the cache is off.
+    /// Reports what the cache holds of `relation`. `None` if the cache is off.
     pub fn usage(&self, relation: &CachedRelation) -> Option<CacheUsage> {
         let set = self.0.as_ref()?.sets.lock().by_relation.get(relation).cloned();
         let chunks = set.map(|set| set.chunks()).unwrap_or_default();
@@ -158,14 +158,15 @@ impl ColumnCache {
         Ok(())
     }
 
-    /// From now on, the sets for which `exists` returns false are deleted within a few seconds.
+    /// Registers a test for dropped relations. The sets for which `exists` returns false are deleted within a few
+    /// seconds.
     pub fn keep_only(&self, exists: impl Fn(&SetIdentity) -> bool + Send + Sync + 'static) {
         if let Some(inner) = &self.0 {
             *inner.exists.lock() = Some(Arc::new(exists));
         }
     }
 
-    /// Deletes those sets now. Blocks.
+    /// Deletes the sets that the test of [`Self::keep_only`] rejects, without the usual delay. Blocks.
     pub fn remove_dropped(&self) {
         self.0.iter().for_each(|inner| inner.remove_dropped());
     }

@@ -32,9 +32,11 @@ use crate::{CacheError, ChunkSet, bloom};
 
 pub(crate) const BATCH_ROWS: usize = 8192;
 
+/// The rows of a read, one batch at a time.
 pub type Batches = Box<dyn Iterator<Item = Result<RecordBatch, DataFusionError>> + Send>;
 
-/// Clones are cheap, and equal. A replaced chunk stays readable while a clone exists, unless it is erased.
+/// A handle to one immutable file of cached rows. Clones are cheap, and equal. A replaced chunk stays readable while a
+/// clone exists, unless it is erased.
 #[derive(Clone)]
 pub struct Chunk(Arc<ChunkInner>);
 
@@ -63,12 +65,13 @@ pub(crate) struct Wanted<'a> {
 struct Pages(Vec<(u64, Bytes)>);
 
 impl Chunk {
-    /// Unique in this process.
+    /// A number that identifies the chunk within this process.
     pub fn id(&self) -> u64 {
         self.0.id
     }
 
-    /// What was given to [`crate::ChunkWriter::finish`]. It is decoded once. `None` if it has another type.
+    /// The description of the rows that was given to [`crate::ChunkWriter::finish`]. It is decoded once. `None` if it
+    /// has another type.
     pub fn covers<T: Codec + Send + Sync + 'static>(&self) -> Option<&T> {
         let decoded = self.0.covers.get_or_init(|| {
             let mut from = Reader::new(self.0.summary.covers.clone());
@@ -90,8 +93,9 @@ impl Chunk {
         self.0.size.disk_bytes
     }
 
-    /// All rows of some columns of the set's schema, in the order in which they were written. Blocks. Damage is found
-    /// before this returns, and removes the chunk from its set.
+    /// Reads all rows of some columns of the set's schema, in the order in which they were written. Blocks.
+    ///
+    /// Damage is found before this returns, and removes the chunk from its set.
     pub fn read(&self, columns: &[usize]) -> Result<Batches, CacheError> {
         let schema = Arc::new(self.layout()?.schema.project(columns)?);
         self.read_wanted(Wanted { columns, schema, rows: None, batch_rows: BATCH_ROWS })

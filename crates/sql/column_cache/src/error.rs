@@ -4,6 +4,7 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 use parquet::errors::ParquetError;
 
+/// Why a chunk cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum CacheError {
     #[error("the column cache or its disk is full")]

@@ -5,6 +5,15 @@
 //!
 //! Invariants: no byte of a file is used before its checksum is verified. A chunk can disappear at any time, and a scan
 //! then reads the same rows from their source. After [`ColumnCache::erase`], no file has rows from before an erasure.
+//!
+//! Where to look:
+//!
+//! - The disk budget, eviction and erasure: `cache`, with its `options` and `files`.
+//! - The chunks of one relation: `set`.
+//! - Writing: `worker` is the background thread, `pacing` slows it, and `writer` encodes a chunk.
+//! - The contents of a file: `stored_types`, `summary` and `bloom`.
+//! - Reading: `scan` and `chunk`. `statistics` has the estimates for the planner.
+//! - Which chunks a scan skips: `condition`, which compares values in the form of `key`.
 
 mod bloom;
 mod cache;

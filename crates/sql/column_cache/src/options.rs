@@ -1,5 +1,6 @@
 //! The options of the cache.
 
+/// The settings with which a [`crate::ColumnCache`] is opened.
 #[derive(Clone, Debug)]
 pub struct CacheOptions {
     /// The budget on disk. 0 turns the cache off.
@@ -21,7 +22,7 @@ impl Default for CacheOptions {
 }
 
 impl CacheOptions {
-    /// For tests: chunks of `chunk_rows` that are written at once.
+    /// Options for tests: chunks have `chunk_rows` rows and are written at once.
     pub fn immediate(chunk_rows: usize) -> Self {
         Self { chunk_rows, is_immediate: true, ..Self::default() }
     }

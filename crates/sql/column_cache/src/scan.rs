@@ -120,7 +120,7 @@ struct PartReader {
 struct WithoutChunk(Arc<dyn Part>);
 
 impl ChunkScan<'_> {
-    /// The plan has the statistics of the parts that are not skipped.
+    /// Creates the execution plan of the scan. It has the statistics of the parts that are not skipped.
     pub fn plan(self) -> Result<Arc<dyn ExecutionPlan>> {
         let columns = self.projection.map_or_else(|| (0..self.schema.fields().len()).collect(), <[usize]>::to_vec);
         let schema = Arc::new(self.schema.project(&columns)?);

@@ -47,7 +47,8 @@ pub struct SetIdentity {
     pub erased_to: Lsn,
 }
 
-/// Clones are cheap. After the set was deleted, it has no chunks and accepts none.
+/// A handle to the chunks of one relation. Clones are cheap. After the set was deleted, it has no chunks and accepts
+/// none.
 #[derive(Clone)]
 pub struct ChunkSet(pub(crate) Arc<SetInner>);
 
@@ -83,12 +84,12 @@ impl ChunkSet {
         &self.0.membership.identity
     }
 
-    /// The rows of a full chunk.
+    /// The number of rows in a full chunk.
     pub fn chunk_rows(&self) -> usize {
         self.0.options.chunk_rows
     }
 
-    /// Fewer rows than this are not worth a chunk, or a request: a sixteenth of a chunk, and at least 1.
+    /// The fewest rows for which a chunk should be written or requested: a sixteenth of a full chunk, and at least 1.
     pub fn rows_min(&self) -> usize {
         (self.chunk_rows() / 16).max(1)
     }

@@ -22,6 +22,7 @@ const STACK_BYTES: usize = 64 << 20;
 
 type Work = Box<dyn FnMut(&ChunkSet) -> Result<Progress, CacheError> + Send>;
 
+/// Whether the work of a [`crate::ChunkSet::request`] must be called again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     More,

@@ -30,6 +30,7 @@ const DICTIONARY_REPEATS_MIN: usize = 8;
 /// The length of Parquet's metadata and its magic number.
 const PARQUET_END_BYTES: usize = 8;
 
+/// Collects rows and encodes them as one chunk.
 pub struct ChunkWriter {
     membership: Arc<Membership>,
     schema: SchemaRef,
@@ -87,13 +88,13 @@ impl ChunkWriter {
         self.rows
     }
 
-    /// Whether it has enough rows or bytes. Finish it at the next possible boundary; more rows are accepted.
+    /// Whether the chunk has enough rows or bytes. Finish it at the next possible boundary; more rows are accepted.
     pub fn is_full(&self) -> bool {
         self.rows >= self.rows_max || self.bytes >= CHUNK_BYTES
     }
 
-    /// `covers` describes the rows for [`crate::Chunk::covers`]. They were read from the log up to `lsn`. A chunk can be
-    /// empty.
+    /// Completes the chunk. `covers` describes the rows for [`crate::Chunk::covers`]. They were read from the log up to
+    /// `lsn`. A chunk can be empty.
     pub fn finish<T: Codec>(self, covers: &T, lsn: Lsn) -> Result<NewChunk, CacheError> {
         let mut encoded = Writer::default();
         encoded.put(covers);

@@ -46,7 +46,7 @@ impl ZBatch {
         Ok(Self { rows, weights: self.weights })
     }
 
-    /// All rows of `parts` under `schema`.
+    /// Combines all rows of `parts` into one batch with `schema`.
     pub fn concat(schema: &SchemaRef, mut parts: Vec<Self>) -> Result<Self, ArrowError> {
         parts.retain(|part| !part.is_empty());
         match parts.len() {

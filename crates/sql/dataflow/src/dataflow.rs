@@ -265,7 +265,7 @@ impl Dataflow {
         Ok(())
     }
 
-    /// The operators, the one that gives the result first, each before its inputs.
+    /// Describes all operators. The one that gives the result is first, and each precedes its inputs.
     pub fn operators(&self) -> Vec<OperatorStatus> {
         let growth = state_growth::of_nodes(self.nodes.iter().map(|running| &running.node));
 

@@ -4,7 +4,7 @@ use datafusion::error::DataFusionError;
 use daybook_kv::TablesError;
 use thiserror::Error;
 
-/// A query that can't be kept up to date.
+/// Why a query cannot be compiled to a dataflow.
 #[derive(Debug, Error)]
 pub enum CompileError {
     /// `what` is the expression or the part of the query, as SQL where possible.

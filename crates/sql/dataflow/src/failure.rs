@@ -91,7 +91,8 @@ impl Failure {
     }
 }
 
-/// The values of `expression`, with null for the rows that fail, and the ascending indexes and errors of those rows.
+/// Evaluates `expression` over `rows`. Returns its values, with null for the rows that fail, and the ascending indexes
+/// and errors of those rows.
 pub fn evaluate_rows(
     expression: &Arc<dyn PhysicalExpr>,
     rows: &RecordBatch,

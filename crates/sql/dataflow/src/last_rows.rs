@@ -12,7 +12,7 @@ use crate::{DataflowError, KeyedChange};
 const ROWS: &str = "last records";
 const DELETIONS: &str = "last deletions";
 
-/// A cache over stored state, or state in memory only.
+/// Keeps the last row of each key, either as a cache over stored state or only in memory.
 pub struct LastRows {
     last: Cache<LastRow>,
     deletions: Deletions,
@@ -33,7 +33,8 @@ pub trait RowChanges {
 pub type Keys = Box<dyn Iterator<Item = Result<Box<[u8]>, DataflowError>> + Send>;
 
 impl LastRows {
-    /// `is_empty`: nothing was committed to `tables` yet.
+    /// Opens the state in `tables`, or in memory if there are none. `is_empty` says that nothing was committed to them
+    /// yet.
     pub fn open(tables: Option<&Tables>, is_empty: bool) -> Result<Self, DataflowError> {
         let table = |name| tables.map(|tables| tables.table(name)).transpose().map_err(DataflowError::State);
         let deletions = Deletions(Sorted::new(Cache::new(table(DELETIONS)?, is_empty)));
@@ -109,7 +110,7 @@ impl LastRows {
         Ok(self.deletions.forget(&mut self.last, partition, is_final)?)
     }
 
-    /// How the number of rows that lose against another partition has changed since the last call.
+    /// The change, since the last call, in the number of rows that a change in another partition has superseded.
     pub fn take_superseded(&mut self) -> i64 {
         std::mem::take(&mut self.superseded)
     }
@@ -129,7 +130,8 @@ impl LastRows {
         self.states_mut().into_iter().for_each(OperatorState::shrink);
     }
 
-    /// The caller must commit `batch` before the next change, or drop this value.
+    /// Puts the changes since the last commit into `batch`. The caller must commit `batch` before the next change, or
+    /// drop this value.
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), DataflowError> {
         Ok(self.states_mut().into_iter().try_for_each(|state| state.commit_into(batch))?)
     }

@@ -6,6 +6,19 @@
 //! changed state in one atomic batch with the caller's data, so that a restart resumes at exactly that point.
 //!
 //! Rows are Arrow batches between operators and bytes of Arrow's row format inside state, where equal bytes mean equal rows.
+//!
+//! Where to look:
+//!
+//! - From a plan to operators: `optimize`, then `compile`. `compile/unique_keys` finds the keys of a result.
+//! - Running a step: `dataflow`, with its `input`, `batch` and `time`.
+//! - The operators: `operator`, one file each. Interval joins are in `operator/join/sorted`, user-defined aggregates in
+//!   `operator/aggregate/fold`, and conditions on `now()` in `operator/time_filter`.
+//! - Recursive views: `compile/recursive`, `operator/recursive`, `dataflow/recursion` and `recursion_limit`.
+//! - Rows over which an expression fails: `failure` and `dataflow/failing_rows`.
+//! - The current row of a key: `last_rows`.
+//! - State: `state` caches and stores it in `state_tables`, and `codec` encodes its rows.
+//! - Whether stored state can be used again: `lineage` and `state_layout`.
+//! - Which state grows: `growth` and `dataflow/state_growth`. `closing` deletes the state of closed windows.
 
 mod arena;
 mod batch;

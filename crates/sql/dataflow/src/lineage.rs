@@ -167,7 +167,7 @@ fn frame_bound(bound: &WindowFrameBound) -> Result<Digest> {
     })
 }
 
-/// Types with the same digest have the same encoding in stored rows.
+/// Computes a hash of a type. Types with the same digest have the same encoding in stored rows.
 pub fn type_digest(data_type: &DataType) -> u128 {
     Digest::of_type(data_type).0
 }

@@ -15,12 +15,12 @@ pub struct StateTables {
 }
 
 impl StateTables {
-    /// In `tables`, under names that begin with `op`. State in memory is a cache of it.
+    /// Keeps the state in `tables`, under names that begin with `op`. State in memory is a cache of it.
     pub fn stored(tables: Tables) -> Self {
         Self { tables: Some(tables), ..Self::in_memory() }
     }
 
-    /// State in memory only, for a query that need not survive a restart or to check that a query compiles.
+    /// Keeps the state only in memory, for a query that need not survive a restart or to check that a query compiles.
     pub fn in_memory() -> Self {
         Self {
             tables: None,

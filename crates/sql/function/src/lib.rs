@@ -3,6 +3,22 @@
 //! [`register`] adds those that a query calls by name. The other exports are for the planner, which inserts calls for casts,
 //! operators and comparison keys. This crate reads no syntax trees or plans. Its functions are tested through SQL, in
 //! `crates/sql/query/src/tests`.
+//!
+//! Where to look:
+//!
+//! - Adding a function: one for times, JSON or strings is a row in a table of signatures, see `overloads`. Others use
+//!   `builder`. `work` limits the work of one call.
+//! - Corrections of DataFusion's functions: `corrected` and `aggregates`.
+//! - Strings: `text`, `strings`, `lengths` and `regexp`.
+//! - Numbers: `numeric`, `numbers`, and `checked` for overflow.
+//! - Times: `time`. Time windows and joins at a time: `tumble_hop`, `session_window` and `as_of`.
+//! - Formatting: `to_char`, `to_char_number`, `to_timestamp` and their `patterns`.
+//! - JSON and arrays: `json` and `expand_array`.
+//! - Casts: `conversions`, `number_casts` and `input`. `fields` marks the types that Arrow lacks.
+//! - Comparisons: `keys`, `compared_text` and `quantified`.
+//! - Further aggregates: `ordered_sets`, and `fold` for `CREATE AGGREGATE`.
+//! - Information about the session: `session`.
+//! - Calls that only change the name or the nullability of a value in a plan: `labeled` and `optional`.
 
 mod aggregates;
 mod as_of;

@@ -20,6 +20,20 @@
 //! 9. `physical` creates the plan that an ad hoc query executes. It orders joins by the statistics of the scans, and lets them spill.
 //!
 //! `workarounds` corrects faults of DataFusion in several stages. The functions are in the crate `daybook-function`.
+//!
+//! Where to look:
+//!
+//! - What a name refers to: `rewrite/scopes`; in a stored query, `scope`.
+//! - Operators and casts: `bind/operators` and `rewrite`. Enums, `citext`, `char(n)` and `money`:
+//!   `typing/compared_text`.
+//! - The limits of nested views: `bind/expansion`.
+//! - Time windows: `parse/time_windows`. `now()` in views: `time/clock`.
+//! - Which rows are final, and `EMIT ON WINDOW CLOSE`: `time/finality` and `time/emit`.
+//! - The order of joins, and joins on disk: `physical/join_order` and `physical/spilling_join`.
+//! - The lists of rules: `optimize` and `physical`.
+//! - For all stages: `build` creates syntax trees, `walk` traverses trees and plans, and `error` converts DataFusion's
+//!   errors.
+//! - The expected results of functions, operators and casts: `tests/answers`.
 
 mod as_of_joins;
 mod bind;

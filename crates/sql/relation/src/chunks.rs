@@ -93,8 +93,8 @@ pub(crate) struct LogChunk(pub Chunk);
 pub(crate) type Piece = (Range<Offset>, Option<LogChunk>);
 
 impl TopicChunks {
-    /// `None` if the cache is off, or if the rows cannot be cached now. `relation` must be the committed one of `name`,
-    /// because the chunks of any other definition are deleted.
+    /// Opens the chunks of a relation over `topic`. `None` if the cache is off, or if the rows cannot be cached now.
+    /// `relation` must be the committed one of `name`, because the chunks of any other definition are deleted.
     pub fn open(
         (cache, scanned): (&ColumnCache, &ScannedRanges),
         shard: &ShardClient,

@@ -138,7 +138,7 @@ impl Decoder {
         Ok(decoded)
     }
 
-    /// Records of one partition, in the order of their offsets.
+    /// Decodes records of one partition, which must be in the order of their offsets.
     pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
         match &mut self.0 {
             Kind::Table(table) => table.decode(records, partition),

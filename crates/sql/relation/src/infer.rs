@@ -22,7 +22,7 @@ const SAMPLE_RECORDS: usize = 10_000;
 /// Limits the sample at each end of a partition if the records are large.
 const SAMPLE_CHUNKS_MAX: usize = 8;
 
-/// The result of inference.
+/// The result of inferring the columns of a table from its topic.
 #[derive(Debug)]
 pub struct Inferred {
     /// The statement with a column list.

@@ -43,6 +43,7 @@ pub type KeysOfRows = Box<dyn Fn(&RecordBatch) -> Option<Vec<Bytes>> + Send>;
 /// The changes of the rows, and the rejected records.
 type Copied = (Vec<ZBatch>, Vec<Rejected>);
 
+/// Keeps the last records of each key of a table, and computes how new records change its rows.
 pub struct LastRecords {
     /// It has applied at least the records that are visible at this cut. Its owner advances it.
     pub position: Cut,
@@ -84,7 +85,7 @@ pub struct KeyVersion {
     pub record: Option<Record>,
 }
 
-/// What a table has for some keys.
+/// The stored records of some keys, as [`LastRecords::find`] returns them.
 #[derive(Debug)]
 pub struct FoundKeys {
     pub topic: TopicId,
@@ -98,7 +99,7 @@ pub struct FoundKeys {
 }
 
 impl LastRecords {
-    /// For a table with keys. Without `tables`, everything stays in memory.
+    /// Opens the state of a table with keys. Without `tables`, everything stays in memory.
     pub fn open(
         table: &TableDefinition,
         topic: TopicId,
@@ -122,7 +123,7 @@ impl LastRecords {
         })
     }
 
-    /// Lets it find the records whose keys differ from those that SQL writes.
+    /// Enables the detection of records whose keys differ from those that SQL would write for their rows.
     #[must_use]
     pub fn checking_keys(self, keys_of_rows: Option<KeysOfRows>) -> Self {
         Self { keys_of_rows, ..self }
@@ -245,7 +246,7 @@ impl LastRecords {
         })
     }
 
-    /// Continues from what another table has for some keys.
+    /// Loads the records that [`Self::find`] has returned from another instance, so that later changes apply to them.
     pub fn restore(&mut self, found: FoundKeys) -> Result<(), RelationError> {
         for (key, versions) in found.keys {
             versions.into_iter().try_for_each(|version| self.rows.restore(&key, version))?;
@@ -258,7 +259,7 @@ impl LastRecords {
         self.rows.keys()
     }
 
-    /// The records of the next of its `keys`. `None` after the last key.
+    /// Reads the records of the next few of `keys`. `None` after the last key.
     pub fn next_records(&self, keys: &mut Keys) -> Result<Option<Vec<(PartitionIndex, Record)>>, RelationError> {
         let Some(key) = keys.next().transpose()? else { return Ok(None) };
         let mut found = Vec::new();
@@ -359,7 +360,8 @@ impl LastRecords {
         self.omitted.has_respelled_keys
     }
 
-    /// See [`LastRows::forget_deletions`]. Also forgets the rejected records without a key before `start`.
+    /// Forgets the oldest deleted keys, like [`LastRows::forget_deletions`], and the rejected records without a key
+    /// before `start`.
     pub fn forget(
         &mut self,
         partition: PartitionIndex,
@@ -385,7 +387,8 @@ impl LastRecords {
         self.rows.evict();
     }
 
-    /// The caller must commit `batch` before the next change, or drop this value.
+    /// Puts the changes since the last commit into `batch`. The caller must commit `batch` before the next change, or
+    /// drop this value.
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RelationError> {
         self.rows.commit_into(batch)?;
         Ok(self.omitted.commit_into(batch).map_err(DataflowError::State)?)

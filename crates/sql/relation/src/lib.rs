@@ -6,6 +6,19 @@
 //!
 //! A record that does not match the definition is rejected with a reason, and decoding continues. Rejection never
 //! depends on which columns are requested.
+//!
+//! Where to look:
+//!
+//! - The syntax of `CREATE TABLE`, and its changes by `ALTER TABLE`: `parse`. The result is in `definition`. `infer`
+//!   finds the columns of a table that declares none.
+//! - The kinds of relations: `relation`, `events`, `records`, and `versions` for `FOR SYSTEM_TIME AS OF`.
+//! - From records to rows: `decode` and `table`. Types are in `columns`, change events in `debezium`, late rows in
+//!   `watermark`.
+//! - Which schema reads a record: `reader`, `subject` and `renamed_fields`.
+//! - From rows to records: `record_encoder`, and `record_patcher` for the bytes that an `UPDATE` changes.
+//! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
+//! - Scans: `scan`, `scan_report` and `uncommitted`. `scan/conditions` chooses the offsets to read.
+//! - Rows in the column cache, and when they are current: `chunks`.
 
 mod chunks;
 mod columns;

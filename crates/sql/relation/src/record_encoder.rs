@@ -34,7 +34,7 @@ pub struct RecordEncoder {
 }
 
 impl RecordEncoder {
-    /// Writes the values that `table` reads.
+    /// Creates an encoder for the values that `table` reads.
     pub async fn of_table(
         shard: &ShardClient,
         table: &TableDefinition,
@@ -61,10 +61,11 @@ impl RecordEncoder {
         .await
     }
 
-    /// Writes values with these columns. `None` is plain JSON. The caller checks the rights of the writer.
+    /// Creates an encoder for values with these columns. Without a `schema_type`, they are plain JSON. The caller
+    /// checks the rights of the writer.
     ///
-    /// The topic's config can choose any subject at any time, and the errors of a writer are shown to other users later.
-    /// So they name only the fields of the default subject.
+    /// The topic's config can choose any subject at any time, and the errors of a writer are shown to other users
+    /// later. So they name only the fields of the default subject.
     pub async fn of_rows(
         shard: &ShardClient,
         topic: &str,
@@ -109,7 +110,7 @@ impl RecordEncoder {
         .await
     }
 
-    /// Writes values with a schema that has this id in another registry.
+    /// Creates an encoder for a schema that has this id in another registry.
     pub fn with_schema(schema_type: SchemaType, text: &str, id: SchemaId) -> Result<Self, SqlError> {
         let codec = Codec::new(id, &Schema::new(schema_type, text).into(), None).map_err(invalid_schema)?;
         Ok(Self { codec: Some(Arc::new(codec)), hides_fields: false })
@@ -120,7 +121,7 @@ impl RecordEncoder {
         self.codec.as_ref()?.id()
     }
 
-    /// `json` is in the notation of `to_json`.
+    /// Encodes one row as the value of a record. `json` is in the notation of `to_json`.
     pub fn value<'j>(&self, json: &'j [u8]) -> Result<Cow<'j, [u8]>, SqlError> {
         let Some(codec) = &self.codec else { return Ok(json.into()) };
         codec.encode(json).map(Cow::Owned).map_err(|cause| {
@@ -130,7 +131,8 @@ impl RecordEncoder {
     }
 }
 
-/// For the writers that do not check constraints. They call it before each write, because the config can be set at any time.
+/// Fails if `topic` validates constraints. Views, sources and sinks do not check constraints, so they must not write to
+/// it. They call this before each write, because the config can be set at any time.
 pub fn refuse_validating_topic(topic: &Topic) -> Result<(), SqlError> {
     if !topic.settings.validates_constraints {
         return Ok(());

@@ -67,7 +67,8 @@ impl<'a> RecordPatcher<'a> {
         Ok(Self { reader, has_own_json: table.has_own_json(), dropped_fields, schemas, encoder })
     }
 
-    /// The value of `record` with the assignments. The caller must check that the table reads the intended row from it.
+    /// Returns the value of `record` with the assignments applied. The caller must check that the table reads the
+    /// intended row from it.
     pub fn patch(
         &mut self,
         record: &Record,

@@ -11,7 +11,8 @@ use crate::subject::{Part, codec_of, reader_of, schema_of};
 /// The latest versions of a subject that are parsed to search for a name.
 const VERSIONS_MAX: usize = 100;
 
-/// Checks new `columns` of `table`. The latest version of the subject that has a column's field decides.
+/// Fails if one of the new `columns` would always be NULL, because `table` reads its field under another name. The
+/// latest version of the subject that has the field decides.
 pub fn refuse_renamed_fields(table: &TableDefinition, columns: &[Column], shard: &ShardClient) -> Result<(), SqlError> {
     for (part, format) in [(Part::Key, table.key_format.as_deref()), (Part::Value, Some(&table.format))] {
         let Some(Format::Registry(format)) = format else { continue };

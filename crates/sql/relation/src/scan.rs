@@ -60,7 +60,7 @@ pub struct RelationTable {
 }
 
 impl RelationTable {
-    /// The cut must cover the relation's topics.
+    /// Creates a table that scans `relation` as of `cut`. The cut must cover the relation's topics.
     pub fn new(relation: Arc<Relation>, shard: ShardClient, cut: Cut) -> Self {
         Self {
             relation,

@@ -8,7 +8,8 @@ use daybook_types::{Offset, PartitionId};
 
 use crate::decode::{Decoded, Rejected};
 
-/// Shared by all scans of one relation at one cut. A record that is scanned repeatedly counts once.
+/// Counts the records that scans read and omit. All scans of one relation at one cut share it, and a record that is
+/// scanned repeatedly counts once.
 #[derive(Debug, Default)]
 pub struct ScanReport(Mutex<Counts>);
 
@@ -55,7 +56,7 @@ impl ScanReport {
         self.counts().superseded
     }
 
-    /// For a table with keys, whose counts cover all partitions.
+    /// Sets the counts of a table with keys, which cover all partitions.
     pub fn set_table(&self, records: RecordCounts, superseded: u64) {
         let id = records.first_rejected.as_ref().map(|first| PartId {
             partition: first.partition,

@@ -11,7 +11,7 @@ use daybook_types::calendar::{DAY_MICROS, SECOND_MICROS, civil};
 /// The seconds of the years 2001 to 2099. As milliseconds, they are between 12 January and 17 February 1970.
 const LIKELY_SECONDS: Range<i64> = 1_000_000_000..4_102_444_800;
 
-/// The clause `UNIT` of a column.
+/// The unit of a time that a record has as a plain number, as the clause `UNIT` of a column declares it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeUnit {
     Seconds,

@@ -6,7 +6,7 @@ use daybook_record::Record;
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId};
 
-/// Records that are not in the log are decoded with offsets from here on, as if they followed all others.
+/// The first offset for decoding records that are not in the log yet. It is so high that they follow all others.
 pub const UNCOMMITTED_OFFSET: Offset = Offset(1 << 62);
 
 /// The uncommitted records of one topic.

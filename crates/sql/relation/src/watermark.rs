@@ -77,7 +77,7 @@ impl TableDefinition {
 }
 
 impl Relation {
-    /// Which of its rows are final.
+    /// Describes which rows of the relation are final.
     pub fn finality(&self) -> Finality {
         let (Self::Table { definition, .. }, Some((column, key))) = (self, self.watermark()) else {
             return match self.is_keyed() {

@@ -6,6 +6,15 @@
 //!
 //! Invariants: a catalog never changes after it is shared. Each version of a definition is parsed at most once, when it
 //! is first needed, so a text that cannot be parsed affects only those who use it.
+//!
+//! Where to look:
+//!
+//! - All definitions and their dependencies: `catalog`. One definition: `item`.
+//! - What is stored besides a statement: `attributes`. Single properties are in `comments`, `indexes`, `labels`,
+//!   `policies`, `table_retain` and `conversion`.
+//! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
+//! - The functions that the defaults of a table call: `defaults`.
+//! - The tables of a sink: `sink_tables`.
 
 mod attributes;
 mod binding;

@@ -84,7 +84,7 @@ impl<'a> TokenCursor<'a> {
         keywords.iter().any(|keyword| self.accept(&[keyword]))
     }
 
-    /// Consumes `[GLOBAL | LOCAL] TEMP | TEMPORARY`.
+    /// Consumes `[GLOBAL | LOCAL] TEMP | TEMPORARY`, and returns whether it was there.
     pub fn accept_temporary(&mut self) -> bool {
         let mut rest = self.clone();
         rest.accept_any(&["GLOBAL", "LOCAL"]);
@@ -119,7 +119,7 @@ impl<'a> TokenCursor<'a> {
         if self.is_end() { Ok(()) } else { Err(self.unexpected("the end of the statement")) }
     }
 
-    /// An identifier; unquoted ones in lower case.
+    /// Reads an identifier. An unquoted one is converted to lower case.
     pub fn identifier(&mut self) -> Result<String, SqlError> {
         match self.peek_token() {
             Some(Token::Word(word)) => {
@@ -130,18 +130,18 @@ impl<'a> TokenCursor<'a> {
         }
     }
 
-    /// The [`crate::stored_name`] of a relation. Without a schema, it is in `public`.
+    /// Reads the name of a relation, and returns its [`crate::stored_name`]. Without a schema, it is in `public`.
     pub fn relation_name(&mut self) -> Result<String, SqlError> {
         self.name().map(|name| name.stored())
     }
 
-    /// A name whose schema the search path can decide.
+    /// Reads a name with an optional schema. If it has none, the caller can apply the search path.
     pub fn name(&mut self) -> Result<QualifiedName, SqlError> {
         let byte = self.byte();
         self.qualified_name().map(|(schema, name)| QualifiedName { schema, name, byte })
     }
 
-    /// The name that follows `CREATE TEMPORARY …`. Its schema is `pg_temp`.
+    /// Reads the name that follows `CREATE TEMPORARY …`. Its schema is `pg_temp`.
     pub fn temporary_name(&mut self) -> Result<QualifiedName, SqlError> {
         let name = self.name()?;
         if name.schema.as_deref().is_some_and(|schema| schema != TEMPORARY) {
@@ -173,7 +173,7 @@ impl<'a> TokenCursor<'a> {
         .at_byte(self.text, start))
     }
 
-    /// A dotted name, such as a setting name.
+    /// Reads a dotted name, such as that of a setting.
     pub fn dotted(&mut self) -> Result<String, SqlError> {
         let mut name = self.identifier()?;
         while self.accept_token(&Token::Period) {
@@ -202,7 +202,7 @@ impl<'a> TokenCursor<'a> {
         Err(SqlError::syntax("a parenthesis is not closed").at_byte(self.text, open))
     }
 
-    /// A whole number that may have a sign.
+    /// Reads a whole number that may have a sign.
     pub fn integer(&mut self) -> Option<i64> {
         let before = self.at;
         let negative = self.accept_token(&Token::Minus);
@@ -216,7 +216,7 @@ impl<'a> TokenCursor<'a> {
         None
     }
 
-    /// A value of a setting or an option: a string, a number, a word.
+    /// Reads the value of a setting or an option: a string, a number or a word.
     pub fn value(&mut self) -> Result<String, SqlError> {
         let mut value = String::new();
         while self.accept_token(&Token::Minus) {

@@ -91,7 +91,7 @@ impl SqlError {
         self
     }
 
-    /// Finds the first of the names the error is about in `text`, if it has no position yet.
+    /// Sets the position to where `text` has a name that the error is about, unless it is already set.
     #[must_use]
     pub fn located_in(self, text: &str) -> Self {
         if self.position.is_some() {

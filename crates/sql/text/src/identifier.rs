@@ -6,7 +6,7 @@ pub const PUBLIC: &str = "public";
 pub const SYSTEM_SCHEMAS: [&str; 3] = ["daybook", "information_schema", "pg_catalog"];
 /// The schema of a session's temporary tables and views (decision 174).
 pub const TEMPORARY: &str = "pg_temp";
-/// The stored name of that schema, and the beginning of those of its members.
+/// The stored name of the schema [`TEMPORARY`]. The stored names of its objects begin with it.
 pub const TEMPORARY_PREFIX: &str = "pg_temp.";
 
 /// The name of a relation, an index or a function, as a statement has it.
@@ -24,7 +24,7 @@ impl QualifiedName {
         Self { schema: Some(PUBLIC.to_owned()), name: stored, byte: 0 }
     }
 
-    /// Its [`stored_name`]. Without a schema, it is in `public`.
+    /// The [`stored_name`] of this name. Without a schema, it is in `public`.
     pub fn stored(&self) -> String {
         stored_name(self.schema.as_deref(), &self.name)
     }

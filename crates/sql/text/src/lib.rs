@@ -1,6 +1,13 @@
 //! SQL text: tokens, the cursor that statement parsers use, and the error of a statement.
 //!
 //! This crate must not depend on DataFusion or Arrow, because PostgreSQL capture uses it and builds without them.
+//!
+//! Where to look:
+//!
+//! - `token`, `cursor`: splitting a statement into tokens, and reading them.
+//! - `identifier`, `name_lists`: quoting and parsing names.
+//! - `scope`, `references`: what the names in a stored statement refer to, and how it is shown after a rename.
+//! - `error`, `sqlstate`: `SqlError` and its codes.
 
 mod cursor;
 mod error;

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use crate::{QualifiedName, SqlError, Token, TokenCursor, tokenize};
 
-/// `[[database.]schema.]name`, and nothing else.
+/// Parses a text that consists only of `[[database.]schema.]name`.
 pub fn parse_name(text: &str) -> Result<QualifiedName, SqlError> {
     let tokens = tokenize(text)?;
     let mut words = TokenCursor::new(text, &tokens);
     words.name().and_then(|name| words.expect_end().map(|()| name))
 }
 
-/// The identifiers with periods between them at the start of `text`.
+/// Parses the identifiers with periods between them at the start of `text`.
 pub fn parse_dotted(text: &str) -> Result<String, SqlError> {
     TokenCursor::new(text, &tokenize(text)?).dotted()
 }
 
-/// One or more identifiers that are separated by commas.
+/// Parses one or more identifiers that are separated by commas.
 pub fn parse_identifiers(text: &str) -> Result<Vec<String>, SqlError> {
     let tokens = tokenize(text)?;
     let mut words = TokenCursor::new(text, &tokens);

@@ -15,7 +15,7 @@ use crate::{PUBLIC, SpannedToken, Token, TokenCursor, quote_identifier, stored_n
 /// For the former stored name of each renamed definition, its schema and its name now.
 pub type NewNames = BTreeMap<String, (String, String)>;
 
-/// The fields are part of the disk format.
+/// Records which objects the names in a stored statement refer to. The fields are part of the disk format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scope {
@@ -46,7 +46,7 @@ impl Scope {
         self.renamed.get(&self.original_name(schema, name)).cloned().or_else(found_in_path)
     }
 
-    /// The same for a function.
+    /// The schema and the name that a function has now. `None` if they are as written.
     pub fn function(&self, schema: Option<&str>, name: &str) -> Option<(String, String)> {
         let found_in_path = self.functions.get(name).filter(|_| schema.is_none());
         let original = stored_name(schema.or(found_in_path.map(String::as_str)), name);
@@ -57,7 +57,8 @@ impl Scope {
         }
     }
 
-    /// Lets the names that meant a key of `new_names` mean its value. All of them change at once, so two can be exchanged.
+    /// Applies renames: a name that referred to a key of `new_names` then refers to its value. All names change at
+    /// once, so two can be exchanged.
     pub fn follow(&mut self, new_names: &NewNames) {
         let mut renamed = new_names.clone();
         for (original, known) in std::mem::take(&mut self.renamed) {

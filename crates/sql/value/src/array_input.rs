@@ -3,7 +3,7 @@
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::is_space;
 
-/// The elements in the text of a one-dimensional array. `None` is NULL.
+/// Parses the text of a one-dimensional array into its elements. `None` is NULL.
 pub fn array_elements(text: &str) -> Result<Vec<Option<String>>, SqlError> {
     let malformed =
         || SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("malformed array literal: \"{text}\""));

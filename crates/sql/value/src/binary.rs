@@ -13,7 +13,7 @@ use crate::{Cells, EncodeError, Zone};
 /// The version byte at the start of a binary `jsonb` value.
 const JSONB_LAYOUT: u8 = 1;
 
-/// Writes a cell that isn't NULL.
+/// Appends a cell in PostgreSQL's binary format. The cell must not be NULL.
 pub fn write_binary(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> Result<(), EncodeError> {
     match cells {
         Cells::Null => {}

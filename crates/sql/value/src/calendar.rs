@@ -13,6 +13,7 @@ pub const DATES: Range<i64> = -JULIAN_1970..2_145_042_906;
 /// The finite timestamps in microseconds since 1970. They end in 294246, which is 30 years earlier than in PostgreSQL. The
 /// margin keeps a saturated local time out of range in every zone.
 pub const TIMESTAMPS: Range<i64> = -JULIAN_1970 * DAY_MICROS..i64::MAX - 10 * DAY_MICROS;
+/// The English names of the months, from January.
 pub const MONTHS: [&str; 12] = [
     "January",
     "February",
@@ -27,6 +28,7 @@ pub const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
+/// The English names of the weekdays, from Sunday.
 pub const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
 /// The days since 1970 if the date exists. Here, the year -1 is 1 BC and there is no year 0.
@@ -36,13 +38,13 @@ pub fn days_of_date(written_year: i64, month: i64, day: i64) -> Option<i64> {
     exists.then(|| days_since_1970(year, month, day))
 }
 
-/// The microseconds since midnight if the time exists. A leap second and 24:00 do.
+/// The microseconds since midnight, or `None` if the time is invalid. A leap second and 24:00 are valid.
 pub fn clock_micros(hour: i64, minute: i64, micros: i64) -> Option<i64> {
     let exists = (0..=24).contains(&hour) && (0..60).contains(&minute) && (0..=61 * SECOND_MICROS).contains(&micros);
     exists.then(|| hour * HOUR_MICROS + minute * MINUTE_MICROS + micros).filter(|total| *total <= DAY_MICROS)
 }
 
-/// From 1 for Monday to 7 for Sunday.
+/// The weekday of a date in days since 1970: from 1 for Monday to 7 for Sunday.
 pub fn iso_weekday(days: i64) -> i64 {
     (days + 3).rem_euclid(7) + 1
 }

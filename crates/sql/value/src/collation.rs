@@ -27,7 +27,7 @@ static COLLATIONS: [Definition; 7] = [
     Definition::new("latin1_swedish_ci", true, Some(include_bytes!("../collations/latin1_swedish_ci.gz"))),
 ];
 
-/// A collation whose weights are known.
+/// A collation of MySQL or MariaDB whose character weights are known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Collation(usize);
 
@@ -57,7 +57,7 @@ struct Run {
 }
 
 impl Collation {
-    /// Accepts the names of [`Self::names`].
+    /// Finds a collation by one of [`Self::names`].
     pub fn named(name: &str) -> Option<Self> {
         Self::names().position(|known| known == name).map(Self)
     }
@@ -70,7 +70,7 @@ impl Collation {
         COLLATIONS[self.0].name
     }
 
-    /// The collation by which texts of these two are compared. `None` if the servers refuse that.
+    /// The collation for comparing a text in `self` with a text in `other`. `None` if MySQL and MariaDB refuse that.
     pub fn with(self, other: Self) -> Option<Self> {
         let is_latin1 = |collation: Self| collation.name().starts_with("latin1");
         let first = Self(self.0.min(other.0));

@@ -11,7 +11,7 @@ pub const COMPARISON_KEY: &str = "compared_as";
 /// No SQL text contains it.
 const SEPARATOR: &str = "\0";
 
-/// The clause `COMPARED AS` of a column.
+/// How the texts of a column are compared, as its clause `COMPARED AS` declares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Comparison {
     /// Without trailing spaces.
@@ -119,7 +119,7 @@ impl Comparison {
     }
 }
 
-/// An amount of money in the syntax of `numeric`.
+/// Converts the text of an amount of money to the syntax of `numeric`.
 pub fn money_digits(text: &str) -> String {
     text.trim_ascii().replace(['$', ','], "")
 }

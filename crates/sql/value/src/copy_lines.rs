@@ -15,6 +15,7 @@ pub struct CopyLines {
     pub csv: Option<CsvQuoting>,
 }
 
+/// The options `QUOTE` and `ESCAPE` of the format `csv`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CsvQuoting {
     pub quote: u8,
@@ -37,7 +38,7 @@ impl CopyLines {
         Some(line)
     }
 
-    /// One row, without a line break at its end. Fails if a value has no text in PostgreSQL.
+    /// Formats one row, without a line break at its end. Fails if a value has no text in PostgreSQL.
     pub fn line(&self, columns: &[Cells], row: usize, zone: Zone) -> Result<BytesMut, EncodeError> {
         let mut line = BytesMut::new();
         let mut cell = BytesMut::new();

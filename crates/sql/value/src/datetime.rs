@@ -91,11 +91,12 @@ pub(crate) fn pg_micros(micros: i64) -> Result<i64, EncodeError> {
     }
 }
 
-/// The inverse conversion, for binary parameters. Returns `None` outside Arrow's range.
+/// Converts a binary date of PostgreSQL, in days since 2000, to days since 1970. `None` outside Arrow's range.
 pub fn days_of_pg(days: i32) -> Option<i32> {
     if matches!(days, i32::MIN | i32::MAX) { Some(days) } else { days.checked_add(PG_EPOCH_DAYS) }
 }
 
+/// Converts a binary timestamp of PostgreSQL to microseconds since 1970. `None` outside Arrow's range.
 pub fn micros_of_pg(micros: i64) -> Option<i64> {
     if matches!(micros, i64::MIN | i64::MAX) { Some(micros) } else { micros.checked_add(PG_EPOCH_MICROS) }
 }

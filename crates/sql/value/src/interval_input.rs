@@ -56,8 +56,8 @@ impl Unit {
     }
 }
 
-/// `fields` is the lowercase qualifier, as in `INTERVAL '…' day to hour`; the default is `second`. Its last word is the
-/// unit of a bare number, and the smallest unit that is kept.
+/// Parses an interval. `fields` is the lowercase qualifier, as in `INTERVAL '…' day to hour`; the default is `second`.
+/// Its last word is the unit of a bare number, and the smallest unit that is kept.
 pub fn interval_of_text(text: &str, fields: &str) -> Result<IntervalMonthDayNano, TimeError> {
     let last = fields.rsplit(' ').next().and_then(Unit::named).ok_or(TimeError::Syntax)?;
     let parts = match text.strip_prefix('P') {

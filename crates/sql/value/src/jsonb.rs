@@ -25,7 +25,7 @@ pub enum Json<'a> {
 }
 
 impl<'a> Json<'a> {
-    /// Returns `None` if the text is not valid JSON.
+    /// Parses a JSON text. Returns `None` if it is invalid.
     pub fn parse(text: &'a str) -> Option<Self> {
         Self::parse_with(text, |string| serde_json::from_str(string).ok())
     }
@@ -104,7 +104,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// As `->>` gives it: a string without quotes, null as NULL.
+    /// Converts the value to text as `->>` does: a string loses its quotes, and null becomes `None`.
     pub fn as_text(&self) -> Option<String> {
         match self {
             Self::Null => None,

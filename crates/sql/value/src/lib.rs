@@ -2,6 +2,16 @@
 //!
 //! An Arrow column is converted once into [`Cells`] and then written cell by cell. This crate does not depend on DataFusion,
 //! sessions or the log.
+//!
+//! Where to look:
+//!
+//! - Types: `pg_type` maps between Arrow and PostgreSQL, and `cells` prepares a column for output.
+//! - Output: `text`, `binary`, `row_json` and `copy_lines`. Single types are in `number`, `datetime`, `interval` and
+//!   `array`.
+//! - Input: `time_input`, `interval_input`, `time_tokens` and `array_input`.
+//! - Computing with values: `numeric`, `jsonb`, `calendar` and `time_zone`.
+//! - Comparing texts: `comparison` for enums, `citext`, `char(n)` and `money`; `collation` for MySQL's collations.
+//! - Parquet, CSV and JSON files: `files` has their types.
 
 mod array;
 mod array_input;

@@ -37,7 +37,7 @@ pub enum Numeric {
 
 use Numeric::{Finite, Infinite, NaN};
 
-/// Why there is no result.
+/// Why an operation on a [`Numeric`] has no result.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum NumericError {
     #[error("invalid input syntax for type numeric: \"{0:.80}\"")]
@@ -80,13 +80,13 @@ pub enum Rounding {
 }
 
 impl Numeric {
-    /// `digits / 10^scale`.
+    /// Creates the number `digits / 10^scale`.
     pub fn new(digits: impl Into<BigInt>, scale: i32) -> Self {
         let digits = digits.into();
         if scale < 0 { Finite(digits * unit(-scale), 0) } else { Finite(digits, scale) }
     }
 
-    /// The digits after rounding to `scale` places. `None` if they do not fit or the number is not finite.
+    /// The digits after rounding to `scale` decimal places. `None` if they do not fit or the number is not finite.
     pub fn unscaled(&self, scale: i32) -> Option<i128> {
         let Finite(digits, own) = self else { return None };
         i128::try_from(shifted(digits, scale - own, Rounding::Nearest)).ok()
@@ -97,12 +97,12 @@ impl Numeric {
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 
-    /// `None` if the number is not finite.
+    /// The number of decimal places. `None` if the number is not finite.
     pub fn scale(&self) -> Option<i32> {
         if let Finite(_, scale) = self { Some(*scale) } else { None }
     }
 
-    /// -1, 0 or 1. NaN is positive.
+    /// The sign as -1, 0 or 1. NaN is positive.
     pub fn sign(&self) -> i32 {
         match self {
             Finite(digits, _) => digits.sign().cmp(&Sign::NoSign) as i32,
@@ -111,7 +111,7 @@ impl Numeric {
         }
     }
 
-    /// NaN equals itself and is greater than all other values.
+    /// Compares in the order of SQL. NaN equals itself and is greater than all other values.
     pub fn compare(&self, other: &Self) -> Ordering {
         let rank = |number: &Self| match number {
             Finite(..) => 0,
@@ -155,7 +155,8 @@ impl Numeric {
         }
     }
 
-    /// Has at least 16 significant digits, and the scales of both operands.
+    /// Divides as SQL's `/` does. The result has at least 16 significant digits, and at least the scale of each
+    /// operand.
     pub fn divided(&self, other: &Self) -> Result {
         let (above, first_above) = self.first_group();
         let (below, first_below) = other.first_group();
@@ -163,7 +164,7 @@ impl Numeric {
         self.quotient(other, inexact_scale(4 * groups, &[self, other]), Rounding::Nearest)
     }
 
-    /// The quotient with `scale` places.
+    /// The quotient with `scale` decimal places.
     pub fn quotient(&self, other: &Self, scale: i32, rounding: Rounding) -> Result {
         Ok(match (self, other) {
             (NaN, _) | (_, NaN) | (Infinite(_), Infinite(_)) => NaN,
@@ -178,7 +179,7 @@ impl Numeric {
         })
     }
 
-    /// Has the sign of `self`.
+    /// The remainder of the division by `other`. It has the sign of `self`.
     pub fn remainder(&self, other: &Self) -> Result {
         Ok(match (self.aligned(other), self, other) {
             _ if other.sign() == 0 && *self != NaN => return Err(NumericError::DivisionByZero),
@@ -198,14 +199,14 @@ impl Numeric {
         Finite(left, scale).abs()
     }
 
-    /// With exactly `places` decimal places. A negative number rounds to tens, hundreds and so on.
+    /// Rounds to exactly `decimal_places` digits after the point. A negative count rounds to tens, hundreds and so on.
     pub fn round(&self, places: i32, rounding: Rounding) -> Self {
         let Finite(digits, scale) = self else { return self.clone() };
         let places = places.clamp(-WHOLE_MAX - 1, SCALE_MAX);
         Self::new(shifted(digits, places - scale, rounding), places)
     }
 
-    /// Without zeros at the end of the fraction.
+    /// The same number without zeros at the end of the fraction.
     pub fn trimmed(&self) -> Self {
         let Finite(_, scale) = self else { return self.clone() };
         let zeros = self.to_string().bytes().rev().take_while(|digit| *digit == b'0').count();

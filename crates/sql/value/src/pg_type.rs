@@ -30,6 +30,7 @@ fn marked_type(name: &str) -> Option<Type> {
     })
 }
 
+/// The PostgreSQL type of a column.
 pub fn type_of_field(field: &Field) -> Type {
     let marked = field.metadata().get(PG_TYPE_KEY).and_then(|name| marked_type(name));
     match (marked, field.data_type()) {

@@ -56,8 +56,8 @@ impl JsonRows {
     }
 }
 
-/// Numbers that JSON can represent keep all their digits, and JSON values are unchanged. Other values become strings;
-/// timestamps have a `T` between date and time.
+/// Appends a cell as JSON. Numbers that JSON can represent keep all their digits, and JSON values are unchanged. Other
+/// values become strings; timestamps have a `T` between date and time.
 pub fn write_json(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> Result<(), EncodeError> {
     if cells.is_null(row) {
         out.put_slice(b"null");

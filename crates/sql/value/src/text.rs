@@ -15,7 +15,7 @@ use crate::{Cells, EncodeError, Numeric, Zone};
 
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
-/// Writes a cell that isn't NULL.
+/// Appends a cell in PostgreSQL's text format. The cell must not be NULL.
 pub fn write_text(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> Result<(), EncodeError> {
     match cells {
         Cells::Null => {}

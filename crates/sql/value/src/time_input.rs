@@ -11,7 +11,7 @@ use crate::time_tokens::{Token, is_digit, is_weekday, month, take, tokens};
 
 type Result<T> = std::result::Result<T, TimeError>;
 
-/// Days since 1970-01-01. The infinities are `i64::MAX` and `i64::MIN`.
+/// Parses a date into days since 1970-01-01. The infinities are `i64::MAX` and `i64::MIN`.
 pub fn date_of_text(text: &str) -> Result<i64> {
     if let Some(days) = special(text) {
         return Ok(days);
@@ -21,7 +21,7 @@ pub fn date_of_text(text: &str) -> Result<i64> {
     Some(parts.days()?).filter(|days| DATES.contains(days)).ok_or(Range)
 }
 
-/// Microseconds since midnight, up to 24 hours.
+/// Parses a time into microseconds since midnight, up to 24 hours.
 pub fn time_of_text(text: &str) -> Result<i64> {
     let parts = Parts::read(text, true)?;
     if parts.has_date_part() || parts.zone.is_some_and(Zone::is_region) {
@@ -31,8 +31,10 @@ pub fn time_of_text(text: &str) -> Result<i64> {
     Some(parts.micros()?).filter(|micros| *micros <= DAY_MICROS).ok_or(Field)
 }
 
-/// Microseconds since 1970-01-01. `session` is the zone of a text that names none. Without it, the result is a local
-/// time, and a zone in the text is ignored. The infinities are `i64::MAX` and `i64::MIN`.
+/// Parses a timestamp into microseconds since 1970-01-01. The infinities are `i64::MAX` and `i64::MIN`.
+///
+/// `session` is the zone of a text that names none. Without it, the result is a local time, and a zone in the text is
+/// ignored.
 pub fn timestamp_of_text(text: &str, session: Option<Zone>) -> Result<i64> {
     if let Some(micros) = special(text) {
         return Ok(micros);

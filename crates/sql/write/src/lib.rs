@@ -2,6 +2,16 @@
 //!
 //! A [`Table`] converts values and encodes rows. [`Writes`] keeps the records of one transaction outside the log, finds
 //! rows among the [`StoredKeys`], and commits. This crate plans no queries and checks no rights.
+//!
+//! Where to look:
+//!
+//! - From values to records: `assign` and `input` convert them, and `table` encodes rows.
+//! - The partitions and the timestamp of a record: `destination`.
+//! - An open transaction: `writes`, its `buffer`, and the topics that it `reads`.
+//! - Finding existing rows: `stored_keys` and `key_map`. Unique values: `unique`.
+//! - `UPDATE` and `DELETE` without a key: `removals`.
+//! - Committing, and conflicts between transactions: `commit`. `staging` writes records ahead of the commit.
+//! - Temporary tables: `temporary`.
 
 mod assign;
 mod buffer;

@@ -24,8 +24,10 @@ impl Dataflow {
         operators.any(|running| !running.states().is_empty())
     }
 
-    /// For a stateless query over one source. The weight of each result, and of each failure, is the number of its row in
-    /// `rows`, from 1. Results are in that order, and a row that has a failure has no results.
+    /// Runs a stateless query with one source over `rows`, and reports which row has caused each result.
+    ///
+    /// The weight of each result, and of each failure, is the number of its row in `rows`, from 1. Results are in that
+    /// order, and a row that has a failure has no results.
     pub fn map_rows(&mut self, rows: RecordBatch) -> Result<ZBatch, DataflowError> {
         let weights = (1..=rows.num_rows() as i64).collect();
         let output = self.run(vec![(SourceId(0), Input::Changes(ZBatch { rows, weights }))])?;

@@ -21,7 +21,7 @@ use crate::scan_report::RecordCounts;
 /// Compaction can leave few records in many offsets. One chunk then covers at most this many times its rows.
 const READS_MAX: usize = 16;
 
-/// The work for [`daybook_column_cache::ChunkSet::request`].
+/// Writes the missing chunks of a relation, as the work of a [`daybook_column_cache::ChunkSet::request`].
 #[derive(Debug)]
 pub struct ChunkBuilder {
     chunks: TopicChunks,

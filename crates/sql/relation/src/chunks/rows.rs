@@ -58,7 +58,8 @@ impl TopicChunks {
 }
 
 impl ChunkRows {
-    /// The rows get `schema`, which is that of the reader's relation. `None` if the chunk cannot be read.
+    /// Starts to read the rows. The rows get `schema`, which is that of the reader's relation. `None` if the chunk
+    /// cannot be read.
     pub fn open(self, schema: &SchemaRef) -> Option<ChunkReader> {
         let batches = self.chunk.0.read(&Vec::from_iter(0..=schema.fields().len())).ok()?;
         Some(ChunkReader { chunk: self.chunk, batches, ahead: None, left: self.offsets, schema: Arc::clone(schema) })
@@ -66,7 +67,7 @@ impl ChunkRows {
 }
 
 impl ChunkReader {
-    /// All rows before this offset were returned.
+    /// The offset at which the reader continues. All rows before this offset were returned.
     pub fn next_offset(&self) -> Offset {
         self.left.start
     }
@@ -80,8 +81,8 @@ impl ChunkReader {
         self.chunk == rows.chunk && self.left.start == rows.offsets.start && self.left.end <= rows.offsets.end
     }
 
-    /// At least one row, and at most `rows_max`. After `None`, the log has the rows from [`Self::next_offset`] on, if the
-    /// chunk has failed.
+    /// Reads at least one row, and at most `rows_max`. Returns `None` at the end, and also if the chunk cannot be read.
+    /// In that case, read the remaining rows from the log, starting at [`Self::next_offset`].
     pub fn next_rows(&mut self, rows_max: usize) -> Option<Decoded> {
         while !self.is_at_end() {
             let Some(batch) = self.ahead.take().map(Ok).or_else(|| self.batches.next()) else { break };

@@ -20,12 +20,13 @@ impl CreateTable {
         self.edited(unnamed.map(|(layout, check)| (layout.bytes.clone(), printed(check))).collect())
     }
 
-    /// `constraint` is one more `CHECK` constraint, which becomes the last one.
+    /// Returns the statement with one more `CHECK` constraint, which becomes the last one.
     pub fn with_check(&self, constraint: &str) -> Result<Self, SqlError> {
         self.with_item(constraint)?.with_named_checks()
     }
 
-    /// `at` is an index into the checks of the definition.
+    /// Returns the statement with one `CHECK` constraint marked as valid. `at` is an index into the checks of the
+    /// definition.
     pub fn with_validated_check(&self, at: usize) -> Result<Self, SqlError> {
         let check = Check { is_validated: true, ..self.definition.checks[at].clone() };
         self.edited(vec![(self.parts.layout.checks[at].bytes.clone(), printed(&check))])
@@ -49,9 +50,10 @@ impl CreateTable {
         Ok((table, constraints))
     }
 
-    /// `column` is the definition of one more column. The caller must check that it has changed nothing else.
+    /// Returns the statement with one more column, whose definition is `column`. The caller must check that this text
+    /// has changed nothing else.
     ///
-    /// If old records can have other values in the field with its name, it gets a field with a number.
+    /// If old records can have other values in the field with the column's name, the column gets a field with a number.
     pub fn with_column(&self, column: &str) -> Result<Self, SqlError> {
         let old = &self.definition;
         let new = self.with_item(column)?.with_named_checks()?;
@@ -73,7 +75,8 @@ impl CreateTable {
         new.edited(vec![(end..end, format!(" PATH {path}"))])
     }
 
-    /// `at` is an index into the columns. The caller must first remove the constraints that use the column.
+    /// Returns the statement without the column at the index `at`. The caller must first remove the constraints that
+    /// use it.
     pub fn without_column(&self, at: usize) -> Result<Self, SqlError> {
         let table = &self.definition;
         let column = &self.definition.columns[at];

@@ -65,7 +65,7 @@ pub(super) struct Layout {
     pub unique: Vec<(UniqueConstraint, Range<usize>, Option<usize>)>,
 }
 
-/// A stored statement has none, because each becomes an index of the table (decision 181).
+/// A `UNIQUE` constraint. A stored statement has none, because each becomes an index of the table (decision 181).
 #[derive(Clone, Debug)]
 pub struct UniqueConstraint {
     pub name: Option<String>,
@@ -91,7 +91,8 @@ pub(super) struct CheckLayout {
 }
 
 impl CreateTable {
-    /// A table over an existing topic can omit its list of columns. Every table is logged, so `UNLOGGED` is removed.
+    /// Parses a `CREATE TABLE` statement. A table over an existing topic can omit its list of columns. Every table is
+    /// logged, so `UNLOGGED` is removed.
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         let (definition, parts) = TableDefinition::read(text, true)?;
         if parts.is_unlogged {
@@ -107,7 +108,7 @@ impl CreateTable {
         Self::of_elements(head, &Vec::from_iter(columns), clauses)
     }
 
-    /// The same with the whole definition of each column and each constraint.
+    /// Like [`Self::of_result`], but `elements` has the whole definition of each column and each constraint.
     pub fn of_elements(head: &str, elements: &[String], clauses: &str) -> Result<Self, SqlError> {
         let text = format!("{head} ({}) {clauses}", elements.join(", "));
         Self::parse(text.trim_end()).map_err(without_position)
@@ -139,7 +140,7 @@ impl CreateTable {
         self.with_parts(&parts)
     }
 
-    /// `name` is a schema and a name in it.
+    /// Returns the statement with another table name. `name` is a schema and a name in it.
     pub fn with_name(&self, name: (&str, &str)) -> Result<Self, SqlError> {
         if stored_name(Some(name.0), name.1) == self.definition.name {
             return Ok(self.clone());
@@ -176,7 +177,8 @@ impl CreateTable {
         Ok(table)
     }
 
-    /// For a table with a topic of its own, whose statement does not name that topic.
+    /// Returns the statement with the option `topic`. The table must have a topic of its own that the statement does
+    /// not name yet.
     pub fn with_topic(&self, topic: &str) -> Result<Self, SqlError> {
         let others = self.parts.options.as_ref().map(|others| format!(", {others}")).unwrap_or_default();
         self.with_parts(&Parts { options: Some(format!("topic = '{topic}'{others}")), ..self.parts.clone() })

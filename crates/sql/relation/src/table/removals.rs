@@ -14,6 +14,7 @@ pub const REMOVAL_HEADER: &str = "daybook-remove";
 /// The reason for such a record in a table with another envelope.
 const UNEXPECTED: &str = "the record removes a row, which only a table with ENVELOPE CHANGES can do";
 
+/// Whether the record has the [`REMOVAL_HEADER`].
 pub fn is_removal(record: &Record) -> bool {
     record.headers.iter().any(|(name, _)| name == REMOVAL_HEADER.as_bytes())
 }

@@ -50,7 +50,7 @@ pub fn exact_metadata(footer: ParquetMetaData) -> Result<ArrowReaderMetadata, Pa
     with_fields(&plain, fields)
 }
 
-/// The columns, with the types that Arrow does not have.
+/// The columns of the file, with metadata that marks the types that Arrow does not have.
 pub fn marked_fields(metadata: &ArrowReaderMetadata) -> Fields {
     map_leaves(metadata, |_, column, leaf| {
         let with_type = |name: &str| leaf.clone().with_metadata([(PG_TYPE_KEY, name)]);
@@ -79,9 +79,9 @@ pub fn sql_types(metadata: &ArrowReaderMetadata) -> Vec<String> {
     marked_fields(metadata).iter().map(|field| type_of(field)).collect()
 }
 
-/// The reader returns either the months of an interval or its days and its time, and omits the other part.
-///
 /// Fails if one of `columns` has an interval with months in one of `row_groups`.
+///
+/// The Parquet reader returns either the months of an interval or its days and its time, so a part would be lost.
 pub fn refuse_months(
     file: impl ChunkReader + 'static,
     metadata: &ArrowReaderMetadata,

@@ -25,7 +25,8 @@ pub const STORED_DAYS: RangeInclusive<i64> = i32::MIN as i64 / 24..=i32::MAX as 
 /// Why rows cannot be stored, by their index.
 pub type Refusals = BTreeMap<usize, String>;
 
-/// The result still contains the refused rows.
+/// Converts `rows` to the types that are stored in Parquet, and lists the rows that cannot be stored. The converted
+/// batch still contains those rows.
 pub fn stored_rows(rows: &RecordBatch) -> Result<(RecordBatch, Refusals), EncodeError> {
     let mut fields = Vec::new();
     let mut arrays = Vec::new();

@@ -2,14 +2,17 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
+/// The size of the read buffer of a text file.
 pub const TEXT_BUFFER_BYTES: usize = 256 * 1024;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Of equally frequent ones, the last is chosen.
 const DELIMITERS: [u8; 4] = *b"|;\t,";
 
+/// A reader of the decompressed bytes of a text file.
 pub type Text = BufReader<Box<dyn Read + Send>>;
 
-/// Also returns whether the file is compressed. The buffer of the result has its first bytes.
+/// Returns a reader that decompresses gzip and zstd, and whether the file is compressed. The reader's buffer already
+/// has the first bytes of the text.
 pub fn decompressed(file: impl Read + Send + 'static) -> io::Result<(Text, bool)> {
     let mut file = BufReader::new(file);
     let (mut bytes, is_compressed): (Box<dyn Read + Send>, _) = match file.fill_buf()? {

@@ -23,7 +23,7 @@ const NOT_A_NUMBER: u8 = 5;
 const DIGITS_AT: usize = 5;
 
 impl Numeric {
-    /// Fails if the number has more than 131,072 digits before the point.
+    /// Encodes the number for an Arrow column. Fails if the number has more than 131,072 digits before the point.
     pub fn encode(&self) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(32);
         self.encode_into(&mut bytes)?;

@@ -25,7 +25,7 @@ impl Numeric {
         self.sqrt_to(inexact_scale(2 * self.first_group().0 + 1, &[self]))
     }
 
-    /// The square root with `places` decimal places.
+    /// The square root with `decimal_places` digits after the point.
     pub fn sqrt_to(&self, places: i32) -> Result {
         match self {
             _ if self.sign() < 0 => Err(NumericError::Power("cannot take square root of a negative number")),

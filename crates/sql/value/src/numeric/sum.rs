@@ -10,7 +10,7 @@ const NOT_A_NUMBER: i32 = -2;
 const INFINITY: i32 = -1;
 const MINUS_INFINITY: i32 = -3;
 
-/// The default is the sum of no values.
+/// An exact sum from which values can also be removed. The default is the sum of no values.
 #[derive(Clone, Debug, Default)]
 pub struct NumericSum(Vec<Part>);
 
@@ -50,7 +50,7 @@ impl NumericSum {
         self.0.retain(|part| part.count != 0 || part.total != BigInt::ZERO);
     }
 
-    /// `None` if there are no values.
+    /// The current sum. `None` if there are no values.
     pub fn value(&self) -> Option<Numeric> {
         let totals = self.0.iter().map(|part| match part.class {
             NOT_A_NUMBER => Numeric::NaN,
