@@ -20,9 +20,9 @@ use uuid::Uuid;
 use crate::shared::SharedView;
 use crate::{OwnerVerdict, ViewHandle};
 
-/// On every record of a changelog: an LSN at which it is valid.
+/// The header on every record of a changelog. Its value is an LSN at which the record is valid.
 pub const LSN_HEADER: &[u8] = b"daybook-lsn";
-/// On the last record of each commit of a view's changelog: its position.
+/// The header on the last record of each commit of a view's changelog. Its value is the position of the changelog.
 pub const POSITION_HEADER: &[u8] = b"daybook-view";
 
 /// What a view knows about its changelog while this member writes it.
@@ -87,7 +87,8 @@ pub async fn create_output_topic(
 }
 
 impl ViewHandle {
-    /// The view holds its changes and shows the failure for as long as `progress` exists.
+    /// Connects the view to the sink that writes its changelog. The view holds its changes and shows the failure for as
+    /// long as `progress` exists.
     pub fn attach_changelog(&self, progress: &Arc<Mutex<ChangelogProgress>>) {
         *self.shared.changelog.lock() = Arc::downgrade(progress);
     }

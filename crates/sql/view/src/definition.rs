@@ -10,7 +10,7 @@ use crate::Retain;
 const TOPIC_PARTITIONS: i32 = 1;
 const TOPIC_PARTITIONS_MAX: i32 = 1000;
 
-/// A materialized view.
+/// The query and the options with which a materialized view or a stored table is maintained.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ViewDefinition {
     pub name: String,
@@ -32,7 +32,7 @@ pub struct ViewDefinition {
 }
 
 impl ViewDefinition {
-    /// `retain` supplies the default limits.
+    /// Reads and checks the options of a statement. `retain` supplies the default limits.
     pub fn of(create: &CreateView, retain: Retain) -> Result<Self, SqlError> {
         let mut view =
             Self { name: create.name.clone(), select: create.select.text().to_owned(), retain, ..Self::default() };

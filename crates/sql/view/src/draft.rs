@@ -27,7 +27,8 @@ use crate::Views;
 use crate::compiled::{Compiled, Shape};
 use crate::planner::Planner;
 
-/// After an error, a draft must not be used again. Clones are cheap.
+/// Collects changes to definitions before they are proposed, and adds what follows for dependent views. After an error,
+/// a draft must not be used again. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Draft {
     views: Views,
@@ -52,6 +53,7 @@ pub enum DraftError {
 }
 
 impl Draft {
+    /// Begins a draft without changes over the definitions `base`.
     pub fn new(views: Views, base: Arc<SqlCatalog>) -> Self {
         let (changes, vacated, redefined) = Default::default();
         Self { views, definitions: Arc::clone(&base), base, changes, vacated, redefined }
@@ -62,23 +64,24 @@ impl Draft {
         &self.base
     }
 
+    /// The definitions with all changes so far.
     pub fn definitions(&self) -> &Arc<SqlCatalog> {
         &self.definitions
     }
 
-    /// Without those of temporary objects.
+    /// The changes to propose, in order. Those of temporary objects are omitted.
     pub fn changes(&self) -> impl Iterator<Item = &DefinitionChange> {
         self.changes.iter().map(|change| &**change)
     }
 
-    /// The text of a materialized view must come from [`crate::Checked::text`].
+    /// Adds a definition. The text of a materialized view must come from [`crate::Checked::text`].
     pub fn create(&mut self, create: CreateDefinition) -> Result<(), DraftError> {
         self.apply(DefinitionChange::Create(create))?;
         self.pass_dependents(false)?;
         self.update_valid_dependents()
     }
 
-    /// Returns the names of all dropped definitions.
+    /// Drops a definition. Returns the names of all dropped definitions.
     pub fn remove(&mut self, drop: DropDefinition) -> Result<Vec<String>, DraftError> {
         self.apply(DefinitionChange::Drop(drop))
     }

@@ -36,7 +36,7 @@ pub struct TemporaryView {
 }
 
 impl ViewHandle {
-    /// It changes when the view is renamed.
+    /// The current name. It changes when the view is renamed.
     pub fn name(&self) -> String {
         self.shared.name()
     }
@@ -51,12 +51,12 @@ impl ViewHandle {
         self.shared.is_table
     }
 
-    /// False for an earlier or later view with the same name.
+    /// Whether both handles read the same running view. False for an earlier or later view with the same name.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
-    /// Without columns if the view's query can't be planned any more; then the view is stalled.
+    /// The columns of the view. A view that is stalled because its query can no longer be planned has none.
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(&self.shared.schema)
     }
@@ -184,7 +184,7 @@ impl ViewHandle {
         rows.unwrap_or(Ok(Vec::new())).map_err(|error| self.shared.unreadable(error))
     }
 
-    /// The number of all such rows.
+    /// The number of all rows that the query cannot compute now.
     pub fn failing_count(&self) -> u64 {
         self.shared.kept.read().as_ref().map_or(0, |kept| kept.failing.count())
     }
@@ -194,11 +194,12 @@ impl ViewHandle {
         self.shared.tables().iter().chain([&self.shared]).flat_map(|each| each.rejected.lock().latest()).collect()
     }
 
-    /// Of this view, or else of one that it reads. `None` if no record was rejected.
+    /// Summarizes the rejected records of this view, or else of one that it reads. `None` if no record was rejected.
     pub fn rejected_summary(&self) -> Option<RejectedSummary> {
         self.shared.with_all_upstreams().iter().find_map(|view| view.rejected.lock().summary())
     }
 
+    /// The current state, lag and sizes of the view.
     pub fn status(&self) -> ViewStatus {
         let shared = &self.shared;
         let held_bytes = shared.kept.read().as_ref().map_or(0, |kept| kept.window.held.bytes() as u64);

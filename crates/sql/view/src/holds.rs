@@ -89,7 +89,8 @@ impl Holders {
 }
 
 impl ViewHandle {
-    /// Among the holds of this view in its inputs, and that of its changelog. `None` if it has none.
+    /// The largest amount of changes that this view holds in one input, or that its changelog holds in this view.
+    /// `None` if there are no holds.
     pub fn largest_hold(&self) -> Option<HeldBytes> {
         let own = &self.shared.hold;
         let read = self.latest();

@@ -32,7 +32,7 @@ const LIST: &str = "ordered indexes";
 const ENTRIES: &str = "ordered index entries";
 /// The tables of release 0.1, whose entries are in the order of their hashes.
 const HASHED: [&str; 2] = ["indexes", "index entries"];
-/// A lookup holds the view's lock. If it would return more rows or bytes than this, the query scans instead.
+/// The most rows that a lookup returns, because it holds the lock of the view. For more rows, the query scans instead.
 pub const LOOKUP_ROWS_MAX: usize = 16 * 1024;
 const LOOKUP_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The entries of a dropped index that are removed between two steps.

@@ -9,7 +9,7 @@ use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use crate::shared::SharedView;
 use crate::{ViewHandle, ViewState};
 
-/// The position of a view in the flow of data.
+/// What a view reads, and how far it has read.
 #[derive(Debug)]
 pub struct ViewInputs {
     /// The topics, the stored tables and the views that it reads directly.
@@ -41,6 +41,7 @@ impl ViewHandle {
         from
     }
 
+    /// Describes what the view reads.
     pub fn inputs(&self) -> ViewInputs {
         let shared = &self.shared;
         let catalog = self.shared.shard.catalog();

@@ -21,7 +21,7 @@ const EVENTS: &str = "events";
 /// Every relation is examined once in this many rounds, so that work continues after a failure.
 const ROUNDS_PER_RETRY: u64 = 30;
 
-/// Clones are cheap.
+/// Finds the cached chunks of events, and of tables that only grow. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct LogChunks {
     cache: ColumnCache,

@@ -10,7 +10,8 @@ use parking_lot::RwLock;
 
 /// Knows the rights of owners.
 pub trait OwnerCheck: Send + Sync {
-    /// The answer holds for all rows that were read before the call. It is cheap while rights and definitions are unchanged.
+    /// Decides whether the owner of a definition may still run it. The answer holds for all rows that were read before
+    /// the call. It is cheap while rights and definitions are unchanged.
     fn verdict(&self, definition: DefinitionId) -> OwnerVerdict;
 
     /// Whether the configs of the topic of `table` may be changed on behalf of its owner.

@@ -21,7 +21,7 @@ pub use self::listing::PlacedCopy;
 use crate::removed_input::ViewOrigin;
 use crate::sink_input::stored_inputs;
 
-/// Where everything should be. A single node has everything.
+/// The members that should keep each relation and run each sink. A single node has everything.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Placement {
     roles: Arc<MemberRoles>,
@@ -75,7 +75,7 @@ impl Placement {
         placement
     }
 
-    /// `None` if the definition is on all members by default.
+    /// The members that were chosen for a definition. `None` if the definition is on all members by default.
     pub fn assignment(&self, id: DefinitionId) -> Option<&Assignment> {
         self.placed.get(&id)
     }

@@ -7,7 +7,7 @@ use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
 use daybook_text::is_temporary;
 
-/// A relation's past changes are kept while they are within all of these bounds.
+/// The limits of a relation's history. Past changes are kept while they are within all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retain {
     pub changes: usize,

@@ -96,16 +96,18 @@ type Report = (Option<Arc<StoredOffsets>>, Option<Arc<StoredOffsets>>);
 type Readers = fn(&StoredOffsets) -> &BTreeMap<TopicId, StoredTopic>;
 
 impl RetentionHolds {
-    /// `None` until the SQL process has reported.
+    /// The stored offsets of this member. `None` until the SQL process has reported.
     pub fn own(&self) -> Option<Arc<StoredOffsets>> {
         self.known.lock().own.clone()
     }
 
+    /// Records the offsets that the SQL process of this member has reported.
     pub fn set_own(&self, stored: StoredOffsets) {
         self.update(|known| known.own = Some(Arc::new(stored)));
     }
 
-    /// Call it when a restore point is complete, with what [`Self::own`] has returned before its views were dumped.
+    /// Records the stored offsets of the latest restore point. Call it when a restore point is complete, with what
+    /// [`Self::own`] has returned before its views were dumped.
     pub fn set_in_bucket(&self, stored: Option<Arc<StoredOffsets>>) {
         self.update(|known| known.in_bucket = stored);
     }
@@ -126,7 +128,8 @@ impl RetentionHolds {
         self.known.lock().others = reports;
     }
 
-    /// `None` while the SQL process has not reported all tables and views of `definitions`.
+    /// Computes the first offsets that retention must keep. `None` while the SQL process has not reported all tables
+    /// and views of `definitions`.
     pub fn held(&self, copies: &Copies, definitions: &Definitions) -> Option<HeldOffsets> {
         let known = self.known.lock().clone();
         let own = known.own.clone().filter(|own| own.definitions >= last_change(definitions))?;

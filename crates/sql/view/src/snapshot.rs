@@ -22,7 +22,7 @@ pub(crate) const BATCH_ROWS: usize = 8192;
 /// A batch ends with the row that reaches this size.
 pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
-/// Unordered batches of rows. Blocks while reading from disk.
+/// The rows of a relation at one LSN, as unordered batches. Blocks while reading from disk.
 pub struct Snapshot {
     view: Arc<SharedView>,
     codec: Arc<RowCodec>,
@@ -166,6 +166,7 @@ impl Snapshot {
         Self { view: Arc::clone(view), codec: Arc::clone(&kept.codec), lsn, rows }
     }
 
+    /// The columns of each batch.
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(self.codec.schema())
     }

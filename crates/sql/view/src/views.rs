@@ -134,7 +134,7 @@ struct StateStart {
     removal: Option<Job>,
 }
 
-/// A view that can be maintained.
+/// The result of [`Views::check`]: describes a view that can be maintained.
 #[derive(Clone, Debug)]
 pub struct Checked {
     pub schema: SchemaRef,
@@ -213,12 +213,13 @@ impl Views {
         self.inner.definitions.current()
     }
 
-    /// Until this is called, changelogs and sinks wait if any definition has an owner.
+    /// Registers the check of the owners' rights. Until this is called, changelogs and sinks wait if any definition has
+    /// an owner.
     pub fn set_owner_check(&self, check: Weak<dyn OwnerCheck>) {
         self.inner.owner_check.set(check);
     }
 
-    /// See [`OwnerCheck::verdict`].
+    /// Whether the owner of a definition may still run it. See [`OwnerCheck::verdict`].
     pub fn owner_verdict(&self, definition: DefinitionId) -> OwnerVerdict {
         self.inner.owner_check.verdict(definition, &self.inner.shard)
     }
@@ -294,7 +295,8 @@ impl Views {
         Some(ViewHandle { shared: Arc::clone(&running.shared) })
     }
 
-    /// `None`: no materialized view has that name. Waits for planning only if the view or one of its inputs has changed.
+    /// The materialized view with this name, if there is one. Waits for planning only if the view or one of its inputs
+    /// has changed.
     pub fn view(&self, name: &str) -> Option<ViewHandle> {
         if !self.inner.is_current(name) {
             self.inner.follow_definitions();
@@ -325,7 +327,7 @@ impl Views {
         self.inner.follow_definitions();
     }
 
-    /// By name, ascending, without replacements that are being built, and without the views that are elsewhere.
+    /// The materialized views that this member keeps, ordered by name. Replacements that are being built are omitted.
     pub fn all(&self) -> Vec<ViewHandle> {
         self.with_tables().into_iter().filter(|view| !view.shared.is_table).collect()
     }

@@ -17,7 +17,7 @@ pub struct Shortened {
     pub cause: ShortenedBy,
 }
 
-/// The numbers are stored.
+/// What has removed the changes. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShortenedBy {
     /// The size or the number of changes in `retain`.

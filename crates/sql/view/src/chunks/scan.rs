@@ -138,7 +138,8 @@ impl ViewHandle {
 }
 
 impl ScanParts {
-    /// `schema` can have other metadata than the stored rows, such as more labels of an enum.
+    /// Returns the parts that a query reads in parallel. `schema` can have other metadata than the stored rows, such as
+    /// more labels of an enum.
     pub fn into_parts(self, schema: &SchemaRef, explain: ExplainError) -> Vec<Arc<dyn Part>> {
         let part = |rows| Arc::new(QueryPart { rows, schema: Arc::clone(schema), explain }) as Arc<dyn Part>;
         self.0.into_iter().map(part).collect()

@@ -44,7 +44,8 @@ pub fn table_option_change(
 }
 
 impl Draft {
-    /// `column` is a column definition of `CREATE TABLE`. Existing materialized views do not see it.
+    /// Adds a column to the table `name`. `column` is a column definition of `CREATE TABLE`. Existing materialized
+    /// views do not see it.
     pub fn add_column(&mut self, name: &str, column: &str) -> Result<(), DraftError> {
         let old = self.prepare_kind(name, DefinitionKind::Table)?;
         if old.captured().is_some() {
@@ -139,7 +140,8 @@ impl Draft {
         self.store(&old, Binding::of(&old).text(&old.text_with(create.text(), old.scope())), old.uses.clone())
     }
 
-    /// `relation` is a materialized view, or a table with keys. For a unique index, the caller must check the rows.
+    /// Adds the index `name`. `relation` is a materialized view, or a table with keys. For a unique index, the caller
+    /// must check the rows.
     pub fn create_index(&mut self, relation: &str, name: &str, index: &IndexDefinition) -> Result<(), DraftError> {
         let table = Some(self.get(relation)?).filter(|found| found.is_stored_table());
         let (old, schema) = match table {
@@ -169,6 +171,7 @@ impl Draft {
         self.set_index(&old, name, Some(index))
     }
 
+    /// Removes the index `name` from a materialized view or a table.
     pub fn drop_index(&mut self, relation: &str, name: &str) -> Result<(), DraftError> {
         let table = Some(self.get(relation)?).filter(|found| found.is_stored_table());
         let old = table.map_or_else(|| self.prepare_kind(relation, DefinitionKind::MaterializedView), Ok)?;
@@ -209,7 +212,8 @@ impl Draft {
         self.annotate(DefinitionChange::SetProperty { name: name.to_owned(), key, value, must_exist: Vec::new() })
     }
 
-    /// For a part that `definition` no longer has. A later part with the same name must not get its comment.
+    /// Removes the comment on a part that `definition` no longer has, so that a later part with the same name does not
+    /// get it.
     pub fn remove_comment(&mut self, definition: &CatalogItem, part: Commented<'_>) -> Result<(), DraftError> {
         if part.comment_in(definition).is_some() { self.annotate(part.change(&definition.name, None)) } else { Ok(()) }
     }

@@ -28,7 +28,7 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Creates the temporary name.
+    /// The changes that create the replacement under its temporary name.
     pub fn creation(&self) -> Vec<DefinitionChange> {
         let name = self.create.name.clone();
         let owner = DefinitionChange::SetOwner { name, owner: self.owner.clone(), must_exist: false };
@@ -38,7 +38,7 @@ impl Replacement {
             .collect()
     }
 
-    /// Drops the temporary name.
+    /// The change that drops the temporary name.
     pub fn removal(&self) -> DefinitionChange {
         DefinitionChange::Drop(DropDefinition { kind: self.create.kind, name: self.create.name.clone(), cascade: true })
     }
@@ -50,7 +50,8 @@ impl Replacement {
 }
 
 impl Draft {
-    /// Inputs come first. If any view is replaced, the new views of the draft are included, because it can read them.
+    /// Lists the states that must be built before the draft is applied. Inputs come first. If any view is replaced, the
+    /// new views of the draft are included, because it can read them.
     pub fn replacements(&self) -> Vec<Replacement> {
         self.replacements_for("replacement")
     }

@@ -55,6 +55,7 @@ pub struct IndexKey {
     converter: RowConverter,
 }
 
+/// One column or expression of an [`IndexKey`].
 #[derive(Debug)]
 pub struct KeyPart {
     pub written: IndexPart,
@@ -69,7 +70,7 @@ pub struct KeyPart {
 }
 
 impl IndexKey {
-    /// Fails if a part is not valid for a relation with this schema.
+    /// Plans the parts of an index. Fails if a part is not valid for a relation with this schema.
     pub fn new(schema: &SchemaRef, parts: &[IndexPart]) -> Result<Self, SqlError> {
         Self::of_parts(parts.iter().map(|part| KeyPart::cached(schema, part)).collect::<Result<_, _>>()?)
     }

@@ -23,7 +23,8 @@ use crate::{SnapshotError, ViewHandle};
 /// If the first rows do not pass the conditions of the query, at least this many more are tested at once.
 const TESTED_ROWS_MIN: usize = 32;
 
-/// Each array has the type of its part of the key, and no NULL.
+/// The values of a key or an index whose rows a lookup reads. Each array has the type of its part of the key, and no
+/// NULL.
 pub struct KeyRange<'a> {
     /// One of [`ViewHandle::index_keys`].
     pub key: &'a IndexKey,
@@ -38,6 +39,7 @@ pub struct KeyRange<'a> {
     pub rows_max: usize,
 }
 
+/// Limits a lookup to the first rows in the order of its key.
 pub struct FirstRows<'a> {
     pub count: usize,
     pub is_descending: bool,
@@ -73,7 +75,7 @@ impl ViewHandle {
         view.read_range(view.readable(kept.as_ref(), at)?, at, range)
     }
 
-    /// The same at the latest LSN, which must not be before `earliest`.
+    /// Like [`Self::range`] at the latest LSN, which must not be before `earliest`.
     pub fn latest_range(&self, earliest: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let kept = self.shared.kept.read();
         let kept = self.shared.readable(kept.as_ref(), earliest)?;

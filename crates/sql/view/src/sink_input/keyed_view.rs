@@ -25,7 +25,8 @@ const LOOKUP_BYTES: usize = 8 * 1024 * 1024;
 /// A changelog that is further behind combines the steps, because the lookups for one step undo all later ones.
 const STEPS_MAX: usize = 128;
 
-/// All methods block. [`SnapshotError::NotYet`] means that the caller should wait for the view.
+/// Gives a sink the changed keys of a view or a table, and the rows of those keys. All methods block.
+/// [`SnapshotError::NotYet`] means that the caller should wait for the view.
 pub struct KeyedView {
     pub view: ViewHandle,
     keys: RowKeys,
@@ -144,7 +145,8 @@ impl KeyedView {
         self.keys.is_changelog()
     }
 
-    /// Views with the same identity have the same keys and rows at the same LSN, on every member.
+    /// A number that identifies the result of the view. Views with the same identity have the same keys and rows at the
+    /// same LSN, on every member.
     pub fn identity(&self) -> u64 {
         let report = self.view.shared.about.lock().report;
         let parts = [report.fingerprint, report.missed.checksum].into_iter();

@@ -11,7 +11,7 @@ use daybook_text::sqlstate;
 
 use crate::row_codec::RowCodec;
 
-/// Equal keys have equal bytes.
+/// The encoded key of a row. Equal keys have equal bytes.
 pub type RowKey = Box<[u8]>;
 
 /// The columns of a sink, and those of its key.
@@ -31,6 +31,7 @@ enum KeyKind {
 }
 
 impl RowKeys {
+    /// Makes the key from the columns of `schema` with these names.
     pub fn named(schema: &Schema, names: &[String]) -> Result<Self, SqlError> {
         let find = |name: &String| {
             let message = format!("key: the input of the sink has no column \"{name}\"");
@@ -61,6 +62,7 @@ impl RowKeys {
         if is_changelog { Self { kind: KeyKind::Changelog, ..self } } else { self }
     }
 
+    /// Whether the sink writes a changelog.
     pub fn is_changelog(&self) -> bool {
         self.kind == KeyKind::Changelog
     }
@@ -70,6 +72,7 @@ impl RowKeys {
         Ok(Self { kind: KeyKind::Multiset, ..Self::new(schema, (0..schema.fields().len()).collect())? })
     }
 
+    /// Whether no columns identify a row, so that the whole row is the key.
     pub fn is_multiset(&self) -> bool {
         self.kind == KeyKind::Multiset
     }
@@ -85,11 +88,12 @@ impl RowKeys {
         !self.counts_rows() && self.columns.iter().any(is_numeric)
     }
 
-    /// Every column is nullable.
+    /// The columns of the sink. Every column is nullable.
     pub fn schema(&self) -> &SchemaRef {
         &self.schema
     }
 
+    /// The indexes of the key's columns in [`Self::schema`].
     pub fn columns(&self) -> &[usize] {
         &self.columns
     }

@@ -23,6 +23,7 @@ use crate::{LogChunks, Views};
 /// The partitions of a sink take turns, and each open chunk is in memory. Further partitions are read from the log.
 const OPEN_CHUNKS_MAX: usize = 8;
 
+/// A query without state that turns the records of one topic into the rows of a sink.
 pub struct RecordQuery {
     shard: ShardClient,
     relation: Arc<Relation>,
@@ -71,7 +72,8 @@ impl RecordQuery {
         }))
     }
 
-    /// Unless `is_repeated`, the records must follow the earlier ones of their partition.
+    /// Runs the query over `records`. Unless `is_repeated`, the records must follow the earlier ones of their
+    /// partition.
     pub fn rows(
         &mut self,
         records: &DecodedRecords,

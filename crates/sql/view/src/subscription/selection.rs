@@ -20,7 +20,8 @@ use crate::snapshot::{BATCH_BYTES, Snapshot};
 /// The values of some columns, in Arrow's row format.
 pub(super) type Key = Box<[u8]>;
 
-/// Keys, each with a count that is not 0. A row is selected if it has any of the keys. The default selects no row.
+/// Selects the rows that a subscription follows. It has keys, each with a count that is not 0. A row is selected if it
+/// has any of the keys. The default selects no row.
 #[derive(Clone, Debug, Default)]
 pub struct RowSelection {
     /// By the numbers of their columns. No map is empty.
@@ -50,6 +51,7 @@ impl RowSelection {
         Ok(())
     }
 
+    /// Whether it selects no row.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }

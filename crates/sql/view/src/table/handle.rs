@@ -96,7 +96,8 @@ impl TableHandle {
 }
 
 impl Views {
-    /// For the status of a stored table. Unlike [`Self::table`], it also returns one that is not run.
+    /// The handle from which the status of a stored table is read. Unlike [`Self::table`], it also returns one that is
+    /// not run.
     pub fn table_rows(&self, table: &CatalogItem) -> Option<ViewHandle> {
         self.table(table).map(|table| table.rows).or_else(|| {
             let shared = self.running_state(&table.name).filter(|shared| shared.links().id == Some(table.id))?;

@@ -83,7 +83,7 @@ impl TableHandle {
         Ok(versions)
     }
 
-    /// Set if changes were removed before the age in `retain`.
+    /// When and why changes were removed before the age in `retain`. `None` if none were.
     pub fn shortened(&self) -> Option<Shortened> {
         self.rows.shared.kept.read().as_ref()?.window.shortened
     }

@@ -8,10 +8,12 @@ use super::{Inner, Views};
 use crate::LogChunks;
 
 impl Views {
+    /// The cache that has the chunks of all relations.
     pub fn column_cache(&self) -> &ColumnCache {
         &self.inner.options.column_cache
     }
 
+    /// Finds the cached chunks of events, and of tables that only grow.
     pub fn log_chunks(&self) -> &LogChunks {
         &self.inner.log_chunks
     }

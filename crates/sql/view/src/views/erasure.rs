@@ -103,7 +103,8 @@ impl Inner {
 }
 
 impl Views {
-    /// `erase` removes what sessions have copied. It is part of the place `views`, so the report waits for it.
+    /// Registers the function that removes erased data which sessions have copied. The location `views` is reported as
+    /// done only after it has run.
     pub fn erase_in_sessions(&self, erase: impl Fn(&Erasures) + Send + 'static) {
         *self.inner.erase_in_sessions.lock() = Some(Box::new(erase));
     }

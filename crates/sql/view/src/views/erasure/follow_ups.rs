@@ -32,7 +32,8 @@ impl FollowUps {
         Some(rule)
     }
 
-    /// After a failure, the remaining follow-ups become due again.
+    /// Proposes one follow-up with `rule` for each erasure, which records that the output has handled it. After a
+    /// failure, the remaining follow-ups become due again.
     pub async fn propose(&self, shard: &ShardClient, rule: Option<ErasureRule>) {
         let Some(last) = self.parents.last() else { return };
         for parent in &self.parents {

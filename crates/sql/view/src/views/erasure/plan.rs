@@ -44,7 +44,8 @@ pub struct ErasurePlan {
 }
 
 impl Views {
-    /// Blocks, and may read the topics of the affected views.
+    /// Finds what an erasure would do to tables, views and sinks, and any reasons to refuse it. Blocks, and may read
+    /// the topics of the affected views.
     pub fn plan_erasure(&self, request: &ErasureRequest) -> Result<ErasurePlan, SqlError> {
         let survey = self.survey().ok_or_else(|| SqlError::internal("the server is stopping; try again"))?;
         let mut plan = check_names(&survey, request);
