@@ -118,7 +118,9 @@ impl Window {
         let added = Vec::from_iter(self.not_stored().map(|change| change.lsn));
         self.stored.drain(..self.stored_and_gone().count());
         self.stored.extend(added);
-        (self.dirty_bytes, self.encoded, self.encoded_bytes) = Default::default();
+        self.dirty_bytes = 0;
+        self.encoded.clear();
+        self.encoded_bytes = 0;
     }
 
     /// Keeps the encoded rows of the change at `lsn` for the next checkpoint, and for reads at an earlier LSN.
@@ -153,14 +155,14 @@ impl Window {
         let first = self.changes.partition_point(|change| change.rows.is_none());
         for change in self.changes.range_mut(first..).take_while(|change| Some(change.lsn) <= last) {
             change.rows = None;
-            change.place = Some(self.held.place_in_window(change.lsn));
+            change.location = Some(self.held.location_in_window(change.lsn));
             self.loaded_bytes -= change.bytes;
         }
     }
 
     /// The rows of a piece from [`Self::after`] or [`Self::pieces_after`]. `None` if it was removed meanwhile.
     pub fn load(&self, piece: &Piece, held: &HeldStore) -> Result<Option<Arc<Change>>, RunError> {
-        if piece.rows.is_some() || piece.place != Some(self.held.place_in_window(piece.lsn)) {
+        if piece.rows.is_some() || piece.location != Some(self.held.location_in_window(piece.lsn)) {
             return self.held.load(piece, held);
         }
         if self.changes.front().is_some_and(|first| first.lsn <= piece.lsn) {
@@ -214,7 +216,10 @@ impl Window {
     fn empty(&mut self, lsn: Lsn) {
         self.changes.clear();
         self.loaded_bytes = 0;
-        (self.bytes, self.dirty_bytes, self.encoded, self.encoded_bytes) = Default::default();
+        self.bytes = 0;
+        self.dirty_bytes = 0;
+        self.encoded.clear();
+        self.encoded_bytes = 0;
         self.oldest = lsn;
     }
 

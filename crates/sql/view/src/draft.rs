@@ -55,8 +55,14 @@ pub enum DraftError {
 impl Draft {
     /// Begins a draft without changes over the definitions `base`.
     pub fn new(views: Views, base: Arc<SqlCatalog>) -> Self {
-        let (changes, vacated, redefined) = Default::default();
-        Self { views, definitions: Arc::clone(&base), base, changes, vacated, redefined }
+        Self {
+            views,
+            definitions: Arc::clone(&base),
+            base,
+            changes: Vec::new(),
+            vacated: Vec::new(),
+            redefined: BTreeSet::new(),
+        }
     }
 
     /// The definitions before the first change.

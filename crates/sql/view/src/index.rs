@@ -22,7 +22,7 @@ pub use self::key::{IndexKey, KeyPart, comparable_form};
 pub use self::range::{FirstRows, KeyRange};
 use crate::difference::hash_of;
 use crate::result::{ResultRows, Rows};
-use crate::row_codec::{EncodedRows, RowCodec, place_of};
+use crate::row_codec::{EncodedRows, RowCodec, storage_key_of};
 use crate::runner::RunError;
 use crate::shared::{Published, SharedView};
 use crate::snapshot::Snapshot;
@@ -122,12 +122,12 @@ impl Indexes {
             let values = index.encode(&values).map_err(cannot_encode)?;
             for at in 0..batch.num_rows() {
                 let row = rows.row(at);
-                let place = rows.place(at);
-                let found = result.get(&place).map_err(state_failed)?;
+                let storage_key = rows.storage_key(at);
+                let found = result.get(&storage_key).map_err(state_failed)?;
                 let weight = found.iter().find(|(found, _)| **found == *row).map(|(_, weight)| *weight);
-                let value = weight.map(|weight| entry::value(row, weight, &place));
+                let value = weight.map(|weight| entry::value(row, weight, &storage_key));
 
-                let key = [&index.prefix[..], &place_of(values.row(at).data()), &hash_of(row)].concat();
+                let key = [&index.prefix[..], &storage_key_of(values.row(at).data()), &hash_of(row)].concat();
                 self.dirty_bytes += ENTRY_OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
                 self.changed.insert(key, value);
             }
@@ -182,7 +182,8 @@ impl Indexes {
     }
 
     pub fn committed(&mut self) {
-        (self.changed, self.dirty_bytes) = Default::default();
+        self.changed.clear();
+        self.dirty_bytes = 0;
     }
 
     /// The complete index on the stored bytes of these columns.

@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::checkpoint::lost;
 use crate::marks::SinkMarks;
-use crate::row_codec::{PLACE_BYTES_MAX, RowCodec};
+use crate::row_codec::{RowCodec, STORAGE_KEY_BYTES_MAX};
 use crate::runner::RunError;
 use crate::sink_input::nullable;
 use crate::step::{Goal, broken_invariant, cannot_encode, state_failed};
@@ -50,7 +50,7 @@ pub struct RowsDigest {
 #[derive(Clone, Debug, Default)]
 pub struct BatchCursor {
     /// The storage key of the last row, and how many of its copies were read.
-    place: Bytes,
+    storage_key: Bytes,
     copies: i64,
 }
 
@@ -146,11 +146,12 @@ impl Outbox {
             let row = rows.row(index);
             run.digest.add(RowsDigest { rows: copies, checksum: xxh3_64(row).wrapping_mul(copies as u64) });
 
-            let entry = match self.unstored.entry(key_of(mark, &rows.place(index))) {
+            let entry = match self.unstored.entry(key_of(mark, &rows.storage_key(index))) {
                 btree_map::Entry::Occupied(known) => known.into_mut(),
                 btree_map::Entry::Vacant(new) => {
                     let stored = self.table.get(new.key()).map_err(state_failed)?.map(Entry::decode).transpose()?;
-                    let long_row = if row.len() > PLACE_BYTES_MAX { Bytes::copy_from_slice(row) } else { Bytes::new() };
+                    let long_row =
+                        if row.len() > STORAGE_KEY_BYTES_MAX { Bytes::copy_from_slice(row) } else { Bytes::new() };
                     if stored.is_none() {
                         run.bytes += (new.key().len() + size_of::<i64>() + long_row.len()) as u64;
                     }
@@ -198,20 +199,20 @@ impl Outbox {
 
     /// Reads up to `rows_max` rows between two marks, and advances `cursor`. Returns no rows only at the end.
     pub fn read(&self, marks: Range<Lsn>, cursor: &mut BatchCursor, rows_max: usize) -> Result<RecordBatch, RunError> {
-        let sources = self.summary.runs.range(marks).flat_map(|(mark, _)| self.entries(*mark, &cursor.place));
+        let sources = self.summary.runs.range(marks).flat_map(|(mark, _)| self.entries(*mark, &cursor.storage_key));
         let mut sources = Vec::from_iter(sources.map(Iterator::peekable));
 
         let mut rows = Vec::new();
         let mut bytes = 0;
         while rows.len() < rows_max && bytes < READ_BYTES {
-            let Some((place, entry)) = take_least(&mut sources)? else { break };
+            let Some((storage_key, entry)) = take_least(&mut sources)? else { break };
             if entry.copies < 0 {
                 return Err(broken_invariant("a result that can only grow has lost a row"));
             }
 
-            let row = if entry.long_row.is_empty() { place.clone() } else { entry.long_row };
-            if cursor.place != place {
-                *cursor = BatchCursor { place, copies: 0 };
+            let row = if entry.long_row.is_empty() { storage_key.clone() } else { entry.long_row };
+            if cursor.storage_key != storage_key {
+                *cursor = BatchCursor { storage_key, copies: 0 };
             }
             while cursor.copies < entry.copies && rows.len() < rows_max && bytes < READ_BYTES {
                 cursor.copies += 1;
@@ -276,10 +277,10 @@ impl Outbox {
         let current = stored.filter(|found| !found.as_ref().is_ok_and(|(key, _)| self.unstored.contains_key(key)));
         let decoded = current.map(|found| {
             let (key, value) = found.map_err(state_failed)?;
-            Ok((place_in(&key), Entry::decode(value)?))
+            Ok((storage_key_in(&key), Entry::decode(value)?))
         });
 
-        let unstored = self.unstored.range(keys).map(|(key, entry)| Ok((place_in(key), entry.clone())));
+        let unstored = self.unstored.range(keys).map(|(key, entry)| Ok((storage_key_in(key), entry.clone())));
         [Box::new(decoded), Box::new(unstored)]
     }
 }
@@ -307,23 +308,25 @@ fn take_least(sources: &mut [Peekable<SortedEntries<'_>>]) -> Result<Option<(Byt
     for source in sources.iter_mut() {
         source.next_if(Result::is_err).transpose()?;
     }
-    let first_places = sources.iter_mut().filter_map(|source| Some(&source.peek()?.as_ref().ok()?.0));
-    let Some(least) = first_places.min().cloned() else { return Ok(None) };
+    let first_keys = sources.iter_mut().filter_map(|source| Some(&source.peek()?.as_ref().ok()?.0));
+    let Some(least) = first_keys.min().cloned() else { return Ok(None) };
 
     let mut sum = Entry::default();
     for source in sources {
-        if let Some(Ok((_, entry))) = source.next_if(|next| next.as_ref().is_ok_and(|(place, _)| *place == least)) {
+        if let Some(Ok((_, entry))) =
+            source.next_if(|next| next.as_ref().is_ok_and(|(storage_key, _)| *storage_key == least))
+        {
             sum = Entry { copies: sum.copies + entry.copies, ..entry };
         }
     }
     Ok(Some((least, sum)))
 }
 
-fn key_of(mark: Lsn, place: &[u8]) -> Bytes {
-    [&mark.0.to_be_bytes()[..], place].concat().into()
+fn key_of(mark: Lsn, storage_key: &[u8]) -> Bytes {
+    [&mark.0.to_be_bytes()[..], storage_key].concat().into()
 }
 
-fn place_in(key: &Bytes) -> Bytes {
+fn storage_key_in(key: &Bytes) -> Bytes {
     key.slice(size_of::<u64>()..)
 }
 

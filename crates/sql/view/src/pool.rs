@@ -125,7 +125,10 @@ impl Threads {
         let threads = Arc::clone(self);
         let thread = std::thread::Builder::new().name("view pool".to_owned()).stack_size(STACK_BYTES);
         match thread.spawn(move || threads.work()) {
-            Ok(_) => (queue.threads, queue.idle_threads) = (queue.threads + 1, queue.idle_threads + 1),
+            Ok(_) => {
+                queue.threads += 1;
+                queue.idle_threads += 1;
+            }
             Err(error) if daybook_shards::is_new_error(&error) => {
                 tracing::error!(%error, "cannot start a thread for views; they are delayed until resources are free");
             }

@@ -1,6 +1,6 @@
 //! A view's result: rows with their multiplicities.
 //!
-//! Rows are stored under storage keys, called places (see `RowCodec`). Changes since the last checkpoint are in memory.
+//! Rows are stored under storage keys (see `RowCodec`). Changes since the last checkpoint are in memory.
 //! Other rows stay in memory while they fit, and are otherwise read from the table on demand.
 //!
 //! Invariant: no row has a negative multiplicity.
@@ -68,10 +68,10 @@ impl ResultRows {
             return Ok(result);
         }
         for entry in result.table.scan(&[]) {
-            let (place, value) = entry?;
-            let rows = decode_rows(&place, &value);
-            result.bytes += bytes_of(&place, &rows);
-            result.entries.insert(place[..].into(), Entry { rows, is_dirty: false });
+            let (storage_key, value) = entry?;
+            let rows = decode_rows(&storage_key, &value);
+            result.bytes += bytes_of(&storage_key, &rows);
+            result.entries.insert(storage_key[..].into(), Entry { rows, is_dirty: false });
         }
         Ok(result)
     }
@@ -97,7 +97,7 @@ impl ResultRows {
     /// must not be read or stored.
     pub fn apply(&mut self, rows: &EncodedRows, weights: &[i64]) -> Result<(), RunError> {
         for (index, weight) in weights.iter().enumerate() {
-            if self.add(&rows.place(index), rows.row(index), *weight).map_err(state_failed)? < 0 {
+            if self.add(&rows.storage_key(index), rows.row(index), *weight).map_err(state_failed)? < 0 {
                 return Err(broken_invariant("the result has a negative number of copies of a row"));
             }
             self.count += weight;
@@ -106,11 +106,11 @@ impl ResultRows {
     }
 
     /// The rows under a storage key.
-    pub fn get(&self, place: &[u8]) -> Result<Cow<'_, Rows>, TablesError> {
-        match self.entries.get(place) {
+    pub fn get(&self, storage_key: &[u8]) -> Result<Cow<'_, Rows>, TablesError> {
+        match self.entries.get(storage_key) {
             Some(entry) => Ok(Cow::Borrowed(&entry.rows)),
             None if self.is_complete => Ok(Cow::default()),
-            None => stored(&self.table, place).map(Cow::Owned),
+            None => stored(&self.table, storage_key).map(Cow::Owned),
         }
     }
 
@@ -122,9 +122,9 @@ impl ResultRows {
     /// Visits the entries that [`Self::stored_rest`] lacks, or has in an earlier state.
     pub fn for_each_in_memory(&self, mut look: impl FnMut(&[u8], &Rows)) {
         if self.is_scanned_in_memory() {
-            self.entries.iter().for_each(|(place, entry)| look(place, &entry.rows));
+            self.entries.iter().for_each(|(storage_key, entry)| look(storage_key, &entry.rows));
         } else {
-            self.changed().for_each(|(place, rows)| look(place, rows));
+            self.changed().for_each(|(storage_key, rows)| look(storage_key, rows));
         }
     }
 
@@ -134,13 +134,15 @@ impl ResultRows {
         from: &[u8],
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + use<> {
-        self.table.range(from, to).map(|entry| entry.map(|(place, value)| (place.clone(), decode_rows(&place, &value))))
+        self.table
+            .range(from, to)
+            .map(|entry| entry.map(|(storage_key, value)| (storage_key.clone(), decode_rows(&storage_key, &value))))
     }
 
     /// The entries that have changed since the last commit.
     pub fn changed(&self) -> impl Iterator<Item = (&[u8], &Rows)> {
         let entries = self.dirty.iter().filter_map(|index| self.entries.get_index(*index));
-        entries.map(|(place, entry)| (&place[..], &entry.rows))
+        entries.map(|(storage_key, entry)| (&storage_key[..], &entry.rows))
     }
 
     /// A snapshot of the stored entries, unless a scan needs only those in memory. The caller must skip keys that are
@@ -149,9 +151,9 @@ impl ResultRows {
         &self,
     ) -> Option<impl Iterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + Send + use<>> {
         let rows = |entry: Result<(bytes::Bytes, bytes::Bytes), TablesError>| {
-            entry.map(|(place, value)| {
-                let rows = decode_rows(&place, &value);
-                (place, rows)
+            entry.map(|(storage_key, value)| {
+                let rows = decode_rows(&storage_key, &value);
+                (storage_key, rows)
             })
         };
         (!self.is_scanned_in_memory()).then(|| self.table.scan(&[]).map(rows))
@@ -159,11 +161,11 @@ impl ResultRows {
 
     /// Writes the changes since the last commit to `batch`.
     pub fn commit_into(&self, batch: &mut TablesBatch) -> Result<(), TablesError> {
-        for (place, entry) in self.dirty.iter().filter_map(|index| self.entries.get_index(*index)) {
+        for (storage_key, entry) in self.dirty.iter().filter_map(|index| self.entries.get_index(*index)) {
             if entry.rows.is_empty() {
-                batch.remove(&self.table, place)?;
+                batch.remove(&self.table, storage_key)?;
             } else {
-                batch.put(&self.table, place, encode_rows(place, &entry.rows))?;
+                batch.put(&self.table, storage_key, encode_rows(storage_key, &entry.rows))?;
             }
         }
         Ok(())
@@ -176,10 +178,10 @@ impl ResultRows {
         // A removal moves the last entry, so the highest index comes first.
         self.dirty.sort_unstable();
         for index in std::mem::take(&mut self.dirty).into_iter().rev() {
-            let Some((place, entry)) = self.entries.get_index_mut(index) else { continue };
+            let Some((storage_key, entry)) = self.entries.get_index_mut(index) else { continue };
             entry.is_dirty = false;
             if entry.rows.is_empty() && self.is_complete {
-                self.bytes -= bytes_of(place, &entry.rows);
+                self.bytes -= bytes_of(storage_key, &entry.rows);
                 self.entries.swap_remove_index(index);
             }
         }
@@ -190,23 +192,23 @@ impl ResultRows {
         self.entries.retain(|_, entry| entry.is_dirty);
         self.entries.shrink_to_fit();
         self.dirty = (0..self.entries.len()).collect();
-        self.bytes = self.entries.iter().map(|(place, entry)| bytes_of(place, &entry.rows)).sum();
+        self.bytes = self.entries.iter().map(|(storage_key, entry)| bytes_of(storage_key, &entry.rows)).sum();
         self.is_complete = false;
     }
 
     /// Returns the new multiplicity.
-    fn add(&mut self, place: &[u8], row: &[u8], weight: i64) -> Result<i64, TablesError> {
-        let found = self.entries.raw_entry_mut_v1().from_key(place);
+    fn add(&mut self, storage_key: &[u8], row: &[u8], weight: i64) -> Result<i64, TablesError> {
+        let found = self.entries.raw_entry_mut_v1().from_key(storage_key);
         let index = found.index();
         let entry = match found {
             RawEntryMut::Occupied(entry) => entry.into_mut(),
             RawEntryMut::Vacant(entry) => {
-                let rows = if self.is_complete { Rows::with_capacity(1) } else { stored(&self.table, place)? };
-                self.bytes += bytes_of(place, &rows);
-                entry.insert(place.into(), Entry { rows, is_dirty: false }).1
+                let rows = if self.is_complete { Rows::with_capacity(1) } else { stored(&self.table, storage_key)? };
+                self.bytes += bytes_of(storage_key, &rows);
+                entry.insert(storage_key.into(), Entry { rows, is_dirty: false }).1
             }
         };
-        let before = bytes_of(place, &entry.rows);
+        let before = bytes_of(storage_key, &entry.rows);
         let was_empty = entry.rows.is_empty();
         let copies = match entry.rows.iter().position(|(known, _)| **known == *row) {
             Some(at) => {
@@ -222,7 +224,7 @@ impl ResultRows {
                 weight
             }
         };
-        let after = bytes_of(place, &entry.rows);
+        let after = bytes_of(storage_key, &entry.rows);
         self.bytes = self.bytes + after - before;
         let gone = if was_empty { 0 } else { before };
         let come = if entry.rows.is_empty() { 0 } else { after };
@@ -236,18 +238,18 @@ impl ResultRows {
     }
 }
 
-fn stored(table: &Table, place: &[u8]) -> Result<Rows, TablesError> {
-    Ok(table.get(place)?.map(|value| decode_rows(place, &value)).unwrap_or_default())
+fn stored(table: &Table, storage_key: &[u8]) -> Result<Rows, TablesError> {
+    Ok(table.get(storage_key)?.map(|value| decode_rows(storage_key, &value)).unwrap_or_default())
 }
 
-fn bytes_of(place: &[u8], rows: &Rows) -> usize {
-    ENTRY_OVERHEAD_BYTES + place.len() + rows.iter().map(|(row, _)| row.len() + 24).sum::<usize>()
+fn bytes_of(storage_key: &[u8], rows: &Rows) -> usize {
+    ENTRY_OVERHEAD_BYTES + storage_key.len() + rows.iter().map(|(row, _)| row.len() + 24).sum::<usize>()
 }
 
-fn encode_rows(place: &[u8], rows: &Rows) -> Vec<u8> {
+fn encode_rows(storage_key: &[u8], rows: &Rows) -> Vec<u8> {
     let mut out = Vec::new();
     for (row, weight) in rows {
-        if **row == *place {
+        if **row == *storage_key {
             out.extend_from_slice(&SAME.to_be_bytes());
         } else {
             out.extend_from_slice(&(row.len() as u32).to_be_bytes());
@@ -259,12 +261,12 @@ fn encode_rows(place: &[u8], rows: &Rows) -> Vec<u8> {
 }
 
 /// Omits undecodable data; the store itself verifies its bytes.
-fn decode_rows(place: &[u8], mut value: &[u8]) -> Rows {
+fn decode_rows(storage_key: &[u8], mut value: &[u8]) -> Rows {
     let mut rows = Rows::new();
     while let Some((length, rest)) = value.split_first_chunk::<4>() {
         let length = u32::from_be_bytes(*length);
         let (row, rest): (&[u8], _) = match length {
-            SAME => (place, rest),
+            SAME => (storage_key, rest),
             length => match rest.split_at_checked(length as usize) {
                 Some(split) => split,
                 None => break,

@@ -11,9 +11,9 @@ use daybook_dataflow::{ZBatch, with_one_zero};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// A longer storage key is truncated and gets a hash of the full value.
-pub(crate) const PLACE_BYTES_MAX: usize = 1024;
+pub(crate) const STORAGE_KEY_BYTES_MAX: usize = 1024;
 
-/// Encodes rows of one schema and computes their storage keys (places): the encoded key if the result has one,
+/// Encodes rows of one schema and computes their storage keys: the encoded key if the result has one,
 /// otherwise the encoded row.
 pub(crate) struct RowCodec {
     schema: SchemaRef,
@@ -92,13 +92,13 @@ impl RowCodec {
     }
 
     /// The storage keys for these values, with one array for each key column. `None` if the result has no key.
-    pub fn places_of_keys(&self, values: &[ArrayRef]) -> Option<Result<Vec<Vec<u8>>, ArrowError>> {
+    pub fn storage_keys_of(&self, values: &[ArrayRef]) -> Option<Result<Vec<Vec<u8>>, ArrowError>> {
         let key = self.key.as_ref()?;
         let Some(converter) = &key.converter else { return Some(Ok(vec![Vec::new()])) };
 
         let values: Vec<ArrayRef> = values.iter().map(self.comparable).collect();
-        let places = |rows: Rows| rows.iter().map(|row| place_of(row.data()).into_owned()).collect();
-        Some(converter.convert_columns(&values).map(places))
+        let storage_keys = |rows: Rows| rows.iter().map(|row| storage_key_of(row.data()).into_owned()).collect();
+        Some(converter.convert_columns(&values).map(storage_keys))
     }
 
     pub fn key_columns(&self) -> Option<&[usize]> {
@@ -123,11 +123,11 @@ impl EncodedRows {
     }
 
     /// The row's storage key. Rows with different storage keys are different.
-    pub fn place(&self, index: usize) -> Cow<'_, [u8]> {
+    pub fn storage_key(&self, index: usize) -> Cow<'_, [u8]> {
         match &self.keys {
-            Some(Some(keys)) => place_of(keys.row(self.encoded_at(index)).data()),
+            Some(Some(keys)) => storage_key_of(keys.row(self.encoded_at(index)).data()),
             Some(None) => Cow::default(),
-            None => place_of(self.row(index)),
+            None => storage_key_of(self.row(index)),
         }
     }
 
@@ -142,13 +142,13 @@ impl EncodedRows {
 }
 
 /// Shortens `identity` to fit in a table key.
-pub(crate) fn place_of(identity: &[u8]) -> Cow<'_, [u8]> {
-    if identity.len() <= PLACE_BYTES_MAX {
+pub(crate) fn storage_key_of(identity: &[u8]) -> Cow<'_, [u8]> {
+    if identity.len() <= STORAGE_KEY_BYTES_MAX {
         return identity.into();
     }
-    let mut place = identity[..PLACE_BYTES_MAX].to_vec();
-    place.extend_from_slice(&xxh3_128(identity).to_be_bytes());
-    place.into()
+    let mut storage_key = identity[..STORAGE_KEY_BYTES_MAX].to_vec();
+    storage_key.extend_from_slice(&xxh3_128(identity).to_be_bytes());
+    storage_key.into()
 }
 
 fn converter(fields: Vec<SortField>) -> Result<Option<RowConverter>, ArrowError> {

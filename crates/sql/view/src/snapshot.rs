@@ -58,10 +58,10 @@ impl SharedView {
         let mut pieces = Pieces { later: self.later(kept, at, &|_| true)?, ..Pieces::new() };
         let mut in_memory = HashSet::new();
         let rest = kept.result.stored_rest();
-        kept.result.for_each_in_memory(|place, rows| {
+        kept.result.for_each_in_memory(|storage_key, rows| {
             rows.iter().for_each(|(row, weight)| pieces.push(row, *weight));
             if rest.is_some() {
-                in_memory.insert(place.into());
+                in_memory.insert(storage_key.into());
             }
         });
         pieces.rest = rest.map(|rest| (Box::new(rest) as Entries, in_memory));
@@ -72,9 +72,9 @@ impl SharedView {
         let kept = self.kept.read();
         let kept = self.readable(kept.as_ref(), at)?;
         self.check_failure(at)?;
-        let Some(place) = self.place(&kept.codec, key)? else { return Ok(None) };
-        let mut pieces = Pieces { later: self.later(kept, at, &|other| other == place)?, ..Pieces::new() };
-        let rows = kept.result.get(&place).map_err(|error| self.unreadable(error))?;
+        let Some(storage_key) = self.storage_key(&kept.codec, key)? else { return Ok(None) };
+        let mut pieces = Pieces { later: self.later(kept, at, &|other| other == storage_key)?, ..Pieces::new() };
+        let rows = kept.result.get(&storage_key).map_err(|error| self.unreadable(error))?;
         if let ([(row, 1)], true) = (&rows[..], pieces.later.is_empty()) {
             return Ok(Some(vec![kept.codec.decode([&**row]).map_err(|error| self.unreadable(error))?]));
         }
@@ -87,12 +87,13 @@ impl SharedView {
     pub(crate) fn lookup_keys(&self, at: Lsn, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
         let kept = self.kept.read();
         let kept = self.readable(kept.as_ref(), at)?;
-        let places = kept.codec.places_of_keys(keys).ok_or_else(|| self.unreadable("it has no key"))?;
-        let places = BTreeSet::from_iter(places.map_err(|error| self.unreadable(error))?);
+        let storage_keys = kept.codec.storage_keys_of(keys).ok_or_else(|| self.unreadable("it has no key"))?;
+        let storage_keys = BTreeSet::from_iter(storage_keys.map_err(|error| self.unreadable(error))?);
 
-        let mut pieces = Pieces { later: self.later(kept, at, &|place| places.contains(place))?, ..Pieces::new() };
-        for place in &places {
-            let rows = kept.result.get(place).map_err(|error| self.unreadable(error))?;
+        let mut pieces =
+            Pieces { later: self.later(kept, at, &|storage_key| storage_keys.contains(storage_key))?, ..Pieces::new() };
+        for storage_key in &storage_keys {
+            let rows = kept.result.get(storage_key).map_err(|error| self.unreadable(error))?;
             rows.iter().for_each(|(row, weight)| pieces.push(row, *weight));
         }
         pieces.batches(&kept.codec).collect::<Result<_, _>>().map_err(|error| self.unreadable(error))
@@ -115,15 +116,15 @@ impl SharedView {
         self.unreadable("it was altered or erased during the scan; try again")
     }
 
-    pub(crate) fn place(&self, codec: &RowCodec, key: &[ScalarValue]) -> Result<Option<Vec<u8>>, SnapshotError> {
+    pub(crate) fn storage_key(&self, codec: &RowCodec, key: &[ScalarValue]) -> Result<Option<Vec<u8>>, SnapshotError> {
         let Some(columns) = codec.key_columns().filter(|columns| columns.len() == key.len()) else { return Ok(None) };
         let values = columns.iter().zip(key).map(|(column, value)| {
             let wanted = codec.schema().field(*column).data_type();
             if value.data_type() == *wanted { value.to_array() } else { value.cast_to(wanted)?.to_array() }
         });
         let values = values.collect::<Result<Vec<ArrayRef>, _>>().map_err(|error| self.unreadable(error))?;
-        let places = codec.places_of_keys(&values).transpose().map_err(|error| self.unreadable(error))?;
-        Ok(places.and_then(|mut places| places.pop()))
+        let storage_keys = codec.storage_keys_of(&values).transpose().map_err(|error| self.unreadable(error))?;
+        Ok(storage_keys.and_then(|mut storage_keys| storage_keys.pop()))
     }
 
     /// The rows of a change that the window of `kept` has.
@@ -144,7 +145,7 @@ impl SharedView {
             let change = self.retained(kept, piece)?;
             let rows = kept.window.encoded(&change, &kept.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
-                if is_wanted(&rows.place(index)) {
+                if is_wanted(&rows.storage_key(index)) {
                     *later.entry_ref(rows.row(index)).or_default() += weight;
                 }
             }
@@ -252,8 +253,8 @@ impl Pieces {
         self.ends = Vec::new();
         if let Some((mut rest, in_memory)) = self.rest.take() {
             while let Some(found) = rest.next() {
-                let (place, rows) = found?;
-                if !in_memory.contains(&place[..]) {
+                let (storage_key, rows) = found?;
+                if !in_memory.contains(&storage_key[..]) {
                     rows.iter().for_each(|(row, weight)| self.push(row, *weight));
                 }
                 if self.ends.len() >= BATCH_ROWS || self.bytes.len() >= BATCH_BYTES {

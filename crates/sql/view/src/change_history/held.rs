@@ -43,7 +43,7 @@ pub(crate) struct Piece {
     /// `None` if the rows are only on disk. Its other fields can be those of an unfinished step.
     pub rows: Option<Arc<Change>>,
     /// The opening of the store, and the key in it. `None` for a change of the window that is in memory.
-    pub place: Option<(u64, u64)>,
+    pub location: Option<(u64, u64)>,
     pub(super) bytes: usize,
 }
 
@@ -106,7 +106,7 @@ impl Piece {
         let Change { lsn, time, after, skips_lsns, .. } = **change;
         let is_empty = change.batch.is_empty();
         let bytes = bytes_of(change).max(PIECE_BYTES_MIN);
-        Self { lsn, time, after, skips_lsns, is_empty, rows: Some(Arc::clone(change)), place: None, bytes }
+        Self { lsn, time, after, skips_lsns, is_empty, rows: Some(Arc::clone(change)), location: None, bytes }
     }
 }
 
@@ -128,9 +128,9 @@ impl HeldChanges {
             let is_empty = row_bytes == 0;
             let bytes = row_bytes.max(PIECE_BYTES_MIN);
 
-            let place = Some((opening, number));
+            let location = Some((opening, number));
             held.stored = if held.pieces.is_empty() { number } else { held.stored.start }..number + 1;
-            held.add(Piece { lsn, time, after, skips_lsns, is_empty, rows: None, place, bytes });
+            held.add(Piece { lsn, time, after, skips_lsns, is_empty, rows: None, location, bytes });
         }
         held.next = held.stored.end;
         Ok(held)
@@ -149,8 +149,8 @@ impl HeldChanges {
         self.pieces.len()
     }
 
-    /// The place of a change that is stored in the window. No held piece has it.
-    pub fn place_in_window(&self, lsn: Lsn) -> (u64, u64) {
+    /// The location of a change that is stored in the window. No held piece has it.
+    pub fn location_in_window(&self, lsn: Lsn) -> (u64, u64) {
         (self.opening, !lsn.0)
     }
 
@@ -168,7 +168,7 @@ impl HeldChanges {
             self.oldest = previous;
         }
 
-        let piece = Piece { place: Some((self.opening, self.next)), ..Piece::of(change) };
+        let piece = Piece { location: Some((self.opening, self.next)), ..Piece::of(change) };
         self.next += 1;
         self.dirty_bytes += piece.bytes;
         self.add(piece);
@@ -222,7 +222,7 @@ impl HeldChanges {
 
     /// `None` if the piece was removed meanwhile.
     pub fn load(&self, piece: &Piece, store: &HeldStore) -> Result<Option<Arc<Change>>, RunError> {
-        let Some((_, number)) = piece.place.filter(|(opening, _)| piece.rows.is_none() && *opening == self.opening)
+        let Some((_, number)) = piece.location.filter(|(opening, _)| piece.rows.is_none() && *opening == self.opening)
         else {
             return Ok(piece.rows.clone());
         };
@@ -234,7 +234,8 @@ impl HeldChanges {
             batch.remove(&store.table, &number.to_be_bytes()).map_err(state_failed)?;
             batch.remove(&store.list, &number.to_be_bytes()).map_err(state_failed)?;
         }
-        for (change, (_, number)) in self.pieces.iter().rev().map_while(|piece| piece.rows.as_ref().zip(piece.place)) {
+        for (change, (_, number)) in self.pieces.iter().rev().map_while(|piece| piece.rows.as_ref().zip(piece.location))
+        {
             let rows = store.codec.encode(&change.batch.rows).map_err(cannot_encode)?;
             let encoded = encode_change(change, &rows);
             let (head, rows) = encoded.split_at(HEAD_BYTES);
@@ -257,7 +258,7 @@ impl HeldChanges {
     }
 
     fn first_number(&self) -> u64 {
-        self.pieces.front().and_then(|first| first.place).map_or(self.next, |(_, number)| number)
+        self.pieces.front().and_then(|first| first.location).map_or(self.next, |(_, number)| number)
     }
 
     /// The last piece of a step tells the earlier ones where the step has ended.

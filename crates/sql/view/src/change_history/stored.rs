@@ -47,9 +47,18 @@ impl Window {
         for entry in table.scan(&[]) {
             let (_, mut value) = entry.map_err(lost)?;
             let (lsn, time, after, skips_lsns) = decode_head(&mut value).ok_or_else(malformed)?;
-            let place = Some(held.place_in_window(lsn));
+            let location = Some(held.location_in_window(lsn));
             let bytes = ENTRY_OVERHEAD_BYTES + value.len();
-            changes.push(Piece { lsn, time, after, skips_lsns, is_empty: value.is_empty(), rows: None, place, bytes });
+            changes.push(Piece {
+                lsn,
+                time,
+                after,
+                skips_lsns,
+                is_empty: value.is_empty(),
+                rows: None,
+                location,
+                bytes,
+            });
         }
 
         let codec = RowCodec::new(Arc::clone(codec.schema()), None).map_err(cannot_encode)?;

@@ -30,7 +30,7 @@ pub(super) struct SharedLog {
 }
 
 pub(super) struct LogEntry<'a> {
-    pub place: &'a [u8],
+    pub storage_key: &'a [u8],
     pub row: &'a [u8],
     pub weight: i64,
 }
@@ -43,15 +43,15 @@ pub(super) struct NetChanges {
 }
 
 impl ChangeLog {
-    pub fn push(&mut self, LogEntry { place, row, weight }: LogEntry<'_>) {
+    pub fn push(&mut self, LogEntry { storage_key, row, weight }: LogEntry<'_>) {
         self.open.put_i64(weight);
-        self.open.put_u32(place.len() as u32);
+        self.open.put_u32(storage_key.len() as u32);
         self.open.put_u32(row.len() as u32);
-        self.open.put_slice(place);
+        self.open.put_slice(storage_key);
         self.open.put_slice(row);
 
         self.entries += 1;
-        self.bytes += HEAD_BYTES + place.len() + row.len();
+        self.bytes += HEAD_BYTES + storage_key.len() + row.len();
         self.growth += weight;
         if self.open.len() >= SEGMENT_BYTES {
             self.seal();
@@ -115,9 +115,9 @@ pub(super) fn entries(segments: &[Bytes]) -> impl Iterator<Item = LogEntry<'_>> 
 fn entries_of(mut segment: &[u8]) -> impl Iterator<Item = LogEntry<'_>> {
     std::iter::from_fn(move || {
         let weight = segment.try_get_i64().ok()?;
-        let place_bytes = segment.try_get_u32().ok()?;
+        let key_bytes = segment.try_get_u32().ok()?;
         let row_bytes = segment.try_get_u32().ok()?;
-        let place = segment.split_off(..place_bytes as usize)?;
-        Some(LogEntry { place, row: segment.split_off(..row_bytes as usize)?, weight })
+        let storage_key = segment.split_off(..key_bytes as usize)?;
+        Some(LogEntry { storage_key, row: segment.split_off(..row_bytes as usize)?, weight })
     })
 }

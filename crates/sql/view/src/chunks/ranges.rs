@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::change_log::{ChangeLog, LogEntry, entries};
 use super::range_chunks::{ChunkIds, ChunksById};
-use crate::row_codec::{EncodedRows, PLACE_BYTES_MAX};
+use crate::row_codec::{EncodedRows, STORAGE_KEY_BYTES_MAX};
 
 /// Sorts after all storage keys, because it is longer than any of them.
-static END: [u8; PLACE_BYTES_MAX + 17] = [u8::MAX; PLACE_BYTES_MAX + 17];
+static END: [u8; STORAGE_KEY_BYTES_MAX + 17] = [u8::MAX; STORAGE_KEY_BYTES_MAX + 17];
 /// Logs are moved into patches if they exceed this together, or a quarter of the memory that they may use.
 const LOG_BYTES_MAX: usize = 32 * 1024 * 1024;
 
@@ -25,7 +25,7 @@ const PATCHED_AT: Limit = Limit { divisor: 4, min: 8 };
 const COST_OF_ANY_LOG: Limit = Limit { divisor: 2048, min: 0 };
 
 /// From the first storage key of a range up to that of the next one.
-pub(super) type Places = Range<Bytes>;
+pub(super) type KeyBounds = Range<Bytes>;
 
 pub(super) struct ChunkRanges {
     pub all: Vec<ChunkRange>,
@@ -73,7 +73,7 @@ impl ChunkRanges {
         ranges
     }
 
-    pub fn places(&self, index: usize) -> Places {
+    pub fn bounds(&self, index: usize) -> KeyBounds {
         let end = self.all.get(index + 1).map_or(Bytes::from_static(&END), |next| next.start.clone());
         self.all[index].start.clone()..end
     }
@@ -85,14 +85,14 @@ impl ChunkRanges {
         }
 
         for (index, weight) in weights.iter().copied().enumerate() {
-            let place = rows.place(index);
-            let found = self.all.partition_point(|range| range.start[..] <= place[..]) - 1;
+            let storage_key = rows.storage_key(index);
+            let found = self.all.partition_point(|range| range.start[..] <= storage_key[..]) - 1;
             let range = &mut self.all[found];
             range.rows += weight;
 
             if let Some(log) = &mut range.log {
                 let before = log.bytes;
-                log.push(LogEntry { place: &place, row: rows.row(index), weight });
+                log.push(LogEntry { storage_key: &storage_key, row: rows.row(index), weight });
                 self.log_bytes += log.bytes - before;
             }
         }
@@ -145,7 +145,8 @@ impl ChunkRanges {
         let range = &mut self.all[index];
         let Some(mut old) = range.log.take() else { return };
         let later = entries(&old.segments()[segments..]);
-        let log = ChangeLog::from_iter(later.filter(|entry| end.as_ref().is_none_or(|end| entry.place < &end[..])));
+        let log =
+            ChangeLog::from_iter(later.filter(|entry| end.as_ref().is_none_or(|end| entry.storage_key < &end[..])));
 
         let rows = rows as i64 + log.growth;
         let remaining = range.rows - rows;

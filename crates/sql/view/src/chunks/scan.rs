@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::change_log::{LaterChanges, NetChanges, SharedLog};
 use super::range_chunks::{ChunksById, RangeChunks, Remaining, in_batches, selected};
-use super::ranges::Places;
+use super::ranges::KeyBounds;
 use super::store_ranges::{keys_between, open_ranges};
 use crate::ViewHandle;
 use crate::error::SnapshotError;
@@ -67,7 +67,7 @@ struct RangeRows {
     /// A relation gets a new codec whenever it opens its state.
     codec: Arc<RowCodec>,
     at: Lsn,
-    places: Places,
+    bounds: KeyBounds,
     /// An estimate, unless the range has chunks.
     rows: usize,
     source: Source,
@@ -95,7 +95,7 @@ struct Resolved {
 
 /// A range, as the lock of the ranges has shown it.
 struct Planned {
-    places: Places,
+    bounds: KeyBounds,
     rows: usize,
     cached: Option<(RangeChunks, SharedLog)>,
 }
@@ -129,7 +129,7 @@ impl ViewHandle {
         // Only an undivided relation is read from memory, where its rows have no order.
         let division = Bytes::copy_from_slice(if from.is_empty() { &[0] } else { from });
         let mut ranges = view.scan_ranges(at, set.as_ref(), &[division])?;
-        ranges.retain(|range| range.places.end[..] > *from);
+        ranges.retain(|range| range.bounds.end[..] > *from);
         view.check_failure(at)?;
 
         let batches = ranges.into_iter().flat_map(move |range| range.read_with_cursors(rows_max));
@@ -171,28 +171,28 @@ impl SharedView {
     ) -> Result<Vec<RangeRows>, SnapshotError> {
         let guard = self.kept.read();
         let kept = self.readable(guard.as_ref(), at)?;
-        let part = |places, rows, source| RangeRows {
+        let part = |bounds, rows, source| RangeRows {
             view: Arc::clone(self),
             codec: Arc::clone(&kept.codec),
             at,
-            places,
+            bounds,
             rows,
             source,
         };
 
         let planned = plan_ranges(&kept.chunks, set, keys);
         // A small result is read from memory.
-        if let [Planned { places, rows, cached: None }] = &planned[..] {
+        if let [Planned { bounds, rows, cached: None }] = &planned[..] {
             let whole = Box::new(Mutex::new(Some(self.snapshot_of(kept, at)?)));
-            return Ok(vec![part(places.clone(), *rows, Source::Store(whole))]);
+            return Ok(vec![part(bounds.clone(), *rows, Source::Store(whole))]);
         }
 
-        let later = self.later_in(kept, at, &Vec::from_iter(planned.iter().map(|range| range.places.clone())))?;
-        let uncached = planned.iter().filter(|range| range.cached.is_none()).map(|range| range.places.clone());
+        let later = self.later_in(kept, at, &Vec::from_iter(planned.iter().map(|range| range.bounds.clone())))?;
+        let uncached = planned.iter().filter(|range| range.cached.is_none()).map(|range| range.bounds.clone());
         let mut entries = open_ranges(&kept.result, &Vec::from_iter(uncached)).into_iter();
 
         let mut parts = Vec::new();
-        for (Planned { places, rows, cached }, later) in planned.into_iter().zip(later) {
+        for (Planned { bounds, rows, cached }, later) in planned.into_iter().zip(later) {
             let rows = usize::try_from(rows as i64 - later.values().sum::<i64>()).unwrap_or(0);
             let source = match cached {
                 Some((chunks, log)) => {
@@ -203,7 +203,7 @@ impl SharedView {
                     Source::Store(Box::new(Mutex::new(snapshot)))
                 }
             };
-            parts.push(part(places, rows, source));
+            parts.push(part(bounds, rows, source));
         }
         Ok(parts)
     }
@@ -221,9 +221,9 @@ impl SharedView {
             .enumerate()
             .filter(|(_, range)| range.chunks.is_none() && range.row_count() >= 2 * part_rows);
         let large = Vec::from_iter(large.map(|(index, range)| {
-            let places = ranges.places(index);
+            let bounds = ranges.bounds(index);
             let count = (range.row_count() / part_rows).min(threads * PARTS_PER_THREAD);
-            (kept.result.stored_range(&places.start, &places.end), count)
+            (kept.result.stored_range(&bounds.start, &bounds.end), count)
         }));
         drop(ranges);
         drop(guard);
@@ -243,8 +243,12 @@ impl SharedView {
         let kept = guard.as_ref().filter(|_| data_type.is_integer() || data_type.is_temporal())?;
 
         let changed = || kept.result.changed().filter(|(_, rows)| !rows.is_empty());
-        let ends = [changed().min_by_key(|(place, _)| *place), changed().max_by_key(|(place, _)| *place)];
-        let ends = ends.into_iter().flatten().map(|(place, rows)| (Bytes::copy_from_slice(place), rows.clone()));
+        let ends = [
+            changed().min_by_key(|(storage_key, _)| *storage_key),
+            changed().max_by_key(|(storage_key, _)| *storage_key),
+        ];
+        let ends =
+            ends.into_iter().flatten().map(|(storage_key, rows)| (Bytes::copy_from_slice(storage_key), rows.clone()));
         let mut ends: Vec<(Bytes, Rows)> = ends.collect();
         let codec = Arc::clone(&kept.codec);
         let mut stored = kept.result.stored_range(&[], &[u8::MAX]);
@@ -265,19 +269,19 @@ fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &
 
     let mut planned = Vec::new();
     for index in 0..ranges.all.len() {
-        let places = ranges.places(index);
+        let bounds = ranges.bounds(index);
         let range = &mut ranges.all[index];
         let rows = range.row_count();
         if let Some((chunks, log)) = range.chunks.and_then(|ids| chunks.find(ids)).zip(range.log.as_mut()) {
-            planned.push(Planned { places, rows, cached: Some((chunks, log.share())) });
+            planned.push(Planned { bounds, rows, cached: Some((chunks, log.share())) });
             continue;
         }
 
-        let inner = keys.iter().filter(|key| places.start < **key && **key < places.end).cloned();
-        let limits = Vec::from_iter([places.start.clone()].into_iter().chain(inner).chain([places.end.clone()]));
+        let inner = keys.iter().filter(|key| bounds.start < **key && **key < bounds.end).cloned();
+        let limits = Vec::from_iter([bounds.start.clone()].into_iter().chain(inner).chain([bounds.end.clone()]));
         let rows = rows.div_ceil(limits.len() - 1);
         let parts =
-            limits.windows(2).map(|pair| Planned { places: pair[0].clone()..pair[1].clone(), rows, cached: None });
+            limits.windows(2).map(|pair| Planned { bounds: pair[0].clone()..pair[1].clone(), rows, cached: None });
         planned.extend(parts);
     }
     planned
@@ -299,11 +303,11 @@ impl RangeRows {
 
     fn with_cursor(&self, rows: RecordBatch, is_ordered: bool) -> Result<ScannedRows, SnapshotError> {
         if !is_ordered {
-            return Ok(ScannedRows { rows, cursor: self.places.start.to_vec() });
+            return Ok(ScannedRows { rows, cursor: self.bounds.start.to_vec() });
         }
 
         let last = self.codec.encode(&rows.slice(rows.num_rows() - 1, 1));
-        let mut cursor = last.map_err(|error| self.view.unreadable(error))?.place(0).into_owned();
+        let mut cursor = last.map_err(|error| self.view.unreadable(error))?.storage_key(0).into_owned();
         cursor.push(0);
         Ok(ScannedRows { rows, cursor })
     }
@@ -372,15 +376,15 @@ impl RangeRows {
 
     fn open_store(&self) -> Result<Snapshot, SnapshotError> {
         let view = &self.view;
-        let places = std::slice::from_ref(&self.places);
+        let bounds = std::slice::from_ref(&self.bounds);
         let kept = view.kept.read();
         let kept = view.readable(kept.as_ref(), self.at)?;
         if !Arc::ptr_eq(&kept.codec, &self.codec) {
             return Err(view.changed_during_scan());
         }
 
-        let entries = open_ranges(&kept.result, places).remove(0);
-        let later = view.later_in(kept, self.at, places)?.remove(0);
+        let entries = open_ranges(&kept.result, bounds).remove(0);
+        let later = view.later_in(kept, self.at, bounds)?.remove(0);
         Ok(Snapshot::of_entries(view, kept, self.at, entries, later))
     }
 

@@ -6,25 +6,25 @@ use bytes::Bytes;
 use daybook_types::Lsn;
 
 use super::change_log::LaterChanges;
-use super::ranges::Places;
+use super::ranges::KeyBounds;
 use crate::error::SnapshotError;
 use crate::result::{ResultRows, Rows};
 use crate::shared::{Published, SharedView};
 use crate::snapshot::Entries;
 
 /// The current entries of each range, ascending. They do not change afterwards, and can have no rows.
-pub(super) fn open_ranges(result: &ResultRows, ranges: &[Places]) -> Vec<Entries> {
+pub(super) fn open_ranges(result: &ResultRows, ranges: &[KeyBounds]) -> Vec<Entries> {
     let mut changed = vec![Vec::new(); ranges.len()];
     if !ranges.is_empty() {
-        for (place, rows) in result.changed() {
-            if let Some(index) = range_of(ranges, place) {
-                changed[index].push((Bytes::copy_from_slice(place), rows.clone()));
+        for (storage_key, rows) in result.changed() {
+            if let Some(index) = range_of(ranges, storage_key) {
+                changed[index].push((Bytes::copy_from_slice(storage_key), rows.clone()));
             }
         }
     }
 
     let open =
-        |(places, changed): (&Places, _)| merged(Box::new(result.stored_range(&places.start, &places.end)), changed);
+        |(bounds, changed): (&KeyBounds, _)| merged(Box::new(result.stored_range(&bounds.start, &bounds.end)), changed);
     ranges.iter().zip(changed).map(open).collect()
 }
 
@@ -47,14 +47,14 @@ impl SharedView {
         &self,
         kept: &Published,
         at: Lsn,
-        ranges: &[Places],
+        ranges: &[KeyBounds],
     ) -> Result<Vec<LaterChanges>, SnapshotError> {
         let mut later = vec![LaterChanges::new(); ranges.len()];
         for piece in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
             let change = self.retained(kept, piece)?;
             let rows = kept.window.encoded(&change, &kept.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
-                if let Some(range) = range_of(ranges, &rows.place(index)) {
+                if let Some(range) = range_of(ranges, &rows.storage_key(index)) {
                     *later[range].entry_ref(rows.row(index)).or_default() += weight;
                 }
             }
@@ -64,9 +64,9 @@ impl SharedView {
 }
 
 /// `ranges` must be ascending, and can have gaps.
-fn range_of(ranges: &[Places], place: &[u8]) -> Option<usize> {
-    let index = ranges.partition_point(|places| places.end[..] <= *place);
-    ranges.get(index).filter(|places| places.start[..] <= *place).map(|_| index)
+fn range_of(ranges: &[KeyBounds], storage_key: &[u8]) -> Option<usize> {
+    let index = ranges.partition_point(|bounds| bounds.end[..] <= *storage_key);
+    ranges.get(index).filter(|bounds| bounds.start[..] <= *storage_key).map(|_| index)
 }
 
 /// An entry of `changed` replaces the stored one with the same key.

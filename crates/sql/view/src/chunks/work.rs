@@ -97,7 +97,7 @@ impl RelationChunks {
         let kept = kept.as_ref().filter(|kept| std::ptr::eq(&*kept.chunks, self) && kept.is_readable(&shared.shard))?;
 
         let mut ranges = self.ranges.lock();
-        let entries = open_ranges(&kept.result, &[ranges.places(index)]).pop()?;
+        let entries = open_ranges(&kept.result, &[ranges.bounds(index)]).pop()?;
         let range = &mut ranges.all[index];
         Some(BaseStart {
             entries,
@@ -118,13 +118,13 @@ impl RelationChunks {
         let mut count = 0;
         let mut end = None;
         for entry in entries {
-            let (place, rows) = entry.map_err(CacheError::of_source)?;
+            let (storage_key, rows) = entry.map_err(CacheError::of_source)?;
             let copies: i64 = rows.iter().map(|(_, copies)| copies).sum();
             let key_bytes = bytes_of_copies(&rows);
             let is_too_large = copies > COPIES_MAX || copies > 1 && key_bytes > UNDIVIDED_BYTES_MAX;
             if is_too_large || copies > 0 && (count >= rows_max || writer.is_full()) {
                 // A slice would keep a block of the store in memory.
-                end = Some(Bytes::copy_from_slice(&place));
+                end = Some(Bytes::copy_from_slice(&storage_key));
                 break;
             }
 

@@ -33,7 +33,7 @@ use daybook_write::{KeyHash, UniqueKey};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-/// Takes the place of the number of a column in the prefix of an index. A hash of the expression follows it.
+/// Stands for the number of a column in the prefix of an index. A hash of the expression follows it.
 const COMPUTED: u16 = u16::MAX;
 /// The parts whose plans are kept.
 const CACHED_MAX: usize = 4096;

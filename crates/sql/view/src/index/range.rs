@@ -16,7 +16,7 @@ use daybook_types::Lsn;
 
 use super::{IndexKey, LOOKUP_BYTES_MAX, entry};
 use crate::result::Rows;
-use crate::row_codec::{PLACE_BYTES_MAX, place_of};
+use crate::row_codec::{STORAGE_KEY_BYTES_MAX, storage_key_of};
 use crate::shared::{Published, SharedView};
 use crate::{SnapshotError, ViewHandle};
 
@@ -145,11 +145,11 @@ impl KeyRange<'_> {
     /// that keys have only its beginning.
     fn bytes(&self, prefix: &[u8]) -> Option<Vec<Keys>> {
         if self.equal.len() == self.key.parts.len() {
-            let place = place_of(prefix).into_owned();
-            return Some(Vec::from([place.clone()..successor(place)?]));
+            let storage_key = storage_key_of(prefix).into_owned();
+            return Some(Vec::from([storage_key.clone()..successor(storage_key)?]));
         }
 
-        let with = |rest: &[u8]| Some([prefix, rest].concat()).filter(|key| key.len() <= PLACE_BYTES_MAX);
+        let with = |rest: &[u8]| Some([prefix, rest].concat()).filter(|key| key.len() <= STORAGE_KEY_BYTES_MAX);
         let with_value = |value: &ArrayRef| with(&encode(std::slice::from_ref(value))?.pop()?);
         let from = self.from.as_ref().map_or_else(|| with(&[1]), with_value)?;
         let to = self.to.as_ref().map_or_else(|| with(&[u8::MAX]), |to| successor(with_value(to)?))?;
@@ -182,7 +182,7 @@ impl Found {
                 break;
             }
             // The order of such keys is not that of their values.
-            if !self.add(rows) || range.first.is_some() && key.len() > PLACE_BYTES_MAX {
+            if !self.add(rows) || range.first.is_some() && key.len() > STORAGE_KEY_BYTES_MAX {
                 return Ok(None);
             }
 
@@ -235,13 +235,14 @@ impl Found {
 fn of_key(kept: &Published, parts: Vec<Keys>, is_descending: bool) -> Entries<'_> {
     let from = parts.iter().map(|keys| &keys.start[..]).min().unwrap_or_default();
     let to = parts.iter().map(|keys| &keys.end[..]).max().unwrap_or_default();
-    let mut changed = Vec::from_iter(kept.result.changed().filter(|(place, _)| (from..to).contains(place)));
-    changed.sort_unstable_by_key(|(place, _)| *place);
+    let mut changed = Vec::from_iter(kept.result.changed().filter(|(storage_key, _)| (from..to).contains(storage_key)));
+    changed.sort_unstable_by_key(|(storage_key, _)| *storage_key);
 
     Box::new(parts.into_iter().flat_map(move |keys| {
-        let [start, end] = [&keys.start, &keys.end].map(|key| changed.partition_point(|(place, _)| *place < &key[..]));
+        let [start, end] =
+            [&keys.start, &keys.end].map(|key| changed.partition_point(|(storage_key, _)| *storage_key < &key[..]));
         let changed = Vec::from(&changed[start..end.max(start)]).into_iter();
-        let changed = changed.map(|(place, rows)| (Bytes::copy_from_slice(place), rows.clone()));
+        let changed = changed.map(|(storage_key, rows)| (Bytes::copy_from_slice(storage_key), rows.clone()));
         merged(kept.result.stored_range(&keys.start, &keys.end), changed, is_descending)
     }))
 }

@@ -30,7 +30,7 @@ const STEPS_MAX: usize = 128;
 pub struct KeyedView {
     pub view: ViewHandle,
     keys: RowKeys,
-    /// Its places are those of the result or of the index.
+    /// Its storage keys are those of the result or of the index.
     codec: RowCodec,
     uses_index: bool,
     copies: u64,
@@ -84,7 +84,7 @@ struct Found {
 impl KeyedView {
     pub(super) fn new(view: ViewHandle, keys: RowKeys) -> Result<Self, SqlError> {
         let uses_index = !keys.include(view.key().as_deref());
-        let place = if uses_index { Some(keys.columns().to_vec()) } else { view.key() };
+        let key_columns = if uses_index { Some(keys.columns().to_vec()) } else { view.key() };
         if super::nullable(&view.schema()) != *keys.schema() {
             return Err(SqlError::new(
                 daybook_text::sqlstate::SERIALIZATION_FAILURE,
@@ -92,7 +92,7 @@ impl KeyedView {
             ));
         }
 
-        let codec = RowCodec::new(Arc::clone(keys.schema()), place)
+        let codec = RowCodec::new(Arc::clone(keys.schema()), key_columns)
             .map_err(|error| SqlError::unsupported(error.to_string()))?;
         let codec = if view.is_table() && !uses_index { codec.ignoring_scales() } else { codec };
         let copies = view.shared.copies.load(Ordering::Acquire);
@@ -320,20 +320,20 @@ impl KeyedView {
 
     fn find(&self, at: Lsn, keys: &RecordBatch) -> Result<Found, SnapshotError> {
         let shared = &self.view.shared;
-        let places = self.codec.encode(keys).map_err(|error| shared.unreadable(error))?;
+        let storage_keys = self.codec.encode(keys).map_err(|error| shared.unreadable(error))?;
 
         let guard = shared.kept.read();
         let kept = self.readable(guard.as_ref(), at)?;
         let mut found = Found { later: self.changes_after(kept, at)?.collect(), ..Found::default() };
         let mut bytes = 0;
         while found.counts.len() < keys.num_rows() && bytes < LOOKUP_BYTES {
-            let place = places.place(found.counts.len());
+            let storage_key = storage_keys.storage_key(found.counts.len());
             let rows = if self.uses_index {
                 kept.indexes
-                    .rows(&kept.result, self.keys.columns(), &place)
+                    .rows(&kept.result, self.keys.columns(), &storage_key)
                     .map_err(|error| shared.unreadable(error))?
             } else {
-                Some(kept.result.get(&place).map_err(|error| shared.unreadable(error))?.to_vec())
+                Some(kept.result.get(&storage_key).map_err(|error| shared.unreadable(error))?.to_vec())
             };
 
             found.counts.push(if rows.is_some() { 0 } else { KeyRows::TOO_MANY });
@@ -424,7 +424,7 @@ impl LaterKeys {
     fn update(&mut self, pieces: &[Piece], view: &KeyedView) -> Result<(), ArrowError> {
         let is_same = |old: &Piece, new: &Piece| match (&old.rows, &new.rows) {
             (Some(old), Some(new)) => Arc::ptr_eq(old, new),
-            _ => old.place == new.place,
+            _ => old.location == new.location,
         };
         let passed = pieces.first().and_then(|first| self.0.iter().position(|(old, _)| is_same(old, first)));
         self.0.drain(..passed.unwrap_or(0));

@@ -118,7 +118,7 @@ impl RowKeys {
         batch_of(&self.schema, columns, keys.len())
     }
 
-    /// Whether a key determines the place at which a view with the key `stored` keeps its row.
+    /// Whether a key determines the storage key under which a view with the key `stored` keeps its row.
     pub(super) fn include(&self, stored: Option<&[usize]>) -> bool {
         match stored {
             Some(stored) => stored.iter().all(|column| self.columns.contains(column)),

@@ -145,13 +145,13 @@ impl RowSelection {
         let schema = view.schema();
         let mut found = Vec::new();
         for (number, (columns, keys)) in self.keys.iter().enumerate() {
-            let Some((index, places)) = view.index_for(columns) else { return Ok(None) };
+            let Some((index, column_indexes)) = view.index_for(columns) else { return Ok(None) };
             let fields = columns.iter().map(|column| SortField::new(schema.field(*column).data_type().clone()));
             let converter = RowConverter::new(fields.collect()).map_err(failed)?;
             let parser = converter.parser();
             let values = converter.convert_rows(keys.keys().map(|key| parser.parse(key))).map_err(failed)?;
 
-            let equal = places.iter().map(|place| Arc::clone(&values[*place])).collect();
+            let equal = column_indexes.iter().map(|column_index| Arc::clone(&values[*column_index])).collect();
             let range = KeyRange { key: &index, equal, from: None, to: None, first: None, rows_max: LOOKUP_ROWS_MAX };
             let Some(rows) = view.range(at, &range)? else { return Ok(None) };
             // Several indexes can find the same row.
@@ -170,7 +170,7 @@ impl ViewHandle {
     /// The key or index that begins with most of `columns`, and where these first parts are in `columns`.
     fn index_for(&self, columns: &[usize]) -> Option<(Arc<IndexKey>, Vec<usize>)> {
         let schema = self.schema();
-        let place_of = |part: &Arc<KeyPart>| {
+        let column_index_of = |part: &Arc<KeyPart>| {
             let name = &part.compared.try_as_col()?.name;
             let mut fields = columns.iter().map(|column| schema.field(*column));
             fields.position(|field| field.name() == name && *field.data_type() == part.data_type)
@@ -178,11 +178,11 @@ impl ViewHandle {
 
         // Among equal ones, the last is chosen, which must be the key.
         let indexes = self.index_keys().into_iter().rev().map(|index| {
-            let places = Vec::from_iter(index.parts.iter().map_while(place_of));
-            (index, places)
+            let column_indexes = Vec::from_iter(index.parts.iter().map_while(column_index_of));
+            (index, column_indexes)
         });
-        let usable = indexes.filter(|(_, places)| !places.is_empty());
-        usable.max_by_key(|(index, places)| (places.len(), places.len() == index.parts.len()))
+        let usable = indexes.filter(|(_, column_indexes)| !column_indexes.is_empty());
+        usable.max_by_key(|(index, column_indexes)| (column_indexes.len(), column_indexes.len() == index.parts.len()))
     }
 }
 

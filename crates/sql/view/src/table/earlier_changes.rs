@@ -189,7 +189,7 @@ impl CommonColumns {
         let wanted = self.encode_common(rows)?;
         let mut chosen = Vec::<Box<[u8]>>::new();
         for index in 0..rows.num_rows() {
-            let current = result.get(&encoded.place(index)).map_err(state_failed)?;
+            let current = result.get(&encoded.storage_key(index)).map_err(state_failed)?;
             let decoded = codec.decode(current.iter().map(|(row, _)| &row[..])).map_err(cannot_encode)?;
             let found = self.encode_common(&decoded)?;
 

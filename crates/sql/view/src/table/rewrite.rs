@@ -1,6 +1,6 @@
 //! Writes a table again from its own records, after an erasure or a change of its columns (decision 175).
 //!
-//! The log may no longer have these records. The new state is therefore complete before it takes the place of the old one.
+//! The log may no longer have these records. The new state is therefore complete before it replaces the old one.
 //! It is in a new directory, because the files of a store keep deleted values for some time.
 
 use std::fs::{self, File};

@@ -66,18 +66,21 @@ impl TableHandle {
             return Err(table.refusal(at));
         }
 
-        let places = keys.and_then(|keys| codec.places_of_keys(keys)).transpose();
-        let places = places.map_err(|error| table.unreadable(error))?.map(BTreeSet::from_iter);
+        let storage_keys = keys.and_then(|keys| codec.storage_keys_of(keys)).transpose();
+        let storage_keys = storage_keys.map_err(|error| table.unreadable(error))?.map(BTreeSet::from_iter);
         let skipped = changes.iter().rfind(|change| change.skips_lsns).map(|change| (change.after, change.lsn));
         let mut versions =
             RowVersions { skipped, table, codec, schema, current, starts: HashMap::new(), ended: Vec::new() };
         for piece in changes {
             match versions.table.retained_in(&versions.codec, &piece, at)? {
                 Some(change) => {
-                    versions.add(&change, places.as_ref()).map_err(|error| versions.table.unreadable(error))?
+                    versions.add(&change, storage_keys.as_ref()).map_err(|error| versions.table.unreadable(error))?
                 }
                 // It has expired meanwhile, and so have the earlier ones.
-                None => (versions.starts, versions.ended) = Default::default(),
+                None => {
+                    versions.starts.clear();
+                    versions.ended.clear();
+                }
             }
         }
         Ok(versions)
@@ -137,11 +140,11 @@ impl RowVersions {
         Arc::new(Schema::new(Vec::from_iter(table.fields().iter().cloned().chain(added))))
     }
 
-    fn add(&mut self, change: &Change, places: Option<&BTreeSet<Vec<u8>>>) -> Result<(), ArrowError> {
+    fn add(&mut self, change: &Change, storage_keys: Option<&BTreeSet<Vec<u8>>>) -> Result<(), ArrowError> {
         let rows = self.codec.encode(&change.batch.rows)?;
         let moment = Moment { lsn: change.lsn, time: change.time };
         for (index, weight) in change.batch.weights.iter().enumerate() {
-            if places.is_some_and(|places| !places.contains(&rows.place(index)[..])) {
+            if storage_keys.is_some_and(|storage_keys| !storage_keys.contains(&rows.storage_key(index)[..])) {
                 continue;
             }
 

@@ -25,13 +25,13 @@ fn batch(rows: &[(i64, String)]) -> RecordBatch {
 fn contents(result: &ResultRows) -> BTreeMap<Vec<u8>, i64> {
     let mut found = BTreeMap::new();
     let mut in_memory = Vec::new();
-    result.for_each_in_memory(|place, rows| {
-        in_memory.push(place.to_vec());
+    result.for_each_in_memory(|storage_key, rows| {
+        in_memory.push(storage_key.to_vec());
         found.extend(rows.iter().map(|(row, count)| (row.to_vec(), *count)));
     });
     for stored in result.stored_rest().into_iter().flatten() {
-        let (place, rows) = stored.unwrap();
-        if !in_memory.contains(&place.to_vec()) {
+        let (storage_key, rows) = stored.unwrap();
+        if !in_memory.contains(&storage_key.to_vec()) {
             found.extend(rows.into_iter().map(|(row, count)| (row.to_vec(), count)));
         }
     }
@@ -93,7 +93,10 @@ fn combined_changes_keep_the_encoding_of_the_remaining_rows() {
     assert_eq!((combined.batch.rows, combined.batch.weights), (rows([2, 3]), vec![2, 3]));
     let expected = codec.encode(&rows([2, 3])).unwrap();
     for at in 0..2 {
-        assert_eq!((combined.rows.row(at), combined.rows.place(at)), (expected.row(at), expected.place(at)));
+        assert_eq!(
+            (combined.rows.row(at), combined.rows.storage_key(at)),
+            (expected.row(at), expected.storage_key(at))
+        );
     }
 }
 

@@ -36,7 +36,7 @@ const IDLE_PAUSE: Duration = Duration::from_secs(5);
 const BUSY_FOR: Duration = Duration::from_secs(30);
 /// Replaces [`super::REPLACED_KEPT`] while an erasure waits.
 const ERASED_KEPT: Duration = Duration::from_secs(3);
-/// The place of the states that belong to no defined view, and of the column cache.
+/// The location of the states that belong to no defined view, and of the column cache.
 const OTHER_STATES: &str = "views";
 const REPORTER: &str = "sql";
 
@@ -45,7 +45,7 @@ pub(super) type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
 /// What one round passes to the next.
 #[derive(Default)]
 struct Remembered {
-    /// As last reported for each place with states.
+    /// As last reported for each location with states.
     done: BTreeMap<String, Lsn>,
     /// The follow-ups that are known to have left tombstones.
     with_tombstones: BTreeSet<Uuid>,
@@ -94,10 +94,13 @@ pub(super) async fn follow_erasures(inner: Weak<Inner>, shard: ShardClient) {
 }
 
 impl Inner {
-    /// An erasure waits for a place that has not reported only if a definition exists, but `events()` has chunks without one.
+    /// An erasure waits for a location that has not reported only if a definition exists, but `events()` has chunks without one.
     pub(super) fn await_first_erasure(&self) {
         if self.shard.erasures().last_lsn() == Lsn(0) {
-            self.shard.report_places(REPORTER.to_owned(), vec![place(OTHER_STATES.to_owned(), Vec::new(), Lsn(0), "")]);
+            self.shard.report_places(
+                REPORTER.to_owned(),
+                vec![location_report(OTHER_STATES.to_owned(), Vec::new(), Lsn(0), "")],
+            );
         }
     }
 }
@@ -130,26 +133,29 @@ impl Views {
         }
 
         let reasons = self.rebuild_outdated(&survey, &mut proposals.definitions);
-        let mut places = self.state_places(&survey, reasons, &mut remembered.done);
-        places.extend(self.clean_outputs(&survey));
-        places.extend(
-            survey.derived_tables().map(|(name, topic)| place(name, vec![topic], survey.erasures.last_lsn(), "")),
+        let mut locations = self.state_locations(&survey, reasons, &mut remembered.done);
+        locations.extend(self.clean_outputs(&survey));
+        locations.extend(
+            survey
+                .derived_tables()
+                .map(|(name, topic)| location_report(name, vec![topic], survey.erasures.last_lsn(), "")),
         );
-        places.extend(self.remove_tombstones(&survey, &mut remembered.with_tombstones, &mut proposals.erasures));
-        self.shard().report_places(REPORTER.to_owned(), places);
+        locations.extend(self.remove_tombstones(&survey, &mut remembered.with_tombstones, &mut proposals.erasures));
+        self.shard().report_places(REPORTER.to_owned(), locations);
 
         if self.shard().follows() { Proposals::default() } else { proposals }
     }
 
-    /// No place advances while this member has a state that it is about to delete.
-    fn state_places(
+    /// No location advances while this member has a state that it is about to delete.
+    fn state_locations(
         &self,
         survey: &Survey,
         mut reasons: BTreeMap<String, String>,
         reported: &mut BTreeMap<String, Lsn>,
     ) -> Vec<PlaceReport> {
         const DELETING: &str = "earlier state is being deleted";
-        let mut places = vec![place(OTHER_STATES.to_owned(), Vec::new(), survey.erasures.last_lsn(), DELETING)];
+        let mut locations =
+            vec![location_report(OTHER_STATES.to_owned(), Vec::new(), survey.erasures.last_lsn(), DELETING)];
 
         for (name, view) in
             survey.named_views().filter(|(_, view)| view.last.is_some() || survey.has_derived(&view.all_topics))
@@ -158,26 +164,29 @@ impl Views {
             let default = if is_out_of_reach { "it is kept on request, with all that reads it" } else { DELETING };
             let reason = reasons.remove(name).unwrap_or_else(|| default.to_owned());
             let topics = view.all_topics.iter().copied().collect();
-            places.push(PlaceReport { is_out_of_reach, ..place(format!("view {name}"), topics, view.done, &reason) });
+            locations.push(PlaceReport {
+                is_out_of_reach,
+                ..location_report(format!("view {name}"), topics, view.done, &reason)
+            });
         }
 
-        places.extend(table_places(survey, reported));
+        locations.extend(table_locations(survey, reported));
 
         let has_replacements = survey.views.values().any(|view| view.is_foreign_outdated());
         if self.end_temporary_views(survey) || has_replacements || self.has_other_states(survey) {
             let mut is_awaited = false;
-            for place in &mut places {
-                let earlier = reported.get(&place.place).or(reported.get(OTHER_STATES)).copied().unwrap_or_default();
-                is_awaited |= earlier < place.done;
-                place.done = place.done.min(earlier);
+            for location in &mut locations {
+                let earlier = reported.get(&location.place).or(reported.get(OTHER_STATES)).copied().unwrap_or_default();
+                is_awaited |= earlier < location.done;
+                location.done = location.done.min(earlier);
             }
             if is_awaited {
                 self.inner.remove_replaced(&mut self.inner.running.lock(), ERASED_KEPT);
             }
         }
 
-        *reported = places.iter().map(|place| (place.place.clone(), place.done)).collect();
-        places
+        *reported = locations.iter().map(|location| (location.place.clone(), location.done)).collect();
+        locations
     }
 
     /// Stops those that have read erased records. Returns whether one of them is still running.
@@ -208,8 +217,8 @@ impl Views {
     }
 }
 
-/// The tables that can have stored erased records. `reported` has the places of the previous round.
-fn table_places(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<PlaceReport> {
+/// The tables that can have stored erased records. `reported` has the locations of the previous round.
+fn table_locations(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<PlaceReport> {
     let of_table = |table: &SurveyedView| {
         let last = table.last.as_ref()?.lsn;
         let name = format!("rows of table {}", table.definition.name);
@@ -222,14 +231,14 @@ fn table_places(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<PlaceR
             true => "the table is stalled; a query of it has the reason",
             false => "they are written again",
         };
-        Some(place(name, table.topics.iter().copied().collect(), done, reason))
+        Some(location_report(name, table.topics.iter().copied().collect(), done, reason))
     };
     survey.tables.values().filter(|table| !table.shared.is_elsewhere()).filter_map(of_table).collect()
 }
 
-/// A place that waits for the erasures of `topics` after `done`.
-fn place(place: String, topics: Vec<TopicId>, done: Lsn, reason: &str) -> PlaceReport {
-    PlaceReport { place, topics, done, reason: reason.to_owned(), is_out_of_reach: false, rewrites: None }
+/// A location that waits for the erasures of `topics` after `done`.
+fn location_report(location: String, topics: Vec<TopicId>, done: Lsn, reason: &str) -> PlaceReport {
+    PlaceReport { place: location, topics, done, reason: reason.to_owned(), is_out_of_reach: false, rewrites: None }
 }
 
 /// The erasures of any of `topics`, beginning with the last.

@@ -53,7 +53,8 @@ pub(super) async fn keep_tombstones(views: Weak<Inner>) {
 impl Inner {
     /// The topics whose tombstones must not expire, but still do, each with its table. It does not wait for a busy table.
     fn expiring_topics(&self) -> Vec<(TopicId, DefinitionId, String)> {
-        let (Some(set), catalog) = (self.running.try_lock(), self.shard.catalog()) else { return Vec::new() };
+        let Some(set) = self.running.try_lock() else { return Vec::new() };
+        let catalog = self.shard.catalog();
         let expiring = set.views.iter().filter_map(|(name, running)| {
             let definition = running.shared.links().id?;
             let kept = running.shared.kept.try_read()?;

@@ -138,8 +138,9 @@ async fn records_that_do_not_fit_are_counted_and_kept() {
     assert_eq!(node.rows("seen").await, ["ada"]);
     let view = node.views.view("seen").unwrap();
     let rejected = view.rejected();
-    let places: Vec<_> = rejected.iter().map(|record| (&record.table[..], record.partition, record.offset)).collect();
-    assert_eq!(places, [("clicks", id(clicks, 0), Offset(0)), ("clicks", id(clicks, 0), Offset(2))]);
+    let positions: Vec<_> =
+        rejected.iter().map(|record| (&record.table[..], record.partition, record.offset)).collect();
+    assert_eq!(positions, [("clicks", id(clicks, 0), Offset(0)), ("clicks", id(clicks, 0), Offset(2))]);
     assert_eq!(rejected[0].value.as_deref(), Some(&b"no JSON"[..]));
     assert_eq!(view.status().rejected, 2);
 }

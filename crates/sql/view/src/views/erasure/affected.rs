@@ -128,7 +128,7 @@ impl Survey {
         topics.iter().filter_map(|id| self.catalog.topic_by_id(*id)).any(|topic| !topic.derived_from.is_empty())
     }
 
-    /// The place and the topic of each table over a derived topic. The place of a topic with the same name is enough.
+    /// The location and the topic of each table over a derived topic. The location of a topic with the same name is enough.
     pub fn derived_tables(&self) -> impl Iterator<Item = (String, TopicId)> {
         self.definitions.of_kind(DefinitionKind::Table).filter_map(|definition| {
             let table = definition.table().ok().filter(|table| table.topic != definition.name)?;

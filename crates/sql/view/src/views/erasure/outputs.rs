@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::affected::{Condition, Survey, SurveyedView};
 use super::follow_ups::{FollowUps, follow_up_id, is_follow_up_of};
-use super::{before, erasures_of, place};
+use super::{before, erasures_of, location_report};
 use crate::Views;
 use crate::changelog::{first_records, is_changelog_record};
 use crate::sink_input::{stored_inputs, view_of};
@@ -28,7 +28,7 @@ const TABLE_HAS_LEFT: &str =
 
 /// A changelog, a sink, or one table of a sink with several tables.
 pub(super) struct Output<'s> {
-    pub place: String,
+    pub location: String,
     /// Of the view with the changelog, or of the sink.
     definition: &'s CatalogItem,
     /// That of `topic`, or else of the sink.
@@ -44,7 +44,7 @@ pub(super) struct Output<'s> {
 
 /// Data in the target of a sink that the sink no longer updates.
 pub(super) struct AbandonedData {
-    pub place: String,
+    pub location: String,
     pub topics: BTreeSet<TopicId>,
     pub reason: String,
     /// It has no record that was erased up to this LSN.
@@ -88,7 +88,7 @@ impl Views {
     }
 
     pub(super) fn clean_outputs(&self, survey: &Survey) -> Vec<PlaceReport> {
-        let mut places = Vec::from_iter(self.abandoned_tables(survey).into_iter().map(AbandonedData::report));
+        let mut locations = Vec::from_iter(self.abandoned_tables(survey).into_iter().map(AbandonedData::report));
         let mut by_definition = BTreeMap::new();
         for output in self.outputs(survey) {
             let condition = output.view.map_or(Condition::Clean, |view| view.condition);
@@ -97,29 +97,31 @@ impl Views {
             let topics = Vec::from_iter(output.inputs.iter().copied());
             let Some(last) = last.filter(|last| *last >= since && condition != Condition::Kept) else {
                 if condition != Condition::Kept && output.topic.is_none() && survey.has_derived(&output.inputs) {
-                    places.push(place(output.place, topics, survey.erasures.last_lsn(), ""));
+                    locations.push(location_report(output.location, topics, survey.erasures.last_lsn(), ""));
                 }
                 continue;
             };
 
             let out_of_reach = |name: String, reason: &str| PlaceReport {
                 is_out_of_reach: true,
-                ..place(name, topics.clone(), before(since), reason)
+                ..location_report(name, topics.clone(), before(since), reason)
             };
             if let Some(reason) = &output.remains {
-                places.push(out_of_reach(format!("target of {}", output.place), reason));
+                locations.push(out_of_reach(format!("target of {}", output.location), reason));
             }
 
             let parents = output.unhandled(survey);
-            places.extend(self.abandoned_data(survey, &output).map(AbandonedData::report));
+            locations.extend(self.abandoned_data(survey, &output).map(AbandonedData::report));
             if let Some(reason) = parents.first().and_then(|_| self.foreign_records(&output)) {
-                places.push(out_of_reach(output.place, &reason));
+                locations.push(out_of_reach(output.location, &reason));
                 continue;
             }
             let done = parents.first().map_or(survey.erasures.last_lsn(), |first| before(first.lsn));
             let rewrites = output.topic.as_ref().map(|(topic, _)| *topic);
-            places
-                .push(PlaceReport { rewrites, ..place(output.place.clone(), topics, done, output.reason(condition)) });
+            locations.push(PlaceReport {
+                rewrites,
+                ..location_report(output.location.clone(), topics, done, output.reason(condition))
+            });
 
             let view = output.view;
             let (_, unhandled) = by_definition.entry(output.definition.id).or_insert((output, Unhandled::default()));
@@ -130,7 +132,7 @@ impl Views {
             Some((output.definition.name.clone(), (output.definition.altered, unhandled.due(output)?)))
         });
         *self.inner.sink_follow_ups.lock() = due.collect();
-        places
+        locations
     }
 
     /// The target or the columns that a sink with one input has abandoned, and would otherwise clean.
@@ -140,11 +142,11 @@ impl Views {
             return None;
         }
         let sink = output.definition.sink().ok().filter(|sink| !sink.input.has_several_tables())?;
-        let written = self.written_places(sink)?;
+        let written = self.written_locations(sink)?;
 
         Some(AbandonedData {
             reason: written.abandoned("")?,
-            place: format!("earlier data of {}", output.place),
+            location: format!("earlier data of {}", output.location),
             topics: output.inputs.clone(),
             done: last_handled(survey, sink, &output.inputs, &written).unwrap_or(before(output.since())),
         })
@@ -156,14 +158,14 @@ impl Views {
         let mut found = Vec::new();
         for definition in definitions.of_kind(DefinitionKind::Sink) {
             let Some(sink) = definition.sink().ok().filter(|sink| sink.input.has_several_tables()) else { continue };
-            let Some(written) = self.written_places(sink) else { continue };
+            let Some(written) = self.written_locations(sink) else { continue };
 
             let mut current = BTreeMap::new();
             for table in definitions.tables_of_sink(sink) {
                 current.insert(definitions.name_in_sink(sink, &table).to_string(), survey.relation(&table.name));
             }
 
-            // A place without topics would concern every erasure.
+            // A location without topics would concern every erasure.
             for (name, topics) in written.tables().iter().filter(|(_, topics)| !topics.is_empty()) {
                 let reason = match current.get(name) {
                     Some(Some(_)) => written.abandoned(&format!("{name}.")),
@@ -171,7 +173,7 @@ impl Views {
                 };
                 let handled = || last_handled(survey, sink, topics, &written).filter(|_| remains(sink, true).is_none());
                 found.extend(reason.map(|reason| AbandonedData {
-                    place: format!("earlier data of sink {}, table {name}", sink.name),
+                    location: format!("earlier data of sink {}, table {name}", sink.name),
                     topics: topics.clone(),
                     reason,
                     done: handled().unwrap_or(before(definition.created)),
@@ -181,7 +183,7 @@ impl Views {
         found
     }
 
-    fn written_places(&self, sink: &SinkDefinition) -> Option<WrittenPlaces> {
+    fn written_locations(&self, sink: &SinkDefinition) -> Option<WrittenPlaces> {
         let stored = self.shard().sink(sink.name.clone()).report;
         Some(serde_json::from_slice::<SinkReport>(&stored).ok()?.written)
     }
@@ -201,7 +203,7 @@ impl Views {
         let changelogs = survey.named_views().filter_map(|(name, view)| {
             let (topic, topic_name) = find(view.shared.topic.as_deref()?)?;
             Some(Output {
-                place: format!("changelog of view {name}"),
+                location: format!("changelog of view {name}"),
                 definition: &view.definition,
                 id: topic.0,
                 view: Some(view),
@@ -223,7 +225,7 @@ impl Views {
             let topic = sink.written_topic().filter(|_| upserts).and_then(find);
             let id = topic.as_ref().map_or(sink.id, |(topic, _)| topic.0);
             let remains = remains(sink, upserts);
-            Some(Output { place: format!("sink {}", sink.name), definition, id, view, inputs, topic, remains })
+            Some(Output { location: format!("sink {}", sink.name), definition, id, view, inputs, topic, remains })
         });
         let tables = survey.definitions.of_kind(DefinitionKind::Sink).flat_map(|sink| outputs_of_tables(survey, sink));
         changelogs.chain(sinks).chain(tables).collect()
@@ -233,7 +235,7 @@ impl Views {
 impl AbandonedData {
     fn report(self) -> PlaceReport {
         let topics = self.topics.into_iter().collect();
-        PlaceReport { is_out_of_reach: true, ..place(self.place, topics, self.done, &self.reason) }
+        PlaceReport { is_out_of_reach: true, ..location_report(self.location, topics, self.done, &self.reason) }
     }
 }
 
@@ -315,7 +317,7 @@ fn outputs_of_tables<'s>(survey: &'s Survey, definition: &'s CatalogItem) -> Vec
     let output = |table: &Arc<CatalogItem>| {
         let view = survey.relation(&table.name)?;
         Some(Output {
-            place: format!("sink {}, table {}", sink.name, survey.definitions.name_in_sink(sink, table)),
+            location: format!("sink {}, table {}", sink.name, survey.definitions.name_in_sink(sink, table)),
             definition,
             id: sink.id,
             view: Some(view),
@@ -327,7 +329,7 @@ fn outputs_of_tables<'s>(survey: &'s Survey, definition: &'s CatalogItem) -> Vec
     survey.definitions.tables_of_sink(sink).iter().filter_map(output).collect()
 }
 
-/// The last erasure of `topics` that the sink has handled before it abandoned a place.
+/// The last erasure of `topics` that the sink has handled before it abandoned a location.
 fn last_handled(
     survey: &Survey,
     sink: &SinkDefinition,
@@ -346,7 +348,7 @@ fn remains(sink: &SinkDefinition, upserts: bool) -> Option<String> {
         _ if upserts => KINDS_WITH_HISTORY
             .contains(&sink.kind.as_str())
             .then(|| "it gets the current rows, but can keep earlier ones; remove them there".to_owned()),
-        // The topic is derived from the input of the sink, and is reported as a place of its own.
+        // The topic is derived from the input of the sink, and is reported as a location of its own.
         Some(_) => None,
         None => Some("appended rows stay; remove them there".to_owned()),
     }

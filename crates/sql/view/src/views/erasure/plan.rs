@@ -32,9 +32,9 @@ pub struct ErasureRequest {
 /// The effects of an [`ErasureRequest`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ErasurePlan {
-    /// Each place, and what happens to it.
+    /// Each location, and what happens to it.
     pub steps: Vec<(String, String)>,
-    /// Each place that will keep erased data because it was derived from the topics, and why.
+    /// Each location that will keep erased data because it was derived from the topics, and why.
     pub unreached: Vec<(String, String)>,
     /// If there are any, the erasure must not be proposed.
     pub refusals: Vec<String>,
@@ -87,7 +87,7 @@ impl Views {
                 let step = if is_kept { "keeps the erased data" } else { "is built again" };
                 plan.steps.push((format!("view {name}"), step.to_owned()));
             } else if let Some(output) = output.map(|at| outputs.remove(at)) {
-                plan.unreached.extend(self.abandoned_data(&survey, &output).map(|data| (data.place, data.reason)));
+                plan.unreached.extend(self.abandoned_data(&survey, &output).map(|data| (data.location, data.reason)));
                 let appends = output.appends();
                 let remains = self.foreign_records(&output).or(output.remains);
                 let cleaned = output.topic.filter(|_| remains.is_none());
@@ -97,7 +97,7 @@ impl Views {
                     (None, Some(_)) => "keeps only the current rows",
                     (None, None) => "its parked rows lose their data",
                 };
-                plan.steps.push((output.place, remains.unwrap_or_else(|| effect.to_owned())));
+                plan.steps.push((output.location, remains.unwrap_or_else(|| effect.to_owned())));
 
                 let Some((topic, name)) = cleaned else { continue };
                 rewritten.insert(topic);
@@ -119,7 +119,7 @@ impl Views {
         }
 
         let abandoned = self.abandoned_tables(&survey).into_iter().filter(|data| !data.topics.is_disjoint(&erased));
-        plan.unreached.extend(abandoned.map(|data| (data.place, data.reason)));
+        plan.unreached.extend(abandoned.map(|data| (data.location, data.reason)));
         plan.unreached.extend(self.unreached(&survey, &erased, &rewritten));
         for name in rebuilt.into_iter().filter(|name| !request.rebuild.contains(name)) {
             plan.refusals.extend(self.loss(&survey, &survey.views[name], &rewritten)?.map(|cause| {
@@ -132,7 +132,7 @@ impl Views {
         Ok(plan)
     }
 
-    /// The same places as the report of the erasure will name, if it cleans the topics `erased`.
+    /// The same locations as the report of the erasure will name, if it cleans the topics `erased`.
     fn unreached(
         &self,
         survey: &Survey,
@@ -143,19 +143,19 @@ impl Views {
         let erased = BTreeMap::from_iter(erased.map(|topic| (topic.name.to_string(), Lsn(u64::MAX))));
         let topics = survey.catalog.unreached_topics(&erased, |topic| rewritten.contains(&topic.id));
 
-        let mut readers = Vec::from_iter(survey.derived_tables().map(|(place, topic)| (place, vec![topic])));
+        let mut readers = Vec::from_iter(survey.derived_tables().map(|(location, topic)| (location, vec![topic])));
         for (name, view) in survey.named_views() {
             readers.push((format!("view {name}"), view.all_topics.iter().copied().collect()));
         }
         for output in self.outputs(survey).into_iter().filter(|output| output.topic.is_none()) {
-            readers.push((output.place, output.inputs.into_iter().collect()));
+            readers.push((output.location, output.inputs.into_iter().collect()));
         }
 
-        let readers = readers.iter().filter_map(|(place, read)| ErasurePlace::of_reader(place, read, &topics));
+        let readers = readers.iter().filter_map(|(location, read)| ErasurePlace::of_reader(location, read, &topics));
         let moved = survey.catalog.topics_with_moved_rows(&erased);
         let notes = moved.iter().map(|topic| ErasurePlace::of_moved_rows(topic));
-        let places = topics.iter().map(ErasurePlace::of_topic).chain(readers).chain(notes);
-        places.map(|found| (found.place, found.reason)).collect()
+        let locations = topics.iter().map(ErasurePlace::of_topic).chain(readers).chain(notes);
+        locations.map(|found| (found.place, found.reason)).collect()
     }
 
     fn loss(

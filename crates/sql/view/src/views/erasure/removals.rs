@@ -23,7 +23,7 @@ struct RowRecord {
     row: u128,
     is_removal: bool,
     is_selected: bool,
-    place: (i32, i64),
+    position: (i32, i64),
 }
 
 impl Survey {
@@ -57,7 +57,7 @@ impl Survey {
     }
 }
 
-/// The places of the records that are not selected, although their row has a selected record and a removal.
+/// The positions of the records that are not selected, although their row has a selected record and a removal.
 fn missing_records(
     table: &TableDefinition,
     rule: &ErasureRule,
@@ -71,10 +71,10 @@ fn missing_records(
     visit_records(table, rule, shard, |record| {
         if selected.contains(&record.row) {
             removed.extend(record.is_removal.then_some(record.row));
-            others.extend((!record.is_selected).then_some((record.place, record.row)));
+            others.extend((!record.is_selected).then_some((record.position, record.row)));
         }
     })?;
-    Ok(others.into_iter().filter(|(_, row)| removed.contains(row)).map(|(place, _)| place).collect())
+    Ok(others.into_iter().filter(|(_, row)| removed.contains(row)).map(|(position, _)| position).collect())
 }
 
 fn visit_records(
@@ -93,7 +93,7 @@ fn visit_records(
                     row: xxh3_128(&change.key),
                     is_removal: change.row.is_none(),
                     is_selected: !rule.positions_for(partition.index, record).is_empty(),
-                    place: (partition.index.0, change.offset.0),
+                    position: (partition.index.0, change.offset.0),
                 });
             }
         }

@@ -10,11 +10,11 @@ use uuid::Uuid;
 
 use super::affected::Survey;
 use super::follow_ups::{follow_up, follow_up_id, is_follow_up_of};
-use super::{before, place};
+use super::{before, location_report};
 use crate::Views;
 use crate::changelog::first_records;
 
-/// Takes the place of an output in the id of the follow-up.
+/// Stands for an output in the id of the follow-up.
 const TOMBSTONES: Uuid = Uuid::nil();
 
 impl Views {
@@ -28,7 +28,7 @@ impl Views {
         let now = self.shard().now();
         let known = std::mem::take(with_tombstones);
 
-        let mut places: Vec<PlaceReport> = Vec::new();
+        let mut locations: Vec<PlaceReport> = Vec::new();
         for erasure in erasures.iter() {
             let Some(rule) = erasure.rules.first().filter(|rule| is_follow_up_of(erasure, rule.topic.0)) else {
                 continue;
@@ -47,17 +47,17 @@ impl Views {
                 proposals.push(follow_up(erasure, TOMBSTONES, last, Some(tombstones)));
             }
 
-            if !places.iter().any(|earlier| earlier.topics == [rule.topic]) {
+            if !locations.iter().any(|earlier| earlier.topics == [rule.topic]) {
                 let name = format!("tombstones of topic {}", topic.name);
                 let reason = format!(
                     "consumers have {retention_ms} ms to read them; to wait less, run `daybook topic alter {} --config \
                      delete.retention.ms=MS`",
                     topic.name
                 );
-                places.push(place(name, vec![rule.topic], before(erasure.lsn), &reason));
+                locations.push(location_report(name, vec![rule.topic], before(erasure.lsn), &reason));
             }
         }
-        places
+        locations
     }
 
     fn may_have_records_of(&self, rule: &ErasureRule) -> bool {
