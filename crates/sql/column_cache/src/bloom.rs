@@ -39,7 +39,7 @@ pub(crate) fn may_contain(block: &[u8; BLOCK_BYTES], seed: u64, number: u64, has
 fn bits_of(hash: u64) -> impl Iterator<Item = usize> {
     const BITS: u64 = BITS_BYTES as u64 * 8;
     let digits = xxh3_64(&hash.to_le_bytes());
-    (0..BITS_PER_VALUE).map(move |place| (digits / BITS.pow(place) % BITS) as usize)
+    (0..BITS_PER_VALUE).map(move |power| (digits / BITS.pow(power) % BITS) as usize)
 }
 
 fn checksum(block: &[u8; BLOCK_BYTES], seed: u64, number: u64) -> [u8; 8] {

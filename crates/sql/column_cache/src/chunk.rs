@@ -145,13 +145,13 @@ impl Chunk {
         let mut sorted = columns.to_vec();
         sorted.sort_unstable();
         sorted.dedup();
-        let places = Vec::from_iter(columns.iter().map(|column| sorted.partition_point(|other| other < column)));
+        let indexes = Vec::from_iter(columns.iter().map(|column| sorted.partition_point(|other| other < column)));
 
         let rows = rows.filter(|_| count < self.rows());
         let batches = self.open(&sorted, rows, batch_rows).inspect_err(|error| self.discard(error))?;
         Ok(Box::new(batches.map(move |batch| {
             let batch = batch?;
-            let columns = places.iter().zip(schema.fields());
+            let columns = indexes.iter().zip(schema.fields());
             let columns = columns.map(|(at, field)| with_type(batch.column(*at), field.data_type()));
             Ok(RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, ArrowError>>()?)?)
         })))

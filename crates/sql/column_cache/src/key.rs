@@ -22,7 +22,7 @@ pub(crate) enum Key<'a> {
     Number(i128),
     Bytes(Cow<'a, [u8]>),
     Highest,
-    /// Any condition can be true for it, because its place in the order depends on its sign and on the operator.
+    /// Any condition can be true for it, because its position in the order depends on its sign and on the operator.
     NaN,
 }
 

@@ -157,8 +157,8 @@ fn every_type_is_read_as_it_was_written_also_after_a_restart() {
     for repeats in [1, 20] {
         let dir = TempDir::new().unwrap();
         let distinct = all_types();
-        let places = UInt32Array::from_iter_values((0..4 * repeats).map(|row| row % 4));
-        let columns = distinct.columns().iter().map(|values| take(values, &places, None).unwrap());
+        let indexes = UInt32Array::from_iter_values((0..4 * repeats).map(|row| row % 4));
+        let columns = distinct.columns().iter().map(|values| take(values, &indexes, None).unwrap());
         let rows = RecordBatch::try_new(distinct.schema(), columns.collect()).unwrap();
 
         let cache = open(&dir, CacheOptions::default());

@@ -131,7 +131,7 @@ impl ChunkWriter {
         Ok(NewChunk { membership: Arc::clone(&self.membership), summary, file })
     }
 
-    /// Returns the Parquet file, and enters the places of its parts in `summary`.
+    /// Returns the Parquet file, and enters the byte ranges of its parts in `summary`.
     fn encode_rows(&self, summary: &mut Summary) -> Result<Vec<u8>, CacheError> {
         let options =
             ArrowWriterOptions::new().with_properties(self.properties(summary)).with_skip_arrow_metadata(true);
@@ -142,13 +142,13 @@ impl ChunkWriter {
         assert_eq!(metadata.num_row_groups(), 1, "a chunk is one row group");
 
         // The leaves of a nested column are adjacent.
-        let mut places = vec![(usize::MAX, 0); summary.columns.len()];
+        let mut byte_ranges = vec![(usize::MAX, 0); summary.columns.len()];
         for (leaf, pages) in metadata.row_group(0).columns().iter().enumerate() {
             let (start, length) = pages.byte_range();
-            let place = &mut places[metadata.file_metadata().schema_descr().get_column_root_idx(leaf)];
-            *place = (place.0.min(start as usize), place.1.max((start + length) as usize));
+            let byte_range = &mut byte_ranges[metadata.file_metadata().schema_descr().get_column_root_idx(leaf)];
+            *byte_range = (byte_range.0.min(start as usize), byte_range.1.max((start + length) as usize));
         }
-        for (column, (start, end)) in summary.columns.iter_mut().zip(places) {
+        for (column, (start, end)) in summary.columns.iter_mut().zip(byte_ranges) {
             column.pages = Extent::of(&file, start, end);
         }
 

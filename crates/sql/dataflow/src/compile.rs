@@ -178,13 +178,13 @@ impl Compiler<'_> {
     fn projection(&mut self, projection: &Projection, input: usize) -> Result<usize, CompileError> {
         let expressions = self.expressions(&projection.expr, projection.input.schema())?;
         let key = self.nodes[input].key.as_ref();
-        let places =
-            key.map(|key| key.iter().map(|column| place_of(*column, &expressions)).collect::<Option<Vec<_>>>());
+        let key_indexes =
+            key.map(|key| key.iter().map(|column| output_index(*column, &expressions)).collect::<Option<Vec<_>>>());
         let detail = list(&projection.expr);
         let schema = Arc::clone(projection.schema.inner());
         let columns = self.nodes[input].lineage.expressions(&projection.expr, projection.input.schema())?;
 
-        Ok(self.project(expressions, columns, schema, input, places.flatten(), detail))
+        Ok(self.project(expressions, columns, schema, input, key_indexes.flatten(), detail))
     }
 
     fn project(
@@ -197,13 +197,13 @@ impl Compiler<'_> {
         detail: String,
     ) -> usize {
         let width = self.nodes[input].schema.fields().len();
-        let same = |(at, expression): (usize, &Arc<dyn PhysicalExpr>)| place_of_column(expression) == Some(at);
+        let same = |(at, expression): (usize, &Arc<dyn PhysicalExpr>)| column_index(expression) == Some(at);
         if expressions.len() == width && expressions.iter().enumerate().all(same) {
             return input;
         }
 
         let lineage = Lineage { rows: self.nodes[input].lineage.rows, columns };
-        let finality = self.nodes[input].finality.select(expressions.iter().map(place_of_column));
+        let finality = self.nodes[input].finality.select(expressions.iter().map(column_index));
         let project = Project { expressions, schema: Arc::clone(&schema) };
 
         let node = self.add(project, vec![input], schema, key, lineage, NodeDescription::new("Project", detail));
@@ -450,19 +450,19 @@ fn refuse_subqueries(expression: &Expr) -> Result<(), CompileError> {
     }
 }
 
-fn place_of_column(expression: &Arc<dyn PhysicalExpr>) -> Option<usize> {
+fn column_index(expression: &Arc<dyn PhysicalExpr>) -> Option<usize> {
     expression.downcast_ref::<datafusion::physical_expr::expressions::Column>().map(|column| column.index())
 }
 
 /// The index of the input `column` in `expressions`, or of the value whose comparison key it is. A cast to the time zone
 /// of the view changes no value.
-fn place_of(column: usize, expressions: &[Arc<dyn PhysicalExpr>]) -> Option<usize> {
+fn output_index(column: usize, expressions: &[Arc<dyn PhysicalExpr>]) -> Option<usize> {
     expressions.iter().position(|expression| {
         let call = expression.downcast_ref::<datafusion::physical_expr::ScalarFunctionExpr>();
         let key = call.filter(|call| call.name() == "representative").and_then(|call| call.args().first());
         let cast = expression.downcast_ref::<datafusion::physical_expr::expressions::CastExpr>();
         let instant = cast.filter(|cast| has_time_zone(cast.cast_type())).map(|cast| cast.expr());
-        place_of_column(key.or(instant).unwrap_or(expression)) == Some(column)
+        column_index(key.or(instant).unwrap_or(expression)) == Some(column)
     })
 }
 

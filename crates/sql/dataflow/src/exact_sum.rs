@@ -42,8 +42,8 @@ impl ExactSum {
     }
 
     pub fn merge(&mut self, other: &Self) {
-        for (place, digit) in &other.digits {
-            self.add_digit(*place, *digit);
+        for (index, digit) in &other.digits {
+            self.add_digit(*index, *digit);
         }
         self.nans += other.nans;
         for (mine, theirs) in self.infinities.iter_mut().zip(other.infinities) {
@@ -51,20 +51,20 @@ impl ExactSum {
         }
     }
 
-    fn add_digit(&mut self, place: u8, digit: i128) {
-        let at = match self.digits.binary_search_by_key(&place, |(place, _)| *place) {
+    fn add_digit(&mut self, index: u8, digit: i128) {
+        let at = match self.digits.binary_search_by_key(&index, |(index, _)| *index) {
             Ok(at) => at,
             Err(at) => {
-                self.digits.insert(at, (place, 0));
+                self.digits.insert(at, (index, 0));
                 at
             }
         };
         let sum = self.digits[at].1 + digit;
         if sum == 0 {
             self.digits.remove(at);
-        } else if sum.unsigned_abs() > DIGIT_MAX && usize::from(place) + 1 < DIGITS {
+        } else if sum.unsigned_abs() > DIGIT_MAX && usize::from(index) + 1 < DIGITS {
             self.digits[at].1 = sum & ((1 << DIGIT_BITS) - 1);
-            self.add_digit(place + 1, sum >> DIGIT_BITS);
+            self.add_digit(index + 1, sum >> DIGIT_BITS);
         } else {
             self.digits[at].1 = sum;
         }
@@ -100,8 +100,8 @@ impl ExactSum {
             let mut digits = [0u32; DIGITS];
             let mut carry = 0i128;
             let mut touched = self.digits.iter().peekable();
-            for (place, digit) in digits.iter_mut().enumerate() {
-                let own = touched.next_if(|(at, _)| usize::from(*at) == place).map_or(0, |(_, own)| *own);
+            for (index, digit) in digits.iter_mut().enumerate() {
+                let own = touched.next_if(|(at, _)| usize::from(*at) == index).map_or(0, |(_, own)| *own);
                 let sum = own * sign + carry;
                 *digit = sum as u32;
                 carry = sum >> DIGIT_BITS;
@@ -116,8 +116,8 @@ impl ExactSum {
 
     pub fn encode(&self, out: &mut Vec<u8>) {
         varint::put_unsigned(out, self.digits.len() as u128);
-        for (place, digit) in &self.digits {
-            out.push(*place);
+        for (index, digit) in &self.digits {
+            out.push(*index);
             varint::put_signed(out, *digit);
         }
         for count in [self.nans, self.infinities[0], self.infinities[1]] {
@@ -128,9 +128,9 @@ impl ExactSum {
     pub fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let mut sum = Self::default();
         for _ in 0..varint::take_unsigned(bytes)? {
-            let (place, rest) = bytes.split_first()?;
+            let (index, rest) = bytes.split_first()?;
             *bytes = rest;
-            sum.digits.push((*place, varint::take_signed(bytes)?));
+            sum.digits.push((*index, varint::take_signed(bytes)?));
         }
         sum.nans = varint::take_i64(bytes)?;
         sum.infinities = [varint::take_i64(bytes)?, varint::take_i64(bytes)?];

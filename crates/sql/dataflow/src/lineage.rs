@@ -122,7 +122,7 @@ impl Digest {
     }
 }
 
-/// The direction and the place of nulls for each sort key.
+/// The direction and the position of nulls for each sort key.
 pub(crate) fn directions(order: &[SortExpr]) -> String {
     order.iter().map(|key| format!("({} {})", key.asc, key.nulls_first)).collect()
 }

@@ -186,8 +186,8 @@ impl<E: Entry> Cache<E> {
     /// The keys as of this moment, and some that have no entry. Each entry must be stored as one value.
     pub fn keys(&self) -> impl Iterator<Item = Result<Box<[u8]>, StateError>> + Send + use<E> {
         let stored = self.table.as_ref().map(|table| table.scan(&[])).into_iter().flatten().map(|pair| {
-            let (place, value) = pair?;
-            key_layout::key(&place, &value).map(Box::from).ok_or(StateError::Malformed)
+            let (storage_key, value) = pair?;
+            key_layout::key(&storage_key, &value).map(Box::from).ok_or(StateError::Malformed)
         });
         let new = self.slots.iter().filter(|(_, slot)| !slot.in_table).map(|(key, _)| Ok(key.clone()));
         stored.chain(new.collect::<Vec<_>>())
@@ -238,8 +238,8 @@ impl<E: Entry> Cache<E> {
             let table = self.table.clone().expect("incomplete state has a table");
             let mut last: Option<Vec<u8>> = None;
             for pair in table.scan(&[]) {
-                let (place, value) = pair?;
-                let key = key_layout::key(&place, &value).ok_or(StateError::Malformed)?;
+                let (storage_key, value) = pair?;
+                let key = key_layout::key(&storage_key, &value).ok_or(StateError::Malformed)?;
                 if last.as_deref() != Some(key) {
                     self.slot(key)?;
                     last = Some(key.to_vec());
@@ -259,7 +259,7 @@ impl<E: Entry> Cache<E> {
                 slot.used = true;
                 Ok((index, slot))
             }
-            RawEntryMut::Vacant(place) => {
+            RawEntryMut::Vacant(vacant) => {
                 let entry = match &self.table {
                     Some(table) if !self.complete => E::load(table, key)?,
                     _ => E::default(),
@@ -267,7 +267,7 @@ impl<E: Entry> Cache<E> {
                 self.size.rows += entry.rows();
                 self.size.bytes += key.len() + SLOT_BYTES + entry.bytes();
                 let slot = Slot { in_table: !entry.is_empty(), entry, dirty: false, used: true };
-                Ok((index, place.insert(key.into(), slot).1))
+                Ok((index, vacant.insert(key.into(), slot).1))
             }
         }
     }

@@ -58,10 +58,10 @@ struct LatestValues;
 impl PartitionEvaluator for LatestValues {
     fn evaluate_all(&mut self, values: &[ArrayRef], _rows: usize) -> Result<ArrayRef> {
         let mut latest = None;
-        let places = values[1].as_boolean().iter().zip(0_u64..).map(|(is_present, at)| {
+        let indexes = values[1].as_boolean().iter().zip(0_u64..).map(|(is_present, at)| {
             latest = if is_present == Some(true) { Some(at) } else { latest };
             latest
         });
-        Ok(take(&values[0], &places.collect::<UInt64Array>(), None)?)
+        Ok(take(&values[0], &indexes.collect::<UInt64Array>(), None)?)
     }
 }

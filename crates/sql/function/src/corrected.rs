@@ -237,12 +237,12 @@ fn array_contains(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRe
     };
     let items = cast(wanted.values(), lists.values().data_type())?;
     let compare = make_comparator(lists.values(), &items, SortOptions::default())?;
-    let places = |lists: &ListArray, row: usize| lists.offsets()[row] as usize..lists.offsets()[row + 1] as usize;
+    let item_indexes = |lists: &ListArray, row: usize| lists.offsets()[row] as usize..lists.offsets()[row + 1] as usize;
     let needs_all = inner.name() == "array_has_all";
     let holds = |row: usize| -> Result<bool> {
-        for item in places(wanted, row) {
+        for item in item_indexes(wanted, row) {
             check_interruption().map_err(external)?;
-            let is_found = items.is_valid(item) && places(lists, row).any(|at| compare(at, item).is_eq());
+            let is_found = items.is_valid(item) && item_indexes(lists, row).any(|at| compare(at, item).is_eq());
             if is_found != needs_all {
                 return Ok(is_found);
             }

@@ -118,7 +118,7 @@ fn bounds(args: &ScalarFunctionArgs, bound: fn(i32) -> i32) -> Result<ColumnarVa
 }
 
 /// The subscripts of each array, from 1 to its length.
-fn places(lists: &ListArray) -> Int32Array {
+fn all_subscripts(lists: &ListArray) -> Int32Array {
     lists.offsets().windows(2).flat_map(|ends| 1..=ends[1] - ends[0]).collect()
 }
 
@@ -126,7 +126,7 @@ fn subscripts(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let lists = lists(args)?;
     let item = Arc::new(Field::new_list_field(DataType::Int32, true));
     let lengths = OffsetBuffer::from_lengths(lists.offsets().lengths());
-    let numbers = ListArray::try_new(item, lengths, Arc::new(places(&lists)), lists.nulls().cloned())?;
+    let numbers = ListArray::try_new(item, lengths, Arc::new(all_subscripts(&lists)), lists.nulls().cloned())?;
     Ok(ColumnarValue::Array(Arc::new(numbers)))
 }
 
@@ -136,7 +136,7 @@ fn expand(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let first = offsets[0] as usize;
     let last = offsets[lists.len()] as usize;
     let elements = lists.values().slice(first, last - first);
-    let pairs = StructArray::try_new(parts(), vec![elements, Arc::new(places(&lists))], None)?;
+    let pairs = StructArray::try_new(parts(), vec![elements, Arc::new(all_subscripts(&lists))], None)?;
     let lengths = OffsetBuffer::from_lengths(offsets.lengths());
     let expanded = ListArray::try_new(item(), lengths, Arc::new(pairs), lists.nulls().cloned())?;
     Ok(ColumnarValue::Array(Arc::new(expanded)))

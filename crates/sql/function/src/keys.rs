@@ -103,12 +103,12 @@ pub fn sorted_elements(arrays: Expr, order: Option<&SortExpr>, is_jsonb: bool) -
                 None => sort_keys(&values)?,
             };
             let compare = make_comparator(&keys, &keys, SortOptions { descending, nulls_first })?;
-            let mut places: Vec<_> = (0..values.len() as u32).collect();
+            let mut indexes: Vec<_> = (0..values.len() as u32).collect();
             for ends in offsets.windows(2) {
-                places[ends[0] as usize..ends[1] as usize]
+                indexes[ends[0] as usize..ends[1] as usize]
                     .sort_by(|one, other| compare(*one as usize, *other as usize));
             }
-            let values = take(&values, &UInt32Array::from(places), None)?;
+            let values = take(&values, &UInt32Array::from(indexes), None)?;
             Ok(ColumnarValue::Array(Arc::new(ListArray::try_new(item, offsets, values, nulls)?)))
         },
     )

@@ -45,8 +45,9 @@ pub(crate) fn numerics_of(values: &ArrayRef) -> Result<Vec<Option<Numeric>>> {
             .collect()),
         kind if kind.is_integer() => return numerics_of(&cast(values, &DataType::Decimal128(20, 0))?),
         kind if kind.is_floating() => {
-            let places = if *kind == DataType::Float64 { f64::DIGITS } else { f32::DIGITS } as usize - 1;
-            let read = |value: f64| format!("{value:.places$e}").parse().map(|number: Numeric| number.trimmed());
+            let decimal_places = if *kind == DataType::Float64 { f64::DIGITS } else { f32::DIGITS } as usize - 1;
+            let read =
+                |value: f64| format!("{value:.decimal_places$e}").parse().map(|number: Numeric| number.trimmed());
             cast(values, &DataType::Float64)?
                 .as_primitive::<Float64Type>()
                 .iter()

@@ -91,8 +91,8 @@ fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
 
 fn evaluate(name: &str, arguments: &[&Numeric]) -> Result<Option<Numeric>> {
     let whole = |value: i32| Numeric::new(value, 0);
-    let places =
-        |value: &Numeric| value.unscaled(0).and_then(|places| i32::try_from(places).ok()).ok_or(NumericError::Overflow);
+    let to_scale =
+        |value: &Numeric| value.unscaled(0).and_then(|scale| i32::try_from(scale).ok()).ok_or(NumericError::Overflow);
     let result = match (name, arguments) {
         ("plus", [a, b]) => Ok(a.plus(b)),
         ("minus", [a, b]) => Ok(a.minus(b)),
@@ -106,9 +106,9 @@ fn evaluate(name: &str, arguments: &[&Numeric]) -> Result<Option<Numeric>> {
         ("signum", [Numeric::NaN]) => Ok(Numeric::NaN),
         ("signum", [a]) => Ok(whole(a.sign())),
         ("round", [a]) => Ok(a.round(0, Nearest)),
-        ("round", [a, b]) => places(b).map(|places| a.round(places, Nearest)),
+        ("round", [a, b]) => to_scale(b).map(|scale| a.round(scale, Nearest)),
         ("trunc", [a]) => Ok(a.round(0, TowardZero)),
-        ("trunc", [a, b]) => places(b).map(|places| a.round(places, TowardZero)),
+        ("trunc", [a, b]) => to_scale(b).map(|scale| a.round(scale, TowardZero)),
         ("ceil", [a]) => Ok(a.round(0, Up)),
         ("floor", [a]) => Ok(a.round(0, Down)),
         ("sqrt", [a]) => a.sqrt(),

@@ -91,7 +91,7 @@ fn pick(
     find: impl Fn(usize, &ArrayRef, Range<usize>) -> Result<Option<usize>>,
 ) -> Result<ColumnarValue> {
     let values = lists.values();
-    let places = (0..lists.len()).map(|row| {
+    let indexes = (0..lists.len()).map(|row| {
         let ends = &lists.offsets()[row..=row + 1];
         let mut start = ends[0] as usize;
         let mut end = ends[1] as usize;
@@ -103,6 +103,6 @@ fn pick(
         }
         if lists.is_null(row) || start == end { Ok(None) } else { find(row, values, start..end) }
     });
-    let places = places.map(|place| Ok(place?.map(|at| at as u64))).collect::<Result<Vec<_>>>()?;
-    Ok(ColumnarValue::Array(take(values, &UInt64Array::from(places), None)?))
+    let indexes = indexes.map(|index| Ok(index?.map(|at| at as u64))).collect::<Result<Vec<_>>>()?;
+    Ok(ColumnarValue::Array(take(values, &UInt64Array::from(indexes), None)?))
 }

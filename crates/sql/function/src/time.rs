@@ -179,8 +179,8 @@ fn offset(span: Span) -> Answer<Zone> {
 }
 
 /// Rounds ties away from zero.
-fn rounded(micros: i64, places: i64) -> i64 {
-    let unit = 10_i64.pow(6 - places.clamp(0, 6) as u32);
+fn rounded(micros: i64, decimal_places: i64) -> i64 {
+    let unit = 10_i64.pow(6 - decimal_places.clamp(0, 6) as u32);
     micros.saturating_add(micros.signum() * (unit / 2)) / unit * unit
 }
 

@@ -96,8 +96,9 @@ fn signed(number: i64, digits: usize) -> Part {
 
 fn clock_part(keyword: &str, micros: i64) -> Option<Part> {
     let hour = micros / HOUR_MICROS;
-    let fraction =
-        |places: usize| Part::Digits(format!("{:0places$}", micros % SECOND_MICROS / 10_i64.pow(6 - places as u32)));
+    let fraction = |decimal_places: usize| {
+        Part::Digits(format!("{:0decimal_places$}", micros % SECOND_MICROS / 10_i64.pow(6 - decimal_places as u32)))
+    };
     Some(match keyword {
         "HH24" => signed(hour, 2),
         "HH12" | "HH" => Part::Number(if hour % 12 == 0 { 12 } else { hour % 12 }, 2 + usize::from(hour < 0)),

@@ -27,9 +27,8 @@ fn of_decimal(row: &Row<'_>) -> Answer {
     let pattern = cached(&PATTERN, row.text(1), Numerals::parse)?;
     let number =
         text.parse::<Numeric>().ok().filter(|number| number.scale().is_some()).ok_or_else(|| not_finite(text))?;
-    let shifted = |places: i32| {
-        number.times(&Numeric::new(1, -places)).round(pattern.scale as i32, Rounding::Nearest).to_string()
-    };
+    let shifted =
+        |power: i32| number.times(&Numeric::new(1, -power)).round(pattern.scale as i32, Rounding::Nearest).to_string();
     if pattern.has("EEEE") {
         let (sign, point, _) = Json::significant_digits(text);
         let exponent = if sign == 0 { 0 } else { point - 1 };
@@ -151,8 +150,8 @@ impl Numerals {
     }
 
     /// What each digit and the point of the pattern show, with `None` for leading spaces. Shorter than the pattern if the
-    /// number has fewer places.
-    fn places(&self, number: &str) -> Vec<Option<String>> {
+    /// number has fewer decimal places.
+    fn shown_digits(&self, number: &str) -> Vec<Option<String>> {
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         let shown = |digit: char| Some(digit.to_string());
         if whole.len() > self.whole {
@@ -174,8 +173,8 @@ impl Numerals {
         let digits = number.trim_start_matches('-');
         let space = if self.has("FM") { "" } else { " " };
         let (mut before, after) = self.signs(is_negative, space);
-        let places = self.places(digits);
-        let count = places.len().min(self.whole + self.scale + usize::from(self.has(".")));
+        let shown_digits = self.shown_digits(digits);
+        let count = shown_digits.len().min(self.whole + self.scale + usize::from(self.has(".")));
         let mut text = String::new();
         let mut at = 0;
         let mut follows_digit = false;
@@ -183,7 +182,7 @@ impl Numerals {
             match *piece {
                 Piece::Plain(character) | Piece::Quoted(character) => text.push(character),
                 Piece::Keyword("9" | "0" | ".", _) => {
-                    match places.get(at) {
+                    match shown_digits.get(at) {
                         // PostgreSQL omits the rest of the pattern, and with it a sign.
                         None if after.is_empty() => break,
                         None => {
@@ -216,7 +215,7 @@ impl Numerals {
         Ok(text.into())
     }
 
-    /// Each place of the pattern reads one character, after an optional space and, before the first digit, a sign.
+    /// Each digit position of the pattern reads one character, after an optional space and, before the first digit, a sign.
     fn read(&self, text: &str) -> Answer {
         if ["RN", "EEEE", "V"].iter().any(|keyword| self.has(keyword)) {
             return Err(SqlError::unsupported("to_number does not support RN, EEEE and V"));
@@ -236,10 +235,12 @@ impl Numerals {
                     if keyword != "." && sign.is_none() && matches!(&*number, "" | ".") {
                         sign = next_if(&mut rest, &|c| c == '-' || c == '+' || c == '<' && self.has("PR"));
                     }
-                    let places = number.split_once('.').map(|(_, fraction)| fraction.len());
+                    let decimal_places = number.split_once('.').map(|(_, fraction)| fraction.len());
                     match next_if(&mut rest, &|_| true) {
-                        Some('0'..='9') if places == Some(self.scale) => {}
-                        Some(next) if next.is_ascii_digit() || next == '.' && places.is_none() && self.has(".") => {
+                        Some('0'..='9') if decimal_places == Some(self.scale) => {}
+                        Some(next)
+                            if next.is_ascii_digit() || next == '.' && decimal_places.is_none() && self.has(".") =>
+                        {
                             number.push(next);
                             sign = sign.or_else(|| next_if(&mut rest, &|c| self.has("S") && "+-".contains(c)));
                         }

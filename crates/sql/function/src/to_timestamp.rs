@@ -210,7 +210,7 @@ fn read(text: &str, items: &[Item]) -> Option<BTreeMap<Part, i64>> {
 
 fn number(digits: &str, part: Part, keyword: &str, width: usize) -> Option<i64> {
     let value = i64::from(digits.parse::<i32>().ok()?);
-    let unit = |places: usize| 10_i64.pow(6 - places.min(6) as u32);
+    let unit = |decimal_places: usize| 10_i64.pow(6 - decimal_places.min(6) as u32);
     Some(match part {
         // A short year is the nearest to 2020.
         Part::Year | Part::IsoYear if width < 4 && digits.len() < 4 => match value {

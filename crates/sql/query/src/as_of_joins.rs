@@ -156,11 +156,11 @@ impl Lookup {
         let mut left_values = Vec::new();
         for (at, value) in columns(&join.left).into_iter().enumerate() {
             // A key or the time is not repeated, so that it keeps its watermark.
-            let place = merged.iter().position(|(_, [left, _])| *left == value).unwrap_or(merged.len());
-            if place == merged.len() {
+            let index = merged.iter().position(|(_, [left, _])| *left == value).unwrap_or(merged.len());
+            if index == merged.len() {
                 merged.push((format!("{LEFT}{at}"), [value.clone(), null_like(&value, 0)?]));
             }
-            left_values.push(ident(&merged[place].0));
+            left_values.push(ident(&merged[index].0));
         }
 
         let right_values = [columns(&join.right), vec![self.is_match.clone()]].concat();

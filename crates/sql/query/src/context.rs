@@ -207,7 +207,7 @@ impl QueryContext {
         if is_maintained && !parameters.is_empty() {
             plan = self.with_bound_intervals(plan).map_err(to_sql_error)?;
         }
-        emit::place_filters(plan, &*self.names)
+        emit::insert_filters(plan, &*self.names)
             .and_then(|plan| {
                 if is_maintained {
                     clock::replace_comparisons(plan, &self.state, &self.settings.time_zone)
@@ -310,7 +310,7 @@ impl QueryContext {
     /// Derives which rows of `select` are final, exactly as a query that has it as a subquery would.
     pub fn finality(&self, select: &StoredQuery) -> Result<Finality, SqlError> {
         let plan = self.plan_for(Destination::OuterQuery, &select.tree()?, &[])?;
-        let plan = emit::place_filters(plan, &*self.names).map_err(to_sql_error)?;
+        let plan = emit::insert_filters(plan, &*self.names).map_err(to_sql_error)?;
         Ok(emit::finality(&plan, &*self.names))
     }
 

@@ -147,11 +147,12 @@ fn syntax(text: &str, error: &ParserError) -> SqlError {
         }
     };
     // sqlparser ends its messages with the position: "… at Line: 1, Column: 8".
-    let (message, place) = match message.rsplit_once(" at Line: ") {
-        Some((message, place)) => (message, place.split_once(", Column: ")),
+    let (message, line_and_column) = match message.rsplit_once(" at Line: ") {
+        Some((message, line_and_column)) => (message, line_and_column.split_once(", Column: ")),
         None => (message, None),
     };
-    let place = place.and_then(|(line, column)| Some((line.parse().ok()?, column.trim().parse().ok()?)));
+    let line_and_column =
+        line_and_column.and_then(|(line, column)| Some((line.parse().ok()?, column.trim().parse().ok()?)));
     let found = message.rsplit_once("found: ").map(|(expected, found)| (expected.trim_end_matches(", "), found));
     let error = match found {
         Some((expected, "EOF")) => {
@@ -162,7 +163,7 @@ fn syntax(text: &str, error: &ParserError) -> SqlError {
         }
         None => SqlError::syntax(format!("syntax error: {message}")),
     };
-    match place {
+    match line_and_column {
         Some((line, column)) => error.at_byte(text, byte_of(text, line, column)),
         None => error,
     }

@@ -95,8 +95,8 @@ fn over_input(term: Expr, plan: &LogicalPlan) -> Option<Expr> {
         LogicalPlan::Filter(_) => Some(column.clone()),
         LogicalPlan::Limit(_) => is_barrier(plan).then(|| column.clone()),
         LogicalPlan::SubqueryAlias(alias) => {
-            let place = alias.schema.maybe_index_of_column(column)?;
-            Some(Column::from(alias.input.schema().qualified_field(place)))
+            let index = alias.schema.maybe_index_of_column(column)?;
+            Some(Column::from(alias.input.schema().qualified_field(index)))
         }
         LogicalPlan::Projection(projection) => {
             let value = projection.expr.get(projection.schema.maybe_index_of_column(column)?)?;

@@ -287,8 +287,8 @@ impl Builder {
             (Self::Int64(builder), Typed::Integer(value)) => builder.append_value(value),
             (Self::Float32(builder), Typed::Float(value)) => builder.append_value(value),
             (Self::Float64(builder), Typed::Double(value)) => builder.append_value(value),
-            (Self::Decimal128(builder, precision, places), Typed::Decimal { digits, scale })
-                if *places == scale && digits.unsigned_abs().checked_ilog10() < Some(u32::from(*precision)) =>
+            (Self::Decimal128(builder, precision, column_scale), Typed::Decimal { digits, scale })
+                if *column_scale == scale && digits.unsigned_abs().checked_ilog10() < Some(u32::from(*precision)) =>
             {
                 builder.append_value(digits.into());
             }

@@ -54,7 +54,7 @@ pub struct Column {
     pub pg_type: Option<&'static str>,
     pub comparison: Option<Comparison>,
     pub nullable: bool,
-    pub place: ColumnOrigin,
+    pub origin: ColumnOrigin,
     /// The expression after `DEFAULT`. Only writes with SQL use it.
     pub default: Option<String>,
     /// The length of a `varchar`, or the decimal places of a time. Only writes with SQL use it.
@@ -177,7 +177,7 @@ impl TableDefinition {
     /// a dropped column has used that name.
     pub fn field_of(&self, at: usize) -> Option<&str> {
         let column = &self.columns[at];
-        let ColumnOrigin::Value(JsonPath { steps }) = &column.place else { return None };
+        let ColumnOrigin::Value(JsonPath { steps }) = &column.origin else { return None };
         let [Step::Field(field)] = &steps[..] else { return None };
 
         let may_differ = !self.dropped_fields.is_empty() && !self.primary_key.contains(&at);
@@ -202,11 +202,11 @@ impl TableDefinition {
 
     /// The same columns, of which those that `later` has dropped are always NULL. `None` if it has dropped none.
     pub fn without_values_dropped_in(&self, later: &Self) -> Option<Self> {
-        let is_dropped = |old: &Column| later.column(&old.name).is_none_or(|new| new.place != old.place);
+        let is_dropped = |old: &Column| later.column(&old.name).is_none_or(|new| new.origin != old.origin);
         let mut table = self.columns.iter().any(is_dropped).then(|| self.clone())?;
         for column in table.columns.iter_mut().filter(|column| is_dropped(column)) {
             column.nullable = true;
-            column.place = ColumnOrigin::AnyValue(Vec::new());
+            column.origin = ColumnOrigin::AnyValue(Vec::new());
         }
         Some(table)
     }
@@ -287,7 +287,7 @@ impl TableDefinition {
 impl Column {
     /// The paths in the value from which the column is read. Empty if it comes from another part of the record.
     pub fn value_paths(&self) -> &[JsonPath] {
-        match &self.place {
+        match &self.origin {
             ColumnOrigin::Value(path) => std::slice::from_ref(path),
             ColumnOrigin::AnyValue(paths) => paths,
             _ => &[],

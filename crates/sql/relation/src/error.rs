@@ -6,7 +6,6 @@ use daybook_shards::{QueryError, VisibleError};
 use daybook_text::SqlError;
 use thiserror::Error;
 
-
 /// Why a relation can't be read.
 #[derive(Debug, Error)]
 pub enum RelationError {

@@ -80,12 +80,12 @@ impl EventsDecoder {
     }
 
     pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
-        let places = self.places(records, partition)?;
-        rows(&self.schema, records.iter().zip(places).map(|(record, place)| (partition, record, place)))
+        let positions = self.positions(records, partition)?;
+        rows(&self.schema, records.iter().zip(positions).map(|(record, indexed)| (partition, record, indexed)))
     }
 
     /// Finds the records' positions in the store. Positions increase with offsets, so one pass finds them all.
-    fn places(&mut self, records: &[Record], partition: PartitionId) -> Result<Vec<Indexed>, RelationError> {
+    fn positions(&mut self, records: &[Record], partition: PartitionId) -> Result<Vec<Indexed>, RelationError> {
         let mut found = vec![None; records.len()];
         let mut at = 0;
         let mut has_searched = false;
@@ -167,7 +167,7 @@ pub(crate) fn of_stream(
 ) -> Result<impl Iterator<Item = Result<Decoded, RelationError>>, RelationError> {
     let stream = shard.stream(topic, name.to_owned()).map_err(index_failed)?;
     let (created, end) = stream.map_or((0, 0), |stream| (stream.created_version.0, stream.next.0));
-    let partition = move |place: &EventLocation| PartitionId { topic, index: place.partition };
+    let partition = move |location: &EventLocation| PartitionId { topic, index: location.partition };
 
     let mut from = 0;
     let mut block = STREAM_BLOCK as u64;
@@ -185,19 +185,22 @@ pub(crate) fn of_stream(
             // An imported stream can have large gaps before the version at which it was last created.
             block = if events.is_empty() && to < created { block.saturating_mul(2) } else { STREAM_BLOCK as u64 };
             from = to;
-            events.retain(|(_, place)| cut.partition(partition(place)).is_some_and(|cut| place.offset < cut.end));
+            events.retain(|(_, location)| {
+                cut.partition(partition(location)).is_some_and(|cut| location.offset < cut.end)
+            });
         }
 
         // The shard returns as many records as fit into its budget.
-        let picked = shard.records(events.iter().map(|(_, place)| (partition(place), place.offset)).collect())?;
+        let picked =
+            shard.records(events.iter().map(|(_, location)| (partition(location), location.offset)).collect())?;
         let mut found = Vec::new();
         let mut rejected = Vec::new();
-        for ((version, place), picked) in events.drain(..picked.len()).zip(&picked) {
+        for ((version, location), picked) in events.drain(..picked.len()).zip(&picked) {
             match picked {
                 PickedRecord::Found(record) => {
-                    found.push((partition(&place), record, Some((place.position, Some(version)))))
+                    found.push((partition(&location), record, Some((location.position, Some(version)))))
                 }
-                PickedRecord::Invalid(invalid) => rejected.push(Rejected::of_invalid(invalid, partition(&place))),
+                PickedRecord::Invalid(invalid) => rejected.push(Rejected::of_invalid(invalid, partition(&location))),
                 PickedRecord::Removed => {}
             }
         }
@@ -216,8 +219,8 @@ fn rows<'r>(
     let mut columns = EventColumns::default();
     let mut offsets = Vec::new();
     let mut rejected = Vec::new();
-    for (partition, record, place) in events {
-        match columns.push(Event::of(record.clone()), place) {
+    for (partition, record, indexed) in events {
+        match columns.push(Event::of(record.clone()), indexed) {
             Ok(()) => offsets.push(record.offset),
             Err(reason) => rejected.push(Rejected::new(record, partition, reason)),
         }
@@ -247,7 +250,7 @@ struct EventColumns {
 }
 
 impl EventColumns {
-    fn push(&mut self, event: Event, place: Indexed) -> Result<(), String> {
+    fn push(&mut self, event: Event, indexed: Indexed) -> Result<(), String> {
         let stream = match &event.stream {
             Some(name) => Some(std::str::from_utf8(name).map_err(|_| "the stream name is not valid UTF-8")?),
             None => None,
@@ -257,12 +260,12 @@ impl EventColumns {
             return Err("text cannot contain the character U+0000".to_owned());
         }
         self.stream.append_option(stream);
-        self.version.append_option(place.and_then(|(_, version)| Some(version?.0 as i64)));
+        self.version.append_option(indexed.and_then(|(_, version)| Some(version?.0 as i64)));
         self.event_type.append_value(&event.event_type);
         self.data.append_option(event.data.as_deref().map(as_json));
         self.metadata.append_option(event.metadata.as_deref().map(as_json));
         self.time.append_option(event.recorded.0.checked_mul(1000));
-        self.position.append_option(place.map(|(position, _)| position.0 as i64));
+        self.position.append_option(indexed.map(|(position, _)| position.0 as i64));
         self.id.append_option(event.id.as_deref());
         self.category.append_option(stream.map(category));
         event.tags.iter().for_each(|tag| self.tags.values().append_value(tag));

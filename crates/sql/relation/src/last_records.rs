@@ -241,7 +241,7 @@ impl LastRecords {
             topic: self.topic,
             position: self.position.clone(),
             forgotten_at: self.forgotten_at,
-            misplaced: self.omitted.misplaced.first().map(|(place, _)| *place),
+            misplaced: self.omitted.misplaced.first().map(|(position, _)| *position),
             keys: keys.into_iter().map(with_versions).collect::<Result<_, _>>()?,
         })
     }
@@ -439,7 +439,7 @@ impl LastRecords {
         let mut incomplete = Vec::new();
         for ((records, weight), (has_row, reason)) in replaced.iter().zip(decoded.outcomes) {
             let (last, _) = &records.records[0];
-            let place = (records.partition, last.offset);
+            let position = (records.partition, last.offset);
             let expected = expected_keys.as_ref().filter(|_| has_row);
             let is_misplaced =
                 expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[weights.len()]) != last.key.as_ref());
@@ -449,8 +449,8 @@ impl LastRecords {
             }
 
             let Omitted { rejected, misplaced, .. } = &mut self.omitted;
-            rejected.set(place, reason.filter(|_| *weight > 0)).map_err(DataflowError::State)?;
-            misplaced.set(place, (is_misplaced && *weight > 0).then(String::new)).map_err(DataflowError::State)?;
+            rejected.set(position, reason.filter(|_| *weight > 0)).map_err(DataflowError::State)?;
+            misplaced.set(position, (is_misplaced && *weight > 0).then(String::new)).map_err(DataflowError::State)?;
             weights.extend(has_row.then_some(*weight));
         }
 

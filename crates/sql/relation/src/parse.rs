@@ -260,7 +260,7 @@ impl Body {
             pg_type,
             comparison: types::read_comparison(cursor, &sql_type)?,
             nullable: true,
-            place: ColumnOrigin::Value(JsonPath::default()),
+            origin: ColumnOrigin::Value(JsonPath::default()),
             default: None,
             modifier: types::modifier(&sql_type),
             unit: None,
@@ -268,7 +268,7 @@ impl Body {
         };
         column.identity = is_serial.then(|| identity::serial(&column)).transpose()?;
 
-        let mut place = None;
+        let mut origin = None;
         let mut nulls = Vec::new();
         loop {
             let option_at = cursor.position();
@@ -290,8 +290,8 @@ impl Body {
                 self.keys.push((column.name.clone(), option_at));
             } else if column.unit.is_none() && cursor.accept(&["UNIT"]) {
                 types::read_unit(cursor, &mut column)?;
-            } else if let Some(found) = read_place(cursor)? {
-                if place.replace(found).is_some() {
+            } else if let Some(found) = read_origin(cursor)? {
+                if origin.replace(found).is_some() {
                     return Err(SqlError::syntax("a column can have only one FROM or PATH clause").at(option_at));
                 }
             } else {
@@ -305,8 +305,8 @@ impl Body {
         }
         column.nullable &= column.identity.is_none();
 
-        self.layout.columns.push(ColumnLayout { item: self.layout.items.len(), nulls, has_place: place.is_some() });
-        column.place = place.unwrap_or_else(|| ColumnOrigin::Value(JsonPath::field(&column.name)));
+        self.layout.columns.push(ColumnLayout { item: self.layout.items.len(), nulls, has_origin: origin.is_some() });
+        column.origin = origin.unwrap_or_else(|| ColumnOrigin::Value(JsonPath::field(&column.name)));
         self.columns.push((column, at));
         Ok(())
     }
@@ -349,7 +349,7 @@ fn topic(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
     Ok(name)
 }
 
-fn read_place(cursor: &mut TokenCursor<'_>) -> Result<Option<ColumnOrigin>, SqlError> {
+fn read_origin(cursor: &mut TokenCursor<'_>) -> Result<Option<ColumnOrigin>, SqlError> {
     if cursor.accept(&["PATH"]) {
         let mut paths = vec![path(cursor)?];
         while cursor.accept(&["OR"]) {
@@ -365,7 +365,7 @@ fn read_place(cursor: &mut TokenCursor<'_>) -> Result<Option<ColumnOrigin>, SqlE
         return Ok(None);
     }
     let at = cursor.position();
-    let place = if cursor.accept(&["KEY"]) {
+    let origin = if cursor.accept(&["KEY"]) {
         ColumnOrigin::Key(if cursor.peek_string().is_some() { Some(path(cursor)?) } else { None })
     } else if cursor.accept(&["HEADER"]) {
         ColumnOrigin::Header(cursor.string()?)
@@ -380,7 +380,7 @@ fn read_place(cursor: &mut TokenCursor<'_>) -> Result<Option<ColumnOrigin>, SqlE
             "a column comes FROM KEY, HEADER 'name', TIMESTAMP, PARTITION or OFFSET, or from a PATH of the value";
         return Err(SqlError::syntax(what).at(at));
     };
-    Ok(Some(place))
+    Ok(Some(origin))
 }
 
 fn path(cursor: &mut TokenCursor<'_>) -> Result<JsonPath, SqlError> {

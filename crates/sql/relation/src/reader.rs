@@ -68,7 +68,7 @@ impl Reader {
         Ok(Self::Fixed(payload_of(format)?, id))
     }
 
-    /// The decoder for `bytes` of the record at this place, and the bytes after the prefix.
+    /// The decoder for `bytes` of the record at this position, and the bytes after the prefix.
     #[inline]
     pub fn open<'r>(
         &mut self,

@@ -42,7 +42,7 @@ impl RecordEncoder {
     ) -> Result<Self, SqlError> {
         refuse_other_subject(table, shard)?;
         let in_value =
-            table.columns.iter().enumerate().filter(|(_, column)| matches!(column.place, ColumnOrigin::Value(_)));
+            table.columns.iter().enumerate().filter(|(_, column)| matches!(column.origin, ColumnOrigin::Value(_)));
         let fields = in_value
             .map(|(at, column)| (table.field_of(at).unwrap_or(&column.name).to_owned(), shape_of_column(column)));
         let fields = Vec::from_iter(fields);

@@ -133,9 +133,9 @@ impl WriterSchemas<'_> {
         let (Some(format), Some((id, _))) = (self.format, split_prefix(value)) else { return Ok(None) };
         Ok(Some(match self.known.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
+            Entry::Vacant(vacant) => {
                 let codec = schema_of(id, self.shard).and_then(|schema| codec_of(&schema, format, None));
-                place.insert(codec.map_err(|error| error.message)?)
+                vacant.insert(codec.map_err(|error| error.message)?)
             }
         }))
     }

@@ -24,7 +24,7 @@ impl Relation {
         table.topic = topic.to_owned();
 
         for (column, part) in PRINTED {
-            table.columns[column].place = ColumnOrigin::Printed(part);
+            table.columns[column].origin = ColumnOrigin::Printed(part);
         }
         Ok(Self::table(table))
     }

@@ -20,7 +20,7 @@ pub fn refuse_renamed_fields(table: &TableDefinition, columns: &[Column], shard:
         let is_change_event = part == Part::Value && table.envelope == Envelope::Debezium;
 
         let known = row_of(&reader, is_change_event);
-        let mut unknown = Vec::from_iter(columns.iter().filter_map(|column| match (&column.place, part) {
+        let mut unknown = Vec::from_iter(columns.iter().filter_map(|column| match (&column.origin, part) {
             (ColumnOrigin::Key(Some(path)), Part::Key) | (ColumnOrigin::Value(path), Part::Value) => Some(path),
             _ => None,
         }));

@@ -146,7 +146,7 @@ impl TableDecoder {
         let mut keys = 0;
         let mut columns = Vec::new();
         for (index, column) in definition.columns.iter().enumerate() {
-            let source = match &column.place {
+            let source = match &column.origin {
                 ColumnOrigin::Value(_) if definition.format.is_whole() => Source::WholeValue,
                 ColumnOrigin::Value(path) => {
                     values.push((index, std::slice::from_ref(path)));

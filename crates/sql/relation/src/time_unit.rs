@@ -42,7 +42,7 @@ impl TimeUnit {
     }
 
     /// The decimal places of a second that a whole number has.
-    pub(crate) fn places(self) -> u32 {
+    pub(crate) fn decimal_places(self) -> u32 {
         match self {
             Self::Seconds => 0,
             Self::Milliseconds => 3,
@@ -56,12 +56,12 @@ impl TimeUnit {
         if matches!(micros, i64::MIN | i64::MAX) {
             return None;
         }
-        let exact = text::decimal_text(&(i128::from(micros) * 10_i128.pow(self.places())).to_string(), 6);
+        let exact = text::decimal_text(&(i128::from(micros) * 10_i128.pow(self.decimal_places())).to_string(), 6);
         Some(exact.trim_end_matches('0').trim_end_matches('.').to_owned())
     }
 
     fn micros(self, number: &str) -> Option<i64> {
-        value::scaled(number, 6 - i64::from(self.places()))
+        value::scaled(number, 6 - i64::from(self.decimal_places()))
     }
 }
 

@@ -85,8 +85,8 @@ impl VersionRows {
         let mut changes = decoded.changes.take().unwrap_or_default();
         changes.retain(|change| !change.clears);
 
-        let places = UInt64Array::from_iter(changes.iter().map(|change| change.row.map(|row| row as u64)));
-        let mut columns = take_arrays(decoded.rows.columns(), &places, None)?;
+        let indexes = UInt64Array::from_iter(changes.iter().map(|change| change.row.map(|row| row as u64)));
+        let mut columns = take_arrays(decoded.rows.columns(), &indexes, None)?;
         let times = self.times(&columns, &changes, lateness);
 
         let flags =

@@ -56,7 +56,7 @@ impl TopicScan {
         };
         let columns = definition.columns.iter().enumerate();
         let mut keys = columns.filter(|(index, column)| {
-            definition.primary_key.contains(index) || matches!(column.place, ColumnOrigin::Key(_))
+            definition.primary_key.contains(index) || matches!(column.origin, ColumnOrigin::Key(_))
         });
         keys.clone().next().is_none() || keys.any(|(_, column)| column.name == name)
     }

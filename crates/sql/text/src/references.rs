@@ -22,7 +22,7 @@ pub(crate) struct Reference {
     pub name: String,
     /// The indexes of its tokens.
     pub tokens: Range<usize>,
-    /// Whether it is in a place where it cannot have an alias.
+    /// Whether it is at a position where it cannot have an alias.
     pub is_argument: bool,
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn with_queries(text: &str, tokens: &[SpannedToken]) -> BTreeMap<Stri
     queries
 }
 
-/// For the place before each token and the end, the index of the closing parenthesis around it, or the number of tokens.
+/// For the position before each token and the end, the index of the closing parenthesis around it, or the number of tokens.
 fn enclosing_ends(tokens: &[SpannedToken]) -> Vec<usize> {
     let mut ends = vec![tokens.len(); tokens.len() + 1];
     let mut closing = Vec::new();

@@ -17,8 +17,8 @@ pub struct SpannedToken {
 pub fn tokenize(text: &str) -> Result<Vec<SpannedToken>, SqlError> {
     let tokens =
         Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().map_err(|error| failed(text, &error))?;
-    let mut place = TextPosition { text, byte: 0, line: 1, column: 1 };
-    let starts: Vec<usize> = tokens.iter().map(|token| place.advance_to(token)).collect();
+    let mut position = TextPosition { text, byte: 0, line: 1, column: 1 };
+    let starts: Vec<usize> = tokens.iter().map(|token| position.advance_to(token)).collect();
     let ends = starts.iter().skip(1).copied().chain([text.len()]);
     let words = tokens.into_iter().zip(starts.iter().copied().zip(ends.collect::<Vec<_>>()));
     Ok(words

@@ -8,8 +8,8 @@ use crate::calendar::{DAY_MICROS, HOUR_MICROS, MINUTE_MICROS, SECOND_MICROS};
 use crate::time_tokens::{Token, take, tokens};
 
 /// Numbers are fixed-point with this many decimal places. Any `i64` of hours then fits in an `i128` of microseconds.
-const PLACES: usize = 15;
-const ONE: i128 = 10_i128.pow(PLACES as u32);
+const DECIMAL_PLACES: usize = 15;
+const ONE: i128 = 10_i128.pow(DECIMAL_PLACES as u32);
 const CALENDAR: [Unit; 3] = [Unit::Months(12), Unit::Months(1), Unit::Days(1)];
 const CLOCK: [Unit; 3] = [Unit::Micros(HOUR_MICROS), Unit::Micros(MINUTE_MICROS), Unit::Micros(SECOND_MICROS)];
 /// A fraction of a second excludes these units.
@@ -178,5 +178,5 @@ fn number(digits: &str) -> Option<i128> {
         return None;
     }
     let whole: i64 = format!("0{whole}").parse().ok()?;
-    Some(i128::from(whole) * ONE + format!("{fraction:0<PLACES$.PLACES$}").parse::<i128>().ok()?)
+    Some(i128::from(whole) * ONE + format!("{fraction:0<DECIMAL_PLACES$.DECIMAL_PLACES$}").parse::<i128>().ok()?)
 }

@@ -58,12 +58,13 @@ impl<'a> Json<'a> {
     /// The sign, the position of the point, and the digits without leading and trailing zeros. Equal numbers have equal parts.
     pub fn significant_digits(number: &str) -> (i8, i64, String) {
         let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-        let places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+        let decimal_places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len());
         let digits: String = mantissa.chars().filter(char::is_ascii_digit).skip_while(|digit| *digit == '0').collect();
         if digits.is_empty() {
             return (0, 0, digits);
         }
-        let point = (exponent.parse().unwrap_or(0.0_f64) as i64).saturating_add(digits.len() as i64 - places as i64);
+        let point =
+            (exponent.parse().unwrap_or(0.0_f64) as i64).saturating_add(digits.len() as i64 - decimal_places as i64);
         (if number.starts_with('-') { -1 } else { 1 }, point, digits.trim_end_matches('0').to_owned())
     }
 

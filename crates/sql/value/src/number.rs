@@ -23,16 +23,16 @@ pub(crate) fn write_padded(out: &mut BytesMut, number: i64, width: usize) {
 }
 
 pub(crate) fn write_decimal(out: &mut BytesMut, unscaled: i128, scale: i8) {
-    let (Ok(size), Ok(places @ 0..=18)) = (i64::try_from(unscaled.unsigned_abs()), u32::try_from(scale)) else {
+    let (Ok(size), Ok(decimal_places @ 0..=18)) = (i64::try_from(unscaled.unsigned_abs()), u32::try_from(scale)) else {
         return Digits::new(itoa::Buffer::new().format(unscaled), scale).write_text(out);
     };
 
-    let unit = 10_i64.pow(places);
+    let unit = 10_i64.pow(decimal_places);
     out.put_bytes(b'-', usize::from(unscaled < 0));
     write_padded(out, size / unit, 1);
-    if places > 0 {
+    if decimal_places > 0 {
         out.put_u8(b'.');
-        write_padded(out, size % unit, places as usize);
+        write_padded(out, size % unit, decimal_places as usize);
     }
 }
 
@@ -199,21 +199,21 @@ pub fn decimal_text(binary: &[u8]) -> Option<String> {
     if binary.len() != 8 + 2 * count || scale > 0x3FFF {
         return None;
     }
-    let group = |place: i32| -> Option<u16> {
-        let index = usize::try_from(i32::from(weight) - place).ok().filter(|index| *index < count);
+    let group = |power: i32| -> Option<u16> {
+        let index = usize::try_from(i32::from(weight) - power).ok().filter(|index| *index < count);
         index.map_or(Some(0), |index| word(8 + 2 * index)).filter(|group| *group < 10_000)
     };
     let mut whole = String::new();
-    for place in (0..=i32::from(weight).max(0)).rev() {
-        whole.push_str(&format!("{:04}", group(place)?));
+    for power in (0..=i32::from(weight).max(0)).rev() {
+        whole.push_str(&format!("{:04}", group(power)?));
     }
     let whole = whole.trim_start_matches('0');
     let mut text = if sign == NEGATIVE { "-".to_owned() } else { String::new() };
     text.push_str(if whole.is_empty() { "0" } else { whole });
     if scale > 0 {
         let mut fraction = String::new();
-        for place in 1..=scale.div_ceil(GROUP) as i32 {
-            fraction.push_str(&format!("{:04}", group(-place)?));
+        for power in 1..=scale.div_ceil(GROUP) as i32 {
+            fraction.push_str(&format!("{:04}", group(-power)?));
         }
         text.push('.');
         text.push_str(&fraction[..scale]);

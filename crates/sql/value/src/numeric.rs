@@ -200,10 +200,10 @@ impl Numeric {
     }
 
     /// Rounds to exactly `decimal_places` digits after the point. A negative count rounds to tens, hundreds and so on.
-    pub fn round(&self, places: i32, rounding: Rounding) -> Self {
+    pub fn round(&self, decimal_places: i32, rounding: Rounding) -> Self {
         let Finite(digits, scale) = self else { return self.clone() };
-        let places = places.clamp(-WHOLE_MAX - 1, SCALE_MAX);
-        Self::new(shifted(digits, places - scale, rounding), places)
+        let decimal_places = decimal_places.clamp(-WHOLE_MAX - 1, SCALE_MAX);
+        Self::new(shifted(digits, decimal_places - scale, rounding), decimal_places)
     }
 
     /// The same number without zeros at the end of the fraction.
@@ -245,27 +245,27 @@ fn inexact_scale(exponent: i32, operands: &[&Numeric]) -> i32 {
     scales.fold(SIGNIFICANT_MIN.saturating_sub(exponent), i32::max).clamp(0, INEXACT_SCALE_MAX)
 }
 
-/// `10^places`, for `places >= 0`.
-fn unit(places: i32) -> BigInt {
-    small_unit(places).map_or_else(|| BigInt::from(10).pow(places.unsigned_abs()), BigInt::from)
+/// `10^power`, for `power >= 0`.
+fn unit(power: i32) -> BigInt {
+    small_unit(power).map_or_else(|| BigInt::from(10).pow(power.unsigned_abs()), BigInt::from)
 }
 
-fn small_unit(places: i32) -> Option<i128> {
+fn small_unit(power: i32) -> Option<i128> {
     static UNITS: [i128; 39] = {
         let mut units = [1_i128; 39];
-        let mut places = 1;
-        while places < 39 {
-            units[places] = units[places - 1] * 10;
-            places += 1;
+        let mut power = 1;
+        while power < 39 {
+            units[power] = units[power - 1] * 10;
+            power += 1;
         }
         units
     };
-    UNITS.get(usize::try_from(places).ok()?).copied()
+    UNITS.get(usize::try_from(power).ok()?).copied()
 }
 
-/// `digits * 10^places` if it fits in 128 bits. Arithmetic on those needs no allocations.
-fn small_scaled(digits: &BigInt, places: i32) -> Option<i128> {
-    i128::try_from(digits).ok()?.checked_mul(small_unit(places)?)
+/// `digits * 10^power` if it fits in 128 bits. Arithmetic on those needs no allocations.
+fn small_scaled(digits: &BigInt, power: i32) -> Option<i128> {
+    i128::try_from(digits).ok()?.checked_mul(small_unit(power)?)
 }
 
 fn small_quotient(dividend: i128, divisor: i128, rounding: Rounding) -> Option<i128> {
@@ -275,14 +275,14 @@ fn small_quotient(dividend: i128, divisor: i128, rounding: Rounding) -> Option<i
     Some(quotient + i128::from(rounding.correction(sign, rest.unsigned_abs() * 2 >= divisor.unsigned_abs())))
 }
 
-/// `digits * 10^places`.
-fn shifted(digits: &BigInt, places: i32, rounding: Rounding) -> BigInt {
-    match places {
+/// `digits * 10^power`.
+fn shifted(digits: &BigInt, power: i32, rounding: Rounding) -> BigInt {
+    match power {
         0 => digits.clone(),
-        1.. => small_scaled(digits, places).map_or_else(|| digits * unit(places), BigInt::from),
+        1.. => small_scaled(digits, power).map_or_else(|| digits * unit(power), BigInt::from),
         _ => {
-            let small = || small_quotient(i128::try_from(digits).ok()?, small_unit(-places)?, rounding);
-            small().map_or_else(|| divide(digits, &unit(-places), rounding), BigInt::from)
+            let small = || small_quotient(i128::try_from(digits).ok()?, small_unit(-power)?, rounding);
+            small().map_or_else(|| divide(digits, &unit(-power), rounding), BigInt::from)
         }
     }
 }

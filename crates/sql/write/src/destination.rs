@@ -19,8 +19,8 @@ impl Destination {
     /// For a key whose last records are `current`, which determines its row, and `superseded`.
     pub(crate) fn after(current: &KeyVersion, superseded: &[KeyVersion], now: TimestampMs) -> Self {
         // An earlier tombstone loses anyway, and the key can leave that partition.
-        let others = superseded.iter().filter(|place| place.record.is_some() || place.time > now);
-        let partitions: Box<[_]> = others.chain([current]).map(|place| place.partition).collect();
+        let others = superseded.iter().filter(|version| version.record.is_some() || version.time > now);
+        let partitions: Box<[_]> = others.chain([current]).map(|version| version.partition).collect();
 
         // A reader of several partitions must prefer the first copy that it gets to all the old records.
         let earliest = TimestampMs(current.time.0.saturating_add(i64::from(partitions.len() > 1)));

@@ -6,7 +6,7 @@ use daybook_command::{DefinitionRefusal, ProposeError};
 use daybook_text::{SqlError, sqlstate};
 use thiserror::Error;
 
-/// An error with the place in a batch that caused it.
+/// An error with the position in a batch that caused it.
 #[derive(Debug)]
 pub struct RowError {
     pub row: Option<usize>,

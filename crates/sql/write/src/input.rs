@@ -148,8 +148,8 @@ impl<'a> Input<'a> {
 
     /// Keeps the declared number of decimal places of a time.
     fn rounded(self, micros: i64) -> i64 {
-        let Some(places) = self.modifier.filter(|_| TIMESTAMPS.contains(&micros)) else { return micros };
-        let unit = 10_i64.pow(6_u32.saturating_sub(places));
+        let Some(decimal_places) = self.modifier.filter(|_| TIMESTAMPS.contains(&micros)) else { return micros };
+        let unit = 10_i64.pow(6_u32.saturating_sub(decimal_places));
         (micros + unit / 2).div_euclid(unit) * unit
     }
 

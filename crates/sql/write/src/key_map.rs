@@ -49,8 +49,8 @@ impl<V> KeyMap<V> {
         let key_at = |at: &u32| entries[*at as usize].0;
         match indexes.entry(key.0[0], |at| key_at(at) == key, |at| key_at(at).0[0]) {
             Entry::Occupied(at) => entries[*at.get() as usize].1 = value,
-            Entry::Vacant(place) => {
-                place.insert(entries.len() as u32);
+            Entry::Vacant(vacant) => {
+                vacant.insert(entries.len() as u32);
                 entries.push((key, value));
             }
         }

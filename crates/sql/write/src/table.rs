@@ -68,8 +68,8 @@ impl Table {
     pub fn new(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
         let columns = &definition.columns;
         let in_key: Vec<_> =
-            (0..columns.len()).filter(|at| matches!(columns[*at].place, ColumnOrigin::Key(_))).collect();
-        let has_key_path = columns.iter().any(|column| matches!(column.place, ColumnOrigin::Key(Some(_))));
+            (0..columns.len()).filter(|at| matches!(columns[*at].origin, ColumnOrigin::Key(_))).collect();
+        let has_key_path = columns.iter().any(|column| matches!(column.origin, ColumnOrigin::Key(Some(_))));
         let key = if in_key.is_empty() { definition.primary_key.clone() } else { in_key };
         if let Some(cause) = obstacle(definition, &key) {
             return Err(unwritable("write to", definition, &cause));
@@ -93,7 +93,7 @@ impl Table {
     /// Fails unless a row determines a whole new record. The rows of other tables can only be updated and deleted.
     pub fn check_insertable(&self) -> Result<(), SqlError> {
         let is_plain = |(at, column): &(usize, &Column)| {
-            self.definition.field_of(*at).is_some() || matches!(column.place, ColumnOrigin::Key(_))
+            self.definition.field_of(*at).is_some() || matches!(column.origin, ColumnOrigin::Key(_))
         };
         match self.definition.columns.iter().enumerate().find(|column| !is_plain(column)) {
             Some((_, column)) => Err(unwritable("insert into", &self.definition, &not_plain(column))),
@@ -103,7 +103,7 @@ impl Table {
 
     /// Fails if an update cannot assign to the column with this index.
     pub fn check_assignable(&self, at: usize) -> Result<(), SqlError> {
-        let Column { name, place: ColumnOrigin::Header(_), .. } = &self.definition.columns[at] else { return Ok(()) };
+        let Column { name, origin: ColumnOrigin::Header(_), .. } = &self.definition.columns[at] else { return Ok(()) };
         Err(SqlError::unsupported(format!("SQL cannot change column \"{name}\", which is a header"))
             .with_hint("write the record with a Kafka client"))
     }
@@ -139,7 +139,7 @@ impl Table {
     /// The new records for `rows`. The table must pass [`Self::check_insertable`].
     pub fn encode(&self, rows: &RecordBatch, format: &RecordEncoder) -> Result<Encoded, RowError> {
         let columns = &self.definition.columns;
-        let in_value = (0..columns.len()).filter(|at| matches!(columns[*at].place, ColumnOrigin::Value(_)));
+        let in_value = (0..columns.len()).filter(|at| matches!(columns[*at].origin, ColumnOrigin::Value(_)));
         let cells =
             in_value.map(|at| Ok((at, self.cells(at, rows.column(at))?))).collect::<Result<Vec<_>, SqlError>>()?;
 
@@ -469,7 +469,7 @@ fn not_plain(column: &Column) -> String {
 
 /// Why no statement can write to the table.
 fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
-    let is_supported = |(at, column): &(usize, &Column)| match &column.place {
+    let is_supported = |(at, column): &(usize, &Column)| match &column.origin {
         ColumnOrigin::Key(Some(path)) => *path == JsonPath::field(&column.name),
         ColumnOrigin::Key(None) => key.len() == 1,
         ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_) => !table.format.is_whole(),

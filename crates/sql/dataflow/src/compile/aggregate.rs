@@ -120,12 +120,12 @@ impl Compiler<'_> {
             let node = self.closing_aggregate(&node, input)?;
 
             let mut expressions: Vec<Arc<dyn PhysicalExpr>> = Vec::new();
-            let mut place = 0..;
+            let mut column_indexes = 0..;
             for (field, missing) in output.fields().iter().zip(set) {
                 expressions.push(if *missing {
                     Arc::new(Literal::new(ScalarValue::try_new_null(field.data_type())?))
                 } else {
-                    Arc::new(PhysicalColumn::new(field.name(), place.next().unwrap_or_default()))
+                    Arc::new(PhysicalColumn::new(field.name(), column_indexes.next().unwrap_or_default()))
                 });
             }
             let ordinal = sets[..at].iter().filter(|other| *other == set).count() as u64;

@@ -119,7 +119,7 @@ impl Compiler<'_> {
         conditions.extend(of_right.expressions(join.on.iter().map(|(_, key)| key), join.right.schema())?);
 
         if let Some(filter) = &join.filter {
-            // Both sides can read the same table, so a column is described by its place in the pair.
+            // Both sides can read the same table, so a column is described by its index in the pair.
             let schema = join.left.schema().join(join.right.schema())?;
             let pairs = Lineage::of_operator(Digest::new("pairs", []), schema.as_arrow());
             conditions.push(pairs.filtered(filter, &schema)?.rows);

@@ -55,14 +55,14 @@ pub(super) fn first_numbers(filter: &Filter) -> Option<FirstNumbers<'_>> {
     };
 
     // Track the row number column through the projections, from the window upwards.
-    let mut place = window.schema.fields().len() - 1;
+    let mut column_index = window.schema.fields().len() - 1;
     for projection in projections.iter().rev() {
-        let number = &projection.input.schema().columns()[place];
+        let number = &projection.input.schema().columns()[column_index];
         let is_number =
             |expression: &Expr| matches!(expression.clone().unalias(), Expr::Column(column) if column == *number);
-        place = projection.expr.iter().position(is_number)?;
+        column_index = projection.expr.iter().position(is_number)?;
     }
-    let number = &filter.input.schema().columns()[place];
+    let number = &filter.input.schema().columns()[column_index];
     let bounds = split_conjunction(&filter.predicate).into_iter().filter_map(|part| bound(part, number));
     Some(FirstNumbers { window, params: &call.params, count: bounds.min()?, numbering, projections })
 }

@@ -110,7 +110,7 @@ fn reads(plan: &LogicalPlan, name: &str) -> bool {
     }
 }
 
-/// Adds the column of the iteration, at any place, to a part of the recursive term that reads the work table.
+/// Adds the column of the iteration, at any index, to a part of the recursive term that reads the work table.
 /// `is_distinct` is true if a later operator removes the duplicates of this part.
 fn with_iteration(plan: &LogicalPlan, query: &RecursiveQuery, is_distinct: bool) -> Result<LogicalPlan, CompileError> {
     if plan.inputs().into_iter().filter(|input| reads(input, &query.name)).count() > 1 {

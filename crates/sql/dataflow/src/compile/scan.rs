@@ -66,8 +66,8 @@ impl Compiler<'_> {
             SourceKind::Changes
         };
 
-        let place = |column: &usize| columns.iter().position(|other| other == column);
-        let key = source.key.and_then(|key| key.iter().map(place).collect());
+        let index_of = |column: &usize| columns.iter().position(|other| other == column);
+        let key = source.key.and_then(|key| key.iter().map(index_of).collect());
         let finality = source.finality.select(columns.iter().copied().map(Some));
         let operator = SourceOperator {
             id: source.id,
@@ -119,15 +119,15 @@ impl Compiler<'_> {
 
         let wanted = scan.projection.clone().unwrap_or_else(|| (0..scan.source.schema().fields().len()).collect());
         let column = |column: &usize| {
-            let place = kept.iter().position(|other| other == column).expect("the source has what its scans want");
-            Arc::new(Column::new(scan.source.schema().field(*column).name(), place)) as Arc<dyn PhysicalExpr>
+            let index = kept.iter().position(|other| other == column).expect("the source has what its scans want");
+            Arc::new(Column::new(scan.source.schema().field(*column).name(), index)) as Arc<dyn PhysicalExpr>
         };
         let expressions = wanted.iter().map(column).collect::<Vec<_>>();
         let key = self.nodes[input].key.clone();
-        let key = key.and_then(|key| key.iter().map(|column| super::place_of(*column, &expressions)).collect());
+        let key = key.and_then(|key| key.iter().map(|column| super::output_index(*column, &expressions)).collect());
         let schema = Arc::clone(scan.projected_schema.inner());
-        let places = expressions.iter().filter_map(super::place_of_column);
-        let columns = places.map(|place| self.nodes[input].lineage.columns[place]).collect();
+        let indexes = expressions.iter().filter_map(super::column_index);
+        let columns = indexes.map(|index| self.nodes[input].lineage.columns[index]).collect();
         Ok(self.project(expressions, columns, schema, input, key, scan.table_name.to_string()))
     }
 }

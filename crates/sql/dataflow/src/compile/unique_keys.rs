@@ -17,20 +17,20 @@ type Sources<'a> = &'a dyn Fn(&TableScan) -> Option<Source>;
 
 /// Sets of columns that are unique in the result of `plan`. The first is the one that the query expresses most directly.
 pub(crate) fn unique_keys(plan: &LogicalPlan, sources: Sources<'_>) -> Vec<Vec<usize>> {
-    let place = |part: &Expr| plan.schema().maybe_index_of_column(part.try_as_col()?);
-    keys(plan, sources).iter().filter_map(|key| key.iter().map(place).collect()).collect()
+    let index_of = |part: &Expr| plan.schema().maybe_index_of_column(part.try_as_col()?);
+    keys(plan, sources).iter().filter_map(|key| key.iter().map(index_of).collect()).collect()
 }
 
 fn keys(plan: &LogicalPlan, sources: Sources<'_>) -> Vec<Key> {
     match plan {
         LogicalPlan::TableScan(scan) => {
-            let place = |at: usize| match &scan.projection {
+            let index_of = |at: usize| match &scan.projection {
                 Some(projection) => projection.iter().position(|other| *other == at),
                 None => Some(at),
             };
             let key = sources(scan).and_then(|source| source.key);
             Vec::from_iter(key.and_then(|key| {
-                key.into_iter().map(|at| Some(column(plan.schema(), place(at)?))).collect::<Option<Key>>()
+                key.into_iter().map(|at| Some(column(plan.schema(), index_of(at)?))).collect::<Option<Key>>()
             }))
         }
         LogicalPlan::Projection(projection) => projected(keys(&projection.input, sources), projection),
@@ -107,7 +107,7 @@ fn projected(keys: Vec<Key>, projection: &Projection) -> Vec<Key> {
         output == part
             || matches!(output, Expr::Cast(cast) if *cast.expr == *part && super::has_time_zone(cast.field.data_type()))
     };
-    let place = |part: &Expr| match outputs.iter().position(|output| is_same(output, part)) {
+    let to_output = |part: &Expr| match outputs.iter().position(|output| is_same(output, part)) {
         Some(at) => Some(column(&projection.schema, at)),
         // A later projection can still compute it.
         None => part
@@ -116,7 +116,7 @@ fn projected(keys: Vec<Key>, projection: &Projection) -> Vec<Key> {
             .all(|used| projection.expr.contains(&Expr::Column(used.clone())))
             .then(|| part.clone()),
     };
-    keys.iter().filter_map(|key| key.iter().map(place).collect()).collect()
+    keys.iter().filter_map(|key| key.iter().map(to_output).collect()).collect()
 }
 
 /// The same keys, where the same columns have other names.
@@ -125,8 +125,8 @@ fn renamed(keys: Vec<Key>, from: &DFSchema, to: &DFSchema) -> Vec<Key> {
         return keys;
     }
 
-    let place = |part: &Expr| Some(column(to, from.maybe_index_of_column(part.try_as_col()?)?));
-    keys.iter().filter_map(|key| key.iter().map(place).collect()).collect()
+    let to_output = |part: &Expr| Some(column(to, from.maybe_index_of_column(part.try_as_col()?)?));
+    keys.iter().filter_map(|key| key.iter().map(to_output).collect()).collect()
 }
 
 fn column(schema: &DFSchema, at: usize) -> Expr {

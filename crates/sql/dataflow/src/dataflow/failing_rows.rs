@@ -113,7 +113,7 @@ fn origins(
 
     let NodeOperator::Other(operator) = &mut nodes[at].node.operator else { return Ok(Vec::new()) };
     let (output, _) = step(&mut **operator, &Vec::from_iter(&numbered), context)?;
-    // A barrier has merged rows, so their places have changed.
+    // A barrier has merged rows, so their indexes have changed.
     if output.len() != change.len() {
         return Ok(Vec::new());
     }

@@ -234,7 +234,8 @@ impl Changes {
         let mut first_member = Vec::new();
         let mut next_member = Vec::new();
         if values.iter().any(Option::is_some) {
-            (first_member, next_member) = (vec![None; keys.len()], vec![None; input.len()]);
+            first_member = vec![None; keys.len()];
+            next_member = vec![None; input.len()];
             for (index, group) in of_row.iter().enumerate().rev() {
                 next_member[index] = first_member[*group as usize].replace(index as u32);
             }

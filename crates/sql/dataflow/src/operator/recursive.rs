@@ -77,7 +77,7 @@ pub(crate) struct CurrentStep {
     batch_rows: usize,
 }
 
-/// The place at which the recursive term reads the accepted rows. It changes only while [`Recursive`] iterates.
+/// The operator through which the recursive term reads the accepted rows. It changes only while [`Recursive`] iterates.
 pub(crate) struct WorkTable(pub SchemaRef);
 
 /// A change of the work table.

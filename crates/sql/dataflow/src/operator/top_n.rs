@@ -31,7 +31,7 @@ pub(crate) struct TopN {
     pub rows: Cache<Group>,
 }
 
-/// The places `skip..end`, counted from 0.
+/// The positions `skip..end`, counted from 0.
 #[derive(Clone, Copy)]
 pub(crate) struct Selection {
     pub skip: i64,
@@ -164,23 +164,23 @@ impl Selection {
         selected.clear();
 
         let mut passed = 0;
-        let mut place = -1;
+        let mut position = -1;
         let mut peers = None;
         for (row, tally) in group.iter().filter(|(_, tally)| tally.weight > 0) {
             let sort_key = self.numbering.has_ties().then(|| ordered_row::sort_key(row));
             if sort_key.is_none() || sort_key != peers {
-                place = if self.numbering == Numbering::DenseRank { place + 1 } else { passed };
+                position = if self.numbering == Numbering::DenseRank { position + 1 } else { passed };
                 peers = sort_key;
             }
-            if place >= self.end {
+            if position >= self.end {
                 break;
             }
 
-            let places = passed.max(self.skip)..(passed + tally.weight).min(self.end);
+            let positions = passed.max(self.skip)..(passed + tally.weight).min(self.end);
             match self.numbering {
-                Numbering::None => selected.push((row, 0), (places.end - places.start).max(0)),
-                Numbering::RowNumber => places.for_each(|place| selected.push((row, place as u64 + 1), 1)),
-                Numbering::Rank | Numbering::DenseRank => selected.push((row, place as u64 + 1), tally.weight),
+                Numbering::None => selected.push((row, 0), (positions.end - positions.start).max(0)),
+                Numbering::RowNumber => positions.for_each(|position| selected.push((row, position as u64 + 1), 1)),
+                Numbering::Rank | Numbering::DenseRank => selected.push((row, position as u64 + 1), tally.weight),
             }
             passed += tally.weight;
         }

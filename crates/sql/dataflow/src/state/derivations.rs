@@ -56,9 +56,9 @@ impl Copies {
 
 impl Entry for Derivations {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
-        let place = key_layout::of_key(key);
-        let Some(value) = table.get(&place)? else { return Ok(Self::default()) };
-        let (_, _, mut value) = key_layout::split(&place, &value).ok_or(StateError::Malformed)?;
+        let storage_key = key_layout::of_key(key);
+        let Some(value) = table.get(&storage_key)? else { return Ok(Self::default()) };
+        let (_, _, mut value) = key_layout::split(&storage_key, &value).ok_or(StateError::Malformed)?;
 
         let accepted = Copies::take(&mut value).filter(|copies| copies.count >= 0).ok_or(StateError::Malformed)?;
         let mut produced = Vec::new();

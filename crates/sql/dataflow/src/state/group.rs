@@ -199,16 +199,16 @@ impl Entry for Group {
                 return Ok(());
             }
 
-            let place = key_layout::of_row(&prefix, row);
+            let storage_key = key_layout::of_row(&prefix, row);
             if tally.weight == 0 {
-                batch.remove(table, &place)?;
+                batch.remove(table, &storage_key)?;
                 return Ok(());
             }
             let mut value = key_layout::begin_value(key);
             varint::put_signed(&mut value, tally.weight.into());
             varint::put_signed(&mut value, tally.matches.into());
             key_layout::end_value(&mut value, row);
-            batch.put(table, &place, value)?;
+            batch.put(table, &storage_key, value)?;
             Ok(())
         };
         let mut dead = false;

@@ -23,24 +23,24 @@ pub(crate) fn of_key(key: &[u8]) -> Vec<u8> {
         Ok(length) if key.len() <= KEY_BYTES_MAX => (length, key.into()),
         _ => (HASHED, xxh3_128(key).to_be_bytes().to_vec().into()),
     };
-    let mut place = Vec::with_capacity(2 + key.len() + 32);
-    place.extend_from_slice(&length.to_be_bytes());
-    place.extend_from_slice(&key);
-    place
+    let mut storage_key = Vec::with_capacity(2 + key.len() + 32);
+    storage_key.extend_from_slice(&length.to_be_bytes());
+    storage_key.extend_from_slice(&key);
+    storage_key
 }
 
 /// The storage key of one row.
-pub(crate) fn of_row(key_place: &[u8], row: &[u8]) -> Vec<u8> {
-    let mut place = Vec::with_capacity(key_place.len() + 1 + row.len().min(ROW_BYTES_MAX));
-    place.extend_from_slice(key_place);
+pub(crate) fn of_row(prefix: &[u8], row: &[u8]) -> Vec<u8> {
+    let mut storage_key = Vec::with_capacity(prefix.len() + 1 + row.len().min(ROW_BYTES_MAX));
+    storage_key.extend_from_slice(prefix);
     if row.len() <= ROW_BYTES_MAX {
-        place.push(ROW_WHOLE);
-        place.extend_from_slice(row);
+        storage_key.push(ROW_WHOLE);
+        storage_key.extend_from_slice(row);
     } else {
-        place.push(ROW_HASHED);
-        place.extend_from_slice(&xxh3_128(row).to_be_bytes());
+        storage_key.push(ROW_HASHED);
+        storage_key.extend_from_slice(&xxh3_128(row).to_be_bytes());
     }
-    place
+    storage_key
 }
 
 /// Starts a value, including the key if the storage key holds only its hash.
@@ -60,13 +60,13 @@ pub(crate) fn end_value(value: &mut Vec<u8>, row: &[u8]) {
 }
 
 /// The key of an entry.
-pub(crate) fn key<'a>(place: &'a [u8], value: &'a [u8]) -> Option<&'a [u8]> {
-    Some(split(place, value)?.0)
+pub(crate) fn key<'a>(storage_key: &'a [u8], value: &'a [u8]) -> Option<&'a [u8]> {
+    Some(split(storage_key, value)?.0)
 }
 
 /// Splits an entry into its key, the rest of the storage key and the rest of the value.
-pub(crate) fn split<'a>(place: &'a [u8], mut value: &'a [u8]) -> Option<(&'a [u8], &'a [u8], &'a [u8])> {
-    let (length, rest) = place.split_at_checked(2)?;
+pub(crate) fn split<'a>(storage_key: &'a [u8], mut value: &'a [u8]) -> Option<(&'a [u8], &'a [u8], &'a [u8])> {
+    let (length, rest) = storage_key.split_at_checked(2)?;
     match u16::from_be_bytes([length[0], length[1]]) {
         HASHED => {
             let key = varint::take_bytes(&mut value)?;
@@ -80,8 +80,8 @@ pub(crate) fn split<'a>(place: &'a [u8], mut value: &'a [u8]) -> Option<(&'a [u8
 }
 
 /// Extracts an entry's row from the rest of its storage key or the end of its value.
-pub(crate) fn row<'a>(place: &'a [u8], value: &'a [u8]) -> Option<&'a [u8]> {
-    match place.split_first()? {
+pub(crate) fn row<'a>(rest: &'a [u8], value: &'a [u8]) -> Option<&'a [u8]> {
+    match rest.split_first()? {
         (&ROW_WHOLE, row) => Some(row),
         (&ROW_HASHED, _) => Some(value),
         _ => None,

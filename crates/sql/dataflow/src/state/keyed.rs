@@ -99,10 +99,10 @@ impl RowVersion {
 
 impl Entry for LastRow {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
-        let place = key_layout::of_key(key);
+        let storage_key = key_layout::of_key(key);
         let mut last = Self::default();
-        let Some(value) = table.get(&place)? else { return Ok(last) };
-        let (_, _, mut value) = key_layout::split(&place, &value).ok_or(StateError::Malformed)?;
+        let Some(value) = table.get(&storage_key)? else { return Ok(last) };
+        let (_, _, mut value) = key_layout::split(&storage_key, &value).ok_or(StateError::Malformed)?;
         while !value.is_empty() {
             last.set(RowVersion::take(&mut value).ok_or(StateError::Malformed)?);
         }

@@ -21,7 +21,7 @@ const ROOT: PageId = 0;
 pub(crate) struct Sorted {
     pages: Cache<Page>,
     /// A buffer for the cache key of a page.
-    place: Vec<u8>,
+    page_key: Vec<u8>,
     /// The keys and rows whose count became negative in this step.
     negative_rows: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -44,7 +44,7 @@ enum Repair {
 
 impl Sorted {
     pub fn new(pages: Cache<Page>) -> Self {
-        Self { pages, place: Vec::new(), negative_rows: Vec::new() }
+        Self { pages, page_key: Vec::new(), negative_rows: Vec::new() }
     }
 
     /// Adds to the number of copies of a row.
@@ -257,19 +257,19 @@ impl Sorted {
 
     fn update<R>(&mut self, key: &[u8], id: PageId, change: impl FnOnce(&mut Page) -> R) -> Result<R, StateError> {
         self.locate(key, id);
-        self.pages.update(&self.place, change)
+        self.pages.update(&self.page_key, change)
     }
 
     fn page(&mut self, key: &[u8], id: PageId) -> Result<&Page, StateError> {
         self.locate(key, id);
-        let page = self.pages.get(&self.place)?.unwrap_or(&page::EMPTY);
+        let page = self.pages.get(&self.page_key)?.unwrap_or(&page::EMPTY);
         if page.is_empty() && id != ROOT { Err(StateError::Malformed) } else { Ok(page) }
     }
 
     fn locate(&mut self, key: &[u8], id: PageId) {
-        self.place.clear();
-        self.place.extend_from_slice(key);
-        self.place.extend_from_slice(&id.to_be_bytes());
+        self.page_key.clear();
+        self.page_key.extend_from_slice(key);
+        self.page_key.extend_from_slice(&id.to_be_bytes());
     }
 }
 
@@ -293,7 +293,7 @@ impl OperatorState for Sorted {
 
     fn take_new_keys(&mut self) -> Arena {
         let mut keys = Arena::default();
-        for key in self.pages.take_new_keys().iter().filter_map(|place| place.strip_suffix(&ROOT.to_be_bytes())) {
+        for key in self.pages.take_new_keys().iter().filter_map(|page_key| page_key.strip_suffix(&ROOT.to_be_bytes())) {
             keys.push(key);
         }
         keys

@@ -92,7 +92,8 @@ impl<'a> Syntax<'a> {
                 'x' | 't' => self.is_expanded = flag == 'x',
                 'q' => self.is_literal = true,
                 'm' | 'n' | 'p' | 's' | 'w' => {
-                    (self.stops_at_newline, self.anchors_lines) = ("mnp".contains(flag), "mnw".contains(flag))
+                    self.stops_at_newline = "mnp".contains(flag);
+                    self.anchors_lines = "mnw".contains(flag);
                 }
                 _ => {
                     return Err(failure(

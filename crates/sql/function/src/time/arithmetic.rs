@@ -158,7 +158,7 @@ fn distance(end: i64, start: i64) -> Answer<i64> {
     end.checked_sub(start).ok_or_else(|| out_of_range("interval"))
 }
 
-/// A fraction of a month becomes days, and a fraction of a day becomes time. Both are rounded to six places.
+/// A fraction of a month becomes days, and a fraction of a day becomes time. Both are rounded to six decimal places.
 fn scaled(span: Span, scale: &dyn Fn(f64) -> f64) -> Answer {
     let [months, days, micros] = [span.months, span.days, span.micros].map(|part| scale(part as f64));
     if !(months + days + micros).is_finite() {

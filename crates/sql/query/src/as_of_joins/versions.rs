@@ -63,8 +63,8 @@ fn check(join: &Join, time: &Expr, conditions: &Conditions, versions: &Versions)
     }
 
     // With other keys, several rows could match, or a version that was already replaced.
-    let place = |[_, right]: &[Expr; 2]| join.right.schema().maybe_index_of_column(unconverted(right).try_as_col()?);
-    let mut compared = Vec::from_iter(conditions.keys.iter().map(place));
+    let index_of = |[_, right]: &[Expr; 2]| join.right.schema().maybe_index_of_column(unconverted(right).try_as_col()?);
+    let mut compared = Vec::from_iter(conditions.keys.iter().map(index_of));
     let mut wanted = Vec::from_iter(versions.key.iter().copied().map(Some));
     compared.sort_unstable();
     wanted.sort_unstable();

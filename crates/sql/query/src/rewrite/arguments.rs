@@ -46,18 +46,19 @@ pub(super) fn positional(function: &mut Function) -> Result<(), SqlError> {
         let labels: Vec<_> = parameters.iter().map(|each| each.label).collect();
         SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("the arguments do not match {name}({})", labels.join(", ")))
     };
-    let place = |label: &Ident| parameters.iter().position(|each| each.label == folded(label));
+    let index_of = |label: &Ident| parameters.iter().position(|each| each.label == folded(label));
     let mut given = vec![None; parameters.len()];
     for (at, argument) in list.args.drain(..).enumerate() {
         let (at, value) = match argument {
-            FunctionArg::Named { name, arg, .. } => (place(&name), arg),
+            FunctionArg::Named { name, arg, .. } => (index_of(&name), arg),
             FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::BinaryOp {
                 left,
                 op: BinaryOperator::Assignment,
                 right,
-            })) => {
-                (if let Expr::Identifier(label) = &*left { place(label) } else { None }, FunctionArgExpr::Expr(*right))
-            }
+            })) => (
+                if let Expr::Identifier(label) = &*left { index_of(label) } else { None },
+                FunctionArgExpr::Expr(*right),
+            ),
             FunctionArg::Unnamed(value) => (Some(at), value),
             FunctionArg::ExprNamed { .. } => return Err(invalid()),
         };

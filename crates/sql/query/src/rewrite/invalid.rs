@@ -219,11 +219,11 @@ fn check_call(function: &mut Function) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// A set-returning function would return an array in these places.
-fn refuse_sets(node: &mut impl VisitMut, place: &str) -> Result<(), SqlError> {
+/// A set-returning function would return an array in these constructs.
+fn refuse_sets(node: &mut impl VisitMut, construct: &str) -> Result<(), SqlError> {
     visit_own_expressions(node, &mut |expr| match row_function(expr) {
         Some(function) => Err(SqlError::unsupported(format!(
-            "the set-returning function {} is not allowed in {place}",
+            "the set-returning function {} is not allowed in {construct}",
             function.name
         ))
         .with_hint("call it in FROM")),

@@ -42,11 +42,11 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<(), SqlError> {
 }
 
 fn converted(value: &Expr, to: &DataType) -> Result<Option<Expr>, SqlError> {
-    let places = match to {
+    let decimal_places = match to {
         DataType::Interval { fields, precision } => {
             return Ok(Some(rounded(interval(value, fields.as_ref().map(ToString::to_string))?, *precision)));
         }
-        DataType::Timestamp(places, _) | DataType::Time(places, _) => *places,
+        DataType::Timestamp(decimal_places, _) | DataType::Time(decimal_places, _) => *decimal_places,
         DataType::Date => None,
         _ => return Ok(None),
     };
@@ -56,10 +56,10 @@ fn converted(value: &Expr, to: &DataType) -> Result<Option<Expr>, SqlError> {
         Some("today") => day(BinaryOperator::Plus, 0),
         Some("tomorrow") => day(BinaryOperator::Plus, 1),
         Some("yesterday") => day(BinaryOperator::Minus, 1),
-        _ if places.is_none() => return Ok(None),
+        _ if decimal_places.is_none() => return Ok(None),
         _ => value.clone(),
     };
-    Ok(Some(rounded(cast(value, to.clone()), places)))
+    Ok(Some(rounded(cast(value, to.clone()), decimal_places)))
 }
 
 /// A constant remains a literal, which a window frame requires. It is written in units that Arrow reads correctly.
@@ -81,8 +81,12 @@ fn interval(value: &Expr, fields: Option<String>) -> Result<Expr, SqlError> {
     }))
 }
 
-fn rounded(value: Expr, places: Option<u64>) -> Expr {
-    if let Some(places @ 0..6) = places { call("round_seconds", vec![value, number(places)]) } else { value }
+fn rounded(value: Expr, decimal_places: Option<u64>) -> Expr {
+    if let Some(decimal_places @ 0..6) = decimal_places {
+        call("round_seconds", vec![value, number(decimal_places)])
+    } else {
+        value
+    }
 }
 
 fn number(value: u64) -> Expr {

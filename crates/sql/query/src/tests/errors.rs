@@ -8,7 +8,7 @@ fn error(query: &str) -> SqlError {
 }
 
 #[test]
-fn codes_and_places() {
+fn codes_and_positions() {
     for (query, sqlstate, position) in [
         ("SELECT * FROM nowhere", "42P01", Some(15)),
         ("SELECT nothing FROM t", "42703", Some(8)),

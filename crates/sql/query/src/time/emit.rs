@@ -1,6 +1,6 @@
 //! `EMIT ON WINDOW CLOSE`: omits each row until it is final and its window has closed (decisions 80 and 204).
 //!
-//! The clause becomes filters that compare a column with its watermark. They are placed before the plan is optimized, so a
+//! The clause becomes filters that compare a column with its watermark. They are filtered before the plan is optimized, so a
 //! query and a view have the same ones. The search begins at the result, and ends at the first nodes that have such a column.
 //! A subquery is treated like a table, so a materialized view gives the same rows whether it is read or computed again.
 
@@ -42,8 +42,8 @@ pub(crate) const SEPARATE_FILTERS: NodeRule = NodeRule("separate_emit_filters", 
 });
 
 /// Replaces each mark of the clause with its filters. Fails if a row of the result could still change.
-pub(crate) fn place_filters(plan: LogicalPlan, names: &dyn Names) -> Result<LogicalPlan> {
-    let placed = transform_plan(plan, &mut |node| match node {
+pub(crate) fn insert_filters(plan: LogicalPlan, names: &dyn Names) -> Result<LogicalPlan> {
+    let filtered = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Filter(filter) if is_mark(&filter.predicate) => {
             let query = Arc::unwrap_or_clone(filter.input).map_children(|query| only_final_rows(query, names))?;
             match finality(&query.data, names).missing_watermark {
@@ -53,7 +53,7 @@ pub(crate) fn place_filters(plan: LogicalPlan, names: &dyn Names) -> Result<Logi
         }
         other => Ok(Transformed::no(other)),
     });
-    Ok(placed?.data)
+    Ok(filtered?.data)
 }
 
 /// The finality of a plan that has its filters, but not yet its final types.
@@ -133,15 +133,15 @@ fn only_final_rows(node: LogicalPlan, names: &dyn Names) -> Result<Transformed<L
         }
     }
 
-    let placed = node.map_children(|input| only_final_rows(input, names))?;
+    let filtered = node.map_children(|input| only_final_rows(input, names))?;
     if passes_rows {
-        return Ok(placed);
+        return Ok(filtered);
     }
 
-    let rows = finality(&placed.data, names);
+    let rows = finality(&filtered.data, names);
     match rows.change_cause() {
         Some(cause) => Err(refusal(rows.missing_watermark.as_deref().unwrap_or(cause))),
-        None => Ok(placed),
+        None => Ok(filtered),
     }
 }
 

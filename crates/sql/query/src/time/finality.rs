@@ -121,15 +121,15 @@ impl Finality {
     #[must_use]
     pub fn select(&self, columns: impl IntoIterator<Item = Option<usize>>) -> Self {
         let mut selected = self.without_columns();
-        let mut places = BTreeMap::new();
+        let mut indexes = BTreeMap::new();
         for (at, column) in columns.into_iter().enumerate() {
             let Some(column) = column else { continue };
-            places.entry(column).or_insert(at);
+            indexes.entry(column).or_insert(at);
             selected.times.extend(self.times.get(&column).map(|time| (at, time.clone())));
             selected.nulls.extend(self.nulls.contains(&column).then_some(at));
         }
 
-        let moved = |([a, b], distance): (&[usize; 2], &i64)| Some(([*places.get(a)?, *places.get(b)?], *distance));
+        let moved = |([a, b], distance): (&[usize; 2], &i64)| Some(([*indexes.get(a)?, *indexes.get(b)?], *distance));
         selected.distances_us = self.distances_us.iter().filter_map(moved).collect();
         selected
     }

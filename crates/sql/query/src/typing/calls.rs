@@ -250,15 +250,18 @@ fn exact_only(name: &str, mut args: Vec<Expr>, schema: &DFSchema) -> Result<Expr
     convert(numeric_call(name, args)?, &result, schema)
 }
 
-/// A decimal that is rounded to a constant number of places remains a decimal.
+/// A decimal that is rounded to a constant number of decimal places remains a decimal.
 fn exact(name: &str, mut args: Vec<Expr>, schema: &DFSchema) -> Result<Expr> {
-    let places = match (name, &args[..]) {
+    let decimal_places = match (name, &args[..]) {
         ("round" | "trunc" | "ceil" | "floor" | "signum", [_]) => Some(0),
-        ("round" | "trunc", [_, Expr::Literal(ScalarValue::Int64(Some(places @ 0..=38)), _)]) => Some(*places as i32),
+        ("round" | "trunc", [_, Expr::Literal(ScalarValue::Int64(Some(decimal_places @ 0..=38)), _)]) => {
+            Some(*decimal_places as i32)
+        }
         _ => None,
     };
-    let kind =
-        places.and_then(|places| Some(decimal(digits(&type_of(&args[0], schema))?.0 + 1, places))).unwrap_or(NUMERIC);
+    let kind = decimal_places
+        .and_then(|decimal_places| Some(decimal(digits(&type_of(&args[0], schema))?.0 + 1, decimal_places)))
+        .unwrap_or(NUMERIC);
     let value = if name == "round" && kind != NUMERIC { args.swap_remove(0) } else { numeric_call(name, args)? };
     convert(value, &kind, schema)
 }

@@ -71,7 +71,7 @@ pub(super) fn digits(kind: &DataType) -> Option<(i32, i32)> {
     }
 }
 
-/// The type for values with exactly `scale` places.
+/// The type for values with exactly `scale` decimal places.
 pub(super) fn decimal(whole: i32, scale: i32) -> DataType {
     let max = DECIMAL128_MAX_PRECISION.into();
     if whole + scale <= max || scale <= SMALL_SCALE_MAX {

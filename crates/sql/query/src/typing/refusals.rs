@@ -295,7 +295,7 @@ fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
         let offset = offset.to_string();
         if digits(&key)
             .zip(offset.split_once('.'))
-            .is_some_and(|((_, scale), (_, places))| places.len() > scale as usize)
+            .is_some_and(|((_, scale), (_, fraction))| fraction.len() > scale as usize)
         {
             return Err(failure(
                 sqlstate::FEATURE_NOT_SUPPORTED,

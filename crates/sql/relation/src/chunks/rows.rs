@@ -90,9 +90,9 @@ impl ChunkReader {
             let (offsets, columns) = batch.columns().split_last()?;
             let offsets = offsets.as_primitive_opt::<Int64Type>()?.values();
 
-            let place = |offset: Offset| offsets.partition_point(|found| *found < offset.0);
-            let first = place(self.left.start);
-            let end = place(self.left.end);
+            let index_of = |offset: Offset| offsets.partition_point(|found| *found < offset.0);
+            let first = index_of(self.left.start);
+            let end = index_of(self.left.end);
             let count = (end - first).min(rows_max.max(1));
             if count == 0 && end < offsets.len() {
                 break;

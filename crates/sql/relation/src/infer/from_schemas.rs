@@ -17,7 +17,7 @@ pub(super) fn columns(table: &TableDefinition, shard: &ShardClient) -> Result<Op
         }
         (value, _) => value,
     };
-    let (values, place): (Vec<NamedShape>, _) = match row {
+    let (values, path_clause): (Vec<NamedShape>, _) = match row {
         None | Some(Shape::Json) => return Ok(None),
         Some(Shape::Record(fields)) => (fields, ""),
         Some(only) => (vec![("value".to_owned(), only)], " PATH '$'"),
@@ -36,7 +36,7 @@ pub(super) fn columns(table: &TableDefinition, shard: &ShardClient) -> Result<Op
         let path = format!(" '{}'", JsonPath::field(name).to_string().replace('\'', "''"));
         items.push(format!("{} {} FROM KEY{}", column(name), shape.sql(), if has_paths { &path } else { "" }));
     }
-    items.extend(values.iter().map(|(name, shape)| format!("{} {}{place}", column(name), shape.sql())));
+    items.extend(values.iter().map(|(name, shape)| format!("{} {}{path_clause}", column(name), shape.sql())));
 
     if table.replaces_by_key() && !keys.is_empty() {
         items.push(format!("PRIMARY KEY ({})", Vec::from_iter(keys.iter().map(|(name, _)| column(name))).join(", ")));

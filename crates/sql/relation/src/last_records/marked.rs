@@ -8,14 +8,14 @@ use daybook_types::{Offset, PartitionIndex};
 /// The approximate memory of a changed entry.
 const ENTRY_BYTES: usize = 256;
 
-pub(super) type Place = (PartitionIndex, Offset);
+pub(super) type RecordPosition = (PartitionIndex, Offset);
 
 pub(super) struct MarkedRecords {
     table: Option<Table>,
     /// The entries that differ from the table. `None` is a removal.
-    changed: BTreeMap<Place, Option<String>>,
+    changed: BTreeMap<RecordPosition, Option<String>>,
     count: u64,
-    first: Option<(Place, String)>,
+    first: Option<(RecordPosition, String)>,
 }
 
 impl MarkedRecords {
@@ -30,15 +30,15 @@ impl MarkedRecords {
     }
 
     /// It is valid after [`Self::find_first`].
-    pub fn first(&self) -> Option<&(Place, String)> {
+    pub fn first(&self) -> Option<&(RecordPosition, String)> {
         self.first.as_ref()
     }
 
-    /// Adds the record at `place`, or removes it if `text` is `None`.
-    pub fn set(&mut self, place: Place, text: Option<String>) -> Result<(), TablesError> {
-        let is_known = match (self.changed.get(&place), &self.table) {
+    /// Adds the record at `position`, or removes it if `text` is `None`.
+    pub fn set(&mut self, position: RecordPosition, text: Option<String>) -> Result<(), TablesError> {
+        let is_known = match (self.changed.get(&position), &self.table) {
             (Some(changed), _) => changed.is_some(),
-            (None, Some(table)) if self.count > 0 => table.get(&key_of(place))?.is_some(),
+            (None, Some(table)) if self.count > 0 => table.get(&key_of(position))?.is_some(),
             (None, _) => false,
         };
         if !is_known && text.is_none() {
@@ -46,11 +46,11 @@ impl MarkedRecords {
         }
 
         self.count = self.count + u64::from(text.is_some()) - u64::from(is_known);
-        self.first.take_if(|(first, _)| place <= *first);
+        self.first.take_if(|(first, _)| position <= *first);
         if text.is_none() && self.table.is_none() {
-            self.changed.remove(&place);
+            self.changed.remove(&position);
         } else {
-            self.changed.insert(place, text);
+            self.changed.insert(position, text);
         }
         Ok(())
     }
@@ -63,13 +63,13 @@ impl MarkedRecords {
         let mut stored = None;
         for entry in self.table.iter().flat_map(|table| table.scan(&[])) {
             let (key, text) = entry?;
-            if let Some(place) = place_of(&key).filter(|place| !self.changed.contains_key(place)) {
-                stored = Some((place, String::from_utf8_lossy(&text).into_owned()));
+            if let Some(position) = position_of(&key).filter(|position| !self.changed.contains_key(position)) {
+                stored = Some((position, String::from_utf8_lossy(&text).into_owned()));
                 break;
             }
         }
 
-        let changed = self.changed.iter().find_map(|(place, text)| Some((*place, text.clone()?)));
+        let changed = self.changed.iter().find_map(|(position, text)| Some((*position, text.clone()?)));
         self.first = stored.into_iter().chain(changed).min();
         Ok(())
     }
@@ -80,18 +80,18 @@ impl MarkedRecords {
 
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), TablesError> {
         let Some(table) = &self.table else { return Ok(()) };
-        std::mem::take(&mut self.changed).into_iter().try_for_each(|(place, text)| match text {
-            Some(text) => batch.put(table, &key_of(place), text),
-            None => batch.remove(table, &key_of(place)),
+        std::mem::take(&mut self.changed).into_iter().try_for_each(|(position, text)| match text {
+            Some(text) => batch.put(table, &key_of(position), text),
+            None => batch.remove(table, &key_of(position)),
         })
     }
 }
 
-fn key_of((partition, offset): Place) -> Vec<u8> {
+fn key_of((partition, offset): RecordPosition) -> Vec<u8> {
     [&partition.0.to_be_bytes()[..], &offset.0.to_be_bytes()].concat()
 }
 
-fn place_of(key: &[u8]) -> Option<Place> {
+fn position_of(key: &[u8]) -> Option<RecordPosition> {
     let (partition, offset) = key.split_first_chunk()?;
     Some((PartitionIndex(i32::from_be_bytes(*partition)), Offset(i64::from_be_bytes(offset.try_into().ok()?))))
 }

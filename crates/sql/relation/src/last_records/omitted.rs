@@ -136,7 +136,7 @@ impl Omitted {
 
     pub fn counts(&self, topic: TopicId) -> RecordCounts {
         let without_key = self.without_key.iter().map(|(index, known)| ((*index, known.first), &known.reason));
-        let first = without_key.chain(self.rejected.first().map(|(place, reason)| (*place, reason))).min();
+        let first = without_key.chain(self.rejected.first().map(|(position, reason)| (*position, reason))).min();
         let first_rejected = first.map(|((index, offset), reason)| Rejected {
             partition: PartitionId { topic, index },
             offset,

@@ -23,7 +23,7 @@ pub(super) struct KeyRows {
 }
 
 /// The index of a batch, and of a row in it.
-type RowPlace = (usize, usize);
+type RowLocation = (usize, usize);
 
 /// The results of decoding, by the partition and the offset of the record.
 struct DecodedParts<'d> {
@@ -56,25 +56,25 @@ impl LastRecords {
 
         let schema = self.relation.schema();
         let mut inherited = vec![Vec::new(); schema.fields().len()];
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         let mut outcomes = Vec::new();
         for records in keys {
-            let place = parts.row(records.partition, &records.records[0].0);
+            let location = parts.row(records.partition, &records.records[0].0);
             let reason = parts.inherit(records, schema, |column, from| {
-                inherited[column].extend(place.map(|_| (places.len(), from)));
+                inherited[column].extend(location.map(|_| (locations.len(), from)));
             });
-            places.extend(place);
-            outcomes.push((place.is_some(), reason));
+            locations.extend(location);
+            outcomes.push((location.is_some(), reason));
         }
-        if places.is_empty() {
+        if locations.is_empty() {
             return Ok(KeyRows { rows: RecordBatch::new_empty(Arc::clone(schema)), outcomes });
         }
 
-        let column = |(at, inherited): (usize, Vec<(usize, RowPlace)>)| {
-            let mut places = places.clone();
-            inherited.into_iter().for_each(|(row, from)| places[row] = from);
+        let column = |(at, inherited): (usize, Vec<(usize, RowLocation)>)| {
+            let mut locations = locations.clone();
+            inherited.into_iter().for_each(|(row, from)| locations[row] = from);
             let arrays = parts.parts.iter().map(|(_, part)| part.rows.column(at).as_ref());
-            interleave(&arrays.collect::<Vec<&dyn Array>>(), &places)
+            interleave(&arrays.collect::<Vec<&dyn Array>>(), &locations)
         };
         let columns = inherited.into_iter().enumerate().map(column).collect::<Result<_, _>>();
         let rows = columns.and_then(|columns| RecordBatch::try_new(Arc::clone(schema), columns));
@@ -88,14 +88,14 @@ impl<'d> DecodedParts<'d> {
         Self { rejected: rejected.map(|each| ((each.partition.index, each.offset), each)).collect(), parts }
     }
 
-    fn row(&self, partition: PartitionIndex, record: &Record) -> Option<RowPlace> {
+    fn row(&self, partition: PartitionIndex, record: &Record) -> Option<RowLocation> {
         let mut parts = self.parts.iter().enumerate().filter(|(_, (index, _))| *index == partition);
         parts.find_map(|(at, (_, part))| Some((at, part.offsets.binary_search(&record.offset).ok()?)))
     }
 
     /// Calls `take` for each column that the last record omits, with the row that has its value. Returns why the row is
     /// missing or incomplete. A value that was invalid stays lost for as long as later records omit it.
-    fn inherit(&self, key: &KeyRecords, schema: &Schema, mut take: impl FnMut(usize, RowPlace)) -> Option<String> {
+    fn inherit(&self, key: &KeyRecords, schema: &Schema, mut take: impl FnMut(usize, RowLocation)) -> Option<String> {
         let rejection = |record: &Record| self.rejected.get(&(key.partition, record.offset));
         let (last, omitted) = &key.records[0];
         let mut reason = rejection(last).map(|rejected| rejected.reason.clone());

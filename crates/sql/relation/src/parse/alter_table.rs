@@ -65,7 +65,7 @@ impl CreateTable {
         let fields = (0..at).filter_map(|at| old.field_of(at)).chain(old.dropped_fields.iter().map(String::as_str));
         let used = Vec::from_iter(fields.map(str::to_lowercase));
         let is_free = |field: &String| !used.contains(&field.to_lowercase());
-        if layout.has_place || old.dropped_fields.is_empty() || is_free(&added.name) {
+        if layout.has_origin || old.dropped_fields.is_empty() || is_free(&added.name) {
             return Ok(new);
         }
 
@@ -81,7 +81,7 @@ impl CreateTable {
         let table = &self.definition;
         let column = &self.definition.columns[at];
         let is_in_key = table.primary_key.contains(&at)
-            || matches!(column.place, ColumnOrigin::Key(_))
+            || matches!(column.origin, ColumnOrigin::Key(_))
             || table.envelope == Envelope::Debezium && table.primary_key.is_empty();
         if is_in_key || table.watermark.is_some_and(|watermark| watermark.column == at) {
             let user = if is_in_key { "key" } else { "watermark" };

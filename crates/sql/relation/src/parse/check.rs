@@ -37,7 +37,7 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
         }
     }
     for column in &definition.columns {
-        check_place(column)?;
+        check_origin(column)?;
     }
     // Fails if the format's schema is invalid.
     for format in definition.key_format.as_deref().into_iter().chain([&definition.format]) {
@@ -62,13 +62,13 @@ fn check_removable(definition: &TableDefinition) -> Result<(), SqlError> {
     Err(SqlError::unsupported(format!("a table with ENVELOPE CHANGES cannot have {obstacle}")))
 }
 
-fn check_place(column: &Column) -> Result<(), SqlError> {
-    if column.place == ColumnOrigin::Timestamp && column.unit.is_some() {
+fn check_origin(column: &Column) -> Result<(), SqlError> {
+    if column.origin == ColumnOrigin::Timestamp && column.unit.is_some() {
         let what = format!("column \"{}\" cannot have a UNIT, because it is the timestamp of the record", column.name);
         return Err(SqlError::syntax(what));
     }
 
-    let fits = match column.place {
+    let fits = match column.origin {
         ColumnOrigin::Timestamp => {
             matches!(column.data_type, DataType::Timestamp(..) | DataType::Date32 | DataType::Int64)
         }
@@ -76,18 +76,18 @@ fn check_place(column: &Column) -> Result<(), SqlError> {
         ColumnOrigin::Offset => column.data_type == DataType::Int64,
         _ => true,
     };
-    let what = |place| {
+    let what = |part| {
         format!(
-            "column \"{}\" can't have this type: a record's {place} is {}",
+            "column \"{}\" can't have this type: a record's {part} is {}",
             column.name,
-            match place {
+            match part {
                 "timestamp" => "a TIMESTAMPTZ, or milliseconds in a BIGINT",
                 "partition" => "an INT",
                 _ => "a BIGINT",
             }
         )
     };
-    match column.place {
+    match column.origin {
         _ if fits => Ok(()),
         ColumnOrigin::Timestamp => Err(SqlError::syntax(what("timestamp"))),
         ColumnOrigin::Partition => Err(SqlError::syntax(what("partition"))),
@@ -100,13 +100,13 @@ fn check_whole(definition: &mut TableDefinition) -> Result<(), SqlError> {
     if definition.envelope == Envelope::Debezium {
         return Err(SqlError::syntax("ENVELOPE DEBEZIUM needs values with fields: FORMAT JSON, AVRO or PROTOBUF"));
     }
-    let is_value = |column: &&mut Column| matches!(column.place, ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_));
+    let is_value = |column: &&mut Column| matches!(column.origin, ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_));
     let mut values: Vec<_> = definition.columns.iter_mut().filter(is_value).collect();
     let [value] = &mut values[..] else {
         let what = "FORMAT TEXT and BYTES read the value into one column; other columns need a clause such as FROM KEY";
         return Err(SqlError::syntax(what));
     };
-    value.place = ColumnOrigin::Value(JsonPath::default());
+    value.origin = ColumnOrigin::Value(JsonPath::default());
     if definition.format == Format::Bytes && !matches!(value.data_type, DataType::Binary) {
         return Err(SqlError::syntax(format!("FORMAT BYTES: column \"{}\" must be a BYTEA", value.name)));
     }

@@ -79,7 +79,7 @@ pub(super) struct ColumnLayout {
     /// Its clauses `NULL` and `NOT NULL`.
     pub nulls: Vec<Range<usize>>,
     /// Whether it has a clause `PATH` or `FROM`.
-    pub has_place: bool,
+    pub has_origin: bool,
 }
 
 #[derive(Clone, Debug)]

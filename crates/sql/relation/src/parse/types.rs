@@ -82,7 +82,7 @@ pub(super) fn read_unit(cursor: &mut TokenCursor<'_>, column: &mut Column) -> Re
     let unit = unit.ok_or_else(|| cursor.unexpected("SECONDS, MILLISECONDS, MICROSECONDS or NANOSECONDS"))?;
     column.unit = Some(unit);
     // SQL rounds a time as for `timestamp(3)`, so that it writes a whole number.
-    column.modifier = Some(unit.places().min(column.modifier.unwrap_or(6)));
+    column.modifier = Some(unit.decimal_places().min(column.modifier.unwrap_or(6)));
     Ok(())
 }
 
@@ -92,7 +92,9 @@ pub(super) fn modifier(sql: &SqlType) -> Option<u32> {
             Some(CharacterLength::IntegerLength { length, .. }) => u32::try_from(*length).ok(),
             _ => None,
         },
-        SqlType::Time(places, _) | SqlType::Timestamp(places, _) => u32::try_from((*places)?).ok(),
+        SqlType::Time(decimal_places, _) | SqlType::Timestamp(decimal_places, _) => {
+            u32::try_from((*decimal_places)?).ok()
+        }
         SqlType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => modifier(element),
         _ => None,
     }

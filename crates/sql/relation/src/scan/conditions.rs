@@ -177,7 +177,7 @@ impl Finder<'_> {
     fn column(&self, name: &str) -> Option<(Field, &DataType)> {
         let (index, column) = self.relation.schema().column_with_name(name)?;
         let origin = match self.relation {
-            Relation::Table { definition, .. } => &definition.columns[index].place,
+            Relation::Table { definition, .. } => &definition.columns[index].origin,
             Relation::Events { .. } if name == "time" => &ColumnOrigin::Timestamp,
             Relation::Events { .. } => return None,
         };

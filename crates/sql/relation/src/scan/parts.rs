@@ -153,11 +153,11 @@ impl LogPart {
         Some(RecordCounts { read: chunk.read, rejected: chunk.rejected, first_rejected })
     }
 
-    /// The places in `chunk` of the rows of this part, which is only a part of it.
+    /// The indexes in `chunk` of the rows of this part, which is only a part of it.
     fn rows_in(&self, chunk: &LogChunk) -> Result<Range<usize>, CacheError> {
         if chunk.0.rows() as u64 == count(&chunk.offsets) {
-            let place = |offset: Offset| count(&(chunk.offsets.start..offset)) as usize;
-            return Ok(place(self.offsets.start)..place(self.offsets.end));
+            let index_of = |offset: Offset| count(&(chunk.offsets.start..offset)) as usize;
+            return Ok(index_of(self.offsets.start)..index_of(self.offsets.end));
         }
 
         let mut rows = 0..0;

@@ -185,8 +185,8 @@ fn a_number_that_suggests_another_unit_is_reported() {
         ("TIME", "3600000000", "not a valid time", "MICROSECONDS"),
     ] {
         let change = format!(r#"{{"op": "c", "after": {{"at": {number}}}}}"#);
-        for (place, envelope) in [("PATH '$.after.at'", "APPEND"), ("", "DEBEZIUM")] {
-            let sql = format!("CREATE TABLE t (at {kind} {place}) FROM TOPIC x ENVELOPE {envelope}");
+        for (path_clause, envelope) in [("PATH '$.after.at'", "APPEND"), ("", "DEBEZIUM")] {
+            let sql = format!("CREATE TABLE t (at {kind} {path_clause}) FROM TOPIC x ENVELOPE {envelope}");
             let reason = decode(&sql, &[&change]).rejected.remove(0).reason;
             assert!(reason.contains(result) && reason.ends_with(&format!("UNIT {unit}")), "{reason}");
         }

@@ -33,15 +33,15 @@ fn a_definition_says_where_columns_come_from() {
     assert_eq!(table.watermark, Some(Watermark { column: 11, delay_us: 65_000_000, idle_us: Some(120_000_000) }));
     let column = |index: usize| &table.columns[index];
     assert!(!column(0).nullable && !column(1).nullable && column(2).nullable);
-    assert_eq!(column(0).place, ColumnOrigin::Value(JsonPath::field("id")));
-    assert_eq!(column(1).place, ColumnOrigin::Value(JsonPath::parse("$.customer.name").unwrap()));
+    assert_eq!(column(0).origin, ColumnOrigin::Value(JsonPath::field("id")));
+    assert_eq!(column(1).origin, ColumnOrigin::Value(JsonPath::parse("$.customer.name").unwrap()));
     assert_eq!(column(2).data_type, DataType::Decimal128(18, 2));
-    assert_eq!(column(3).place, ColumnOrigin::Key(None));
-    assert_eq!(column(4).place, ColumnOrigin::Key(Some(JsonPath::field("id"))));
-    assert_eq!(column(5).place, ColumnOrigin::Header("trace-id".into()));
+    assert_eq!(column(3).origin, ColumnOrigin::Key(None));
+    assert_eq!(column(4).origin, ColumnOrigin::Key(Some(JsonPath::field("id"))));
+    assert_eq!(column(5).origin, ColumnOrigin::Header("trace-id".into()));
     assert_eq!(column(6).data_type, DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())));
     assert_eq!(
-        [&column(6).place, &column(7).place, &column(8).place],
+        [&column(6).origin, &column(7).origin, &column(8).origin],
         [&ColumnOrigin::Timestamp, &ColumnOrigin::Partition, &ColumnOrigin::Offset]
     );
     assert!(matches!(column(9).data_type, DataType::List(_)));
@@ -58,7 +58,7 @@ fn format_and_envelope_have_defaults() {
 }
 
 #[test]
-fn a_refusal_names_the_place() {
+fn a_refusal_names_the_position() {
     assert_eq!(
         refusal("CREATE TABLE t (a INT,\n b MONEY) FROM TOPIC x"),
         ("a column can't have the type MONEY".into(), Some(27))

@@ -26,12 +26,12 @@ impl Numeric {
     }
 
     /// The square root with `decimal_places` digits after the point.
-    pub fn sqrt_to(&self, places: i32) -> Result {
+    pub fn sqrt_to(&self, decimal_places: i32) -> Result {
         match self {
             _ if self.sign() < 0 => Err(NumericError::Power("cannot take square root of a negative number")),
             Finite(digits, scale) => {
-                Ok(Finite(shifted(digits, 2 * places + 2 - scale, TowardZero).sqrt(), places + 1)
-                    .round(places, Nearest))
+                Ok(Finite(shifted(digits, 2 * decimal_places + 2 - scale, TowardZero).sqrt(), decimal_places + 1)
+                    .round(decimal_places, Nearest))
             }
             _ => Ok(self.clone()),
         }
@@ -45,19 +45,19 @@ impl Numeric {
     }
 
     pub fn ln(&self) -> Result {
-        let places = inexact_scale(self.ln_exponent(), &[self]);
-        Ok(self.precise_ln(places)?.round(places, Nearest))
+        let decimal_places = inexact_scale(self.ln_exponent(), &[self]);
+        Ok(self.precise_ln(decimal_places)?.round(decimal_places, Nearest))
     }
 
     pub fn log(&self, base: &Self) -> Result {
         if *self == NaN || *base == NaN {
             return Ok(NaN);
         }
-        let places = inexact_scale(self.ln_exponent() - base.ln_exponent(), &[self, base]);
-        let precise = places + 2 * (-base.ln_exponent()).max(0);
+        let decimal_places = inexact_scale(self.ln_exponent() - base.ln_exponent(), &[self, base]);
+        let precise = decimal_places + 2 * (-base.ln_exponent()).max(0);
         match (self.precise_ln(precise)?, base.precise_ln(precise)?) {
             (Infinite(_), Finite(..)) => Ok(Infinite(1)),
-            (above, below) => above.quotient(&below, places, Nearest),
+            (above, below) => above.quotient(&below, decimal_places, Nearest),
         }
     }
 
@@ -78,21 +78,22 @@ impl Numeric {
         }
         let (Finite(digits, scale), Finite(..)) = (self, exponent) else { return Ok(self.special_power(exponent)) };
         let small = exponent.unscaled(0).and_then(|whole| i32::try_from(whole).ok()).filter(|_| is_whole);
-        let places = inexact_scale(0, &[self]);
+        let decimal_places = inexact_scale(0, &[self]);
         if let Some(times) = small.map(i32::unsigned_abs)
             && (digits.bits() + 4 * *scale as u64) * u64::from(times) <= EXACT_BITS_MAX
         {
             let power = Finite(digits.pow(times), scale * times as i32);
             return if exponent.sign() < 0 {
-                Self::new(1, 0).quotient(&power, places, Nearest)
+                Self::new(1, 0).quotient(&power, decimal_places, Nearest)
             } else {
-                Ok(power.round(places, Nearest))
+                Ok(power.round(decimal_places, Nearest))
             };
         }
         if self.sign() == 0 {
             return Ok(Self::new(0, inexact_scale(0, &[])));
         }
-        let logarithm = |places: i32| Ok(self.precise_ln(places + exponent.exponent().max(0))?.times(exponent));
+        let logarithm =
+            |decimal_places: i32| Ok(self.precise_ln(decimal_places + exponent.exponent().max(0))?.times(exponent));
         // The size is estimated from eight digits, as in PostgreSQL. This matters if the result is a power of ten.
         let rough = (8 - self.ln_exponent()).max(0);
         let rough = self.precise_ln(rough)?.round(rough, Nearest).times(exponent).round(rough, Nearest).to_f64();
@@ -100,8 +101,8 @@ impl Numeric {
             return Err(NumericError::Overflow);
         }
         let size = ((rough * LOG10_E) as i32).clamp(-INEXACT_SCALE_MAX, SERIES_DIGITS_MAX);
-        let places = if small.is_some() { places } else { inexact_scale(size, &[self, exponent]) };
-        logarithm(places + size.max(0)).and_then(|logarithm: Self| logarithm.exp_to(places))
+        let decimal_places = if small.is_some() { decimal_places } else { inexact_scale(size, &[self, exponent]) };
+        logarithm(decimal_places + size.max(0)).and_then(|logarithm: Self| logarithm.exp_to(decimal_places))
     }
 
     /// For a base that is not negative, if it or the exponent is not finite.
@@ -126,29 +127,29 @@ impl Numeric {
         (mantissa.ln() + f64::from(self.exponent()) * LN_10).abs().log10() as i32
     }
 
-    /// Correct to more than `places` decimal places, and not rounded.
-    fn precise_ln(&self, places: i32) -> Result {
+    /// Correct to more than `decimal_places` digits after the point, and not rounded.
+    fn precise_ln(&self, decimal_places: i32) -> Result {
         if self.sign() <= 0 {
             return Err(NumericError::Logarithm);
         }
         let Finite(digits, scale) = self else { return Ok(self.clone()) };
-        let places = guarded(places)?;
-        let one = unit(places);
-        let mut logarithm = ln_series(shifted(digits, places - scale - self.exponent(), Nearest), &one);
+        let decimal_places = guarded(decimal_places)?;
+        let one = unit(decimal_places);
+        let mut logarithm = ln_series(shifted(digits, decimal_places - scale - self.exponent(), Nearest), &one);
         if self.exponent() != 0 {
             logarithm += ln_series(&one * 10, &one) * self.exponent();
         }
-        Ok(Finite(logarithm, places))
+        Ok(Finite(logarithm, decimal_places))
     }
 
-    fn exp_to(&self, places: i32) -> Result {
+    fn exp_to(&self, decimal_places: i32) -> Result {
         let (digits, scale) = match self {
-            Finite(..) if self.to_f64() <= -EXP_MAX => return Ok(Self::new(0, places)),
+            Finite(..) if self.to_f64() <= -EXP_MAX => return Ok(Self::new(0, decimal_places)),
             Finite(digits, scale) => (digits, scale),
             Infinite(..0) => return Ok(Self::new(0, 0)),
             _ => return Ok(self.clone()),
         };
-        let precise = guarded(places.saturating_add((self.to_f64().max(0.0) * LOG10_E) as i32))?;
+        let precise = guarded(decimal_places.saturating_add((self.to_f64().max(0.0) * LOG10_E) as i32))?;
         let one = unit(precise);
         let reduced = shifted(digits, precise - scale, Nearest) >> HALVINGS;
         let mut sum = BigInt::ZERO;
@@ -159,12 +160,12 @@ impl Numeric {
             index += 1;
             term = term * &reduced / &one / index;
         }
-        Ok(Finite((0..HALVINGS).fold(sum, |root, _| &root * &root / &one), precise).round(places, Nearest))
+        Ok(Finite((0..HALVINGS).fold(sum, |root, _| &root * &root / &one), precise).round(decimal_places, Nearest))
     }
 }
 
-fn guarded(places: i32) -> Result<i32> {
-    if places > SERIES_DIGITS_MAX { Err(NumericError::Overflow) } else { Ok(places + GUARD_DIGITS) }
+fn guarded(decimal_places: i32) -> Result<i32> {
+    if decimal_places > SERIES_DIGITS_MAX { Err(NumericError::Overflow) } else { Ok(decimal_places + GUARD_DIGITS) }
 }
 
 /// The logarithm of a number from 1 to 10, in units of `1 / one`: ln x = 2 atanh((x - 1) / (x + 1)).

@@ -37,7 +37,7 @@ impl Draft {
 fn has_same_times(table: &TableDefinition, other: &TableDefinition) -> bool {
     let [first, second] = [table, other].map(|table| {
         let column = &table.columns[table.watermark?.column];
-        Some((&column.place, &column.data_type, column.unit, &table.format, table.envelope))
+        Some((&column.origin, &column.data_type, column.unit, &table.format, table.envelope))
     });
     first == second
 }

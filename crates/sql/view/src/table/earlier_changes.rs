@@ -208,7 +208,7 @@ impl CommonColumns {
 }
 
 fn reads_same_field(old: &Column, new: &Column) -> bool {
-    old.place == new.place || old.value_paths().iter().any(|path| new.value_paths().contains(path))
+    old.origin == new.origin || old.value_paths().iter().any(|path| new.value_paths().contains(path))
 }
 
 /// The name that a column of `old` has in `new`, or its own if it was dropped.

@@ -53,7 +53,7 @@ impl<'a> FlinkTable<'a> {
         let name = backquoted(&column.name);
         let whole = if column.data_type == DataType::Binary { "BYTES" } else { "STRING" };
         let has_json_key = self.table.key_format.as_deref().is_none_or(|format| *format == Format::Json);
-        let declaration = match &column.place {
+        let declaration = match &column.origin {
             ColumnOrigin::Timestamp => "TIMESTAMP_LTZ(3) METADATA FROM 'timestamp'",
             ColumnOrigin::Partition => "INT METADATA FROM 'partition' VIRTUAL",
             ColumnOrigin::Offset => "BIGINT METADATA FROM 'offset' VIRTUAL",

@@ -73,7 +73,7 @@ fn value_of(table: &TableDefinition, column: &Column, fields: &mut Vec<String>) 
         _ => format!("CAST(CAST({part} AS STRING) AS {stored_type})"),
     };
 
-    let stored = match &column.place {
+    let stored = match &column.origin {
         ColumnOrigin::Timestamp => return Some("timestamp".to_owned()),
         ColumnOrigin::Partition => "partition".to_owned(),
         ColumnOrigin::Offset => "offset".to_owned(),

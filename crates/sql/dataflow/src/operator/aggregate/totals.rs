@@ -62,16 +62,16 @@ impl Sum {
 
 impl Entry for Totals {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
-        let place = key_layout::of_key(key);
-        let Some(value) = table.get(&place)? else { return Ok(Self::default()) };
-        let (_, _, mut value) = key_layout::split(&place, &value).ok_or(StateError::Malformed)?;
+        let storage_key = key_layout::of_key(key);
+        let Some(value) = table.get(&storage_key)? else { return Ok(Self::default()) };
+        let (_, _, mut value) = key_layout::split(&storage_key, &value).ok_or(StateError::Malformed)?;
         read(&mut value).ok_or(StateError::Malformed)
     }
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
-        let place = key_layout::of_key(key);
+        let storage_key = key_layout::of_key(key);
         if self.is_empty() {
-            batch.remove(table, &place)?;
+            batch.remove(table, &storage_key)?;
             return Ok(());
         }
         let mut value = key_layout::begin_value(key);
@@ -94,7 +94,7 @@ impl Entry for Totals {
                 float.encode(&mut value);
             }
         }
-        batch.put(table, &place, value)?;
+        batch.put(table, &storage_key, value)?;
         Ok(())
     }
 

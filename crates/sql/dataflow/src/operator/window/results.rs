@@ -16,7 +16,7 @@ use crate::{Arena, varint};
 /// Precedes the message of a failure. In Arrow's row format, no row with nulls first begins with this byte.
 const FAILED: u8 = 0xFF;
 
-/// The message of the first call that has failed, by the place of a row among the affected rows.
+/// The message of the first call that has failed, by the index of a row among the affected rows.
 #[derive(Default)]
 pub(super) struct Errors(BTreeMap<usize, String>);
 

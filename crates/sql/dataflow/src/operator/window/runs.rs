@@ -33,7 +33,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// The place of an affected row among those of all runs.
+    /// The index of an affected row among those of all runs.
     pub fn result_of(&self, at: usize) -> usize {
         self.first_result + at - self.affected.start
     }

@@ -159,16 +159,16 @@ impl Page {
 
 impl Entry for Page {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
-        let place = key_layout::of_key(key);
-        let Some(value) = table.get(&place)? else { return Ok(Self::default()) };
-        let (_, _, mut value) = key_layout::split(&place, &value).ok_or(StateError::Malformed)?;
+        let storage_key = key_layout::of_key(key);
+        let Some(value) = table.get(&storage_key)? else { return Ok(Self::default()) };
+        let (_, _, mut value) = key_layout::split(&storage_key, &value).ok_or(StateError::Malformed)?;
         Self::decode(&mut value).ok_or(StateError::Malformed)
     }
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
-        let place = key_layout::of_key(key);
+        let storage_key = key_layout::of_key(key);
         if self.is_empty() {
-            return Ok(batch.remove(table, &place)?);
+            return Ok(batch.remove(table, &storage_key)?);
         }
 
         let mut out = key_layout::begin_value(key);
@@ -180,7 +180,7 @@ impl Entry for Page {
             varint::put_signed(&mut out, weight.into());
             varint::put_bytes(&mut out, value);
         }
-        Ok(batch.put(table, &place, out)?)
+        Ok(batch.put(table, &storage_key, out)?)
     }
 
     fn is_empty(&self) -> bool {

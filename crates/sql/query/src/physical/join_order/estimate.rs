@@ -150,10 +150,10 @@ impl Estimate {
             _ => return None,
         };
         let (min, max) = self.values(value).range.filter(|(min, max)| min < max)?;
-        let place = ((number(limit)? - min) / (max - min)).clamp(0.0, 1.0);
+        let fraction = ((number(limit)? - min) / (max - min)).clamp(0.0, 1.0);
         match op {
-            Operator::Lt | Operator::LtEq => Some((0.0, place)),
-            Operator::Gt | Operator::GtEq => Some((place, 1.0)),
+            Operator::Lt | Operator::LtEq => Some((0.0, fraction)),
+            Operator::Gt | Operator::GtEq => Some((fraction, 1.0)),
             _ => None,
         }
     }
@@ -257,7 +257,7 @@ fn bounded(rows: f64) -> f64 {
     if rows.is_nan() { 1.0 } else { rows.clamp(1.0, ROWS_MAX) }
 }
 
-/// The place of a value among the others of its type.
+/// The position of a value among the others of its type.
 fn number(value: &ScalarValue) -> Option<f64> {
     let number = match *value {
         ScalarValue::Int16(value) => f64::from(value?),

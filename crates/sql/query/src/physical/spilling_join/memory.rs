@@ -68,7 +68,7 @@ pub(super) fn for_join(context: &TaskContext, largest_scan: usize) -> Arc<TaskCo
     let mut runtime = RuntimeEnv::clone(&context.runtime_env());
     runtime.memory_pool = Arc::new(Granting(Arc::clone(context.memory_pool())));
 
-    // An array with a place for each integer in the range of the keys is faster than a hash table. It is worth its
+    // An array with a slot for each integer in the range of the keys is faster than a hash table. It is worth its
     // initialization if the query reads about as many rows.
     let mut config = context.session_config().clone();
     let range_max = largest_scan.saturating_mul(2).min(memory_bytes_max(context) / MEMORY_BYTES_PER_POSSIBLE_KEY);

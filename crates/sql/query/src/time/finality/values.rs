@@ -61,8 +61,8 @@ impl Finality {
 
     /// An amount for which `a >= b + amount`.
     fn distance_us(&self, a: &Expr, b: &Expr, schema: &DFSchema) -> Option<i64> {
-        if let Some((window, a_us)) = place_in_window(a)
-            && let Some((other_window, b_us)) = place_in_window(b)
+        if let Some((window, a_us)) = position_in_window(a)
+            && let Some((other_window, b_us)) = position_in_window(b)
             && window == other_window
         {
             return a_us.checked_sub(b_us);
@@ -104,7 +104,7 @@ pub(super) fn without_alias(value: &Expr) -> &Expr {
 }
 
 /// For a bound of a tumbling window: the arguments that define the window, and the distance from its start.
-fn place_in_window(bound: &Expr) -> Option<(&[Expr], i64)> {
+fn position_in_window(bound: &Expr) -> Option<(&[Expr], i64)> {
     let Expr::ScalarFunction(call) = without_alias(bound) else { return None };
     match call.name() {
         "tumble" => Some((&call.args, 0)),

@@ -85,7 +85,7 @@ impl Session {
 
         // As `jsonb`, any value is valid.
         let mut any = TableDefinition::parse("CREATE TABLE field (value jsonb) FROM TOPIC field")?.columns;
-        let columns = Vec::from_iter(any.pop().map(|any| Column { place: added.place.clone(), ..any }));
+        let columns = Vec::from_iter(any.pop().map(|any| Column { origin: added.origin.clone(), ..any }));
         let field = TableDefinition {
             columns,
             checks: Vec::new(),
