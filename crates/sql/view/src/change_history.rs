@@ -20,7 +20,7 @@ pub use self::shortened::{Shortened, ShortenedBy};
 use self::stored::WindowStore;
 use crate::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
-use crate::runner::RunError;
+use crate::run_error::RunError;
 
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
@@ -303,4 +303,9 @@ impl Window {
 
 fn bytes_of(change: &Change) -> usize {
     ENTRY_OVERHEAD_BYTES + change.batch.rows.get_array_memory_size() + change.batch.weights.len() * 8
+}
+
+/// An id for a new uninterrupted sequence of changes. It is never 0.
+pub(crate) fn new_history() -> u64 {
+    uuid::Uuid::new_v4().as_u64_pair().1.max(1)
 }

@@ -3,7 +3,6 @@
 //! The runtime of sinks runs it. This file derives its definition, checks its topic, and recognizes its records.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use daybook_catalog::Catalog;
 use daybook_command::{CreateTopic, ProposeError, TopicRefusal};
@@ -14,11 +13,10 @@ use daybook_sink::{SinkDefinition, SinkInput, SinkMode};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{Scope, parse_identifiers};
 use daybook_types::{Lsn, PartitionIndex, TopicId, TopicName};
-use parking_lot::Mutex;
 use uuid::Uuid;
 
+use crate::OwnerVerdict;
 use crate::shared::SharedView;
-use crate::{OwnerVerdict, ViewHandle};
 
 /// The header on every record of a changelog. Its value is an LSN at which the record is valid.
 pub const LSN_HEADER: &[u8] = b"daybook-lsn";
@@ -84,14 +82,6 @@ pub async fn create_output_topic(
         Err(TopicRefusal::Exists { .. }) => Ok(()),
         answer => answer,
     })
-}
-
-impl ViewHandle {
-    /// Connects the view to the sink that writes its changelog. The view holds its changes and shows the failure for as
-    /// long as `progress` exists.
-    pub fn attach_changelog(&self, progress: &Arc<Mutex<ChangelogProgress>>) {
-        *self.shared.changelog.lock() = Arc::downgrade(progress);
-    }
 }
 
 impl SharedView {

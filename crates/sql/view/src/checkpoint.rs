@@ -11,11 +11,13 @@ use daybook_kv::{Table, Tables, TablesError, TablesOptions};
 use daybook_shards::MissedOffsets;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
-use crate::live::Phase;
+use crate::options::ViewOptions;
+use crate::phase::Phase;
 use crate::position::Position;
 use crate::rejected::RejectedRecords;
 use crate::removed_input::StoredInput;
-use crate::runner::{RunError, Runner};
+use crate::run_error::{RunError, lost};
+use crate::state_dir::has_checkpoint;
 
 pub(crate) const META: &str = "view";
 pub(crate) const RESULT: &str = "result";
@@ -34,10 +36,9 @@ pub(crate) const HISTORIES: &[u8] = b"histories";
 /// Followed by the relation's id.
 pub(crate) const DECODER: &str = "decoder ";
 
-/// An empty file beside the store. The store takes a damaged journal for a torn one, and can then look new.
-const MARKER_FILE: &str = "checkpointed";
-
 const FORMAT_VERSION: u8 = 1;
+/// The key of the `TableIdentity` of a stored table.
+pub(crate) const IDENTITY: &[u8] = b"table";
 
 /// Checkpoint metadata other than the position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,35 +58,22 @@ pub(crate) struct LoadedCheckpoint {
     pub rejected: RejectedRecords,
 }
 
-pub(crate) fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
-    open_tables_in(runner, &runner.dir)
-}
-
-pub(crate) fn open_tables_in(runner: &Runner, dir: &Path) -> Result<Tables, RunError> {
+pub(crate) fn open_tables(dir: &Path, options: &ViewOptions) -> Result<Tables, RunError> {
     let make = std::fs::create_dir_all(dir);
     make.map_err(|error| RunError::Blocked(format!("can't create {}: {error}", dir.display())))?;
 
-    let options = TablesOptions { cache: runner.options.block_cache.clone(), ..TablesOptions::default() };
+    let options = TablesOptions { cache: options.block_cache.clone(), ..TablesOptions::default() };
     Tables::open(dir, options).map_err(|error| match error {
         TablesError::Locked { .. } => RunError::Reopen(error.to_string()),
         error => RunError::Rebuild(error.to_string()),
     })
 }
 
-/// The checkpoint is valid without the marker, so a failure only leaves it to the next checkpoint.
-pub(crate) fn mark_checkpointed(dir: &Path) {
-    let _ = std::fs::File::create_new(dir.join(MARKER_FILE));
-}
-
-pub(crate) fn has_checkpoint(dir: &Path) -> bool {
-    dir.join(MARKER_FILE).exists()
-}
-
 /// What the last checkpoint has read, also if its operator state is unusable. `None` if that is unknown.
-pub(crate) fn stored_input(runner: &Runner) -> Option<StoredInput> {
-    let tables = open_tables(runner).ok()?;
+pub(crate) fn stored_input(dir: &Path, options: &ViewOptions) -> Option<StoredInput> {
+    let tables = open_tables(dir, options).ok()?;
     let meta = tables.table(META).ok()?;
-    let found = read_meta(runner, &meta).ok()??;
+    let found = read_meta(&meta, options).ok()??;
     Some(StoredInput { topics: found.topics, missed: read_missed(&meta).ok()? })
 }
 
@@ -94,7 +82,7 @@ pub fn is_table_before(dir: &Path, lsn: Lsn) -> bool {
     let stored_lsn = || {
         let tables = Tables::open(dir, TablesOptions::default()).ok()?;
         let meta = tables.table(META).ok()?;
-        meta.get(crate::table::IDENTITY).ok()??;
+        meta.get(IDENTITY).ok()??;
 
         Progress::decode(meta.get(PROGRESS).ok()??).filter(|progress| progress.phase.is_exact())?;
         Some(Position::decode(meta.get(POSITION).ok()??).ok()?.lsn)
@@ -102,9 +90,9 @@ pub fn is_table_before(dir: &Path, lsn: Lsn) -> bool {
     has_checkpoint(dir) && stored_lsn().is_some_and(|stored| stored < lsn)
 }
 
-pub(crate) fn check_definition(runner: &Runner, meta: &Table) -> Result<(), RunError> {
+pub(crate) fn check_definition(meta: &Table, definition_hash: u128) -> Result<(), RunError> {
     match meta.get(DEFINITION).map_err(lost)? {
-        Some(stored) if stored[..] != runner.compiled.definition_hash.to_be_bytes() => Err(RunError::Rebuild(
+        Some(stored) if stored[..] != definition_hash.to_be_bytes() => Err(RunError::Rebuild(
             "the columns of an input have changed, so the stored state cannot be used".to_owned(),
         )),
         _ => Ok(()),
@@ -112,14 +100,14 @@ pub(crate) fn check_definition(runner: &Runner, meta: &Table) -> Result<(), RunE
 }
 
 /// Returns `None` if nothing is stored yet.
-pub(crate) fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<LoadedCheckpoint>, RunError> {
+pub(crate) fn read_meta(meta: &Table, options: &ViewOptions) -> Result<Option<LoadedCheckpoint>, RunError> {
     let get = |key: &[u8]| meta.get(key).map_err(lost);
     let (Some(position), Some(progress)) = (get(POSITION)?, get(PROGRESS)?) else { return Ok(None) };
     let malformed = || RunError::Rebuild("the stored state is malformed".to_owned());
     let position = Position::decode(position).map_err(|error| RunError::Rebuild(error.to_string()))?;
     let progress = Progress::decode(progress).ok_or_else(malformed)?;
     let topics = get(TOPICS)?.map_or_else(|| Some(BTreeMap::new()), decode_topics).ok_or_else(malformed)?;
-    let max = runner.options.rejected_max;
+    let max = options.rejected_max;
     let rejected =
         get(REJECTED)?.map_or_else(|| Some(RejectedRecords::new(max)), |bytes| RejectedRecords::decode(bytes, max));
     Ok(Some(LoadedCheckpoint { position, progress, topics, rejected: rejected.ok_or_else(malformed)? }))
@@ -133,17 +121,13 @@ pub(crate) fn read_missed(meta: &Table) -> Result<MissedOffsets, RunError> {
     }
 }
 
-pub(crate) fn lost(error: TablesError) -> RunError {
-    RunError::Rebuild(error.to_string())
-}
-
 impl LoadedCheckpoint {
-    pub fn nothing(runner: &Runner) -> Self {
+    pub fn nothing(options: &ViewOptions) -> Self {
         Self {
             position: Position::default(),
             progress: Progress::default(),
             topics: BTreeMap::new(),
-            rejected: RejectedRecords::new(runner.options.rejected_max),
+            rejected: RejectedRecords::new(options.rejected_max),
         }
     }
 }

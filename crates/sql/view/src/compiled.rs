@@ -22,7 +22,7 @@ use daybook_sql_catalog::{Binding, InputTopics};
 
 use crate::names::{DefinedNames, Input};
 use crate::row_codec::RowCodec;
-use crate::upstream::ViewInput;
+use crate::view_input::ViewInput;
 
 /// Adds the row policies of a session to the resolver of a view.
 pub(crate) type Restrict<'a> = &'a dyn Fn(Arc<dyn Names>) -> Arc<dyn Names>;

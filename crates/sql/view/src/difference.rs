@@ -6,8 +6,7 @@ use daybook_dataflow::ZBatch;
 use hashbrown::HashMap;
 
 use crate::row_codec::RowCodec;
-use crate::runner::RunError;
-use crate::step::cannot_encode;
+use crate::run_error::{RunError, cannot_encode};
 
 const BATCH_ROWS_MAX: usize = 8192;
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
 
-use crate::checkpoint::{META, POSITION, has_checkpoint, mark_checkpointed};
+use crate::checkpoint::{META, POSITION};
 use crate::handle::ViewHandle;
-use crate::table::REPLACED;
+use crate::state_dir::{REPLACED, has_checkpoint, mark_checkpointed, state_name};
 
 const FORMAT_VERSION: u8 = 1;
 /// A page exceeds this by at most one entry.
@@ -21,21 +21,6 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Pages that are never empty, or the cause of a failure. Reading them blocks.
 pub type DumpPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
-
-/// The views of a node, for its parts that run in another process.
-#[async_trait::async_trait]
-pub trait ViewStates: std::fmt::Debug + Send + Sync {
-    /// See [`crate::Views::reports`]. Does not block.
-    fn reports(&self) -> Vec<(String, daybook_shards::ViewReport)>;
-    /// Those of [`crate::Views::copies`] that have a label.
-    async fn labeled_copies(&self) -> Result<Vec<crate::PlacedCopy>, String>;
-    /// What retention waits for.
-    fn holds(&self) -> &crate::RetentionHolds;
-    /// See [`crate::Views::dump`].
-    async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String>;
-    /// See [`crate::Views::plan_erasure`].
-    async fn plan_erasure(&self, request: crate::ErasureRequest) -> Result<crate::ErasurePlan, String>;
-}
 
 /// Fixes a recent checkpoint of the view whose state is in `dir`.
 pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, String> {
@@ -116,11 +101,6 @@ pub fn import_dump(
         }
     }
     Ok([dir, &dir.join("..")].into_iter().try_for_each(|dir| std::fs::File::open(dir)?.sync_all())?)
-}
-
-/// Names one version of a view on all members.
-pub(crate) fn state_name(dir: &Path) -> String {
-    dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 fn page(

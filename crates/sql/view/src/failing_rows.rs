@@ -12,8 +12,7 @@ use daybook_dataflow::{Failure, SourceId};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
-use crate::runner::RunError;
-use crate::step::state_failed;
+use crate::run_error::{RunError, broken_invariant, state_failed};
 
 const TABLE: &str = "failing";
 /// Sorts before the ids of the rows.
@@ -124,7 +123,7 @@ impl FailingRows {
         self.count = self.count + weight;
         self.has_changed = true;
         if self.count < 0 {
-            return Err(crate::step::broken_invariant("the number of failing rows is negative"));
+            return Err(broken_invariant("the number of failing rows is negative"));
         }
 
         if is_permanent {

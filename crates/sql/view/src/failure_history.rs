@@ -12,7 +12,7 @@ use daybook_types::Lsn;
 
 use crate::SnapshotError;
 use crate::failing_rows::{FailingRows, malformed};
-use crate::runner::RunError;
+use crate::run_error::RunError;
 use crate::shared::SharedView;
 
 const FORMAT_VERSION: u8 = 1;

@@ -10,19 +10,21 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
 use daybook_sql_catalog::{IndexPart, SqlCatalog};
 use daybook_types::{Lsn, Offset};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::changelog::ChangelogProgress;
 use crate::error::SnapshotError;
 use crate::failing_rows::{FailingRow, LISTED_MAX};
 use crate::index::IndexKey;
 use crate::links::Role;
 use crate::outbox::Outbox;
+use crate::owner_check::OwnerVerdict;
 use crate::rejected::{RejectedRecord, RejectedSummary};
 use crate::shared::{SharedView, Stop};
 use crate::snapshot::Snapshot;
 use crate::status::{ViewState, ViewStatus};
-use crate::subscription::Subscription;
 
 /// Reads one view. Clones are cheap.
 #[derive(Clone)]
@@ -161,23 +163,6 @@ impl ViewHandle {
         self.shared.check_failure(self.latest())
     }
 
-    /// Subscribes to the changes after `from`. If they are no longer retained, the first `next` fails.
-    pub fn subscribe(&self, from: Lsn) -> Subscription {
-        Subscription::new(self.shared.version_at(from).unwrap_or_else(|_| Arc::clone(&self.shared)), from)
-    }
-
-    /// The rows as of now, and the changes after that.
-    pub fn snapshot_and_subscribe(&self) -> Result<(Snapshot, Subscription), SnapshotError> {
-        let mut snapshot = self.shared.snapshot(None)?;
-        self.shared.check_failure(snapshot.lsn)?;
-        if snapshot.lsn < self.shared.named_since() {
-            snapshot = self.scan(snapshot.lsn)?;
-        }
-
-        let subscription = self.subscribe(snapshot.lsn);
-        Ok((snapshot, subscription))
-    }
-
     /// Some of the rows that the query cannot compute now.
     pub fn failing_rows(&self) -> Result<Vec<FailingRow>, SnapshotError> {
         let rows = self.shared.kept.read().as_ref().map(|kept| kept.failing.list(LISTED_MAX));
@@ -284,6 +269,17 @@ impl ViewHandle {
         let since = next.filter(|time| time.0 >= 0).unwrap_or(cut.time);
         let age_ms = if since.0 < 0 { 0 } else { shared.clock.now_ms() - since.0 };
         (records, u64::try_from(age_ms).unwrap_or(0))
+    }
+
+    /// Whether its owner, or that of an input, has lost a right. The view is then still maintained, but not readable.
+    pub fn lacks_rights(&self) -> bool {
+        matches!(self.shared.owner_verdict(), OwnerVerdict::Stopped(_))
+    }
+
+    /// Connects the view to the sink that writes its changelog. The view holds its changes and shows the failure for as
+    /// long as `progress` exists.
+    pub fn attach_changelog(&self, progress: &Arc<Mutex<ChangelogProgress>>) {
+        *self.shared.changelog.lock() = Arc::downgrade(progress);
     }
 }
 

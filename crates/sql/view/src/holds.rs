@@ -3,19 +3,21 @@
 //! A view holds the changes of its inputs after its last checkpoint. A sink holds those after its last commit. That
 //! position is in the log, so every member keeps them for the next leader.
 
+mod size;
+pub(crate) mod subscribers;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
-use serde::Deserialize;
 
-use crate::ViewHandle;
+pub use self::size::HeldBytes;
+use self::subscribers::Subscribers;
 use crate::change_history::{Change, Piece};
-use crate::marks::{MarkedBatch, MarkedInput};
-use crate::runner::RunError;
+use crate::marks::SinkProgress;
+use crate::run_error::RunError;
 use crate::shared::SharedView;
-use crate::subscription::Subscribers;
 
 /// The LSN up to which a view has stored the changes of its inputs. It holds all changes until its state is open.
 pub(crate) struct Hold(Mutex<Option<Lsn>>);
@@ -27,36 +29,6 @@ pub(crate) struct Holders {
     /// By name. A sink that is missing here holds all changes.
     sinks: BTreeMap<String, Lsn>,
     pub subscribers: Weak<Subscribers>,
-}
-
-/// The changes that one reader holds in one relation, beyond the history of that relation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HeldBytes {
-    pub bytes: u64,
-    pub bytes_max: u64,
-    /// Changes that the reader has not read were removed.
-    pub is_lost: bool,
-}
-
-/// The part of the stored progress of a sink that determines its hold, or its marks.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct SinkProgress {
-    pub committed: Option<SinkCommit>,
-    partial: Option<SinkCommit>,
-    sent: Lsn,
-    pub batch: Option<MarkedBatch>,
-    pub inputs: Vec<MarkedInput>,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct SinkCommit {
-    pub lsn: Lsn,
-}
-
-/// An id for a new uninterrupted sequence of changes. It is never 0.
-pub(crate) fn new_history() -> u64 {
-    uuid::Uuid::new_v4().as_u64_pair().1.max(1)
 }
 
 impl Default for Hold {
@@ -88,48 +60,7 @@ impl Holders {
     }
 }
 
-impl ViewHandle {
-    /// The largest amount of changes that this view holds in one input, or that its changelog holds in this view.
-    /// `None` if there are no holds.
-    pub fn largest_hold(&self) -> Option<HeldBytes> {
-        let own = &self.shared.hold;
-        let read = self.latest();
-        let stored = (*own.0.lock())?;
-        let is_held =
-            |input: &Arc<SharedView>| input.holders.lock().views.iter().any(|hold| hold.as_ptr() == Arc::as_ptr(own));
-
-        let inputs = self.shared.upstreams().into_iter().filter(is_held);
-        let of_changelog = self.shared.changelog_hold().and_then(|written| self.shared.held_bytes(written, written));
-        inputs
-            .filter_map(|input| input.held_bytes(stored, read))
-            .chain(of_changelog)
-            .max_by_key(|held| (held.is_lost, held.bytes))
-    }
-
-    /// What a sink holds of the changes of this relation, or of its outbox. `None` if it does not read them.
-    pub fn held_by_sink(&self, sink: &str) -> Option<HeldBytes> {
-        if let Some(kept) = self.shared.kept.read().as_ref()
-            && let Some(outbox) = &kept.outbox
-        {
-            let bytes_max = kept.window.held.bytes_max as u64;
-            return Some(HeldBytes { bytes: outbox.bytes(), bytes_max, is_lost: false });
-        }
-
-        let committed = *self.shared.holders.lock().sinks.get(sink)?;
-        self.shared.held_bytes(committed, committed)
-    }
-}
-
 impl SharedView {
-    /// For a reader that has stored the changes up to `stored`, and has read those up to `read`.
-    fn held_bytes(&self, stored: Lsn, read: Lsn) -> Option<HeldBytes> {
-        let kept = self.kept.read();
-        let held = &kept.as_ref()?.window.held;
-        // A reader at LSN 0 is still loading its input.
-        let is_lost = read > Lsn(0) && read < held.lost_up_to;
-        Some(HeldBytes { bytes: held.bytes_after(stored) as u64, bytes_max: held.bytes_max as u64, is_lost })
-    }
-
     /// The LSN up to which all readers have stored the changes. `None` if there are no readers.
     pub fn held_after(&self) -> Option<Lsn> {
         // A new definition can have added a reader.

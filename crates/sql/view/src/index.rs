@@ -5,6 +5,7 @@
 //!
 //! Invariant: unless an index is being removed, the result has the row of each of its entries.
 
+pub(crate) mod builder;
 mod entry;
 mod key;
 mod range;
@@ -23,10 +24,7 @@ pub use self::range::{FirstRows, KeyRange};
 use crate::difference::hash_of;
 use crate::result::{ResultRows, Rows};
 use crate::row_codec::{EncodedRows, RowCodec, storage_key_of};
-use crate::runner::RunError;
-use crate::shared::{Published, SharedView};
-use crate::snapshot::Snapshot;
-use crate::step::{cannot_encode, state_failed};
+use crate::run_error::{RunError, cannot_encode, state_failed};
 
 const LIST: &str = "ordered indexes";
 const ENTRIES: &str = "ordered index entries";
@@ -60,14 +58,6 @@ struct Index {
     /// `None` if it was dropped, or if its expressions can no longer be planned. It is then only removed.
     key: Option<Arc<IndexKey>>,
     is_complete: bool,
-}
-
-/// Creates and drops the indexes of one relation, a part at a time.
-#[derive(Default)]
-pub(crate) struct IndexBuilder {
-    /// The prefix of the index that is being filled, and the rows that it may still lack.
-    index_build: Option<(Vec<u8>, Snapshot)>,
-    has_completed: bool,
 }
 
 impl Indexes {
@@ -236,48 +226,4 @@ fn remove_hashed(tables: &Tables) -> Result<(), daybook_kv::TablesError> {
         }
     }
     Ok(())
-}
-
-impl IndexBuilder {
-    /// Whether an index was completed since the last call.
-    pub fn take_completed(&mut self) -> bool {
-        std::mem::take(&mut self.has_completed)
-    }
-
-    /// Does a part of the work to create and drop indexes. Returns false if there is none.
-    pub fn maintain(&mut self, shared: &Arc<SharedView>, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
-        let is_wanted = |prefix: &Vec<u8>| wanted.iter().any(|key| key.prefix == *prefix);
-        self.index_build.take_if(|(prefix, _)| !is_wanted(prefix));
-        let next = self.index_build.as_mut().map(|(prefix, rows)| (prefix.clone(), rows.next()));
-
-        let mut guard = shared.kept.write();
-        let Published { indexes, result, codec, tables, .. } =
-            guard.as_mut().expect("the view is open while it is followed");
-        match next {
-            Some((prefix, Some(batch))) => {
-                let batch = batch.map_err(|error| RunError::Blocked(error.to_string()))?;
-                indexes.update(result, &batch, &codec.encode(&batch).map_err(cannot_encode)?, Some(&prefix))?;
-                return Ok(true);
-            }
-            Some((prefix, None)) => {
-                indexes.by_prefix.entry(prefix).and_modify(|index| index.is_complete = true);
-                self.index_build = None;
-                self.has_completed = true;
-            }
-            None => {}
-        }
-
-        // The entries of a dropped index are outdated, so their removal ends before an equal index is filled.
-        let dropped = indexes.by_prefix.iter().find(|(prefix, index)| index.key.is_none() || !is_wanted(prefix));
-        if let Some(dropped) = dropped.map(|(prefix, _)| prefix.clone()) {
-            return indexes.remove_part(&dropped, tables).map(|()| true).map_err(state_failed);
-        }
-
-        let Some(key) = wanted.iter().find(|key| !indexes.has(key)) else { return Ok(false) };
-        indexes.by_prefix.insert(key.prefix.clone(), Index { key: Some(Arc::clone(key)), is_complete: false });
-        drop(guard);
-
-        self.index_build = shared.snapshot(None).ok().map(|rows| (key.prefix.clone(), rows));
-        Ok(self.index_build.is_some())
-    }
 }

@@ -8,11 +8,42 @@
 //!
 //! Invariants: a read at an LSN equals the batch query over the log at that LSN. State, result and their cut are
 //! written to disk in one batch. A view that cannot stay correct stops in a named state and refuses reads.
+//!
+//! # Files
+//!
+//! The set of views starts a runner for each relation. A runner publishes the stored parts, and handles read them. The
+//! stored parts know neither the runner nor the handles.
+//!
+//! | To find | Look in |
+//! |---|---|
+//! | **The set of views** | `views.rs`; start and stop in `views/lifecycle.rs`; limits in `options.rs` |
+//! | What a changed definition does | `draft/` before it is in the log, `views/follow.rs` afterwards, `links.rs` for a switch |
+//! | Planning a view | `views/check.rs`, `planner.rs`, `names.rs`, `compiled.rs`, `view_input.rs` |
+//! | Which members keep a relation, and how it moves | `placement.rs`, `views/presence.rs`, `views/moves.rs` |
+//! | Which member runs a sink or a watermark | `views/leases.rs` |
+//! | How watermarks advance | `watermarks.rs` |
+//! | What an erasure does to views, changelogs and sinks | `views/erasure/` |
+//! | Which records retention keeps | `retention.rs` |
+//! | **One running relation** | `runner.rs`, `run_context.rs`; its input, state and output in `live/` |
+//! | How it advances, skips ahead or stalls | `live/pass.rs`, `live/advance.rs`, `run_error.rs` |
+//! | When it wakes; its threads and memory | `wake_ups.rs`, `pool.rs`, `memory_budget.rs`; for `now()`, `live/input/clock.rs` |
+//! | How it reads another view or a stored table | `upstream/` |
+//! | When its state is rebuilt, kept or copied | `rebuild.rs`, `removed_input.rs`, `other_members.rs` |
+//! | **Reading** | `handle.rs`, `snapshot.rs`, `status.rs`; what readers share with the runner is in `shared.rs` |
+//! | Subscriptions, and which writes wake them | `subscription/` |
+//! | What a sink reads | `sink_input/`, `changelog.rs`; for a result that only grows, `marks.rs` and `outbox.rs` |
+//! | **The stored parts** | `published.rs`; the rows in `result.rs` and `row_codec.rs`; indexes in `index/` |
+//! | Tables with keys, and `row_versions` | `table/` |
+//! | Past changes, and which ones stay for readers | `change_history/`, `retain.rs`, `holds.rs` |
+//! | Failing rows and rejected records | `failing_rows.rs`, `failure_history.rs`, `rejected.rs` |
+//! | Chunks in the column cache, and parallel scans | `chunks/`; for events and tables that only grow, `log_chunks.rs` |
+//! | State on disk and in backups | `checkpoint.rs`, `state_dir.rs`, `dump.rs`, `scrub.rs` |
 
 mod change_history;
 mod changelog;
 mod checkpoint;
 mod chunks;
+mod columns;
 mod compiled;
 mod definition;
 mod difference;
@@ -35,10 +66,13 @@ mod options;
 mod other_members;
 mod outbox;
 mod owner_check;
+mod park;
+mod phase;
 mod placement;
 mod planner;
 mod pool;
 mod position;
+mod published;
 mod rebuild;
 mod rejected;
 mod removed_input;
@@ -46,17 +80,22 @@ mod result;
 mod retain;
 mod retention;
 mod row_codec;
+mod run_context;
+mod run_error;
 mod runner;
 mod scrub;
 mod shared;
 mod sink_input;
 mod snapshot;
+mod state_dir;
 mod status;
 mod step;
 mod subscription;
 mod table;
 mod unavailable_input;
 mod upstream;
+mod view_input;
+mod view_states;
 mod views;
 mod wake_ups;
 mod watermarks;
@@ -70,7 +109,7 @@ pub use chunks::{ColumnRows, ExplainError, ResumableRows, ScanParts, ScannedRows
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
 pub use draft::{Draft, DraftError, Replacement, table_option_change};
-pub use dump::{DumpPages, ViewStates, import_dump};
+pub use dump::{DumpPages, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};
 pub use handle::{TemporaryView, ViewHandle};
@@ -79,8 +118,7 @@ pub use index::{FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, compara
 pub use inputs::ViewInputs;
 pub use log_chunks::LogChunks;
 pub use marks::{MarkedBatch, MarkedInput};
-pub use options::ViewOptions;
-pub use other_members::OtherMembers;
+pub use options::{OtherMembers, ViewOptions};
 pub use outbox::{BatchCursor, RowsDigest};
 pub use owner_check::{OwnerCheck, OwnerVerdict};
 pub use placement::{Assignment, PlacedCopy, Placement, PlacementReason};
@@ -95,6 +133,7 @@ pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{ChangeFilter, RowSelection, SelectedRows, Subscription, SubscriptionEvent};
 pub use table::{RowVersions, TableHandle, VERSION_COLUMNS};
+pub use view_states::ViewStates;
 pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, Location, StoredMatches, Views, required_columns};
 
 #[cfg(test)]

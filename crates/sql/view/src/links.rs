@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use daybook_relation::Relation;
 use daybook_shards::{DefinitionId, Definitions};
@@ -13,6 +14,9 @@ use daybook_types::Lsn;
 use crate::error::SnapshotError;
 use crate::index::IndexKey;
 use crate::shared::SharedView;
+
+/// How long a replaced view remains for transactions, subscriptions and dependents that have not reached the switch.
+pub(crate) const REPLACED_KEPT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Default)]
 pub(crate) struct Links {

@@ -24,12 +24,14 @@ use daybook_types::{Lsn, TopicId};
 use self::input::LiveInput;
 use self::output::LiveOutput;
 use self::state::LiveState;
-use crate::runner::{RunError, Runner, TICK};
+use crate::phase::Phase;
+use crate::run_context::RunContext;
+use crate::run_error::RunError;
 use crate::shared::SharedView;
-use crate::wake_ups::Ticks;
+use crate::wake_ups::{TICK, Ticks};
 
 pub(crate) struct Live<'a> {
-    runner: &'a Runner,
+    context: &'a RunContext,
     phase: Phase,
     input: LiveInput<'a>,
     state: LiveState<'a>,
@@ -37,39 +39,11 @@ pub(crate) struct Live<'a> {
     ticked: Instant,
 }
 
-/// How the position of a relation relates to the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
-    /// It has never reached a cut of the log, so no client has read it.
-    #[default]
-    Building,
-    /// Its position is exactly the log's cut at one LSN, and clients can read it.
-    Exact,
-    /// It was exact, and is now in the middle of a large step.
-    Between,
-}
-
-impl Phase {
-    pub fn is_exact(self) -> bool {
-        self == Self::Exact
-    }
-
-    /// Whether clients may have read the relation.
-    pub fn was_exact(self) -> bool {
-        self != Self::Building
-    }
-
-    /// The phase after a part of a step was applied.
-    pub fn within_step(self) -> Self {
-        if self.was_exact() { Self::Between } else { Self::Building }
-    }
-}
-
 impl Live<'_> {
     /// Does the work that is due. Returns whether there may be more to do.
     pub fn take_turn(&mut self) -> Result<bool, RunError> {
         let has_moved = self.pass()?;
-        if self.runner.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || self.is_checkpoint_due() {
+        if self.context.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || self.is_checkpoint_due() {
             self.checkpoint()?;
         }
 
@@ -85,13 +59,13 @@ impl Live<'_> {
     }
 
     pub fn needed_ticks(&self) -> Ticks {
-        let shared = &self.runner.shared;
+        let shared = &self.context.shared;
         let has_timed_work = !self.phase.is_exact()
             || !self.state.is_stored()
             || self.state.uses_clock()
             || self.output.has_work()
             || self.input.missed().count > 0
-            || self.runner.version == Lsn(0);
+            || self.context.version == Lsn(0);
 
         if has_timed_work {
             Ticks::All

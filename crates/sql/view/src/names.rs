@@ -7,9 +7,8 @@ use async_trait::async_trait;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result as PlanResult, plan_err};
-use datafusion::datasource::TableType;
 use datafusion::datasource::empty::EmptyTable;
-use datafusion::datasource::source_as_provider;
+use datafusion::datasource::{TableType, source_as_provider};
 use datafusion::logical_expr::{Expr, TableScan};
 use datafusion::physical_plan::ExecutionPlan;
 use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
@@ -19,9 +18,9 @@ use daybook_sql_catalog::{Binding, BoundInput, Content, SqlCatalog};
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 use parking_lot::Mutex;
 
+use crate::columns::key_names;
 use crate::compiled::Shape;
 use crate::planner::Planner;
-use crate::upstream::key_names;
 
 /// Resolves names against a snapshot of the definitions and records which ones were used.
 #[derive(Debug)]

@@ -1,14 +1,18 @@
 //! Options for view maintenance.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use daybook_column_cache::ColumnCache;
 use daybook_kv::BlockCache;
+use daybook_types::NodeId;
 use daybook_world::{Clock, RealClock};
+use tokio::sync::mpsc;
 
-use crate::{OtherMembers, Retain};
+use crate::Retain;
 
 /// Limits that apply to each view.
 #[derive(Clone, Debug)]
@@ -74,4 +78,11 @@ impl Default for ViewOptions {
             suspended: BTreeMap::new(),
         }
     }
+}
+
+/// Reaches the views of the other members.
+pub trait OtherMembers: Debug + Send + Sync {
+    /// Starts to fetch [`crate::Views::dump`] of one view. An empty page ends it, once this member has applied all that
+    /// the dump reflects. Dropping the receiver cancels the transfer.
+    fn fetch(&self, node: NodeId, name: String) -> mpsc::Receiver<Result<Bytes, String>>;
 }

@@ -3,25 +3,24 @@
 //! A result depends only on the position and on the offsets that the view has missed. A view that misses any is not
 //! published before it has compared them with the other members, and copies the state of one that has missed fewer.
 
-use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_shards::{MissedOffsets, Presence, ViewReport};
 use daybook_types::{NodeId, NodeRole, RulesVersion};
-use tokio::sync::mpsc;
 
-use crate::checkpoint::{HISTORY, META, has_checkpoint};
-use crate::dump::{import_dump, state_name};
-use crate::holds::new_history;
-use crate::runner::{RunError, Runner, park_on};
+use crate::change_history::new_history;
+use crate::checkpoint::{HISTORY, IDENTITY, META};
+use crate::dump::import_dump;
+use crate::park::park_on;
+use crate::run_context::RunContext;
+use crate::run_error::RunError;
+use crate::state_dir::{TEMPORARY, has_checkpoint, state_name};
 use crate::status::ViewState;
-use crate::table::{IDENTITY, TableIdentity};
-use crate::views::TEMPORARY;
+use crate::table::TableIdentity;
 
 /// How often a waiting view looks at the reports, and for a request to stop.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -31,14 +30,7 @@ const ARRIVAL_COPIES_MAX: usize = 3;
 /// How long such a relation waits for the first reports after a start.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Reaches the views of the other members.
-pub trait OtherMembers: Debug + Send + Sync {
-    /// Starts to fetch [`crate::Views::dump`] of one view. An empty page ends it, once this member has applied all that
-    /// the dump reflects. Dropping the receiver cancels the transfer.
-    fn fetch(&self, node: NodeId, name: String) -> mpsc::Receiver<Result<Bytes, String>>;
-}
-
-impl Runner {
+impl RunContext {
     /// Copies the state of a relation that was placed on this member, if another member has it.
     ///
     /// A view that reads only stored relations cannot continue the changes of another member, so it is built from their rows.

@@ -20,12 +20,11 @@ use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::checkpoint::lost;
+use crate::columns::nullable;
 use crate::marks::SinkMarks;
 use crate::row_codec::{RowCodec, STORAGE_KEY_BYTES_MAX};
-use crate::runner::RunError;
-use crate::sink_input::nullable;
-use crate::step::{Goal, broken_invariant, cannot_encode, state_failed};
+use crate::run_error::{RunError, broken_invariant, cannot_encode, lost, state_failed};
+use crate::step::Goal;
 
 const FORMAT_VERSION: u8 = 1;
 const TABLE: &str = "outbox";

@@ -52,17 +52,3 @@ impl OwnerCheckSlot {
         }
     }
 }
-
-impl crate::shared::SharedView {
-    /// The links give the id, because another definition can have taken the name since the view last advanced.
-    pub fn owner_verdict(&self) -> OwnerVerdict {
-        self.links().id.map_or(OwnerVerdict::Unknown, |id| self.owner_check.verdict(id, &self.shard))
-    }
-}
-
-impl crate::ViewHandle {
-    /// Whether its owner, or that of an input, has lost a right. The view is then still maintained, but not readable.
-    pub fn lacks_rights(&self) -> bool {
-        matches!(self.shared.owner_verdict(), OwnerVerdict::Stopped(_))
-    }
-}

@@ -19,7 +19,7 @@ use daybook_types::{Lsn, NodeId, NodeRole};
 
 pub use self::listing::PlacedCopy;
 use crate::removed_input::ViewOrigin;
-use crate::sink_input::stored_inputs;
+use crate::sink_input::relations::stored_inputs;
 
 /// The members that should keep each relation and run each sink. A single node has everything.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -62,8 +62,8 @@ enum Phase {
 impl Pool {
     pub fn start() -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let (queue, has_work, has_backlog) = Default::default();
-        let threads = Arc::new(Threads { queue, has_work, has_backlog, cores });
+        let threads =
+            Arc::new(Threads { queue: Mutex::default(), has_work: Condvar::new(), has_backlog: Condvar::new(), cores });
 
         let supervised = Arc::clone(&threads);
         daybook_world::spawn_detached("view-threads", move || supervised.add_when_needed())?;

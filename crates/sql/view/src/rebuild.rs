@@ -11,28 +11,23 @@ use std::time::Duration;
 use daybook_types::Lsn;
 
 use crate::checkpoint::stored_input;
-use crate::runner::{RunError, Runner};
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, USE_REMAINING_RECORDS};
+use crate::state_dir::FIRST_BUILD_FILE;
 use crate::status::ViewState;
-
-/// An empty file beside the store. It exists from the creation of a view until its result is first readable.
-pub(crate) const FIRST_BUILD_FILE: &str = "first-build";
-
-/// The remedy for a view that has lost a part of its input.
-pub(crate) const USE_REMAINING_RECORDS: &str = "To create it again from the remaining records, SET \
-    daybook.allow_data_loss = on and use CREATE OR REPLACE MATERIALIZED VIEW";
 
 /// The same for a table.
 const CREATE_TABLE_AGAIN: &str = "To use the remaining records, drop the table and create it again";
 /// How often a view checks whether its previous run has closed the state.
 const CLOSE_INTERVAL: Duration = Duration::from_millis(2);
 
-impl Runner {
+impl RunContext {
     /// Discards the state, replaces it by that of another member, or stalls. `cause` says why it cannot be used.
     pub fn rebuild_without_loss(&self, cause: &str) -> Result<(), RunError> {
         *self.shared.kept.write() = None;
         self.shared.set_state(ViewState::Opening);
 
-        let stored = stored_input(self);
+        let stored = stored_input(&self.dir, &self.options);
         let checked_at = self.shard.applied();
         let incomplete = self.origin.incomplete_topic(&self.shard, stored.as_ref(), &|| self.is_stopping())?;
         let Some(topic) = incomplete.filter(|_| !self.is_first_build()) else {

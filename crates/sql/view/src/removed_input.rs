@@ -10,7 +10,7 @@ use daybook_shards::{MissedOffsets, PartitionCut, ShardClient};
 use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
-use crate::runner::RunError;
+use crate::run_error::RunError;
 use crate::unavailable_input::next_available;
 
 /// The input from which a stored state was computed.

@@ -13,8 +13,7 @@ use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
 
 use crate::row_codec::EncodedRows;
-use crate::runner::RunError;
-use crate::step::{broken_invariant, state_failed};
+use crate::run_error::{RunError, broken_invariant, state_failed};
 
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;

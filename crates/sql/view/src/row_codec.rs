@@ -12,6 +12,10 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// A longer storage key is truncated and gets a hash of the full value.
 pub(crate) const STORAGE_KEY_BYTES_MAX: usize = 1024;
+/// Rows per batch.
+pub(crate) const BATCH_ROWS: usize = 8192;
+/// A batch ends with the row that reaches this size.
+pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Encodes rows of one schema and computes their storage keys: the encoded key if the result has one,
 /// otherwise the encoded row.

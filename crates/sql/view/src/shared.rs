@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
-use daybook_kv::Tables;
 use daybook_shards::{Presence, ShardClient, ViewReport};
 use daybook_sql_catalog::CatalogReader;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
@@ -14,23 +13,18 @@ use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::change_history::{HeldStore, HistoryGap, Window};
+use crate::change_history::HistoryGap;
 use crate::changelog::ChangelogProgress;
-use crate::chunks::RelationChunks;
 use crate::error::SnapshotError;
-use crate::failing_rows::FailingRows;
 use crate::failure_history::FailureHistory;
 use crate::holds::{Hold, Holders};
-use crate::index::Indexes;
 use crate::links::Links;
-use crate::outbox::Outbox;
-use crate::owner_check::OwnerCheckSlot;
+use crate::owner_check::{OwnerCheckSlot, OwnerVerdict};
+use crate::published::Published;
 use crate::rejected::RejectedRecords;
-use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::status::ViewState;
 use crate::subscription::Router;
-use crate::table::StoredTable;
 use crate::wake_ups::Interest;
 
 const ELSEWHERE: &str = "it is placed on other members; daybook.placements lists them";
@@ -100,46 +94,6 @@ pub(crate) enum Stop {
     Abandon,
     /// Stop and remove the stored state.
     Drop,
-}
-
-/// The result and its history, updated under the lock one whole step at a time.
-pub(crate) struct Published {
-    pub tables: Tables,
-    pub codec: Arc<RowCodec>,
-    pub result: ResultRows,
-    /// Takes all rows instead of `result` if the view belongs to a sink that appends.
-    pub outbox: Option<Outbox>,
-    pub indexes: Indexes,
-    pub chunks: Arc<RelationChunks>,
-    pub window: Window,
-    pub held: HeldStore,
-    /// How much of one held step a subscription may combine in memory.
-    pub combined_bytes_max: usize,
-    pub failing: FailingRows,
-    /// The LSN of the result. Only valid while `is_exact` is true.
-    pub lsn: Lsn,
-    /// Whether the result is as of one LSN, and not somewhere between two.
-    pub is_exact: bool,
-    /// For a view: see [`Self::history`].
-    pub view_history: u64,
-    /// `None` for a view.
-    pub table: Option<StoredTable>,
-}
-
-impl Published {
-    /// Identifies an uninterrupted sequence of changes, also after a restart.
-    pub fn history(&self) -> u64 {
-        self.table.as_ref().map_or(self.view_history, |table| table.identity.history)
-    }
-
-    pub fn is_readable(&self, shard: &ShardClient) -> bool {
-        self.is_exact && !self.awaits_erasure(shard)
-    }
-
-    /// Whether it is a table that has not applied all erasures of its topic.
-    pub fn awaits_erasure(&self, shard: &ShardClient) -> bool {
-        self.table.as_ref().is_some_and(|table| table.identity.awaits_erasure(shard))
-    }
 }
 
 /// Data for the view's status.
@@ -246,5 +200,10 @@ impl SharedView {
     pub fn unreadable(&self, cause: impl ToString) -> SnapshotError {
         self.interest.wake(Lsn(0));
         SnapshotError::Unreadable { view: self.name(), cause: cause.to_string() }
+    }
+
+    /// The links give the id, because another definition can have taken the name since the view last advanced.
+    pub fn owner_verdict(&self) -> OwnerVerdict {
+        self.links().id.map_or(OwnerVerdict::Unknown, |id| self.owner_check.verdict(id, &self.shard))
     }
 }

@@ -3,26 +3,28 @@
 
 mod description;
 mod growing_view;
+pub(crate) mod key_choice;
 mod keyed_view;
 mod keys;
 mod record_query;
+pub(crate) mod relations;
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::arrow::datatypes::Schema;
 use daybook_command::{AlterDefinition, ChangeDefinitions};
 use daybook_query::{SqlError, StoredQuery};
-use daybook_shards::DefinitionKind;
-use daybook_sink::{SinkDefinition, SinkInput, TableDescription, sink_of_view};
+use daybook_sink::{SinkDefinition, SinkInput, TableDescription};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
 pub use self::growing_view::{GrowingView, NextBatch};
+use self::key_choice::{append_keys, upsert_keys};
 pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
-use crate::changelog::changelog_of;
+use self::relations::{stored_inputs, view_of};
 use crate::compiled::Shape;
 use crate::planner::Planner;
 use crate::{Draft, DraftError, ViewHandle, Views};
@@ -192,84 +194,7 @@ impl Views {
     }
 }
 
-/// The sinks that read the rows of the view or the table `name` by their keys.
-pub(crate) fn sinks_of<'d>(
-    name: &'d str,
-    definitions: &'d SqlCatalog,
-) -> impl Iterator<Item = (&'d String, &'d SinkDefinition)> {
-    let users = definitions.users(name).filter(|user| user.kind == DefinitionKind::Sink);
-    let reads_only_this =
-        move |sink: &SinkDefinition| !sink.requires_appends() && view_of(sink, definitions).as_deref() == Some(name);
-    let with_one_input = users.filter(move |user| user.sink().is_ok_and(reads_only_this));
-    with_one_input.chain(definitions.sinks_with_table(name)).filter_map(|user| Some((&user.name, user.sink().ok()?)))
-}
-
-/// The indexes through which the sinks and the changelog of the view `name` find the rows of a key.
-pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCatalog) -> Vec<Vec<usize>> {
-    let changelog = definitions.get(name).and_then(|view| changelog_of(view));
-    let sinks = sinks_of(name, definitions).map(|(_, sink)| sink.clone()).chain(changelog);
-    let keys = sinks.filter_map(|sink| upsert_keys(&sink, shape, &shape.schema).ok());
-    keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
-}
-
-/// The views and the tables whose stored rows a sink reads.
-pub(crate) fn stored_inputs(sink: &SinkDefinition, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem>> {
-    let mut inputs = definitions.tables_of_sink(sink);
-    inputs.extend(view_of(sink, definitions).and_then(|name| definitions.get(&name).cloned()));
-    inputs
-}
-
-/// The name of the view or the table whose stored rows a sink with one input reads.
-pub(crate) fn view_of(sink: &SinkDefinition, definitions: &SqlCatalog) -> Option<String> {
-    let named = if let SinkInput::Relation(name) = &sink.input { Some(name.clone()) } else { None };
-    let is_stored = |name: &String| {
-        definitions
-            .get(name)
-            .is_some_and(|found| found.kind == DefinitionKind::MaterializedView || found.is_stored_table())
-    };
-    [sink.view_name()].into_iter().chain(named).find(is_stored)
-}
-
-/// The sink's own view, if the sink appends its rows.
-pub(crate) fn outbox_of<'d>(sink: &SinkDefinition, definitions: &'d SqlCatalog) -> Option<&'d Arc<CatalogItem>> {
-    sink.requires_appends().then(|| definitions.get(&sink.view_name()))?
-}
-
-/// The reverse of [`outbox_of`].
-pub(crate) fn sink_of_outbox<'d>(view: &str, definitions: &'d SqlCatalog) -> Option<&'d Arc<CatalogItem>> {
-    definitions.get(sink_of_view(view)?).filter(|sink| sink.sink().is_ok_and(SinkDefinition::requires_appends))
-}
-
 fn described(item: &CatalogItem, schema: &Schema) -> TableDescription {
     let id = format!("{:x}_{:x}", item.id.created.0, item.id.number);
     TableDescription { name: None, id, columns: description::columns_of(item, schema) }
-}
-
-/// Fails unless the result only grows.
-fn append_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError> {
-    if let Some(cause) = shape.change_cause() {
-        let hint = "for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE; otherwise \
-                    use upserts, or write a changelog topic and append FROM TOPIC";
-        let message = format!("mode = 'append' needs a result that only grows, but {cause}");
-        return Err(SqlError::unsupported(message).with_hint(hint));
-    }
-    RowKeys::named(&shape.schema, sink.key.as_deref().unwrap_or_default())
-}
-
-fn upsert_keys(sink: &SinkDefinition, shape: &Shape, schema: &SchemaRef) -> Result<RowKeys, SqlError> {
-    let keys = match (&sink.key, &shape.natural_key) {
-        (Some(names), _) => RowKeys::named(schema, names),
-        (None, Some(columns)) => RowKeys::new(schema, columns.clone()),
-        (None, None) if sink.is_changelog() => RowKeys::new(schema, (0..schema.fields().len()).collect()),
-        (None, None) if sink.written_topic().is_none() => return RowKeys::of_multiset(schema),
-        (None, None) => Err(SqlError::invalid_parameter("no columns are known to identify a row of the sink")
-            .with_hint("name them, as in key = 'shop, id'; or, if rows are only added, set mode = 'append'")),
-    };
-    keys.map(|keys| keys.for_changelog(sink.is_changelog()))
-}
-
-pub(crate) fn nullable(schema: &Schema) -> SchemaRef {
-    Arc::new(Schema::new(Vec::from_iter(
-        schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true)),
-    )))
 }

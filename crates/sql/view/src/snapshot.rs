@@ -13,14 +13,10 @@ use hashbrown::{HashMap, HashSet};
 
 use crate::change_history::{Change, Piece};
 use crate::error::SnapshotError;
+use crate::published::Published;
 use crate::result::Rows;
-use crate::row_codec::RowCodec;
-use crate::shared::{Published, SharedView};
-
-/// Rows per batch.
-pub(crate) const BATCH_ROWS: usize = 8192;
-/// A batch ends with the row that reaches this size.
-pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
+use crate::row_codec::{BATCH_BYTES, BATCH_ROWS, RowCodec};
+use crate::shared::SharedView;
 
 /// The rows of a relation at one LSN, as unordered batches. Blocks while reading from disk.
 pub struct Snapshot {

@@ -19,14 +19,16 @@ use tokio::sync::watch;
 
 pub use self::continuation::ChangeFilter;
 use self::continuation::Continuation;
-pub(crate) use self::continuation::Subscribers;
-use self::router::Route;
 pub(crate) use self::router::Router;
-pub use self::selection::{RowSelection, SelectedRows};
+use self::router::route::Route;
+pub use self::selection::RowSelection;
+pub use self::selection::rows::SelectedRows;
 use crate::change_history::{Change, HistoryGap};
 use crate::error::{SnapshotError, SubscriptionError};
 use crate::handle::ViewHandle;
-use crate::shared::{Published, SharedView};
+use crate::published::Published;
+use crate::shared::SharedView;
+use crate::snapshot::Snapshot;
 
 /// Changes that are taken from the window at once.
 const TAKEN_MAX: usize = 256;
@@ -101,6 +103,23 @@ impl ViewHandle {
                 return readable;
             }
         }
+    }
+
+    /// Subscribes to the changes after `from`. If they are no longer retained, the first `next` fails.
+    pub fn subscribe(&self, from: Lsn) -> Subscription {
+        Subscription::new(self.shared.version_at(from).unwrap_or_else(|_| Arc::clone(&self.shared)), from)
+    }
+
+    /// The rows as of now, and the changes after that.
+    pub fn snapshot_and_subscribe(&self) -> Result<(Snapshot, Subscription), SnapshotError> {
+        let mut snapshot = self.shared.snapshot(None)?;
+        self.shared.check_failure(snapshot.lsn)?;
+        if snapshot.lsn < self.shared.named_since() {
+            snapshot = self.scan(snapshot.lsn)?;
+        }
+
+        let subscription = self.subscribe(snapshot.lsn);
+        Ok((snapshot, subscription))
     }
 }
 

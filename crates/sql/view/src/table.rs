@@ -9,7 +9,6 @@ mod handle;
 mod rewrite;
 mod versions;
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use daybook_codec::{Codec, Reader};
@@ -17,20 +16,15 @@ use daybook_kv::{Table, Tables};
 use daybook_relation::{LastRecords, RecordCounts, Rejected, TableDefinition};
 use daybook_shards::ShardClient;
 use daybook_types::{Lsn, TopicId};
-use futures::future::select;
 use parking_lot::Mutex;
 
 pub use self::handle::TableHandle;
-pub(crate) use self::rewrite::{REPLACED, finish_interrupted_rewrites};
 pub use self::versions::{RowVersions, VERSION_COLUMNS};
-use crate::checkpoint::{has_checkpoint, lost};
-use crate::holds::new_history;
+use crate::change_history::new_history;
+use crate::checkpoint::IDENTITY;
 use crate::position::Position;
-use crate::runner::{RunError, Runner};
-use crate::step::relation_failed;
+use crate::run_error::{RunError, lost, relation_failed};
 
-/// The key of [`TableIdentity`] among the metadata of a checkpoint.
-pub(crate) const IDENTITY: &[u8] = b"table";
 const FORMAT_VERSION: u8 = 1;
 
 /// What only a table publishes.
@@ -63,25 +57,33 @@ pub(crate) struct TableIdentity {
 }
 
 impl StoredTable {
-    /// `None` for a view. Fails with `Rewrite` if the stored rows are not those of the table as it is now.
-    pub fn open(runner: &Runner, tables: &Tables, meta: &Table, position: &Position) -> Result<Option<Self>, RunError> {
-        let Some(table) = runner.compiled.table() else { return Ok(None) };
-        let topic = runner.shard.catalog().topic(&table.topic).ok_or(RunError::Rewrite)?.id;
+    /// Opens the records of `table`, which `statement` defines.
+    ///
+    /// Fails with `Rewrite` if the stored rows are not those of the table as it is now.
+    pub fn open(
+        table: &TableDefinition,
+        statement: &str,
+        shard: &ShardClient,
+        tables: &Tables,
+        meta: &Table,
+        position: &Position,
+    ) -> Result<Self, RunError> {
+        let topic = shard.catalog().topic(&table.topic).ok_or(RunError::Rewrite)?.id;
 
-        let identity = TableIdentity::read(meta)?.unwrap_or_else(|| TableIdentity::new(runner, topic));
-        if identity.topic != topic || identity.awaits_erasure(&runner.shard) || !identity.decodes_like(runner, table) {
+        let identity = TableIdentity::read(meta)?.unwrap_or_else(|| TableIdentity::new(shard, statement, topic));
+        if identity.topic != topic || identity.awaits_erasure(shard) || !identity.decodes_like(statement, table) {
             return Err(RunError::Rewrite);
         }
 
-        let mut records = open_records(table, topic, &runner.shard, tables)?;
+        let mut records = open_records(table, topic, shard, tables)?;
         records.position = position.to_cut();
-        records.forgotten_at = runner.shard.applied();
+        records.forgotten_at = shard.applied();
         let counts = records.counts();
         let superseded = records.superseded();
         let has_respelled_keys = records.has_respelled_keys();
         let unfit_rows = records.unfit_rows();
         let records = Arc::new(Mutex::new(records));
-        Ok(Some(Self {
+        Ok(Self {
             identity,
             decoding: decoding_of(table),
             records,
@@ -90,7 +92,7 @@ impl StoredTable {
             has_respelled_keys,
             unfit_rows,
             corrected_at: Lsn(0),
-        }))
+        })
     }
 
     /// Records that the log has removed records which the table had not stored.
@@ -113,9 +115,9 @@ impl StoredTable {
 }
 
 impl TableIdentity {
-    fn new(runner: &Runner, topic: TopicId) -> Self {
-        let erased = runner.shard.erasures().last_of(topic);
-        Self { topic, erased, history: new_history(), statement: runner.definition.select.clone() }
+    fn new(shard: &ShardClient, statement: &str, topic: TopicId) -> Self {
+        let erased = shard.erasures().last_of(topic);
+        Self { topic, erased, history: new_history(), statement: statement.to_owned() }
     }
 
     pub fn read(meta: &Table) -> Result<Option<Self>, RunError> {
@@ -132,8 +134,8 @@ impl TableIdentity {
         shard.erasures().last_of(self.topic) > self.erased
     }
 
-    fn decodes_like(&self, runner: &Runner, table: &TableDefinition) -> bool {
-        self.statement == runner.definition.select
+    fn decodes_like(&self, statement: &str, table: &TableDefinition) -> bool {
+        self.statement == statement
             || TableDefinition::parse(&self.statement).is_ok_and(|stored| stored.decodes_like(table))
     }
 }
@@ -152,23 +154,4 @@ fn open_records(
 ) -> Result<LastRecords, RunError> {
     let records = LastRecords::open(table, topic, shard, Some(tables)).map_err(relation_failed)?;
     Ok(records.checking_keys(daybook_write::keys_of_rows(table, shard)))
-}
-
-impl Runner {
-    /// A table can be older than its topic, and has no rows while the topic does not exist. Returns at once for a view.
-    pub async fn wait_for_topic(&self) -> Result<(), RunError> {
-        let Some(table) = self.compiled.table() else { return Ok(()) };
-        loop {
-            let mut stop = self.shared.stop.subscribe();
-            let mut woken = self.shared.interest.requested.subscribe();
-            if self.shard.catalog().topic(&table.topic).is_some() {
-                return Ok(());
-            } else if self.is_stopping() {
-                return Err(RunError::Stopped);
-            } else if has_checkpoint(&self.dir) {
-                return Err(RunError::Rewrite);
-            }
-            select(pin!(stop.changed()), pin!(woken.changed())).await;
-        }
-    }
 }

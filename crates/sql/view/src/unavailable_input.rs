@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use daybook_record::DecodedRecords;
 use daybook_shards::{VisibleError, VisibleRecords};
 
-use crate::runner::RunError;
+use crate::run_error::RunError;
 
 const WAIT_MAX: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -11,21 +11,12 @@ mod feed;
 mod final_rows;
 mod pass;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use datafusion::arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
-use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
-use datafusion::catalog::TableProvider;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::datasource::empty::EmptyTable;
-use datafusion::datasource::source_as_provider;
-use datafusion::logical_expr::{LogicalPlan, TableScan};
-use daybook_dataflow::{Source, SourceId, ZBatch};
+use datafusion::arrow::datatypes::FieldRef;
+use daybook_dataflow::ZBatch;
 use daybook_kv::{Tables, TablesBatch};
-use daybook_query::Finality;
-use daybook_relation::Relation;
 use daybook_types::Lsn;
 
 use self::consumed::ConsumedRows;
@@ -33,36 +24,19 @@ pub(crate) use self::feed::Feed;
 use self::feed::{FeedRows, History, Read, Reading};
 pub(crate) use self::pass::{Span, before, next_readable};
 use crate::change_history::Piece;
+use crate::columns::{key_names, with_columns};
 use crate::difference::encoded;
 use crate::links::Role;
-use crate::names::StoredResult;
+use crate::published::Published;
 use crate::row_codec::RowCodec;
-use crate::runner::{RunError, Runner};
-use crate::shared::{Published, SharedView};
-use crate::sink_input::nullable;
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, cannot_encode, state_failed};
+use crate::shared::SharedView;
 use crate::snapshot::Snapshot;
-use crate::step::{cannot_encode, state_failed};
+use crate::view_input::ViewInput;
 
 /// A view takes a checkpoint after it has consumed this much of an input, so that the input need not hold these changes.
 const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Another view's result or the rows of a table, as a plan sees them.
-#[derive(Clone, Debug)]
-pub(crate) struct ViewInput {
-    /// The name in the query.
-    pub name: String,
-    /// All columns are nullable, because they can become so when that view is replaced.
-    pub table: Arc<dyn TableProvider>,
-    pub key: Option<Vec<String>>,
-    /// The columns that the plan reads.
-    pub read: SchemaRef,
-    /// `None` for a view.
-    pub relation: Option<Arc<Relation>>,
-    /// For the columns of `table`.
-    pub finality: Finality,
-    /// Whether the operators rely on `finality`. The reader then cannot keep its state when this input is replaced.
-    pub is_relied_on: bool,
-}
 
 /// The materialized views and the tables whose stored rows a view reads.
 pub(crate) struct Upstreams {
@@ -94,90 +68,14 @@ struct Cursor {
     pieces: u64,
 }
 
-impl ViewInput {
-    /// `None` if `plan` does not scan the result.
-    pub fn of(name: String, result: StoredResult, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
-        let read = result.table.schema();
-        Self {
-            name,
-            table: result.table,
-            key: result.key,
-            read,
-            relation: None,
-            finality: result.finality,
-            is_relied_on: false,
-        }
-        .in_plan(plan)
-    }
-
-    /// The same for a table with keys.
-    pub fn of_table(
-        name: String,
-        relation: Arc<Relation>,
-        plan: &LogicalPlan,
-    ) -> datafusion::common::Result<Option<Self>> {
-        let read = nullable(relation.schema());
-        let key = key_names(relation.schema(), relation.key_columns());
-        Self {
-            name,
-            table: Arc::new(EmptyTable::new(Arc::clone(&read))),
-            key,
-            read,
-            finality: relation.finality(),
-            relation: Some(relation),
-            is_relied_on: false,
-        }
-        .in_plan(plan)
-    }
-
-    fn in_plan(self, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
-        let schema = self.table.schema();
-        let mut columns = None::<BTreeSet<usize>>;
-        plan.apply(|node| {
-            if let LogicalPlan::TableScan(scan) = node
-                && self.is_read_by(scan)
-            {
-                let all = || (0..schema.fields().len()).collect();
-                columns.get_or_insert_default().extend(scan.projection.clone().unwrap_or_else(all));
-            }
-            Ok(TreeNodeRecursion::Continue)
-        })?;
-
-        let Some(columns) = columns else { return Ok(None) };
-        Ok(Some(Self { read: Arc::new(schema.project(&Vec::from_iter(columns))?), ..self }))
-    }
-
-    pub fn is_read_by(&self, scan: &TableScan) -> bool {
-        match &self.relation {
-            Some(relation) => crate::names::Input::of(scan).is_some_and(|scanned| scanned.id() == relation.id()),
-            None => source_as_provider(&scan.source).is_ok_and(|table| Arc::ptr_eq(&table, &self.table)),
-        }
-    }
-
-    pub fn source(&self, id: SourceId) -> Source {
-        let schema = self.table.schema();
-        let key = self.key.as_ref().and_then(|key| key.iter().map(|name| schema.index_of(name).ok()).collect());
-        let unknown = || Finality::changing(self.finality.change_cause().unwrap_or("its input can be replaced"));
-        let finality = if self.is_relied_on { self.finality.clone() } else { unknown() };
-        Source { id, keyed: false, finality, key, is_event_topic: false }
-    }
-
-    /// Identifies the encoding of the consumed rows, and what the reader assumes about later ones.
-    pub fn layout(&self) -> String {
-        let column =
-            |field: &FieldRef| format!("{}\0{}\0", field.name(), daybook_dataflow::type_digest(field.data_type()));
-        self.read.fields().iter().map(column).chain(self.is_relied_on.then(|| self.finality.identity())).collect()
-    }
-}
-
 impl Upstreams {
     /// `histories` are those of the last checkpoint.
-    pub fn open(runner: &Runner, tables: &Tables, histories: Option<Bytes>) -> Result<Self, RunError> {
+    pub fn open(context: &RunContext, tables: &Tables, histories: Option<Bytes>) -> Result<Self, RunError> {
         // Release 0.1 can have advanced such a view, and would have left these values unchanged.
-        let is_portable = !runner.compiled.reads_stored_tables;
+        let is_portable = !context.compiled.reads_stored_tables;
         let mut histories = histories.filter(|_| !is_portable).unwrap_or_default();
 
-        let keeps_rows = is_portable || !runner.compiled.inputs.is_empty();
+        let keeps_rows = is_portable || !context.compiled.inputs.is_empty();
         let open = |(number, input): (usize, &ViewInput)| {
             let table = keeps_rows.then(|| tables.table(&format!("consumed {number}"))).transpose();
             let [history, lsn, pieces] = [(); 3].map(|()| histories.try_get_u64().unwrap_or(0));
@@ -191,7 +89,7 @@ impl Upstreams {
                 followed: None,
             })
         };
-        let all = runner.compiled.views.iter().enumerate().map(open).collect::<Result<_, RunError>>()?;
+        let all = context.compiled.views.iter().enumerate().map(open).collect::<Result<_, RunError>>()?;
         Ok(Self { all, awaited: Lsn(0) })
     }
 
@@ -358,20 +256,4 @@ impl Upstream {
         let kind = view.kind();
         Err(RunError::Stalled(format!("a {kind} that it reads now has other columns or another key; create it again")))
     }
-}
-
-pub(crate) fn key_names(schema: &SchemaRef, key: Option<&[usize]>) -> Option<Vec<String>> {
-    Some(key?.iter().map(|column| schema.field(*column).name().clone()).collect())
-}
-
-/// Selects columns by name. Those that `rows` lacks are NULL.
-pub(crate) fn with_columns(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, RunError> {
-    let count = rows.num_rows();
-    let column = |field: &FieldRef| {
-        rows.column_by_name(field.name()).cloned().unwrap_or_else(|| new_null_array(field.data_type(), count))
-    };
-
-    let options = RecordBatchOptions::new().with_row_count(Some(count));
-    RecordBatch::try_new_with_options(Arc::clone(schema), schema.fields().iter().map(column).collect(), &options)
-        .map_err(cannot_encode)
 }

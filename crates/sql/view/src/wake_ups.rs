@@ -16,12 +16,14 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::memory_budget::MemoryBudget;
-use crate::runner::{TICK, park_on};
+use crate::park::park_on;
 
 /// Every view gets a tick this often.
 const RARE_TICK: Duration = Duration::from_secs(20);
 /// The same in entries, so that the log still knows the steps after the position of an idle view.
 const RARE_TICK_LSNS: u64 = 32 * 1024;
+/// How often a view trims its change window and updates its status.
+pub(crate) const TICK: Duration = Duration::from_secs(1);
 
 /// Its thread ends when it is dropped.
 pub(crate) struct WakeUps {

@@ -16,10 +16,9 @@ use parking_lot::Mutex;
 
 use super::stored::{HEAD_BYTES, decode_change, decode_head, encode_change};
 use super::{Change, bytes_of};
-use crate::checkpoint::lost;
+use crate::columns::nullable;
 use crate::row_codec::RowCodec;
-use crate::runner::RunError;
-use crate::step::{cannot_encode, state_failed};
+use crate::run_error::{RunError, cannot_encode, lost, state_failed};
 
 const TABLE: &str = "held changes";
 /// Lists the pieces without their rows, so that a restart need not read those.
@@ -77,7 +76,7 @@ pub(crate) struct HeldStore {
 
 impl HeldStore {
     pub fn open(tables: &Tables, result: &RowCodec) -> Result<Self, RunError> {
-        let codec = RowCodec::new(crate::sink_input::nullable(result.schema()), None).map_err(cannot_encode)?;
+        let codec = RowCodec::new(nullable(result.schema()), None).map_err(cannot_encode)?;
         let table = |name| tables.table(name).map_err(state_failed);
         Ok(Self { table: table(TABLE)?, list: table(LIST)?, codec, in_use: Mutex::default() })
     }

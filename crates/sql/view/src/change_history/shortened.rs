@@ -5,9 +5,8 @@ use daybook_kv::{Table, TablesBatch};
 use daybook_types::TimestampMs;
 
 use super::held::malformed;
-use crate::checkpoint::{SHORTENED, lost};
-use crate::runner::RunError;
-use crate::step::state_failed;
+use crate::checkpoint::SHORTENED;
+use crate::run_error::{RunError, lost, state_failed};
 
 /// The last loss of changes that were not old enough to expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

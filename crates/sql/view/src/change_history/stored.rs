@@ -9,10 +9,10 @@ use daybook_types::{Lsn, TimestampMs};
 
 use super::held::malformed;
 use super::{Change, ENTRY_OVERHEAD_BYTES, HeldChanges, HeldStore, Piece, Shortened, Window};
-use crate::checkpoint::{META, OLDEST, lost};
+use crate::checkpoint::{META, OLDEST};
+use crate::retain::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
-use crate::runner::{RunError, Runner};
-use crate::step::{cannot_encode, state_failed};
+use crate::run_error::{RunError, cannot_encode, lost, state_failed};
 
 const WINDOW: &str = "window";
 /// The size of an encoded change without its rows.
@@ -34,13 +34,14 @@ impl WindowStore {
 impl Window {
     /// Restores the changes of a checkpoint at `lsn`.
     pub fn open(
-        runner: &Runner,
+        retain: Retain,
+        held_bytes_max: usize,
         tables: &Tables,
         codec: &RowCodec,
         (lsn, is_exact): (Lsn, bool),
     ) -> Result<(Self, HeldStore), RunError> {
         let store = HeldStore::open(tables, codec)?;
-        let held = HeldChanges::open(&store, runner.options.held_bytes_max)?;
+        let held = HeldChanges::open(&store, held_bytes_max)?;
 
         let table = tables.table(WINDOW).map_err(state_failed)?;
         let mut changes = Vec::new();
@@ -62,7 +63,7 @@ impl Window {
         }
 
         let codec = RowCodec::new(Arc::clone(codec.schema()), None).map_err(cannot_encode)?;
-        let restored = Self::stored(changes, lsn, runner.definition.retain);
+        let restored = Self::stored(changes, lsn, retain);
         let mut window = Self { held, store: Some(WindowStore { table, codec }), ..restored };
         let meta = tables.table(META).map_err(lost)?;
         window.shortened = Shortened::read(&meta)?;

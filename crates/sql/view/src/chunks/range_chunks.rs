@@ -13,8 +13,7 @@ use daybook_column_cache::{Batches, CacheError, Chunk, ChunkSet};
 use hashbrown::HashMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::row_codec::RowCodec;
-use crate::snapshot::{BATCH_BYTES, BATCH_ROWS};
+use crate::row_codec::{BATCH_BYTES, BATCH_ROWS, RowCodec};
 
 /// The size of the filter that spares most rows the lookup of their hash.
 const FILTER_BITS: usize = 1 << 16;

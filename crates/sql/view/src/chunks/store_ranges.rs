@@ -8,8 +8,9 @@ use daybook_types::Lsn;
 use super::change_log::LaterChanges;
 use super::ranges::KeyBounds;
 use crate::error::SnapshotError;
+use crate::published::Published;
 use crate::result::{ResultRows, Rows};
-use crate::shared::{Published, SharedView};
+use crate::shared::SharedView;
 use crate::snapshot::Entries;
 
 /// The current entries of each range, ascending. They do not change afterwards, and can have no rows.

@@ -8,17 +8,18 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use daybook_codec::{Codec, Reader};
+use daybook_column_cache::ColumnCache;
 use daybook_kv::{Table, TablesBatch};
+use daybook_relation::Relation;
 use daybook_types::Lsn;
 
 use super::RelationChunks;
 use super::change_log::{ChangeLog, entries};
 use super::range_chunks::ChunkIds;
 use super::ranges::{ChunkRange, ChunkRanges};
-use crate::checkpoint::{Progress, lost};
+use crate::checkpoint::Progress;
 use crate::row_codec::RowCodec;
-use crate::runner::{RunError, Runner};
-use crate::step::state_failed;
+use crate::run_error::{RunError, lost, state_failed};
 
 /// The key among the metadata of a checkpoint.
 pub(crate) const CHUNKS: &[u8] = b"chunks";
@@ -45,14 +46,14 @@ struct StoredRange {
 impl RelationChunks {
     /// Restores the ranges of a checkpoint at `lsn`. `erased` is the last erasure that the rows of a table reflect.
     pub fn open(
-        runner: &Runner,
+        cache: &ColumnCache,
+        inputs: &[Arc<Relation>],
         meta: &Table,
         codec: &Arc<RowCodec>,
         (lsn, progress): (Lsn, Progress),
         erased: Option<Lsn>,
     ) -> Result<Arc<Self>, RunError> {
-        let bytes =
-            meta.get(CHUNKS).map_err(lost)?.filter(|_| runner.options.column_cache.options().disk_bytes_max > 0);
+        let bytes = meta.get(CHUNKS).map_err(lost)?.filter(|_| cache.options().disk_bytes_max > 0);
         let stored =
             bytes.and_then(|bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredRanges>).ok());
 
@@ -60,7 +61,7 @@ impl RelationChunks {
             Some(stored) => ChunkRanges::new(stored.ranges.into_iter().map(StoredRange::restore).collect()),
             None => ChunkRanges::without_chunks(progress.rows as i64),
         };
-        Ok(Self::new(runner, codec, erased, ranges))
+        Ok(Self::new(cache, inputs, codec, erased, ranges))
     }
 
     /// Adds the ranges to the checkpoint at `lsn`. A range whose log is omitted is stored without its chunks.

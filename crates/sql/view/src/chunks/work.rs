@@ -17,8 +17,9 @@ use super::change_log::{LaterChanges, NetChanges};
 use super::range_chunks::{ChunkIds, ChunkLabel, ChunksById, RangeChunks, hash_of, in_batches, selected};
 use super::ranges::Task;
 use super::store_ranges::open_ranges;
+use crate::row_codec::{BATCH_BYTES, BATCH_ROWS};
 use crate::shared::{SharedView, Stop};
-use crate::snapshot::{BATCH_BYTES, BATCH_ROWS, Entries};
+use crate::snapshot::Entries;
 
 /// The pause while the relation is in the middle of a large step.
 const STEP_PAUSE: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
 use super::{Draft, DraftError};
-use crate::sink_input::outbox_of;
+use crate::sink_input::relations::outbox_of;
 
 impl Draft {
     /// Fails if the query of the sink can no longer be planned, or has lost a column of the key.

@@ -15,9 +15,10 @@ use daybook_kv::TablesError;
 use daybook_types::Lsn;
 
 use super::{IndexKey, LOOKUP_BYTES_MAX, entry};
+use crate::published::Published;
 use crate::result::Rows;
 use crate::row_codec::{STORAGE_KEY_BYTES_MAX, storage_key_of};
-use crate::shared::{Published, SharedView};
+use crate::shared::SharedView;
 use crate::{SnapshotError, ViewHandle};
 
 /// If the first rows do not pass the conditions of the query, at least this many more are tested at once.

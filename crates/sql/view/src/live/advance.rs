@@ -9,15 +9,17 @@ use daybook_shards::{VisibleError, VisibleRecords};
 use daybook_types::{Lsn, Offset, PartitionId};
 use parking_lot::Mutex;
 
+use super::Live;
 use super::input::NewRecords;
 use super::state::Unstored;
-use super::{Live, Phase};
-use crate::runner::{RunError, TICK};
+use crate::phase::Phase;
+use crate::run_error::{RunError, relation_failed};
 use crate::shared::Stop;
 use crate::status::ViewState;
-use crate::step::{Goal, Step, reject, relation_failed};
+use crate::step::{Goal, Step};
 use crate::unavailable_input::next_available;
 use crate::upstream::Feed;
+use crate::wake_ups::TICK;
 
 impl Live<'_> {
     /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
@@ -48,9 +50,9 @@ impl Live<'_> {
         self.input.note_ends(changed.iter().map(|new| (new.partition, new.to.end)));
 
         // Each scan copies the rows that are not stored yet.
-        if self.runner.shared.is_table
+        if self.context.shared.is_table
             && !self.phase.is_exact()
-            && self.state.dirty_bytes() > self.runner.options.live_dirty_bytes_max
+            && self.state.dirty_bytes() > self.context.options.live_dirty_bytes_max
         {
             self.publish_part(goal, &mut step)?;
             self.checkpoint()?;
@@ -66,7 +68,7 @@ impl Live<'_> {
 
         let from = self.input.position().lsn;
         let time = self.input.position().time;
-        self.runner.shared.inherit_failures(&self.upstreams(), from, lsn.max(from));
+        self.context.shared.inherit_failures(&self.upstreams(), from, lsn.max(from));
         if lsn > from {
             self.input.reach(lsn, time);
             self.output.publish_progress(lsn);
@@ -79,7 +81,7 @@ impl Live<'_> {
     fn finish_backlog(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         while self.state.dataflow().has_backlog() {
             self.publish_if_large(goal, step)?;
-            if self.runner.is_stopping() && !self.phase.is_exact() {
+            if self.context.is_stopping() && !self.phase.is_exact() {
                 return Err(self.stop_in_between());
             }
 
@@ -95,9 +97,9 @@ impl Live<'_> {
             step.of += feed.snapshot_rows();
         }
 
-        let runner = self.runner;
+        let context = self.context;
         let reading = self.input.upstreams_mut().begin_reading(number, feed);
-        let history = reading.run(runner, |change, read| {
+        let history = reading.run(context, |change, read| {
             self.input.upstreams_mut().note_read(number, read);
             self.consume(goal, number, change, step)
         })?;
@@ -113,7 +115,7 @@ impl Live<'_> {
         // The upstream view was corrected, so the rows that were published for this LSN are wrong too.
         if self.phase.is_exact() && goal.cut.lsn <= self.input.position().lsn {
             self.publish_part(goal, step)?;
-            self.runner.shared.copies.fetch_add(1, Ordering::AcqRel);
+            self.context.shared.copies.fetch_add(1, Ordering::AcqRel);
         }
 
         step.input_bytes += change.rows.get_array_memory_size();
@@ -134,7 +136,7 @@ impl Live<'_> {
     }
 
     fn read_partition(&mut self, goal: Goal<'_>, new: &NewRecords, step: &mut Step) -> Result<(), RunError> {
-        let shard = &self.runner.shard;
+        let shard = &self.context.shard;
         let Some(ranges) = self.input.cached_ranges(new) else {
             return self.read_records(
                 goal,
@@ -166,14 +168,14 @@ impl Live<'_> {
         (mut visible, mut read_to): (VisibleRecords, Offset),
         step: &mut Step,
     ) -> Result<(), RunError> {
-        let runner = self.runner;
-        while let Some(records) = next_available(&mut visible, &|| runner.is_stopping())? {
+        let context = self.context;
+        while let Some(records) = next_available(&mut visible, &|| context.is_stopping())? {
             let records = match records {
                 Err(VisibleError::Trimmed { wanted, start, .. })
-                    if runner.shared.is_table && self.phase.was_exact() =>
+                    if context.shared.is_table && self.phase.was_exact() =>
                 {
                     let from = self.input.pass_removed(new, [wanted, start])?;
-                    visible = runner.shard.visible(new.partition, &from, &new.to);
+                    visible = context.shard.visible(new.partition, &from, &new.to);
                     read_to = read_to.max(start);
                     continue;
                 }
@@ -208,7 +210,7 @@ impl Live<'_> {
         self.step_dataflow(goal, step)?;
         self.input.read_up_to(new, next);
         self.publish_if_large(goal, step)?;
-        if self.runner.is_stopping() { Err(self.stop_in_between()) } else { Ok(()) }
+        if self.context.is_stopping() { Err(self.stop_in_between()) } else { Ok(()) }
     }
 
     /// Passes the changes of the rows of a table to the dataflow, which only combines them.
@@ -223,7 +225,7 @@ impl Live<'_> {
         step.records += records.count() as usize;
         step.input_bytes += records.expanded_bytes;
         let mut batch = table.lock().decode(records, partition.index).map_err(relation_failed)?;
-        reject(self.runner, || self.runner.shared.name(), batch.rejected());
+        self.context.reject(|| self.context.shared.name(), batch.rejected());
 
         loop {
             let change = table.lock().apply_part(&mut batch).map_err(relation_failed)?;
@@ -239,7 +241,8 @@ impl Live<'_> {
 
     /// Whether the dataflow must run. The size of the input counts after its expansion.
     fn is_chunk_full(&self, step: &Step) -> bool {
-        step.records >= self.runner.options.chunk_records || step.input_bytes >= self.runner.memory.step_bytes_max() / 4
+        step.records >= self.context.options.chunk_records
+            || step.input_bytes >= self.context.memory.step_bytes_max() / 4
     }
 
     fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
@@ -270,20 +273,20 @@ impl Live<'_> {
     /// If the input `is_partial`, the correction can be in a later chunk. If the view has failing rows, its state can have
     /// more rows of an endless recursion than one step can retract.
     fn needs_new_state(&self, is_partial: bool) -> bool {
-        let compiled = &self.runner.compiled;
+        let compiled = &self.context.compiled;
         let loses_nothing = compiled.reads_stored_tables && compiled.inputs.is_empty();
-        let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.runner.readable_from.lock();
-        let has_failing_rows = self.runner.shared.kept.read().as_ref().is_some_and(|kept| kept.failing.count() > 0);
+        let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.context.readable_from.lock();
+        let has_failing_rows = self.context.shared.kept.read().as_ref().is_some_and(|kept| kept.failing.count() > 0);
         loses_nothing && is_retry && (is_partial || has_failing_rows)
     }
 
     /// Limits the memory of a step. The dataflow must have processed exactly the input up to the position.
     fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
-        step.reservation.get_or_insert_with(|| self.runner.memory.begin_large_step());
-        let bytes_max = self.runner.memory.step_bytes_max() / 2;
+        step.reservation.get_or_insert_with(|| self.context.memory.begin_large_step());
+        let bytes_max = self.context.memory.step_bytes_max() / 2;
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes();
-        let definition = &self.runner.definition;
-        let options = &self.runner.options;
+        let definition = &self.context.definition;
+        let options = &self.context.options;
         // A step in parts ends the retained history, so one that the option `retain` covers gets more memory.
         let retained_bytes = if definition.keeps_every_lsn { definition.retain.bytes } else { 0 };
         let retained_bytes = retained_bytes.min(options.memory_bytes_max / 4);
@@ -305,7 +308,7 @@ impl Live<'_> {
 
         let done = step.done.min(step.of);
         let of = step.of;
-        self.runner.shared.set_state(match self.phase {
+        self.context.shared.set_state(match self.phase {
             Phase::Building => ViewState::Backfilling { done, of },
             Phase::Exact | Phase::Between => ViewState::CatchingUp { done, of },
         });
@@ -317,10 +320,10 @@ impl Live<'_> {
 
     /// Completes the step and makes the view readable at its goal.
     fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
-        let shared = &self.runner.shared;
+        let shared = &self.context.shared;
         self.input.compare_with_others(self.phase)?;
         if self.phase == Phase::Building {
-            self.runner.end_first_build()?;
+            self.context.end_first_build()?;
             // Without a checkpoint, a restart would have to build the view again from input that can be gone by then.
             self.state.note(Unstored::OnlyCopy);
         }
@@ -353,7 +356,7 @@ impl Live<'_> {
 
     /// Stores the progress since the last checkpoint, if possible.
     fn stop_in_between(&mut self) -> RunError {
-        let is_closing = *self.runner.shared.stop.borrow() == Stop::Close;
+        let is_closing = *self.context.shared.stop.borrow() == Stop::Close;
         if is_closing
             && !self.phase.is_exact()
             && let Err(error) = self.checkpoint()

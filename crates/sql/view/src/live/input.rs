@@ -18,20 +18,20 @@ use daybook_shards::{Cut, MissedOffsets, NearestCut, PartitionCut, PastPosition}
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
 use self::clock::RequestedTick;
-use super::Phase;
-use crate::checkpoint::{DECODER, HISTORIES, MISSED, POSITION, lost, read_missed};
+use crate::checkpoint::{DECODER, HISTORIES, MISSED, POSITION, read_missed};
 use crate::failing_rows::{FailingRecord, InputOffsets};
-use crate::marks::Marks;
+use crate::marks::of_view::Marks;
+use crate::phase::Phase;
 use crate::position::Position;
-use crate::rebuild::USE_REMAINING_RECORDS;
 use crate::rejected::RejectedRecord;
-use crate::runner::{RunError, Runner};
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, USE_REMAINING_RECORDS, lost, relation_failed, state_failed};
 use crate::shared::SharedView;
-use crate::step::{Step, reject, relation_failed, state_failed, table_name};
+use crate::step::{Step, table_name};
 use crate::upstream::Upstreams;
 
 pub(super) struct LiveInput<'a> {
-    runner: &'a Runner,
+    context: &'a RunContext,
     /// The inputs that are read from topics.
     inputs: Vec<InputRelation>,
     /// The input topics in ascending order, each with the inputs that read it.
@@ -82,25 +82,25 @@ pub(super) struct KeyedPartition {
 
 impl<'a> LiveInput<'a> {
     pub fn open(
-        runner: &'a Runner,
+        context: &'a RunContext,
         (tables, meta): (&Tables, &Table),
         position: Position,
         phase: Phase,
     ) -> Result<Self, RunError> {
         let missed = read_missed(meta)?;
-        let open = |relation| InputRelation::open(runner, relation, meta);
+        let open = |relation| InputRelation::open(context, relation, meta);
         Ok(Self {
-            runner,
-            upstreams: Upstreams::open(runner, tables, meta.get(HISTORIES).map_err(lost)?)?,
-            inputs: runner.compiled.inputs.iter().map(open).collect::<Result<_, _>>()?,
+            context,
+            upstreams: Upstreams::open(context, tables, meta.get(HISTORIES).map_err(lost)?)?,
+            inputs: context.compiled.inputs.iter().map(open).collect::<Result<_, _>>()?,
             marks: Marks::default(),
             topics: BTreeMap::new(),
-            catalog: runner.shard.catalog(),
+            catalog: context.shard.catalog(),
             has_found_topics: false,
-            opened_at: runner.shard.applied().max(position.lsn),
+            opened_at: context.shard.applied().max(position.lsn),
             stored_position: position.clone(),
             position,
-            trim_count: runner.shard.trim_count(),
+            trim_count: context.shard.trim_count(),
             missed,
             is_compared: phase.is_exact() || missed.count == 0,
             requested_tick: None,
@@ -133,7 +133,7 @@ impl<'a> LiveInput<'a> {
 
     /// The views and tables whose rows are the input at the position.
     pub fn upstream_relations(&self) -> Vec<Arc<SharedView>> {
-        let spans = self.upstreams.spans(&self.runner.shared.links(), self.position.lsn);
+        let spans = self.upstreams.spans(&self.context.shared.links(), self.position.lsn);
         spans.into_iter().map(|span| span.view).collect()
     }
 
@@ -144,11 +144,11 @@ impl<'a> LiveInput<'a> {
 
     /// Resolves the input topics. Topics that were already read must still exist, and a table must still have `table_topic`.
     pub fn find_topics(&mut self, table_topic: impl FnOnce() -> Option<TopicId>) -> Result<(), RunError> {
-        let catalog = self.runner.shard.catalog();
+        let catalog = self.context.shard.catalog();
         if Arc::ptr_eq(&catalog, &self.catalog) && self.has_found_topics {
             return Ok(());
         }
-        if let Some(table) = self.runner.compiled.table()
+        if let Some(table) = self.context.compiled.table()
             && catalog.topic(&table.topic).map(|topic| topic.id) != table_topic()
         {
             return Err(RunError::Rewrite);
@@ -161,26 +161,26 @@ impl<'a> LiveInput<'a> {
             }
         }
         if let Some(gone) = self.position.topics().find(|topic| !topics.contains_key(topic)) {
-            let known = self.runner.shared.about.lock().names.get(&gone).cloned();
+            let known = self.context.shared.about.lock().names.get(&gone).cloned();
             let name = known.unwrap_or_else(|| gone.to_string());
             return Err(RunError::Stalled(format!(
                 "topic \"{name}\", whose records are in the view, was deleted. {USE_REMAINING_RECORDS}"
             )));
         }
         // A state that has not read the deleted topic, as on a new member, must not answer from its successor.
-        if let Some(gone) = self.runner.origin.deleted_topic(&self.runner.shard, &catalog) {
+        if let Some(gone) = self.context.origin.deleted_topic(&self.context.shard, &catalog) {
             return Err(RunError::Stalled(format!(
                 "{gone} was deleted after the view was created. {USE_REMAINING_RECORDS}"
             )));
         }
         self.topics = topics;
         self.has_found_topics = true;
-        let mut about = self.runner.shared.about.lock();
+        let mut about = self.context.shared.about.lock();
         about.topics = self.topics.keys().copied().collect();
         for topic in self.topics.keys().filter_map(|id| catalog.topic_by_id(*id)) {
             about.names.insert(topic.id, topic.name.to_string());
         }
-        for topic in self.runner.origin.topics.of_tables.iter().filter_map(|name| catalog.topic(name)) {
+        for topic in self.context.origin.topics.of_tables.iter().filter_map(|name| catalog.topic(name)) {
             about.names.insert(topic.id, topic.name.to_string());
         }
         drop(about);
@@ -192,17 +192,17 @@ impl<'a> LiveInput<'a> {
     /// if the log no longer knows them.
     pub fn next_cuts(&self, max: usize) -> Option<Vec<Cut>> {
         // A window over another view closes when the watermark of that view's table advances.
-        let timed = self.runner.compiled.watermarks.iter().filter_map(|key| Some(self.catalog.topic(&key.topic)?.id));
+        let timed = self.context.compiled.watermarks.iter().filter_map(|key| Some(self.catalog.topic(&key.topic)?.id));
         let topics = BTreeSet::from_iter(self.topics().chain(timed));
         let has_others = topics.len() > self.topics.len();
 
-        let cuts = self.runner.shard.cuts_after(self.position.lsn, Vec::from_iter(topics), max)?;
+        let cuts = self.context.shard.cuts_after(self.position.lsn, Vec::from_iter(topics), max)?;
         Some(if has_others { cuts.iter().map(|cut| self.only_inputs(cut)).collect() } else { cuts })
     }
 
     /// The cut of the input topics at `lsn`, if the log or a sink still knows it.
     pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
-        Some(self.only_inputs(&self.runner.shard.cut_at(lsn).or_else(|| self.marks.cut_at(lsn))?))
+        Some(self.only_inputs(&self.context.shard.cut_at(lsn).or_else(|| self.marks.cut_at(lsn))?))
     }
 
     /// The cuts of the marks after the position and before `end` at which the topics can still be read.
@@ -211,13 +211,13 @@ impl<'a> LiveInput<'a> {
             let topics = self.topics().filter_map(|topic| self.catalog.topic_by_id(topic));
             topics.flat_map(|topic| topic.partition_ids()).any(|id| {
                 let end = cut.partition(id).map_or(Offset(0), |cut| cut.end);
-                self.runner.shard.partition(id).is_some_and(|ends| ends.start_offset > end)
+                self.context.shard.partition(id).is_some_and(|ends| ends.start_offset > end)
             })
         };
         // A new state begins with the remaining records. After an earlier cut, it would have missed some.
         let is_readable = move |cut: &Cut| self.new_records(cut).is_ok() && (phase.was_exact() || !is_trimmed(cut));
 
-        let marks = self.marks.between(self.position.lsn, end).split_off(&*self.runner.readable_from.lock());
+        let marks = self.marks.between(self.position.lsn, end).split_off(&*self.context.readable_from.lock());
         marks.into_iter().filter_map(|mark| self.cut_at(mark)).filter(is_readable)
     }
 
@@ -252,7 +252,7 @@ impl<'a> LiveInput<'a> {
             let start = if phase.is_exact() {
                 read
             } else {
-                self.runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset)
+                self.context.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset)
             };
             let read = read.max(start);
             step.of += u64::try_from(cut.end.0 - start.0).unwrap_or(0);
@@ -267,20 +267,20 @@ impl<'a> LiveInput<'a> {
         step: &mut Step,
     ) -> Result<(), RunError> {
         let Some(inputs) = self.topics.get(&partition.topic) else { return Ok(()) };
-        let links = self.runner.shared.links();
+        let links = self.context.shared.links();
         for index in inputs {
             let input = &mut self.inputs[*index];
             if let Some(reduced) = links.reduced_inputs.get(index).filter(|new| input.reduced.as_ref() != Some(*new)) {
-                input.decoder = self.runner.decoder(reduced)?;
+                input.decoder = self.context.decoder(reduced)?;
                 input.reduced = Some(Arc::clone(reduced));
             }
 
             let decoded = input.decoder.decode_chunk(records, partition).map_err(relation_failed)?;
             step.records += records.count() as usize;
             step.input_bytes += records.expanded_bytes;
-            reject(self.runner, || table_name(&input.relation), &decoded.rejected);
+            self.context.reject(|| table_name(&input.relation), &decoded.rejected);
             if decoded.rejected.iter().any(Rejected::is_removal) {
-                refuse_removals(self.runner, &input.relation)?;
+                refuse_removals(self.context, &input.relation)?;
             }
             let changed = match decoded.changes {
                 Some(changes) => {
@@ -326,7 +326,7 @@ impl<'a> LiveInput<'a> {
     }
 
     pub fn note_ends(&self, ends: impl Iterator<Item = (PartitionId, Offset)>) {
-        let mut about = self.runner.shared.about.lock();
+        let mut about = self.context.shared.about.lock();
         about.ends.extend(ends.map(|(partition, end)| (partition, end.0)));
     }
 
@@ -334,7 +334,7 @@ impl<'a> LiveInput<'a> {
     pub fn reject_outranked(&self, changes: Vec<(SourceId, KeyedChange)>) {
         for (SourceId(input), change) in changes {
             let Some((topic, _)) = self.topics.iter().find(|(_, inputs)| inputs.contains(&input)) else { continue };
-            self.runner.shared.rejected.lock().push(RejectedRecord {
+            self.context.shared.rejected.lock().push(RejectedRecord {
                 table: table_name(&self.inputs[input].relation),
                 partition: PartitionId { topic: *topic, index: PartitionIndex(change.partition) },
                 offset: Offset(change.offset),
@@ -371,7 +371,7 @@ impl<'a> LiveInput<'a> {
     /// The partitions whose deleted keys can be forgotten at the next checkpoint (decision 81).
     pub fn keyed_partitions(&self, phase: Phase) -> Vec<KeyedPartition> {
         // A write can read a table's store before this checkpoint is in it, so the store must have the deletion already.
-        let position = if self.runner.shared.is_table { &self.stored_position } else { &self.position };
+        let position = if self.context.shared.is_table { &self.stored_position } else { &self.position };
         let mut partitions = Vec::new();
         for (id, first_unread) in position.first_unread() {
             let Some(topic) = self.catalog.topic_by_id(id.topic) else { continue };
@@ -386,7 +386,7 @@ impl<'a> LiveInput<'a> {
             partitions.extend(keyed.map(|input| KeyedPartition {
                 source: SourceId(*input),
                 index: id.index,
-                start: self.runner.shard.partition(id).map_or(Offset(0), |ends| ends.start_offset),
+                start: self.context.shard.partition(id).map_or(Offset(0), |ends| ends.start_offset),
                 first_unread,
                 is_only_partition: topic.partitions == 1,
                 expired_ms: topic.settings.is_compacted().then_some(expired_ms),
@@ -397,7 +397,7 @@ impl<'a> LiveInput<'a> {
 
     /// Whether records that were read since the last checkpoint have been removed from the log since the last call.
     pub fn has_lost_unstored_records(&mut self) -> bool {
-        let shard = &self.runner.shard;
+        let shard = &self.context.shard;
         let count = shard.trim_count();
         if std::mem::replace(&mut self.trim_count, count) == count {
             return false;
@@ -418,7 +418,7 @@ impl<'a> LiveInput<'a> {
 
         topics.into_iter().any(|id| {
             self.catalog.topic_by_id(id).is_some_and(|topic| topic.settings.is_compacted())
-                && self.runner.shard.last_removal(id, true) > stored.lsn
+                && self.context.shard.last_removal(id, true) > stored.lsn
         })
     }
 
@@ -443,15 +443,15 @@ impl<'a> LiveInput<'a> {
     /// Whether the view must take one step for each LSN, however far it is behind. A reader can have stored the result of
     /// any LSN that was published before the view was opened.
     pub fn repeats_steps(&self) -> bool {
-        let shared = &self.runner.shared;
-        self.runner.definition.keeps_every_lsn
+        let shared = &self.context.shared;
+        self.context.definition.keeps_every_lsn
             || self.position.lsn < self.opened_at.max(shared.latest_hold()) && shared.held_after().is_some()
     }
 
     /// After a restart, the log knows only its recent steps. If the view is before that LSN and must
     /// repeat its steps, it skips only up to there.
     pub fn first_repeatable_lsn(&self, phase: Phase) -> Option<Lsn> {
-        let is_known = |lsn| self.runner.shard.cut_at(Lsn(lsn)).is_some();
+        let is_known = |lsn| self.context.shard.cut_at(Lsn(lsn)).is_some();
         let mut unknown = self.position.lsn.0;
         let mut known = self.opened_at.0;
         if !phase.is_exact() || !self.repeats_steps() || is_known(unknown) || !is_known(known) {
@@ -462,24 +462,24 @@ impl<'a> LiveInput<'a> {
             let middle = unknown.midpoint(known);
             if is_known(middle) { known = middle } else { unknown = middle }
         }
-        Some(Lsn(known)).filter(|lsn| *lsn >= *self.runner.readable_from.lock())
+        Some(Lsn(known)).filter(|lsn| *lsn >= *self.context.readable_from.lock())
     }
 
     /// The cut of the first LSN after the position that a reader waits for, or from which steps can be repeated.
     pub fn next_stop(&self, phase: Phase) -> Option<Cut> {
-        let first = self.position.lsn.next().max(*self.runner.readable_from.lock());
-        let stop = self.runner.shared.stops.lock().range(first..).next().copied().filter(|_| phase.is_exact());
+        let first = self.position.lsn.next().max(*self.context.readable_from.lock());
+        let stop = self.context.shared.stops.lock().range(first..).next().copied().filter(|_| phase.is_exact());
         self.next_stored_cut(phase).or_else(|| self.cut_at(self.first_repeatable_lsn(phase).or(stop)?))
     }
 
     /// After a crash, a table can be before the steps that the log knows. If it keeps every LSN, it finds them in the
     /// stored history of cuts: first the last cut without new records, and then the one after it.
     fn next_stored_cut(&self, phase: Phase) -> Option<Cut> {
-        let shard = &self.runner.shard;
+        let shard = &self.context.shard;
         let from = self.position.lsn;
         let last = self.opened_at.min(shard.applied());
-        let can_step = phase.is_exact() && from >= *self.runner.readable_from.lock();
-        if !self.runner.definition.keeps_every_lsn || !can_step || from >= last {
+        let can_step = phase.is_exact() && from >= *self.context.readable_from.lock();
+        if !self.context.definition.keeps_every_lsn || !can_step || from >= last {
             return None;
         }
 
@@ -503,9 +503,9 @@ impl<'a> LiveInput<'a> {
 
 /// Fails if the table that owns the topic of `input` has lost rows, which `input` cannot. Otherwise a producer has written
 /// such a record, and must not be able to stall the view.
-fn refuse_removals(runner: &Runner, input: &Relation) -> Result<(), RunError> {
+fn refuse_removals(context: &RunContext, input: &Relation) -> Result<(), RunError> {
     let Relation::Table { definition: input, .. } = input else { return Ok(()) };
-    let definitions = runner.shared.definitions.current();
+    let definitions = context.shared.definitions.current();
     if definitions.tables().any(|table| table.topic == input.topic && table.own_topic.is_some() && table.has_removals())
     {
         return Err(RunError::Stalled(format!(
@@ -518,8 +518,8 @@ fn refuse_removals(runner: &Runner, input: &Relation) -> Result<(), RunError> {
 }
 
 impl InputRelation {
-    fn open(runner: &Runner, relation: &Arc<Relation>, meta: &Table) -> Result<Self, RunError> {
-        let mut input = Self { relation: Arc::clone(relation), decoder: runner.decoder(relation)?, reduced: None };
+    fn open(context: &RunContext, relation: &Arc<Relation>, meta: &Table) -> Result<Self, RunError> {
+        let mut input = Self { relation: Arc::clone(relation), decoder: context.decoder(relation)?, reduced: None };
         if let Some(state) = meta.get(input.decoder_key().as_bytes()).map_err(lost)? {
             input.decoder.restore(state).map_err(|error| RunError::Rebuild(error.to_string()))?;
         }

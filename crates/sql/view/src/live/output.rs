@@ -10,31 +10,33 @@ use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::Lsn;
 use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard, RwLockWriteGuard};
 
-use super::Phase;
-use crate::change_history::{Change, Shortened, Window};
-use crate::checkpoint::{FAILURES, HISTORY, Progress, REJECTED, RESULT, lost};
+use crate::change_history::{Change, Shortened, Window, new_history};
+use crate::checkpoint::{FAILURES, HISTORY, IDENTITY, Progress, REJECTED, RESULT};
 use crate::chunks::RelationChunks;
 use crate::compiled::with_output_types;
 use crate::failing_rows::{FailingRecord, FailingRows};
 use crate::failure_history::FailureHistory;
-use crate::holds::new_history;
-use crate::index::{IndexBuilder, IndexKey, Indexes};
-use crate::marks::Marks;
+use crate::index::builder::IndexBuilder;
+use crate::index::{IndexKey, Indexes};
+use crate::marks::of_view::Marks;
 use crate::outbox::Outbox;
+use crate::phase::Phase;
 use crate::position::Position;
+use crate::published::Published;
 use crate::result::ResultRows;
 use crate::row_codec::{EncodedChanges, RowCodec};
-use crate::runner::{RunError, Runner};
-use crate::shared::{Published, Stop};
-use crate::step::{Goal, Step, cannot_encode, state_failed};
-use crate::table::{IDENTITY, StoredTable};
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, cannot_encode, lost, state_failed};
+use crate::shared::Stop;
+use crate::step::{Goal, Step};
+use crate::table::StoredTable;
 
 /// The history of a state that release 0.1 has written.
 const FIRST_HISTORY: u64 = 1;
 const IS_OPEN: &str = "the view is open while it is followed";
 
 pub(super) struct LiveOutput<'a> {
-    runner: &'a Runner,
+    context: &'a RunContext,
     codec: Arc<RowCodec>,
     index_builder: IndexBuilder,
     chunks: Arc<RelationChunks>,
@@ -45,48 +47,51 @@ pub(super) struct LiveOutput<'a> {
 impl<'a> LiveOutput<'a> {
     /// Publishes the rows of a checkpoint at `lsn`.
     pub fn open(
-        runner: &'a Runner,
+        context: &'a RunContext,
         (tables, meta): (&Tables, &Table),
         dataflow: &Dataflow,
         (lsn, progress): (Lsn, Progress),
         table: Option<StoredTable>,
     ) -> Result<Self, RunError> {
-        let codec = runner.compiled.codec(&runner.compiled.schema(dataflow), dataflow.key()).map_err(cannot_encode)?;
+        let codec =
+            context.compiled.codec(&context.compiled.schema(dataflow), dataflow.key()).map_err(cannot_encode)?;
         let codec = Arc::new(codec);
 
         let result = tables.table(RESULT).map_err(state_failed)?;
-        let bytes_max = runner.memory.claim(progress.result_bytes as usize);
+        let bytes_max = context.memory.claim(progress.result_bytes as usize);
         let result = ResultRows::open(result, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
         let is_exact = progress.phase.is_exact();
-        let (window, held) = Window::open(runner, tables, &codec, (lsn, is_exact))?;
+        let (window, held) =
+            Window::open(context.definition.retain, context.options.held_bytes_max, tables, &codec, (lsn, is_exact))?;
 
         let stored_history = meta.get(HISTORY).map_err(lost)?.and_then(|mut bytes| bytes.try_get_u64().ok());
         let view_history =
             stored_history.unwrap_or_else(|| if progress.phase.was_exact() { FIRST_HISTORY } else { new_history() });
 
         let erased = table.as_ref().map(|table| table.identity.erased);
-        let chunks = RelationChunks::open(runner, meta, &codec, (lsn, progress), erased)?;
+        let cache = &context.options.column_cache;
+        let chunks = RelationChunks::open(cache, &context.compiled.all_inputs, meta, &codec, (lsn, progress), erased)?;
 
         let kept = Published {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
             result,
-            outbox: runner.definition.has_outbox.then(|| Outbox::open(tables, meta, codec.schema())).transpose()?,
+            outbox: context.definition.has_outbox.then(|| Outbox::open(tables, meta, codec.schema())).transpose()?,
             indexes: Indexes::open(tables, &codec)?,
             chunks: Arc::clone(&chunks),
             window,
             held,
-            combined_bytes_max: runner.options.memory_bytes_max / 4,
+            combined_bytes_max: context.options.memory_bytes_max / 4,
             failing: FailingRows::open(tables)?,
             lsn,
             is_exact,
             view_history,
             table,
         };
-        *runner.shared.failures.lock() =
-            FailureHistory::open(meta.get(FAILURES).map_err(lost)?, runner.definition.skips_errors)?;
-        *runner.shared.kept.write() = Some(kept);
-        Ok(Self { runner, codec, index_builder: IndexBuilder::default(), chunks, has_changed: false })
+        *context.shared.failures.lock() =
+            FailureHistory::open(meta.get(FAILURES).map_err(lost)?, context.definition.skips_errors)?;
+        *context.shared.kept.write() = Some(kept);
+        Ok(Self { context, codec, index_builder: IndexBuilder::default(), chunks, has_changed: false })
     }
 
     /// Call it before a step from the LSN `after` to `goal`.
@@ -109,12 +114,12 @@ impl<'a> LiveOutput<'a> {
     pub fn waits_for_sink(&mut self, marks: &Marks, lsn: Lsn, may_wait: bool) -> bool {
         self.forget_delivered(marks);
         let Some((marks, mut outbox)) = marks.of_own_sink().zip(self.outbox()) else { return false };
-        let is_full = outbox.bytes() > self.runner.options.held_bytes_max as u64;
+        let is_full = outbox.bytes() > self.context.options.held_bytes_max as u64;
         let must_wait = may_wait && is_full && marks.lsns.last().is_none_or(|mark| *mark <= lsn);
         let has_waited = std::mem::replace(&mut outbox.is_blocking, must_wait);
         drop(outbox);
 
-        let shared = &self.runner.shared;
+        let shared = &self.context.shared;
         if must_wait && !has_waited && daybook_shards::is_new_error(&format_args!("outbox of {}", shared.name())) {
             tracing::warn!(
                 view = %shared.name(),
@@ -140,7 +145,7 @@ impl<'a> LiveOutput<'a> {
 
     /// Extends the history of its own failures to `lsn`. Call this before `lsn` is published.
     pub fn note_failures(&self, lsn: Lsn) -> Result<(), RunError> {
-        self.runner.shared.note_failures(&mut self.write().failing, lsn)
+        self.context.shared.note_failures(&mut self.write().failing, lsn)
     }
 
     /// Completes a step that began after the LSN `after`, and ends at `position`. `phase` is that before this call.
@@ -156,8 +161,8 @@ impl<'a> LiveOutput<'a> {
         self.has_changed |= !changes.batch.is_empty() || !phase.is_exact();
         // Such a change leaves the window at once, or removes most other changes from it.
         let bytes = changes.batch.rows.get_array_memory_size() + size_of_val(&*changes.batch.weights);
-        if phase == Phase::Between || bytes > self.runner.definition.retain.bytes / 2 {
-            self.runner.shared.hold_large_step(after);
+        if phase == Phase::Between || bytes > self.context.definition.retain.bytes / 2 {
+            self.context.shared.hold_large_step(after);
         }
 
         let lsn = goal.cut.lsn;
@@ -186,7 +191,7 @@ impl<'a> LiveOutput<'a> {
         let changes = self.combine(std::mem::take(&mut step.changes), goal)?;
         step.changes_bytes = 0;
         self.has_changed = true;
-        self.runner.shared.hold_large_step(after);
+        self.context.shared.hold_large_step(after);
 
         let mut kept = self.apply(&changes)?;
         let lsn = goal.cut.lsn;
@@ -206,19 +211,19 @@ impl<'a> LiveOutput<'a> {
     /// Makes the unchanged rows readable at `lsn`.
     pub fn publish_progress(&self, lsn: Lsn) {
         self.write().lsn = lsn;
-        self.runner.shared.lsn.send_replace(lsn);
+        self.context.shared.lsn.send_replace(lsn);
     }
 
     /// Does a part of the work to create and drop indexes. Returns false if there is none.
     pub fn maintain_indexes(&mut self, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
-        let has_worked = self.index_builder.maintain(&self.runner.shared, wanted)?;
+        let has_worked = self.index_builder.maintain(&self.context.shared, wanted)?;
         self.has_changed |= self.index_builder.take_completed();
         Ok(has_worked)
     }
 
     /// Removes the changes that are no longer needed. Call it in each tick.
     pub fn trim_changes(&mut self) {
-        self.has_changed |= self.runner.shared.trim_changes(self.runner.now());
+        self.has_changed |= self.context.shared.trim_changes(self.context.now());
     }
 
     /// Whether it has something to store, or changes to remove when its readers have advanced.
@@ -259,7 +264,7 @@ impl<'a> LiveOutput<'a> {
 
     /// Has those changes written to the cache if they are many, and gives up chunks if they exceed `bytes_max`.
     pub fn maintain_chunks(&self, bytes_max: usize) {
-        self.chunks.maintain(&self.runner.shared, bytes_max);
+        self.chunks.maintain(&self.context.shared, bytes_max);
     }
 
     /// Frees the memory of the changes that are stored.
@@ -280,7 +285,7 @@ impl<'a> LiveOutput<'a> {
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
     pub fn commit_into(&self, meta: &Table, at: (Lsn, Progress), batch: &mut TablesBatch) -> Result<(), RunError> {
-        let is_last = *self.runner.shared.stop.borrow() == Stop::Close;
+        let is_last = *self.context.shared.stop.borrow() == Stop::Close;
         self.chunks.commit_into(meta, at, is_last, batch)?;
         self.outbox().map_or(Ok(()), |mut outbox| outbox.commit_into(meta, batch))?;
 
@@ -295,8 +300,8 @@ impl<'a> LiveOutput<'a> {
         kept.window.commit_into(&kept.tables, (&self.codec, &kept.held), batch)?;
 
         batch.put(meta, HISTORY, kept.view_history.to_be_bytes()).map_err(state_failed)?;
-        batch.put(meta, FAILURES, self.runner.shared.failures.lock().encode()).map_err(state_failed)?;
-        batch.put(meta, REJECTED, self.runner.shared.rejected.lock().encode()).map_err(state_failed)
+        batch.put(meta, FAILURES, self.context.shared.failures.lock().encode()).map_err(state_failed)?;
+        batch.put(meta, REJECTED, self.context.shared.rejected.lock().encode()).map_err(state_failed)
     }
 
     pub fn committed(&mut self) {
@@ -318,13 +323,13 @@ impl<'a> LiveOutput<'a> {
     }
 
     fn outbox(&self) -> Option<MappedRwLockWriteGuard<'a, Outbox>> {
-        let kept = self.runner.definition.has_outbox.then(|| self.write())?;
+        let kept = self.context.definition.has_outbox.then(|| self.write())?;
         MappedRwLockWriteGuard::try_map(kept, |kept| kept.outbox.as_mut()).ok()
     }
 
     /// Changes the rows and the indexes, and leaves them unreadable.
     fn apply(&self, changes: &EncodedChanges) -> Result<MappedRwLockWriteGuard<'a, Published>, RunError> {
-        let hold = self.runner.shared.held_after();
+        let hold = self.context.shared.held_after();
         let mut guard = self.write();
         let kept = &mut *guard;
         kept.window.held.hold = hold;
@@ -338,10 +343,10 @@ impl<'a> LiveOutput<'a> {
     }
 
     fn read(&self) -> MappedRwLockReadGuard<'a, Published> {
-        RwLockReadGuard::map(self.runner.shared.kept.read(), |kept| kept.as_ref().expect(IS_OPEN))
+        RwLockReadGuard::map(self.context.shared.kept.read(), |kept| kept.as_ref().expect(IS_OPEN))
     }
 
     fn write(&self) -> MappedRwLockWriteGuard<'a, Published> {
-        RwLockWriteGuard::map(self.runner.shared.kept.write(), |kept| kept.as_mut().expect(IS_OPEN))
+        RwLockWriteGuard::map(self.context.shared.kept.write(), |kept| kept.as_mut().expect(IS_OPEN))
     }
 }

@@ -11,7 +11,7 @@ use daybook_types::{Lsn, PartitionId, TopicId};
 
 use super::Live;
 use crate::links::{Links, Role};
-use crate::runner::RunError;
+use crate::run_error::RunError;
 use crate::status::ViewState;
 use crate::step::Goal;
 use crate::upstream::{Span, before, next_readable};
@@ -23,27 +23,27 @@ impl Live<'_> {
         if self.output.forget_delivered(&self.input.marks) {
             return self.checkpoint().map(|()| true);
         }
-        let Some(links) = self.runner.shared.current_links() else { return Ok(has_moved) };
+        let Some(links) = self.context.shared.current_links() else { return Ok(has_moved) };
 
         Ok(self.output.maintain_indexes(&links.indexes)? || has_moved)
     }
 
     fn follow_inputs(&mut self) -> Result<bool, RunError> {
-        let applied = self.runner.shard.applied();
+        let applied = self.context.shard.applied();
         self.state.check_damage()?;
         self.check_erasures()?;
         self.checkpoint_if_input_trimmed()?;
         self.input.find_topics(|| self.state.records().map(|records| records.lock().topic()))?;
 
         let topics: Vec<TopicId> = self.input.topics().collect();
-        let steps_max = self.runner.options.steps_behind_max;
-        let can_step = self.phase.is_exact() && self.input.position().lsn >= *self.runner.readable_from.lock();
+        let steps_max = self.context.options.steps_behind_max;
+        let can_step = self.phase.is_exact() && self.input.position().lsn >= *self.context.readable_from.lock();
         let cuts = if can_step { self.input.next_cuts(steps_max + 1) } else { None };
 
-        let has_marks = self.input.marks.refresh(&self.runner.shared);
-        let Some(links) = self.runner.shared.current_links().filter(|_| has_marks) else { return Ok(false) };
+        let has_marks = self.input.marks.refresh(&self.context.shared);
+        let Some(links) = self.context.shared.current_links().filter(|_| has_marks) else { return Ok(false) };
         // An erasure can switch to a new state only while both states advance.
-        let is_erasing = self.runner.shared.has_erased_rows.load(Ordering::Acquire);
+        let is_erasing = self.context.shared.has_erased_rows.load(Ordering::Acquire);
         let may_wait = self.phase.is_exact() && matches!(links.role, Role::Current { .. }) && !is_erasing;
         if self.output.waits_for_sink(&self.input.marks, self.input.position().lsn, may_wait) {
             return Ok(false);
@@ -57,7 +57,7 @@ impl Live<'_> {
         match cuts.filter(|cuts| cuts.len() <= steps_max || self.input.repeats_steps()) {
             Some(cuts) => {
                 for cut in &cuts {
-                    if self.runner.is_stopping() {
+                    if self.context.is_stopping() {
                         return Ok(true);
                     }
                     self.follow_clock(cut.lsn)?;
@@ -71,9 +71,9 @@ impl Live<'_> {
                 Ok(!cuts.is_empty())
             }
             None => {
-                let cut = self.input.next_stop(self.phase).unwrap_or_else(|| self.runner.shard.cut_of(&topics));
-                let has_marks = self.input.marks.refresh(&self.runner.shared);
-                if !has_marks || !Arc::ptr_eq(&links.definitions, &self.runner.shard.definitions()) {
+                let cut = self.input.next_stop(self.phase).unwrap_or_else(|| self.context.shard.cut_of(&topics));
+                let has_marks = self.input.marks.refresh(&self.context.shared);
+                if !has_marks || !Arc::ptr_eq(&links.definitions, &self.context.shard.definitions()) {
                     return Ok(false);
                 }
                 let cut = self.input.marked_cuts(cut.lsn, self.phase).next().unwrap_or(cut);
@@ -81,9 +81,9 @@ impl Live<'_> {
                 // Only its records can change the rows of a table.
                 let is_unchanged = |(id, to): (PartitionId, &PartitionCut)| self.input.position().partition(id) == *to;
                 let is_one_step = cut.lsn == self.input.position().lsn.next() || cut.partitions().all(is_unchanged);
-                let skips_lsns = !self.runner.shared.is_table || !self.phase.is_exact() || !is_one_step;
+                let skips_lsns = !self.context.shared.is_table || !self.phase.is_exact() || !is_one_step;
                 if self.phase.was_exact() && skips_lsns {
-                    tracing::info!(view = %self.runner.shared.name(), from = %self.input.position().lsn, to = %cut.lsn, "view skips to the latest position");
+                    tracing::info!(view = %self.context.shared.name(), from = %self.input.position().lsn, to = %cut.lsn, "view skips to the latest position");
                 }
                 self.advance(Goal { cut: &cut, is_exact: true, skips_lsns }, Vec::new())?;
                 Ok(true)
@@ -103,7 +103,7 @@ impl Live<'_> {
 
     /// Fails with `Rewrite` if an erasure has changed records that the table has stored.
     fn check_erasures(&mut self) -> Result<(), RunError> {
-        let shared = &self.runner.shared;
+        let shared = &self.context.shared;
         let is_outdated = shared.kept.read().as_ref().is_some_and(|kept| kept.awaits_erasure(&shared.shard));
         if is_outdated { self.checkpoint().and(Err(RunError::Rewrite)) } else { Ok(()) }
     }
@@ -121,11 +121,11 @@ impl Live<'_> {
 
         let (own_first, own_last) = self.own_limits(links, applied, &spans);
         let last = spans.iter().map(|span| span.last).fold(own_last.min(applied), Lsn::min);
-        let readable_from = last.min(*self.runner.readable_from.lock());
+        let readable_from = last.min(*self.context.readable_from.lock());
         let first = spans.iter().map(|span| span.first).fold(own_first.max(readable_from), Lsn::max);
         let reached = spans.iter().map(|span| *span.view.lsn.borrow()).fold(last, Lsn::min);
         // Asking again after each answer would keep both views busy for as long as any topic is written.
-        let requested = *self.runner.shared.interest.requested.borrow();
+        let requested = *self.context.shared.interest.requested.borrow();
         if reached < last && (!self.phase.is_exact() || self.input.position().lsn < requested.max(first)) {
             spans.iter().for_each(|span| span.view.request(last));
         }
@@ -150,7 +150,7 @@ impl Live<'_> {
 
         let mut has_skipped = false;
         for cut in &steps {
-            if self.runner.is_stopping() {
+            if self.context.is_stopping() {
                 return Ok(true);
             }
             has_skipped = !self.step_to(cut, &spans, has_skipped)?;
@@ -179,7 +179,7 @@ impl Live<'_> {
 
     /// The view is stalled for as long as one of its inputs is. Returns whether it has to wait.
     fn reflect_stalls(&mut self, spans: &[Span]) -> bool {
-        let shared = &self.runner.shared;
+        let shared = &self.context.shared;
         let stopped = spans.iter().find(|span| span.view.is_stopped());
         // A view that is restarted for a new definition stops before the links change.
         let is_input = |span: &Span| {
@@ -188,7 +188,7 @@ impl Live<'_> {
         };
 
         match stopped {
-            _ if self.runner.is_stopping() => return true,
+            _ if self.context.is_stopping() => return true,
             Some(span) if !shared.is_stopped() && is_input(span) => {
                 let name = span.view.name();
                 let kind = span.view.kind();
@@ -208,7 +208,7 @@ impl Live<'_> {
     /// not skip any, it lowers `last` instead.
     fn steps_up_to(&self, last: &mut Lsn, spans: &[Span], cuts: Option<Vec<Cut>>) -> Option<Vec<Cut>> {
         let cuts = cuts?;
-        let steps_max = self.runner.options.steps_behind_max;
+        let steps_max = self.context.options.steps_behind_max;
         let mut steps: BTreeMap<Lsn, Cut> =
             cuts.into_iter().filter(|cut| cut.lsn <= *last).map(|cut| (cut.lsn, cut)).collect();
 
@@ -257,12 +257,12 @@ impl Live<'_> {
 
     /// Takes a step at each LSN before `end` at which a row is due. The inputs must not change before `end`.
     fn follow_clock(&mut self, end: Lsn) -> Result<(), RunError> {
-        let shard = &self.runner.shard;
+        let shard = &self.context.shard;
         for steps in 0.. {
             let due = self.state.due().filter(|_| self.phase.is_exact() && self.input.position().lsn.next() < end);
             let Some(next) = due.and_then(|due| shard.clock_reaches(due)).filter(|(lsn, _)| *lsn < end) else { break };
 
-            let is_behind = steps >= self.runner.options.steps_behind_max;
+            let is_behind = steps >= self.context.options.steps_behind_max;
             let last = is_behind.then(|| shard.cut_at(Lsn(end.0 - 1))).flatten();
             let (lsn, time) = last.map_or(next, |cut| (cut.lsn, cut.time));
 

@@ -11,10 +11,10 @@ use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
 use super::input::KeyedPartition;
-use crate::checkpoint::mark_checkpointed;
 use crate::compiled::refused;
-use crate::runner::{RunError, Runner};
-use crate::step::{relation_failed, state_failed, step_failed};
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, relation_failed, state_failed, step_failed};
+use crate::state_dir::mark_checkpointed;
 
 /// The store keeps its thread this long after a checkpoint, because reads wait while it starts or ends one.
 const THREAD_KEPT: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ const THREAD_KEPT: Duration = Duration::from_secs(30);
 const UNSTORED_LSNS_MAX: u64 = 8192;
 
 pub(super) struct LiveState<'a> {
-    runner: &'a Runner,
+    context: &'a RunContext,
     tables: Tables,
     dataflow: Dataflow,
     /// For a table, the last records of its only input.
@@ -47,22 +47,22 @@ pub(super) enum Unstored {
 
 impl<'a> LiveState<'a> {
     pub fn open(
-        runner: &'a Runner,
+        context: &'a RunContext,
         tables: Tables,
         records: Option<Arc<Mutex<LastRecords>>>,
         has_stepped: bool,
     ) -> Result<Self, RunError> {
         let state = StateTables::stored(tables.clone())
-            .with_due_rows_max(runner.options.chunk_records)
+            .with_due_rows_max(context.options.chunk_records)
             .with_memory_check(daybook_account::has_spare_memory);
-        let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
+        let dataflow = context.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
             CompileError::State(error) => RunError::Rebuild(error.to_string()),
             error => RunError::Stalled(format!("{}; drop the view and create it again", refused(error))),
         })?;
         let unstored = Unstored::Nothing;
         Ok(Self {
-            runner,
+            context,
             tables,
             dataflow,
             records,
@@ -159,7 +159,7 @@ impl<'a> LiveState<'a> {
         let is_final = |offset: i64, time_ms: i64| partition.is_final(offset, time_ms);
         if let Some(records) = &self.records {
             let mut records = records.lock();
-            records.forgotten_at = self.runner.shard.applied();
+            records.forgotten_at = self.context.shard.applied();
             records.forget(partition.index, partition.start, &is_final).map_err(relation_failed)?;
         } else {
             self.dataflow.forget_deletions(partition.source, partition.index.0, &is_final).map_err(step_failed)?;
@@ -184,12 +184,12 @@ impl<'a> LiveState<'a> {
 
     /// Whether a checkpoint is due, however little has changed.
     pub fn is_overdue(&self) -> bool {
-        let is_late = self.checkpointed.elapsed() >= self.runner.options.checkpoint_interval;
+        let is_late = self.checkpointed.elapsed() >= self.context.options.checkpoint_interval;
         match self.unstored {
             Unstored::Nothing => false,
             Unstored::Changes => is_late,
             // A temporary view does not outlive a crash.
-            Unstored::OnlyCopy => is_late || self.runner.version != Lsn(0),
+            Unstored::OnlyCopy => is_late || self.context.version != Lsn(0),
         }
     }
 
@@ -224,7 +224,7 @@ impl<'a> LiveState<'a> {
     /// Makes a checkpoint durable.
     pub fn commit(&mut self, batch: TablesBatch) -> Result<(), RunError> {
         self.tables.commit(batch, true).map_err(state_failed)?;
-        mark_checkpointed(&self.runner.dir);
+        mark_checkpointed(&self.context.dir);
         self.unstored = Unstored::Nothing;
         self.checkpointed = Instant::now();
         Ok(())
@@ -242,7 +242,7 @@ impl<'a> LiveState<'a> {
 
     /// Updates the status of the relation.
     pub fn report(&self) {
-        let mut about = self.runner.shared.about.lock();
+        let mut about = self.context.shared.about.lock();
         about.operators = self.dataflow.operators();
         about.state_bytes = self.stored_bytes();
     }

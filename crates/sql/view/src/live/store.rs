@@ -11,12 +11,13 @@ use super::input::LiveInput;
 use super::output::LiveOutput;
 use super::state::{LiveState, Unstored};
 use crate::checkpoint::{
-    DEFINITION, LoadedCheckpoint, META, PROGRESS, Progress, TOPICS, check_definition, encode_topics, has_checkpoint,
-    mark_checkpointed, open_tables, read_meta,
+    DEFINITION, LoadedCheckpoint, META, PROGRESS, Progress, TOPICS, check_definition, encode_topics, open_tables,
+    read_meta,
 };
-use crate::runner::{RunError, Runner};
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, state_failed};
+use crate::state_dir::{has_checkpoint, mark_checkpointed};
 use crate::status::ViewState;
-use crate::step::state_failed;
 use crate::table::StoredTable;
 
 /// One eviction frees about half of the operators' state, or another part.
@@ -39,37 +40,43 @@ impl MemoryPart {
 
 impl<'a> Live<'a> {
     /// Opens the stored state, or starts empty.
-    pub fn open(runner: &'a Runner) -> Result<Self, RunError> {
-        let tables = open_tables(runner)?;
+    pub fn open(context: &'a RunContext) -> Result<Self, RunError> {
+        let tables = open_tables(&context.dir, &context.options)?;
         let meta = tables.table(META).map_err(state_failed)?;
-        check_definition(runner, &meta)?;
-        let found = read_meta(runner, &meta)?;
+        check_definition(&meta, context.compiled.definition_hash)?;
+        let found = read_meta(&meta, &context.options)?;
         let is_new = found.is_none();
         if !is_new {
-            mark_checkpointed(&runner.dir);
-        } else if has_checkpoint(&runner.dir) {
+            mark_checkpointed(&context.dir);
+        } else if has_checkpoint(&context.dir) {
             return Err(RunError::Rebuild("the stored state is damaged: its checkpoint is missing".to_owned()));
         }
 
         let LoadedCheckpoint { position, progress, topics, rejected } =
-            found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
+            found.unwrap_or_else(|| LoadedCheckpoint::nothing(&context.options));
         let lsn = position.lsn;
         let phase = progress.phase;
-        let table = StoredTable::open(runner, &tables, &meta, &position)?;
-        let input = LiveInput::open(runner, (&tables, &meta), position, phase)?;
+        let table = match context.compiled.table() {
+            Some(table) => {
+                let statement = &context.definition.select;
+                Some(StoredTable::open(table, statement, &context.shard, &tables, &meta, &position)?)
+            }
+            None => None,
+        };
+        let input = LiveInput::open(context, (&tables, &meta), position, phase)?;
         if !is_new && !input.upstreams().can_continue() {
             return Err(RunError::Reload("it was stopped while it loaded its input".to_owned()));
         }
 
         let records = table.as_ref().map(|table| Arc::clone(&table.records));
-        let state = LiveState::open(runner, tables.clone(), records, progress.has_stepped)?;
-        let output = LiveOutput::open(runner, (&tables, &meta), state.dataflow(), (lsn, progress), table)?;
+        let state = LiveState::open(context, tables.clone(), records, progress.has_stepped)?;
+        let output = LiveOutput::open(context, (&tables, &meta), state.dataflow(), (lsn, progress), table)?;
         if !is_new {
-            tracing::info!(view = %runner.shared.name(), %lsn, "view resumes from its checkpoint");
+            tracing::info!(view = %context.shared.name(), %lsn, "view resumes from its checkpoint");
         }
 
-        *runner.shared.rejected.lock() = rejected;
-        let mut about = runner.shared.about.lock();
+        *context.shared.rejected.lock() = rejected;
+        let mut about = context.shared.about.lock();
         about.names = topics;
         about.report.missed = input.missed();
         about.report.has_lost_input = false;
@@ -78,11 +85,11 @@ impl<'a> Live<'a> {
         about.checkpoint = (!is_new).then_some((lsn, progress.time));
         drop(about);
         if phase.is_exact() {
-            *runner.shared.state.lock() = ViewState::Live;
-            runner.shared.lsn.send_replace(lsn);
-            runner.shared.hold.set(lsn);
+            *context.shared.state.lock() = ViewState::Live;
+            context.shared.lsn.send_replace(lsn);
+            context.shared.hold.set(lsn);
         }
-        Ok(Self { runner, phase, input, state, output, ticked: Instant::now() })
+        Ok(Self { context, phase, input, state, output, ticked: Instant::now() })
     }
 
     /// Makes everything up to the position durable.
@@ -91,18 +98,18 @@ impl<'a> Live<'a> {
             self.state.forget_deleted_keys(&partition)?;
         }
 
-        let shared = &self.runner.shared;
+        let shared = &self.context.shared;
         let mut batch = TablesBatch::default();
         let meta = self.state.tables().table(META).map_err(state_failed)?;
         self.input.commit_into(&meta, &mut batch)?;
         self.state.commit_into(&mut batch)?;
 
         let (rows, result_bytes) = self.output.size();
-        let time = self.runner.now();
+        let time = self.context.now();
         let progress = Progress { phase: self.phase, has_stepped: self.state.has_stepped(), rows, result_bytes, time };
         self.output.commit_into(&meta, (self.input.position().lsn, progress), &mut batch)?;
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
-        batch.put(&meta, DEFINITION, self.runner.compiled.definition_hash.to_be_bytes()).map_err(state_failed)?;
+        batch.put(&meta, DEFINITION, self.context.compiled.definition_hash.to_be_bytes()).map_err(state_failed)?;
         batch.put(&meta, TOPICS, encode_topics(&shared.about.lock().names)).map_err(state_failed)?;
 
         self.state.commit(batch)?;
@@ -149,13 +156,13 @@ impl<'a> Live<'a> {
             self.state.note(Unstored::Changes);
         }
 
-        let options = &self.runner.options;
+        let options = &self.context.options;
         let bytes_max = if self.phase.is_exact() { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes() + self.output.dirty_bytes();
         self.state.is_overdue()
             || self.state.is_far_behind(self.input.position().lsn)
                 && self.phase.is_exact()
-                && self.runner.shared.held_after().is_some()
+                && self.context.shared.held_after().is_some()
             || self.phase.is_exact() && self.input.upstreams().hold_many_changes()
             || dirty_bytes > bytes_max
             || self.exceeds_memory_share(dirty_bytes)
@@ -164,7 +171,7 @@ impl<'a> Live<'a> {
     /// Evicts what is stored, starting with the largest part, until the relation fits into its share.
     pub(super) fn fit_memory_share(&mut self) -> Result<(), RunError> {
         let mut parts = MemoryPart::ALL.map(|part| (part, self.bytes_of(part)));
-        let bytes_max = self.runner.memory.claim(self.memory_bytes());
+        let bytes_max = self.context.memory.claim(self.memory_bytes());
         // A range that loses its chunks is expensive to write again, so the other parts are evicted first.
         self.output.maintain_chunks(bytes_max / 2);
         let mut remaining = self.unevictable_bytes();
@@ -181,7 +188,7 @@ impl<'a> Live<'a> {
             let is_exhausted = part != MemoryPart::Operators || left >= before;
             parts[0].1 = if is_exhausted { 0 } else { left };
             remaining += left - parts[0].1;
-            self.runner.memory.claim(remaining + parts.iter().map(|(_, bytes)| bytes).sum::<usize>());
+            self.context.memory.claim(remaining + parts.iter().map(|(_, bytes)| bytes).sum::<usize>());
         }
         Ok(())
     }
@@ -205,7 +212,7 @@ impl<'a> Live<'a> {
         }
 
         let bytes = self.memory_bytes();
-        let bytes_max = self.runner.memory.claim(bytes);
+        let bytes_max = self.context.memory.claim(bytes);
         bytes > bytes_max && dirty_bytes > bytes_max / 4
     }
 

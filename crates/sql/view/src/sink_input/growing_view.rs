@@ -11,6 +11,7 @@ use daybook_shards::ViewReport;
 use daybook_types::{Lsn, NodeId};
 
 use super::keys::RowKeys;
+use super::relations::sink_of_outbox;
 use crate::compiled::Shape;
 use crate::links::Role;
 use crate::marks::{MarkedBatch, MarkedInput, SinkMarks};
@@ -107,7 +108,7 @@ impl SharedView {
     /// If another member runs the sink, its replacement decides. `others` has the reports of those members.
     pub(crate) fn awaits_sink(&self, others: &BTreeMap<NodeId, ViewReport>) -> bool {
         let definitions = self.definitions.current();
-        let Some(sink) = super::sink_of_outbox(&self.name(), &definitions) else { return false };
+        let Some(sink) = sink_of_outbox(&self.name(), &definitions) else { return false };
 
         let holder = self.shard.leases().get(&sink.id).map(|lease| lease.holder);
         let continues_at = match holder.and_then(|node| others.get(&node)) {
@@ -121,7 +122,7 @@ impl SharedView {
     /// For the view of a sink that appends, the delivered mark, if it knows which rows were added after it.
     pub(crate) fn continues_at(&self) -> Option<Lsn> {
         let definitions = self.definitions.current();
-        let delivered = SinkMarks::read(super::sink_of_outbox(&self.name(), &definitions)?, &self.shard).delivered;
+        let delivered = SinkMarks::read(sink_of_outbox(&self.name(), &definitions)?, &self.shard).delivered;
         self.with_outbox(delivered, |outbox| outbox.is_divided_at(delivered)).ok()?.then_some(delivered)
     }
 

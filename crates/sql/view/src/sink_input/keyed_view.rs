@@ -15,9 +15,10 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::keys::{RowKey, RowKeys, batch_of};
 use crate::change_history::{HistoryGap, Piece};
+use crate::columns::nullable;
 use crate::links::Role;
+use crate::published::Published;
 use crate::row_codec::RowCodec;
-use crate::shared::Published;
 use crate::{ResumableRows, SnapshotError, ViewHandle};
 
 /// A lookup ends with the key that reaches this size.
@@ -85,7 +86,7 @@ impl KeyedView {
     pub(super) fn new(view: ViewHandle, keys: RowKeys) -> Result<Self, SqlError> {
         let uses_index = !keys.include(view.key().as_deref());
         let key_columns = if uses_index { Some(keys.columns().to_vec()) } else { view.key() };
-        if super::nullable(&view.schema()) != *keys.schema() {
+        if nullable(&view.schema()) != *keys.schema() {
             return Err(SqlError::new(
                 daybook_text::sqlstate::SERIALIZATION_FAILURE,
                 "the view was changed; try again",

@@ -9,6 +9,7 @@ use daybook_dataflow::with_one_zero;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
+use crate::columns::nullable;
 use crate::row_codec::RowCodec;
 
 /// The encoded key of a row. Equal keys have equal bytes.
@@ -47,7 +48,7 @@ impl RowKeys {
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).with_hint("rename one with AS"));
         }
 
-        let schema = super::nullable(schema);
+        let schema = nullable(schema);
         let codec = schema.project(&columns).and_then(|key| RowCodec::new(Arc::new(key), None));
         Ok(Self {
             codec: Arc::new(codec.map_err(|error| SqlError::unsupported(format!("key: {error}")))?),

@@ -16,6 +16,7 @@ use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId};
 
 use super::keys::batch_of;
+use crate::columns::nullable;
 use crate::compiled::{Compiled, output_schema, refused};
 use crate::runner::catching_panics;
 use crate::{LogChunks, Views};
@@ -66,7 +67,7 @@ impl RecordQuery {
             decoder: relation.decoder(views.shard()).map_err(failed)?,
             chunks: views.log_chunks().clone(),
             open_chunks: BTreeMap::new(),
-            schema: super::nullable(&output_schema(&dataflow)),
+            schema: nullable(&output_schema(&dataflow)),
             dataflow,
             account: Account::open(Owner::View { id, name: sink.view_name(), is_planning: false }),
         }))

@@ -5,36 +5,25 @@
 //!
 //! Invariant: the subscriber gets a step as one change, without the rows that have existed only within it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
 
 use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
-use parking_lot::Mutex;
 
-use super::{Route, Subscription, Taken};
+use super::router::route::Route;
+use super::{Subscription, Taken};
 use crate::change_history::{Change, Piece};
+use crate::columns::with_columns;
 use crate::error::{SnapshotError, SubscriptionError};
+use crate::holds::subscribers::Subscribers;
+use crate::published::Published;
 use crate::row_codec::RowCodec;
-use crate::runner::RunError;
-use crate::shared::{Published, SharedView};
-use crate::step::cannot_encode;
-use crate::upstream::with_columns;
-
-/// How long a table holds a large step after its last piece.
-const LARGE_STEP_HELD: Duration = Duration::from_secs(60);
+use crate::run_error::{RunError, cannot_encode};
 
 /// Returns false for changes that have no effect on the subscriber's result, whatever other changes their step has.
 pub type ChangeFilter = Box<dyn Fn(&ZBatch) -> bool + Send + Sync>;
-
-/// Belongs to the continuing subscriptions of one table, and ends with the last of them.
-pub(crate) struct Subscribers {
-    latest_run: Mutex<Weak<SharedView>>,
-    /// By the LSN after which each step began: the start of the window then, and the time of its last piece.
-    large_steps: Mutex<BTreeMap<Lsn, (Lsn, Instant)>>,
-}
 
 pub(super) struct Continuation {
     subscribers: Arc<Subscribers>,
@@ -51,33 +40,6 @@ pub(super) struct HeldStep {
     free_bytes: usize,
 }
 
-impl Subscribers {
-    /// The LSN after which they hold the changes of the table.
-    pub fn hold(&self) -> Option<Lsn> {
-        let mut steps = self.large_steps.lock();
-        steps.retain(|_, (_, written)| written.elapsed() < LARGE_STEP_HELD);
-        steps.values().map(|(oldest, _)| *oldest).min()
-    }
-}
-
-impl SharedView {
-    /// Holds the window and the step after the LSN `after` for the subscribers. Call it before each piece of that step.
-    pub(crate) fn hold_large_step(&self, after: Lsn) {
-        let Some(subscribers) = self.holders.lock().subscribers.upgrade() else { return };
-        let oldest = self.kept.read().as_ref().map_or(after, |kept| kept.window.oldest());
-
-        let now = Instant::now();
-        subscribers.large_steps.lock().entry(after).or_insert((oldest, now)).1 = now;
-    }
-
-    /// Tells the subscribers which run continues with the state of this one. Call it before this one is closed.
-    pub(crate) fn pass_subscribers_to(&self, next: &Arc<Self>) {
-        let Some(subscribers) = self.holders.lock().subscribers.upgrade() else { return };
-        *subscribers.latest_run.lock() = Arc::downgrade(next);
-        next.holders.lock().subscribers = Arc::downgrade(&subscribers);
-    }
-}
-
 impl Subscription {
     /// Makes a new subscription to a table continue after large transactions and added columns. Has no effect for a view.
     pub fn continuing(mut self, has_effect: ChangeFilter) -> Self {
@@ -88,9 +50,7 @@ impl Subscription {
         }
 
         let mut holders = self.view.holders.lock();
-        let subscribers = holders.subscribers.upgrade().unwrap_or_else(|| {
-            Arc::new(Subscribers { latest_run: Mutex::new(Arc::downgrade(&self.view)), large_steps: Mutex::default() })
-        });
+        let subscribers = holders.subscribers.upgrade().unwrap_or_else(|| Arc::new(Subscribers::new(&self.view)));
         holders.subscribers = Arc::downgrade(&subscribers);
         drop(holders);
 
@@ -101,7 +61,7 @@ impl Subscription {
     /// Moves from a closed table to its latest run. Returns false if there is none that begins with the same columns.
     pub(super) fn follow_latest_run(&mut self) -> bool {
         let Some(continuation) = &mut self.continuation else { return false };
-        let Some(next) = continuation.subscribers.latest_run.lock().upgrade() else { return false };
+        let Some(next) = continuation.subscribers.latest_run() else { return false };
         let has_columns = next.schema.fields().starts_with(self.schema.fields());
         let has_history = self.history.is_some() && self.view.copies.load(Ordering::Acquire) == self.copies;
         if !self.view.is_stopped() || Arc::ptr_eq(&next, &self.view) || !has_columns || !has_history {

@@ -1,21 +1,18 @@
-//! The rows of a relation that have given values in some columns, and how to read them from an index.
+//! The rows of a relation that have given values in some columns.
+
+pub(super) mod rows;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array};
-use datafusion::arrow::compute::{concat_batches, take_record_batch};
+use datafusion::arrow::compute::take_record_batch;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, Rows, SortField};
 use daybook_dataflow::ZBatch;
-use daybook_types::Lsn;
 use hashbrown::HashMap;
 
 use crate::change_history::Change;
-use crate::error::SnapshotError;
-use crate::handle::ViewHandle;
-use crate::index::{IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX};
-use crate::snapshot::{BATCH_BYTES, Snapshot};
 
 /// The values of some columns, in Arrow's row format.
 pub(super) type Key = Box<[u8]>;
@@ -26,16 +23,6 @@ pub(super) type Key = Box<[u8]>;
 pub struct RowSelection {
     /// By the numbers of their columns. No map is empty.
     keys: BTreeMap<Vec<usize>, HashMap<Key, i64>>,
-}
-
-/// Unordered batches of the selected rows at one LSN. Blocks while reading from disk.
-pub struct SelectedRows {
-    view: ViewHandle,
-    /// The rows that indexes have found.
-    found: Vec<RecordBatch>,
-    /// The remaining rows of the relation, if it has to be scanned.
-    scan: Option<Snapshot>,
-    selection: Option<RowSelection>,
 }
 
 impl RowSelection {
@@ -137,95 +124,6 @@ impl RowSelection {
         is_wanted: impl Fn(&Option<usize>) -> bool,
     ) -> Result<RecordBatch, ArrowError> {
         take_record_batch(rows, &UInt32Array::from(row_numbers(&self.matches(rows)?, is_wanted)))
-    }
-
-    /// The selected rows at `at`. `None` if an index is missing, or finds too many rows.
-    fn look_up(&self, view: &ViewHandle, at: Lsn) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        let failed = |error: ArrowError| view.shared.unreadable(error);
-        let schema = view.schema();
-        let mut found = Vec::new();
-        for (number, (columns, keys)) in self.keys.iter().enumerate() {
-            let Some((index, column_indexes)) = view.index_for(columns) else { return Ok(None) };
-            let fields = columns.iter().map(|column| SortField::new(schema.field(*column).data_type().clone()));
-            let converter = RowConverter::new(fields.collect()).map_err(failed)?;
-            let parser = converter.parser();
-            let values = converter.convert_rows(keys.keys().map(|key| parser.parse(key))).map_err(failed)?;
-
-            let equal = column_indexes.iter().map(|column_index| Arc::clone(&values[*column_index])).collect();
-            let range = KeyRange { key: &index, equal, from: None, to: None, first: None, rows_max: LOOKUP_ROWS_MAX };
-            let Some(rows) = view.range(at, &range)? else { return Ok(None) };
-            // Several indexes can find the same row.
-            found.push(self.filter(&rows, |matched| *matched == Some(number)).map_err(failed)?);
-        }
-        Ok(Some(found))
-    }
-}
-
-impl ViewHandle {
-    /// Whether the key or an index begins with one of these columns.
-    pub fn can_look_up(&self, columns: &[usize]) -> bool {
-        self.index_for(columns).is_some()
-    }
-
-    /// The key or index that begins with most of `columns`, and where these first parts are in `columns`.
-    fn index_for(&self, columns: &[usize]) -> Option<(Arc<IndexKey>, Vec<usize>)> {
-        let schema = self.schema();
-        let column_index_of = |part: &Arc<KeyPart>| {
-            let name = &part.compared.try_as_col()?.name;
-            let mut fields = columns.iter().map(|column| schema.field(*column));
-            fields.position(|field| field.name() == name && *field.data_type() == part.data_type)
-        };
-
-        // Among equal ones, the last is chosen, which must be the key.
-        let indexes = self.index_keys().into_iter().rev().map(|index| {
-            let column_indexes = Vec::from_iter(index.parts.iter().map_while(column_index_of));
-            (index, column_indexes)
-        });
-        let usable = indexes.filter(|(_, column_indexes)| !column_indexes.is_empty());
-        usable.max_by_key(|(index, column_indexes)| (column_indexes.len(), column_indexes.len() == index.parts.len()))
-    }
-}
-
-impl SelectedRows {
-    /// Without a selection, it returns all rows.
-    pub(super) fn read(view: &ViewHandle, at: Lsn, selection: Option<&RowSelection>) -> Result<Self, SnapshotError> {
-        let found = selection.map(|selection| selection.look_up(view, at)).transpose()?.flatten();
-        let scan = if found.is_some() { None } else { Some(view.scan(at)?) };
-        let selection = selection.filter(|_| scan.is_some()).cloned();
-        Ok(Self { view: view.clone(), found: found.unwrap_or_default(), scan, selection })
-    }
-
-    /// Scans until it has a full batch, so that a slow reader of a few rows does not keep the snapshot.
-    fn scan_batch(&mut self) -> Result<Option<RecordBatch>, SnapshotError> {
-        let Some(scan) = &mut self.scan else { return Ok(None) };
-        let Some(selection) = &self.selection else { return scan.next().transpose() };
-        let failed = |error: ArrowError| self.view.shared.unreadable(error);
-
-        let schema = scan.schema();
-        let mut parts = Vec::new();
-        let mut bytes = 0;
-        while bytes < BATCH_BYTES {
-            if daybook_account::current_interruption().is_some() {
-                return Err(self.view.shared.unreadable("the statement was interrupted"));
-            }
-            let Some(rows) = scan.next().transpose()? else { break };
-            let rows = selection.filter(&rows, Option::is_some).map_err(failed)?;
-            bytes += rows.get_array_memory_size();
-            parts.push(rows);
-        }
-
-        if bytes < BATCH_BYTES {
-            self.scan = None;
-        }
-        concat_batches(&schema, &parts).map(Some).map_err(failed)
-    }
-}
-
-impl Iterator for SelectedRows {
-    type Item = Result<RecordBatch, SnapshotError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.found.pop().map(Ok).or_else(|| self.scan_batch().transpose())
     }
 }
 

@@ -12,10 +12,9 @@ use crate::change_history::Change;
 use crate::difference::{counted_once, difference};
 use crate::error::SnapshotError;
 use crate::handle::ViewHandle;
-use crate::links::Role;
+use crate::links::{REPLACED_KEPT, Role};
 use crate::row_codec::RowCodec;
-use crate::runner::RunError;
-use crate::step::cannot_encode;
+use crate::run_error::{RunError, cannot_encode};
 
 impl Subscription {
     /// The LSN of the switch and the new view, once the subscription has taken the last change of a replaced view.
@@ -34,7 +33,7 @@ impl Subscription {
             return Err(self.view.replaced(at));
         }
 
-        new.wait(at, crate::views::REPLACED_KEPT).await?;
+        new.wait(at, REPLACED_KEPT).await?;
         let new_rows = |lsn: Lsn| SelectedRows::read(&new, lsn, self.selection()).map(|rows| (lsn, rows));
         let (lsn, first) = new_rows(at).or_else(|_| new_rows(new.latest()))?;
         let batch = between(new.schema(), self.rows(self.at)?, [first, new_rows(lsn)?.1]);

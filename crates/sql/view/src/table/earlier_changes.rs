@@ -15,12 +15,11 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::change_history::{Change, HeldChanges, HeldStore, Piece, Shortened, ShortenedBy, Window};
 use crate::checkpoint::{META, OLDEST, RESULT};
+use crate::columns::{nullable, with_columns};
 use crate::result::ResultRows;
 use crate::row_codec::{EncodedRows, RowCodec};
-use crate::runner::{RunError, Runner};
-use crate::sink_input::nullable;
-use crate::step::{cannot_encode, state_failed};
-use crate::upstream::with_columns;
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, cannot_encode, state_failed};
 
 /// Rows that are decoded at once.
 const BATCH_ROWS: usize = 1024;
@@ -102,12 +101,13 @@ impl CommonColumns {
     /// not fit the new columns become held changes, which no query reads.
     pub fn copy_changes(
         &self,
-        runner: &Runner,
+        context: &RunContext,
         [old, new]: [&Tables; 2],
         (codec, result): (&RowCodec, &ResultRows),
         lsn: Lsn,
     ) -> Result<Option<Shortened>, RunError> {
-        let (window, old_store) = Window::open(runner, old, &self.old, (lsn, true))?;
+        let (window, old_store) =
+            Window::open(context.definition.retain, context.options.held_bytes_max, old, &self.old, (lsn, true))?;
         let load =
             |piece: &Piece| window.load(piece, &old_store).map(|rows| rows.expect("a closed table keeps its changes"));
         let retained = || window.after(window.oldest()).into_iter().flatten();
@@ -122,7 +122,7 @@ impl CommonColumns {
         }
 
         let store = HeldStore::open(new, codec)?;
-        let mut held = HeldChanges::open(&store, runner.options.held_bytes_max)?;
+        let mut held = HeldChanges::open(&store, context.options.held_bytes_max)?;
         let mut previous = window.oldest_held();
         for piece in window.pieces_after(previous).into_iter().flatten().take_while(|piece| piece.lsn <= oldest) {
             let change = load(&piece)?;
@@ -130,7 +130,7 @@ impl CommonColumns {
             let change = change_of(&piece, ZBatch { rows, weights: change.batch.weights.clone() });
             held.push(std::mem::replace(&mut previous, piece.lsn), &Arc::new(change));
 
-            if held.dirty_bytes() > runner.options.dirty_bytes_max {
+            if held.dirty_bytes() > context.options.dirty_bytes_max {
                 commit(&mut held, &store, new, TablesBatch::default())?;
             }
         }
@@ -144,7 +144,7 @@ impl CommonColumns {
                 Window::store(new, &change_of(piece, rows), codec, &mut batch)?;
             }
 
-            if bytes > runner.options.dirty_bytes_max {
+            if bytes > context.options.dirty_bytes_max {
                 new.commit(std::mem::take(&mut batch), false).map_err(state_failed)?;
                 bytes = 0;
             }

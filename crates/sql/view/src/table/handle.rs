@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use daybook_relation::{FoundKeys, RecordCounts};
-use daybook_sql_catalog::CatalogItem;
 use daybook_types::Lsn;
 
-use crate::{SnapshotError, ViewHandle, ViewState, Views};
+use crate::{SnapshotError, ViewHandle, ViewState};
 
 /// A table that does not open within this time waits for something else than its own work, such as another member.
 const OPENING_MAX: Duration = Duration::from_secs(30);
@@ -92,16 +91,5 @@ impl TableHandle {
 
         let found = table.records.lock().find(keys);
         found.map(Some).map_err(|error| shared.unreadable(error))
-    }
-}
-
-impl Views {
-    /// The handle from which the status of a stored table is read. Unlike [`Self::table`], it also returns one that is
-    /// not run.
-    pub fn table_rows(&self, table: &CatalogItem) -> Option<ViewHandle> {
-        self.table(table).map(|table| table.rows).or_else(|| {
-            let shared = self.running_state(&table.name).filter(|shared| shared.links().id == Some(table.id))?;
-            Some(ViewHandle { shared })
-        })
     }
 }

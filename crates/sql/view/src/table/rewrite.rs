@@ -11,46 +11,40 @@ use daybook_kv::{Tables, TablesBatch};
 use daybook_relation::{LastRecords, TableDefinition};
 
 use super::earlier_changes::CommonColumns;
-use super::{IDENTITY, TableIdentity, open_records};
+use super::{TableIdentity, open_records};
 use crate::change_history::{Shortened, ShortenedBy};
 use crate::checkpoint::{
-    LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED, lost, mark_checkpointed,
-    open_tables, open_tables_in, read_meta,
+    IDENTITY, LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED, open_tables, read_meta,
 };
 use crate::chunks::CHUNKS;
-use crate::dump::state_name;
-use crate::rebuild::FIRST_BUILD_FILE;
 use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
-use crate::runner::{RunError, Runner};
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, cannot_encode, lost, relation_failed, state_failed};
+use crate::state_dir::{FIRST_BUILD_FILE, REPLACED, TEMPORARY, mark_checkpointed, state_name};
 use crate::status::ViewState;
-use crate::step::{cannot_encode, reject, relation_failed, state_failed};
-use crate::views::TEMPORARY;
-
-/// The extension of the old directory while the new one takes its name.
-pub(crate) const REPLACED: &str = "replaced";
 
 /// The new state of a table.
 struct Rewritten<'r> {
-    runner: &'r Runner,
+    context: &'r RunContext,
     tables: Tables,
     codec: RowCodec,
     records: LastRecords,
     result: ResultRows,
 }
 
-impl Runner {
+impl RunContext {
     /// Makes the stored state fit the definition, the topic and the erasures of the table. Blocks.
     pub fn rewrite_table(&self) -> Result<(), RunError> {
         let table = self.compiled.table().expect("only a table is rewritten");
         *self.shared.kept.write() = None;
         self.shared.set_state(ViewState::Opening);
 
-        let old = open_tables(self)?;
+        let old = open_tables(&self.dir, &self.options)?;
         let meta = old.table(META).map_err(state_failed)?;
         let identity = TableIdentity::read(&meta)?;
-        let stored = read_meta(self, &meta)?;
+        let stored = read_meta(&meta, &self.options)?;
         drop(meta);
 
         let applied = self.shard.applied();
@@ -93,9 +87,9 @@ impl Runner {
         tracing::info!(table = %self.shared.name(), is_erased, "writing a table again from its stored records");
 
         let _ = fs::remove_dir_all(staging);
-        let tables = open_tables_in(self, staging)?;
+        let tables = open_tables(staging, &self.options)?;
         let mut new = Rewritten {
-            runner: self,
+            context: self,
             codec: self.compiled.codec(&self.shared.schema, self.shared.key.clone()).map_err(cannot_encode)?,
             records: open_records(table, identity.topic, &self.shard, &tables)?,
             result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, 0, 0, 0).map_err(state_failed)?,
@@ -116,7 +110,7 @@ impl Runner {
             let changes = new.codec.combine(changes).map_err(cannot_encode)?;
             new.result.apply(&changes.rows, &changes.batch.weights)?;
             common.iter_mut().try_for_each(|common| common.add(&changes.batch))?;
-            reject(self, || self.shared.name(), &rejected);
+            self.reject(|| self.shared.name(), &rejected);
             new.commit_if_large()?;
 
             self.shared
@@ -127,7 +121,8 @@ impl Runner {
         }
         new.records.copy_counts(&old_records, is_erased);
 
-        let mut new_identity = TableIdentity { erased, ..TableIdentity::new(self, identity.topic) };
+        let mut new_identity =
+            TableIdentity { erased, ..TableIdentity::new(&self.shard, &self.definition.select, identity.topic) };
         let cause = if is_erased { ShortenedBy::Erasure } else { ShortenedBy::Columns };
         let mut shortened = progress.phase.was_exact().then_some(Shortened { time: stored.position.time, cause });
         if let Some(common) = &mut common
@@ -151,7 +146,7 @@ impl Runner {
         self.switch_to_dir(staging)
     }
 
-    /// Makes `staging` the stored state. A crash leaves the old or the new one: see [`finish_interrupted_rewrites`].
+    /// Makes `staging` the stored state. A crash leaves the old or the new one: see `finish_interrupted_rewrites`.
     pub fn switch_to_dir(&self, staging: &Path) -> io::Result<()> {
         let replaced = self.dir.with_extension(REPLACED);
         if replaced.exists() {
@@ -173,7 +168,7 @@ impl Runner {
 
 impl Rewritten<'_> {
     fn commit_if_large(&mut self) -> Result<(), RunError> {
-        if self.records.dirty_bytes() + self.result.dirty_bytes() < self.runner.options.dirty_bytes_max {
+        if self.records.dirty_bytes() + self.result.dirty_bytes() < self.context.options.dirty_bytes_max {
             return Ok(());
         }
 
@@ -211,19 +206,8 @@ impl Rewritten<'_> {
         let progress = Progress { rows: self.result.count(), result_bytes: self.result.total_bytes(), ..progress };
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
         batch.put(&meta, IDENTITY, identity.encode()).map_err(state_failed)?;
-        batch.put(&meta, REJECTED, self.runner.shared.rejected.lock().encode()).map_err(state_failed)?;
+        batch.put(&meta, REJECTED, self.context.shared.rejected.lock().encode()).map_err(state_failed)?;
         Shortened::commit_into(shortened, &meta, &mut batch)?;
         self.commit(batch, true)
     }
-}
-
-/// Gives each relation in `dir` its old state again if a crash has come between the two renames of a rewrite or a copy.
-pub(crate) fn finish_interrupted_rewrites(dir: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == REPLACED) && !path.with_extension("").exists() {
-            fs::rename(&path, path.with_extension(""))?;
-        }
-    }
-    Ok(())
 }

@@ -6,8 +6,7 @@ use bytes::{Buf, Bytes};
 use daybook_kv::{Table, TablesBatch};
 
 use crate::difference::{RowHash, hash_of};
-use crate::runner::RunError;
-use crate::step::{broken_invariant, state_failed};
+use crate::run_error::{RunError, broken_invariant, state_failed};
 
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 80;

@@ -7,13 +7,15 @@ use datafusion::arrow::array::RecordBatch;
 use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
 
-use super::{Cursor, before, with_columns};
+use super::{Cursor, before};
 use crate::change_history::Piece;
 use crate::chunks::ColumnRows;
+use crate::columns::with_columns;
 use crate::difference::{counted_once, difference};
 use crate::error::SnapshotError;
 use crate::row_codec::RowCodec;
-use crate::runner::{RunError, Runner};
+use crate::run_context::RunContext;
+use crate::run_error::RunError;
 use crate::shared::SharedView;
 use crate::snapshot::Snapshot;
 
@@ -79,7 +81,7 @@ impl Reading {
     /// Passes each change to `consume`, with the columns that the view reads.
     pub fn run(
         self,
-        runner: &Runner,
+        context: &RunContext,
         mut consume: impl FnMut(ZBatch, Read) -> Result<(), RunError>,
     ) -> Result<History, RunError> {
         let Self { feed: Feed { history, rows }, codec, mut cursor, consumed } = self;
@@ -101,7 +103,7 @@ impl Reading {
             }
             FeedRows::Snapshots { old, new } => {
                 let narrow = |rows: Result<RecordBatch, SnapshotError>| match rows {
-                    _ if runner.is_stopping() => Err(RunError::Stopped),
+                    _ if context.is_stopping() => Err(RunError::Stopped),
                     Ok(rows) => with_columns(&rows, codec.schema()),
                     Err(error) if history.view.is_table => Err(RunError::Reopen(error.to_string())),
                     Err(error) => Err(RunError::Blocked(error.to_string())),

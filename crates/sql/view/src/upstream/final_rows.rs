@@ -11,8 +11,9 @@ use datafusion::arrow::datatypes::TimestampMicrosecondType;
 use daybook_dataflow::ZBatch;
 use daybook_query::WatermarkKey;
 
-use super::{Upstreams, ViewInput};
-use crate::runner::RunError;
+use super::Upstreams;
+use crate::run_error::RunError;
+use crate::view_input::ViewInput;
 
 impl ViewInput {
     /// Whether the plan reads a column that has a watermark.

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::{Inner, TEMPORARY};
+use super::Inner;
 use crate::error::ViewsError;
-use crate::table::finish_interrupted_rewrites;
+use crate::state_dir::{TEMPORARY, finish_interrupted_rewrites, remove_dir};
 
 impl Inner {
     pub(super) fn prepare_dir(&self) -> Result<(), ViewsError> {
@@ -33,20 +33,5 @@ impl Inner {
             }
         }
         Ok(())
-    }
-}
-
-/// Renames the state first, so that a crash cannot leave a part of it under a name that is used again.
-pub(super) fn remove_state(dir: &Path) {
-    let removed = dir.with_extension("removed");
-    remove_dir(if std::fs::rename(dir, &removed).is_ok() { &removed } else { dir });
-}
-
-pub(super) fn remove_dir(dir: &Path) {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(dir = %dir.display(), %error, "cannot remove the state of a dropped view; retrying at the next start");
-        }
-        _ => {}
     }
 }

@@ -14,33 +14,32 @@ mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
+use std::sync::Weak;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use daybook_command::{ChangeDefinitions, Erase};
 use daybook_shards::{Erasures, PlaceReport, ShardClient};
-use daybook_types::{Lsn, TopicId};
+use daybook_types::Lsn;
 use futures::future::{Either, select};
 use uuid::Uuid;
 
-use self::affected::{Condition, Survey, SurveyedView};
+use self::affected::{Condition, Survey, SurveyedView, before, location_report};
 pub use self::follow_ups::FollowUps;
 pub use self::plan::{ErasurePlan, ErasureRequest, required_columns};
 pub use self::stored_records::StoredMatches;
-use super::{Inner, TEMPORARY, Views};
+use super::{Inner, Views};
+use crate::state_dir::TEMPORARY;
 
 /// The pause between rounds for `BUSY_FOR` after a change, and afterwards.
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
 const BUSY_FOR: Duration = Duration::from_secs(30);
-/// Replaces [`super::REPLACED_KEPT`] while an erasure waits.
+/// Replaces [`crate::links::REPLACED_KEPT`] while an erasure waits.
 const ERASED_KEPT: Duration = Duration::from_secs(3);
 /// The location of the states that belong to no defined view, and of the column cache.
 const OTHER_STATES: &str = "views";
 const REPORTER: &str = "sql";
-
-pub(super) type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
 
 /// What one round passes to the next.
 #[derive(Default)]
@@ -234,21 +233,4 @@ fn table_locations(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<Pla
         Some(location_report(name, table.topics.iter().copied().collect(), done, reason))
     };
     survey.tables.values().filter(|table| !table.shared.is_elsewhere()).filter_map(of_table).collect()
-}
-
-/// A location that waits for the erasures of `topics` after `done`.
-fn location_report(location: String, topics: Vec<TopicId>, done: Lsn, reason: &str) -> PlaceReport {
-    PlaceReport { place: location, topics, done, reason: reason.to_owned(), is_out_of_reach: false, rewrites: None }
-}
-
-/// The erasures of any of `topics`, beginning with the last.
-fn erasures_of<'a>(
-    erasures: &'a Erasures,
-    topics: &'a BTreeSet<TopicId>,
-) -> impl Iterator<Item = &'a Arc<daybook_shards::Erasure>> {
-    erasures.iter().rev().filter(move |erasure| erasure.rules.iter().any(|rule| topics.contains(&rule.topic)))
-}
-
-fn before(lsn: Lsn) -> Lsn {
-    Lsn(lsn.0.saturating_sub(1))
 }

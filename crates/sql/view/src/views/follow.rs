@@ -20,19 +20,17 @@ use daybook_types::{Lsn, NodeId};
 use super::{Inner, Running, Set, StateStart};
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
-use crate::dump::state_name;
 use crate::index::IndexKey;
-use crate::links::{Links, Role, UpstreamLink};
+use crate::links::{Links, REPLACED_KEPT, Role, UpstreamLink};
 use crate::names::DefinedNames;
 use crate::placement::Placement;
 use crate::planner::Planner;
 use crate::runner::catching_panics;
 use crate::shared::{SharedView, Stop};
-use crate::sink_input::{indexes_for_sinks, sink_of_outbox, sinks_of};
+use crate::sink_input::key_choice::indexes_for_sinks;
+use crate::sink_input::relations::{sink_of_outbox, sinks_of};
+use crate::state_dir::state_name;
 use crate::status::ViewState;
-
-/// How long a replaced view remains for transactions, subscriptions and dependents that have not reached the switch.
-pub(crate) const REPLACED_KEPT: Duration = Duration::from_secs(60);
 
 /// The plan of a running view.
 pub(super) struct Planned {

@@ -8,11 +8,11 @@ use daybook_sql_catalog::CatalogItem;
 use daybook_types::{NodeId, NodeRole};
 
 use super::{Running, Views};
-use crate::dump::state_name;
 use crate::handle::ViewHandle;
 use crate::links::Role;
 use crate::placement::{Placement, inputs_of, state_of};
 use crate::shared::SharedView;
+use crate::state_dir::state_name;
 use crate::status::ViewState;
 
 /// Where a relation is. For a sink, where it may run and where its stored inputs are.

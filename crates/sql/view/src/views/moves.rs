@@ -15,12 +15,11 @@ use daybook_shards::{DefinitionId, MemberReport, Presence, ViewReport};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::{Lsn, NodeId};
 
-use super::{Inner, Running, Views};
-use crate::checkpoint::has_checkpoint;
-use crate::dump::state_name;
-use crate::placement::{Placement, state_of, with_inputs};
+use super::{Inner, Views};
+use crate::placement::{Placement, with_inputs};
 use crate::shared::SharedView;
-use crate::sink_input::sink_of_outbox;
+use crate::sink_input::relations::sink_of_outbox;
+use crate::state_dir::{has_checkpoint, state_name};
 use crate::{ViewHandle, ViewState};
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -228,48 +227,5 @@ impl LocalRelation {
         let is_backfilling = matches!(*self.shared.state.lock(), ViewState::Backfilling { .. });
         let was_readable = *self.shared.lsn.borrow() > Lsn(0);
         !was_readable && (is_backfilling || !has_checkpoint(&self.dir))
-    }
-}
-
-impl Running {
-    /// Whether this member maintains the relation, or has tried to.
-    pub(super) fn is_run(&self) -> bool {
-        self.account.is_some()
-    }
-}
-
-impl Inner {
-    /// The presence that each stored relation gets. One that has a state here remains, unless it is in `released`.
-    pub(super) fn presences(
-        &self,
-        definitions: &SqlCatalog,
-        placement: &Placement,
-        released: &BTreeSet<DefinitionId>,
-    ) -> BTreeMap<DefinitionId, Presence> {
-        let of_running = |running: &Running| (state_name(&running.dir), running.shared.presence());
-        let by_state = BTreeMap::from_iter(self.running.lock().views.values().map(of_running));
-        let relations = Vec::from_iter(definitions.all().filter_map(|item| Some((item, state_of(item)?))));
-
-        let has_state = |state: &String| {
-            by_state.get(state).map_or_else(|| self.dir.join(state).exists(), |known| *known != Presence::Elsewhere)
-        };
-        let kept = relations.iter().filter(|(item, state)| {
-            placement.includes(item.id, self.node) || has_state(state) && !released.contains(&item.id)
-        });
-        let kept = with_inputs(kept.map(|(item, _)| Arc::clone(item)).collect(), definitions);
-
-        let presence = |item: &CatalogItem, state: &String| {
-            let is_wanted = placement.includes(item.id, self.node);
-            match by_state.get(state) {
-                _ if !kept.contains(&item.id) => Presence::Elsewhere,
-                Some(Presence::HandedOver) if !is_wanted => Presence::HandedOver,
-                _ if !is_wanted => Presence::Leaving,
-                Some(Presence::Kept) => Presence::Kept,
-                // All members build a new state at the same time.
-                None if placement.assignment(item.id).is_none() || item.altered > self.started => Presence::Kept,
-                _ => Presence::Arriving,
-            }
-        };
-        relations.iter().map(|(item, state)| (item.id, presence(item, state))).collect()
     }
 }

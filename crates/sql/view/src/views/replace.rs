@@ -11,10 +11,10 @@ use daybook_types::NodeId;
 
 use super::Views;
 use crate::ViewHandle;
-use crate::dump::state_name;
 use crate::planner::Planner;
 use crate::removed_input::{Completeness, StoredInput, ViewOrigin};
-use crate::runner::RunError;
+use crate::run_error::RunError;
+use crate::state_dir::state_name;
 
 impl Views {
     /// Whether the log still has all records that are in the view. `None` if finding out would take a scan.

@@ -10,7 +10,8 @@ use daybook_relation::{LastRecords, TableDefinition};
 use daybook_shards::{Cut, PartitionCut};
 use daybook_text::sqlstate;
 
-use super::{TEMPORARY, Views};
+use super::Views;
+use crate::state_dir::TEMPORARY;
 
 /// Above this size, the last records of the keys move to the disk.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;

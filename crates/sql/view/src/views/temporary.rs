@@ -9,10 +9,11 @@ use daybook_account::{Account, Owner};
 use daybook_query::{SqlError, StoredQuery};
 use daybook_types::Lsn;
 
-use super::{StateStart, TEMPORARY, Views};
+use super::{StateStart, Views};
 use crate::definition::ViewDefinition;
 use crate::handle::{TemporaryView, ViewHandle};
 use crate::links::Links;
+use crate::state_dir::TEMPORARY;
 
 impl Views {
     /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.

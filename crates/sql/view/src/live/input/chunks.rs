@@ -13,7 +13,7 @@ impl LiveInput<'_> {
     /// Divides a read from the beginning of a partition into ranges, some of which have a chunk. `None` for any other read.
     pub fn cached_ranges(&self, new: &NewRecords) -> Option<Vec<(Range<Offset>, Option<ChunkRows>)>> {
         let input = self.cached_input(new).filter(|_| new.from.is_beginning())?;
-        let chunks = self.runner.log_chunks.of_topic(
+        let chunks = self.context.log_chunks.of_topic(
             &self.inputs[input].relation,
             new.partition.topic,
             Offset(0)..new.to.end,
@@ -29,7 +29,7 @@ impl LiveInput<'_> {
     /// Adds the next rows of a chunk to the step. Returns false if there are none, or if the chunk cannot be used further.
     pub fn read_chunk(&self, new: &NewRecords, reader: &mut ChunkReader, step: &mut Step) -> bool {
         let Some(input) = self.cached_input(new) else { return false };
-        let Some(Decoded { rows, offsets, .. }) = reader.next_rows(self.runner.options.chunk_records) else {
+        let Some(Decoded { rows, offsets, .. }) = reader.next_rows(self.context.options.chunk_records) else {
             return false;
         };
 
@@ -44,6 +44,6 @@ impl LiveInput<'_> {
     /// The input that reads the partition. Several inputs must advance together, and a chunk has the dropped columns too.
     fn cached_input(&self, new: &NewRecords) -> Option<usize> {
         let [input] = self.topics.get(&new.partition.topic)?[..] else { return None };
-        (!self.runner.shared.links().reduced_inputs.contains_key(&input)).then_some(input)
+        (!self.context.shared.links().reduced_inputs.contains_key(&input)).then_some(input)
     }
 }

@@ -10,7 +10,7 @@ use daybook_relation::watermark_id;
 use daybook_types::{Lsn, TimestampMs};
 
 use super::LiveInput;
-use crate::runner::park_on;
+use crate::park::park_on;
 
 /// The minimum time between two ticks that one view requests.
 const TICK_PAUSE: Duration = Duration::from_millis(100);
@@ -29,7 +29,7 @@ pub(super) struct RequestedTick {
 impl LiveInput<'_> {
     /// Proposes a tick if the time `due` has come. Returns the time until the next call is needed.
     pub fn request_tick(&mut self, due: TimestampMs) -> Duration {
-        let shard = &self.runner.shard;
+        let shard = &self.context.shard;
         let pause = |last: RequestedTick| {
             if last.due == due { RETRY_PAUSE } else { TICK_PAUSE }.saturating_sub(last.at.elapsed())
         };
@@ -49,9 +49,9 @@ impl LiveInput<'_> {
 
     /// The watermark at `lsn` of each table that the view follows, in microseconds.
     pub fn watermarks_at(&self, lsn: Lsn) -> impl Iterator<Item = (WatermarkKey, i64)> {
-        self.runner.compiled.watermarks.iter().filter_map(move |key| {
+        self.context.compiled.watermarks.iter().filter_map(move |key| {
             let id = watermark_id(key, &self.catalog)?;
-            Some((key.clone(), self.marks.watermark_at(&self.runner.shard, id, lsn)?))
+            Some((key.clone(), self.marks.watermark_at(&self.context.shard, id, lsn)?))
         })
     }
 }

@@ -7,13 +7,11 @@ use daybook_shards::{MissedOffsets, PartitionCut, QueryError, ViewReport, Visibl
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 use super::{LiveInput, NewRecords};
-use crate::holds::new_history;
-use crate::live::Phase;
+use crate::change_history::new_history;
 use crate::other_members::{CHECK_INTERVAL, best};
-use crate::rebuild::USE_REMAINING_RECORDS;
+use crate::phase::Phase;
 use crate::removed_input::{Completeness, StoredInput};
-use crate::runner::RunError;
-use crate::step::reject;
+use crate::run_error::{RunError, USE_REMAINING_RECORDS};
 
 const LOST_REASON: &str = "the records were removed before the table had stored them; restore a backup, or drop the \
                            table and create it again from the remaining records";
@@ -27,18 +25,18 @@ impl LiveInput<'_> {
         read_to: Offset,
         phase: Phase,
     ) -> Result<(), RunError> {
-        match self.runner.shared.is_table {
+        match self.context.shared.is_table {
             _ if missed.count == 0 => Ok(()),
             true if new.from.is_beginning() => self.note_removed_start(new.partition, read_to, missed.count, phase),
             true => Ok(()),
             false => {
                 self.check_missed(new, read_to, missed.count, phase)?;
-                if phase.was_exact() && self.runner.definition.has_outbox {
+                if phase.was_exact() && self.context.definition.has_outbox {
                     self.report_unsent(new.partition, read_to, missed.count);
                 }
                 // Before a crash, readers can have received the changes that these records made.
                 if phase.was_exact() && self.position.lsn < self.opened_at {
-                    self.runner.shared.kept.write().iter_mut().for_each(|kept| kept.view_history = new_history());
+                    self.context.shared.kept.write().iter_mut().for_each(|kept| kept.view_history = new_history());
                 }
                 self.note_missed(missed)
             }
@@ -62,7 +60,7 @@ impl LiveInput<'_> {
         match error {
             // Retry with a later cut.
             VisibleError::Compacted { .. } => {
-                *self.runner.readable_from.lock() = self.runner.shard.applied();
+                *self.context.readable_from.lock() = self.context.shard.applied();
                 RunError::Reopen(error.to_string())
             }
             VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !phase.was_exact() => {
@@ -80,8 +78,8 @@ impl LiveInput<'_> {
                  the {} read them. {}",
                 self.topic_name(partition.topic),
                 partition.index,
-                self.runner.shared.kind(),
-                self.runner.remedy(),
+                self.context.shared.kind(),
+                self.context.remedy(),
             )),
             VisibleError::Read(QueryError::UnknownPartition { .. }) => RunError::Reopen(error.to_string()),
             VisibleError::Read(error) => RunError::Blocked(format!("the log can't be read: {error}")),
@@ -94,7 +92,7 @@ impl LiveInput<'_> {
             return Ok(());
         }
 
-        match best(&self.runner.others()) {
+        match best(&self.context.others()) {
             Some((missed, node)) if missed < self.missed => Err(RunError::Incomplete(node)),
             _ => Ok(()),
         }
@@ -104,12 +102,12 @@ impl LiveInput<'_> {
     pub fn compare_with_others(&mut self, phase: Phase) -> Result<(), RunError> {
         // A first build adopts the result that clients have already read, even if its own files were more complete.
         if !phase.was_exact()
-            && let Some((_, node)) = best(&self.runner.others()).filter(|(missed, _)| *missed != self.missed)
+            && let Some((_, node)) = best(&self.context.others()).filter(|(missed, _)| *missed != self.missed)
         {
             return Err(RunError::Incomplete(node));
         }
         while !self.is_compared {
-            let others = self.runner.others();
+            let others = self.context.others();
             self.prefer_better_state()?;
             let is_better = |view: &ViewReport| view.missed < self.missed;
             if others.iter().all(|(_, view)| view.is_some_and(|view| view.is_stalled || !is_better(&view))) {
@@ -118,11 +116,11 @@ impl LiveInput<'_> {
                 if is_lost && !phase.was_exact() && best(&others).is_none() {
                     return Err(RunError::InputLost(format!(
                         "its input was removed, and no member has a state that contains it. {}",
-                        self.runner.remedy()
+                        self.context.remedy()
                     )));
                 }
                 self.is_compared = true;
-            } else if self.runner.is_stopping() {
+            } else if self.context.is_stopping() {
                 return Err(RunError::Stopped);
             } else {
                 std::thread::sleep(CHECK_INTERVAL);
@@ -135,24 +133,24 @@ impl LiveInput<'_> {
     fn report_unsent(&self, partition: PartitionId, offset: Offset, records: u64) {
         let reason = "records near this offset were compacted or erased before the query of the sink read them, so the \
                       target can lack their rows, or have values of other versions";
-        tracing::warn!(view = %self.runner.shared.name(), %partition, %offset, records, "{reason}");
+        tracing::warn!(view = %self.context.shared.name(), %partition, %offset, records, "{reason}");
 
         let reason = reason.to_owned();
         let time = TimestampMs::NONE;
         let removed = Rejected { partition, offset, records, time, reason, null_columns: Vec::new(), value: None };
-        reject(self.runner, || self.topic_name(partition.topic), &[removed]);
+        self.context.reject(|| self.topic_name(partition.topic), &[removed]);
     }
 
     fn note_missed(&mut self, missed: MissedOffsets) -> Result<(), RunError> {
         self.missed += missed;
         self.is_compared = false;
-        self.runner.shared.about.lock().report.missed = self.missed;
+        self.context.shared.about.lock().report.missed = self.missed;
         self.prefer_better_state()
     }
 
     /// Fails if the view needs the `count` records that were missing from offset `next` on, in a read of `new`.
     fn check_missed(&self, new: &NewRecords, next: Offset, count: u64, phase: Phase) -> Result<(), RunError> {
-        let runner = self.runner;
+        let context = self.context;
         let partition = new.partition;
         let Some(topic) = self.catalog.topic_by_id(partition.topic) else { return Ok(()) };
         // Only a read from the beginning skips trimmed records. Any other read fails by itself.
@@ -160,12 +158,12 @@ impl LiveInput<'_> {
             return Ok(());
         }
 
-        let start = runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
-        let history = runner.shard.topic_history(topic.id);
-        let complete_at = *runner.complete_at.lock();
-        let topics = &runner.origin.topics;
+        let start = context.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+        let history = context.shard.topic_history(topic.id);
+        let complete_at = *context.complete_at.lock();
+        let topics = &context.origin.topics;
         let is_trimmed =
-            start > next && topics.is_trimmed_after(complete_at.unwrap_or(runner.origin.lsn), topic, &history);
+            start > next && topics.is_trimmed_after(complete_at.unwrap_or(context.origin.lsn), topic, &history);
         if phase.was_exact() {
             let trimmed = VisibleError::Trimmed { partition, wanted: next, start };
             return if is_trimmed { Err(self.unreadable(trimmed, phase)) } else { Ok(()) };
@@ -173,12 +171,12 @@ impl LiveInput<'_> {
 
         let has_gaps = count > u64::try_from(start.0 - next.0).unwrap_or(0);
         let is_rewritten = has_gaps && topics.is_rewritten_after(complete_at.unwrap_or(Lsn(0)), topic, &history);
-        if !is_trimmed && !is_rewritten || runner.is_first_build() {
+        if !is_trimmed && !is_rewritten || context.is_first_build() {
             return Ok(());
         }
 
         // The lost state may have missed nothing, so no other member may publish a build that has missed something.
-        runner.shared.about.lock().report.missed = MissedOffsets::default();
+        context.shared.about.lock().report.missed = MissedOffsets::default();
         Err(RunError::InputLost(format!(
             "its state has to be built again, but records of topic \"{}\" that it had read are no longer available. \
              Restore a backup to get the state back. {USE_REMAINING_RECORDS}",
@@ -188,13 +186,13 @@ impl LiveInput<'_> {
 
     /// Returns whether the log is known to produce the same result again, and if so, lets the next build rely on that.
     fn allow_rebuild(&self) -> bool {
-        let runner = self.runner;
-        let read = StoredInput { topics: runner.shared.about.lock().names.clone(), missed: self.missed };
+        let context = self.context;
+        let read = StoredInput { topics: context.shared.about.lock().names.clone(), missed: self.missed };
 
-        let checked_at = runner.shard.applied();
-        let is_complete = runner.origin.completeness(&runner.shard, Some(&read)) == Completeness::Complete;
+        let checked_at = context.shard.applied();
+        let is_complete = context.origin.completeness(&context.shard, Some(&read)) == Completeness::Complete;
         if is_complete {
-            *runner.complete_at.lock() = Some(checked_at);
+            *context.complete_at.lock() = Some(checked_at);
         }
         is_complete
     }
@@ -208,14 +206,14 @@ impl LiveInput<'_> {
         missed: u64,
         phase: Phase,
     ) -> Result<(), RunError> {
-        let runner = self.runner;
-        let start = runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+        let context = self.context;
+        let start = context.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
         if start <= read_to {
             return Ok(());
         }
 
-        let complete_at = runner.complete_at.lock().unwrap_or(runner.origin.lsn);
-        let had_them = !runner.is_first_build() && runner.shard.topic_history(partition.topic).trimmed > complete_at;
+        let complete_at = context.complete_at.lock().unwrap_or(context.origin.lsn);
+        let had_them = !context.is_first_build() && context.shard.topic_history(partition.topic).trimmed > complete_at;
         let end = start.min(Offset(read_to.0.saturating_add_unsigned(missed)));
         self.note_removed(partition, read_to..end, phase.was_exact() || read_to > Offset(0) || had_them)
     }
@@ -236,7 +234,7 @@ impl LiveInput<'_> {
             return Ok(());
         }
 
-        let name = self.runner.shared.name();
+        let name = self.context.shared.name();
         tracing::error!(table = %name, %partition, records = count, "records were removed before the table had stored them");
         let lost = Rejected {
             partition,
@@ -247,10 +245,10 @@ impl LiveInput<'_> {
             null_columns: Vec::new(),
             value: None,
         };
-        if let Some(table) = self.runner.shared.kept.write().as_mut().and_then(|kept| kept.table.as_mut()) {
+        if let Some(table) = self.context.shared.kept.write().as_mut().and_then(|kept| kept.table.as_mut()) {
             table.note_lost(&lost);
         }
-        reject(self.runner, || name, &[lost]);
+        self.context.reject(|| name, &[lost]);
         Ok(())
     }
 

@@ -2,21 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
 use daybook_relation::Relation;
-use daybook_shards::{DefinitionKind, Erasure, Erasures};
+use daybook_shards::{DefinitionKind, Erasure, Erasures, PlaceReport};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_types::{Lsn, TopicId};
 
-use super::rebuilds::PURPOSE;
-use super::{before, erasures_of};
 use crate::Views;
-use crate::checkpoint::has_checkpoint;
-use crate::dump::state_name;
 use crate::shared::SharedView;
+use crate::state_dir::{has_checkpoint, state_name};
+
+/// In the names of the replacements.
+pub(super) const PURPOSE: &str = "erasure";
 
 /// All materialized views, as of definitions that are not older than the erasures.
 pub(super) struct Survey {
@@ -215,4 +214,21 @@ impl SurveyedView {
     pub fn is_foreign_outdated(&self) -> bool {
         self.is_replacement && !self.is_rebuild() && self.condition == Condition::Outdated
     }
+}
+
+/// A location that waits for the erasures of `topics` after `done`.
+pub(super) fn location_report(location: String, topics: Vec<TopicId>, done: Lsn, reason: &str) -> PlaceReport {
+    PlaceReport { place: location, topics, done, reason: reason.to_owned(), is_out_of_reach: false, rewrites: None }
+}
+
+/// The erasures of any of `topics`, beginning with the last.
+pub(super) fn erasures_of<'a>(
+    erasures: &'a Erasures,
+    topics: &'a BTreeSet<TopicId>,
+) -> impl Iterator<Item = &'a Arc<daybook_shards::Erasure>> {
+    erasures.iter().rev().filter(move |erasure| erasure.rules.iter().any(|rule| topics.contains(&rule.topic)))
+}
+
+pub(super) fn before(lsn: Lsn) -> Lsn {
+    Lsn(lsn.0.saturating_sub(1))
 }

@@ -10,12 +10,11 @@ use daybook_types::{Lsn, TopicId};
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::affected::{Condition, Survey, SurveyedView};
+use super::affected::{Condition, Survey, SurveyedView, before, erasures_of, location_report};
 use super::follow_ups::{FollowUps, follow_up_id, is_follow_up_of};
-use super::{before, erasures_of, location_report};
 use crate::Views;
 use crate::changelog::{first_records, is_changelog_record};
-use crate::sink_input::{stored_inputs, view_of};
+use crate::sink_input::relations::{stored_inputs, view_of};
 
 /// An output handles all erasures at once. If there are more than this, the earliest get no follow-up of their own.
 const FOLLOW_UPS_MAX: usize = 100;

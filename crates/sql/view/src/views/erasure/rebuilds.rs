@@ -6,12 +6,10 @@ use std::sync::Arc;
 use daybook_command::{ChangeDefinitions, DefinitionChange, DropDefinition};
 use daybook_types::Lsn;
 
-use super::affected::{Condition, Survey, SurveyedView};
+use super::affected::{Condition, PURPOSE, Survey, SurveyedView};
 use crate::shared::SharedView;
 use crate::{Draft, DraftError, Replacement, ViewHandle, ViewState, Views};
 
-/// In the names of the replacements.
-pub(super) const PURPOSE: &str = "erasure";
 /// A replacement is ready when it is at most this far behind.
 const LAG_MS_MAX: u64 = 1000;
 const BUILDING: &str = "it is being built again";

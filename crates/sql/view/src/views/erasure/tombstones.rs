@@ -8,9 +8,8 @@ use daybook_command::Erase;
 use daybook_shards::{ErasureRule, PlaceReport, Selector};
 use uuid::Uuid;
 
-use super::affected::Survey;
+use super::affected::{Survey, before, location_report};
 use super::follow_ups::{follow_up, follow_up_id, is_follow_up_of};
-use super::{before, location_report};
 use crate::Views;
 use crate::changelog::first_records;
 

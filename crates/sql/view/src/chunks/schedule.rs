@@ -1,0 +1,91 @@
+//! Decides whether a relation can use the column cache, and when to request the work of `work.rs`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use daybook_column_cache::{CachedRelation, ChunkSet, Progress, SetIdentity};
+
+use super::RelationChunks;
+use super::range_chunks::ChunksById;
+use crate::links::Role;
+use crate::shared::SharedView;
+
+impl RelationChunks {
+    /// Gives up chunks until the logs fit into `bytes_max`, and requests the work that does not wait for a scan. The
+    /// caller must hold no lock.
+    pub fn maintain(self: &Arc<Self>, shared: &Arc<SharedView>, bytes_max: usize) {
+        let mut ranges = self.ranges.lock();
+        let has_forgotten = ranges.limit_memory(bytes_max);
+        let has_large_logs = ranges.has_large_logs();
+        drop(ranges);
+
+        let has_unused = self.has_unused_chunks.fetch_or(has_forgotten, Ordering::AcqRel) || has_forgotten;
+        if !has_large_logs && !has_unused {
+            return;
+        }
+
+        // Most relations never have chunks, and need no set.
+        let Some(relation) = cached_relation(shared) else { return };
+        if !has_large_logs && !self.cache.sets().iter().any(|set| set.identity().relation == relation) {
+            return self.has_unused_chunks.store(false, Ordering::Release);
+        }
+
+        match self.set(shared) {
+            Some(set) => self.request(shared, &set),
+            None if has_large_logs => _ = self.ranges.lock().limit_memory(0),
+            None => {}
+        }
+    }
+
+    /// Requests the work that would make the next scan faster. The caller must hold no lock.
+    pub(super) fn note_scan(self: &Arc<Self>, shared: &Arc<SharedView>, set: &ChunkSet) {
+        set.note_scan();
+        let mut ranges = self.ranges.lock();
+        ranges.note_scan();
+        let is_due = ranges.next_task(&ChunksById::of(set), set.rows_min()).is_some();
+        drop(ranges);
+
+        if is_due {
+            self.request(shared, set);
+        }
+    }
+
+    fn request(self: &Arc<Self>, shared: &Arc<SharedView>, set: &ChunkSet) {
+        let chunks = Arc::downgrade(self);
+        let shared = Arc::downgrade(shared);
+        set.request(move |set| match chunks.upgrade().zip(shared.upgrade()) {
+            Some((chunks, shared)) => chunks.work(&shared, set),
+            None => Ok(Progress::Done),
+        });
+    }
+
+    /// `None` if the relation cannot use the cache now. That includes rows which may have an erased record.
+    pub(super) fn set(&self, shared: &SharedView) -> Option<ChunkSet> {
+        if self.cache.options().disk_bytes_max == 0 {
+            return None;
+        }
+
+        let relation = cached_relation(shared)?;
+        let catalog = shared.shard.catalog();
+        let topics = self.inputs.iter().map(|input| input.topics(&catalog).ok());
+        let mut topics = topics.collect::<Option<Vec<_>>>()?.concat();
+        topics.sort_unstable();
+        topics.dedup();
+
+        let erasures = shared.shard.erasures();
+        let erased_to = topics.iter().map(|topic| erasures.last_of(*topic)).max().unwrap_or_default();
+        if self.erased.unwrap_or_else(|| *shared.free_of_erased_up_to.lock()) < erased_to {
+            return None;
+        }
+
+        let version = Bytes::copy_from_slice(&shared.links().origin.0.to_be_bytes());
+        self.cache.set(&SetIdentity { relation, version, topics, erased_to }, &self.schema)
+    }
+}
+
+/// `None` unless the relation is the one that has its name now.
+fn cached_relation(shared: &SharedView) -> Option<CachedRelation> {
+    let links = shared.links();
+    links.id.filter(|_| matches!(links.role, Role::Current { .. })).map(CachedRelation::Definition)
+}

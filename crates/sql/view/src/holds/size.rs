@@ -1,0 +1,60 @@
+//! How many bytes of changes a view or a sink holds, for its status.
+
+use std::sync::Arc;
+
+use daybook_types::Lsn;
+
+use crate::ViewHandle;
+use crate::shared::SharedView;
+
+/// The changes that one reader holds in one relation, beyond the history of that relation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeldBytes {
+    pub bytes: u64,
+    pub bytes_max: u64,
+    /// Changes that the reader has not read were removed.
+    pub is_lost: bool,
+}
+
+impl ViewHandle {
+    /// The largest amount of changes that this view holds in one input, or that its changelog holds in this view.
+    /// `None` if there are no holds.
+    pub fn largest_hold(&self) -> Option<HeldBytes> {
+        let own = &self.shared.hold;
+        let read = self.latest();
+        let stored = (*own.0.lock())?;
+        let is_held =
+            |input: &Arc<SharedView>| input.holders.lock().views.iter().any(|hold| hold.as_ptr() == Arc::as_ptr(own));
+
+        let inputs = self.shared.upstreams().into_iter().filter(is_held);
+        let of_changelog = self.shared.changelog_hold().and_then(|written| self.shared.held_bytes(written, written));
+        inputs
+            .filter_map(|input| input.held_bytes(stored, read))
+            .chain(of_changelog)
+            .max_by_key(|held| (held.is_lost, held.bytes))
+    }
+
+    /// What a sink holds of the changes of this relation, or of its outbox. `None` if it does not read them.
+    pub fn held_by_sink(&self, sink: &str) -> Option<HeldBytes> {
+        if let Some(kept) = self.shared.kept.read().as_ref()
+            && let Some(outbox) = &kept.outbox
+        {
+            let bytes_max = kept.window.held.bytes_max as u64;
+            return Some(HeldBytes { bytes: outbox.bytes(), bytes_max, is_lost: false });
+        }
+
+        let committed = *self.shared.holders.lock().sinks.get(sink)?;
+        self.shared.held_bytes(committed, committed)
+    }
+}
+
+impl SharedView {
+    /// For a reader that has stored the changes up to `stored`, and has read those up to `read`.
+    fn held_bytes(&self, stored: Lsn, read: Lsn) -> Option<HeldBytes> {
+        let kept = self.kept.read();
+        let held = &kept.as_ref()?.window.held;
+        // A reader at LSN 0 is still loading its input.
+        let is_lost = read > Lsn(0) && read < held.lost_up_to;
+        Some(HeldBytes { bytes: held.bytes_after(stored) as u64, bytes_max: held.bytes_max as u64, is_lost })
+    }
+}

@@ -1,0 +1,56 @@
+//! The large steps that a table holds for its subscriptions, and the run of the table with which they continue.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use daybook_types::Lsn;
+use parking_lot::Mutex;
+
+use crate::shared::SharedView;
+
+/// How long a table holds a large step after its last piece.
+const LARGE_STEP_HELD: Duration = Duration::from_secs(60);
+
+/// Belongs to the continuing subscriptions of one table, and ends with the last of them.
+pub(crate) struct Subscribers {
+    latest_run: Mutex<Weak<SharedView>>,
+    /// By the LSN after which each step began: the start of the window then, and the time of its last piece.
+    large_steps: Mutex<BTreeMap<Lsn, (Lsn, Instant)>>,
+}
+
+impl Subscribers {
+    pub fn new(table: &Arc<SharedView>) -> Self {
+        Self { latest_run: Mutex::new(Arc::downgrade(table)), large_steps: Mutex::default() }
+    }
+
+    /// The run that has the state of the table now. `None` if it is gone.
+    pub fn latest_run(&self) -> Option<Arc<SharedView>> {
+        self.latest_run.lock().upgrade()
+    }
+
+    /// The LSN after which they hold the changes of the table.
+    pub fn hold(&self) -> Option<Lsn> {
+        let mut steps = self.large_steps.lock();
+        steps.retain(|_, (_, written)| written.elapsed() < LARGE_STEP_HELD);
+        steps.values().map(|(oldest, _)| *oldest).min()
+    }
+}
+
+impl SharedView {
+    /// Holds the window and the step after the LSN `after` for the subscribers. Call it before each piece of that step.
+    pub(crate) fn hold_large_step(&self, after: Lsn) {
+        let Some(subscribers) = self.holders.lock().subscribers.upgrade() else { return };
+        let oldest = self.kept.read().as_ref().map_or(after, |kept| kept.window.oldest());
+
+        let now = Instant::now();
+        subscribers.large_steps.lock().entry(after).or_insert((oldest, now)).1 = now;
+    }
+
+    /// Tells the subscribers which run continues with the state of this one. Call it before this one is closed.
+    pub(crate) fn pass_subscribers_to(&self, next: &Arc<Self>) {
+        let Some(subscribers) = self.holders.lock().subscribers.upgrade() else { return };
+        *subscribers.latest_run.lock() = Arc::downgrade(next);
+        next.holders.lock().subscribers = Arc::downgrade(&subscribers);
+    }
+}

@@ -1,0 +1,61 @@
+//! Fills new indexes and removes dropped ones between the steps of a relation.
+
+use std::sync::Arc;
+
+use super::{Index, IndexKey};
+use crate::published::Published;
+use crate::run_error::{RunError, cannot_encode, state_failed};
+use crate::shared::SharedView;
+use crate::snapshot::Snapshot;
+
+/// Creates and drops the indexes of one relation, a part at a time.
+#[derive(Default)]
+pub(crate) struct IndexBuilder {
+    /// The prefix of the index that is being filled, and the rows that it may still lack.
+    index_build: Option<(Vec<u8>, Snapshot)>,
+    has_completed: bool,
+}
+
+impl IndexBuilder {
+    /// Whether an index was completed since the last call.
+    pub fn take_completed(&mut self) -> bool {
+        std::mem::take(&mut self.has_completed)
+    }
+
+    /// Does a part of the work to create and drop indexes. Returns false if there is none.
+    pub fn maintain(&mut self, shared: &Arc<SharedView>, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
+        let is_wanted = |prefix: &Vec<u8>| wanted.iter().any(|key| key.prefix == *prefix);
+        self.index_build.take_if(|(prefix, _)| !is_wanted(prefix));
+        let next = self.index_build.as_mut().map(|(prefix, rows)| (prefix.clone(), rows.next()));
+
+        let mut guard = shared.kept.write();
+        let Published { indexes, result, codec, tables, .. } =
+            guard.as_mut().expect("the view is open while it is followed");
+        match next {
+            Some((prefix, Some(batch))) => {
+                let batch = batch.map_err(|error| RunError::Blocked(error.to_string()))?;
+                indexes.update(result, &batch, &codec.encode(&batch).map_err(cannot_encode)?, Some(&prefix))?;
+                return Ok(true);
+            }
+            Some((prefix, None)) => {
+                indexes.by_prefix.entry(prefix).and_modify(|index| index.is_complete = true);
+                self.index_build = None;
+                self.has_completed = true;
+            }
+            None => {}
+        }
+
+        // The entries of a dropped index are outdated, so their removal ends before an equal index is filled.
+        let dropped = indexes.by_prefix.iter().find(|(prefix, index)| index.key.is_none() || !is_wanted(prefix));
+        if let Some(dropped) = dropped.map(|(prefix, _)| prefix.clone()) {
+            return indexes.remove_part(&dropped, tables).map(|()| true).map_err(state_failed);
+        }
+
+        let Some(key) = wanted.iter().find(|key| !indexes.has(key)) else { return Ok(false) };
+        indexes.by_prefix.insert(key.prefix.clone(), Index { key: Some(Arc::clone(key)), is_complete: false });
+        drop(guard);
+
+        self.index_build = shared.snapshot(None).ok().map(|rows| (key.prefix.clone(), rows));
+        Ok(self.index_build.is_some())
+    }
+}

@@ -1,0 +1,29 @@
+//! Whether a relation is being built, is readable, or is in the middle of a step. Its checkpoint stores this.
+
+/// How the position of a relation relates to the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// It has never reached a cut of the log, so no client has read it.
+    #[default]
+    Building,
+    /// Its position is exactly the log's cut at one LSN, and clients can read it.
+    Exact,
+    /// It was exact, and is now in the middle of a large step.
+    Between,
+}
+
+impl Phase {
+    pub fn is_exact(self) -> bool {
+        self == Self::Exact
+    }
+
+    /// Whether clients may have read the relation.
+    pub fn was_exact(self) -> bool {
+        self != Self::Building
+    }
+
+    /// The phase after a part of a step was applied.
+    pub fn within_step(self) -> Self {
+        if self.was_exact() { Self::Between } else { Self::Building }
+    }
+}

@@ -1,0 +1,56 @@
+//! The stored parts of an open relation, as its readers see them.
+
+use std::sync::Arc;
+
+use daybook_kv::Tables;
+use daybook_shards::ShardClient;
+use daybook_types::Lsn;
+
+use crate::change_history::{HeldStore, Window};
+use crate::chunks::RelationChunks;
+use crate::failing_rows::FailingRows;
+use crate::index::Indexes;
+use crate::outbox::Outbox;
+use crate::result::ResultRows;
+use crate::row_codec::RowCodec;
+use crate::table::StoredTable;
+
+/// The result and its history, updated under the lock one whole step at a time.
+pub(crate) struct Published {
+    pub tables: Tables,
+    pub codec: Arc<RowCodec>,
+    pub result: ResultRows,
+    /// Takes all rows instead of `result` if the view belongs to a sink that appends.
+    pub outbox: Option<Outbox>,
+    pub indexes: Indexes,
+    pub chunks: Arc<RelationChunks>,
+    pub window: Window,
+    pub held: HeldStore,
+    /// How much of one held step a subscription may combine in memory.
+    pub combined_bytes_max: usize,
+    pub failing: FailingRows,
+    /// The LSN of the result. Only valid while `is_exact` is true.
+    pub lsn: Lsn,
+    /// Whether the result is as of one LSN, and not somewhere between two.
+    pub is_exact: bool,
+    /// For a view: see [`Self::history`].
+    pub view_history: u64,
+    /// `None` for a view.
+    pub table: Option<StoredTable>,
+}
+
+impl Published {
+    /// Identifies an uninterrupted sequence of changes, also after a restart.
+    pub fn history(&self) -> u64 {
+        self.table.as_ref().map_or(self.view_history, |table| table.identity.history)
+    }
+
+    pub fn is_readable(&self, shard: &ShardClient) -> bool {
+        self.is_exact && !self.awaits_erasure(shard)
+    }
+
+    /// Whether it is a table that has not applied all erasures of its topic.
+    pub fn awaits_erasure(&self, shard: &ShardClient) -> bool {
+        self.table.as_ref().is_some_and(|table| table.identity.awaits_erasure(shard))
+    }
+}

@@ -1,0 +1,98 @@
+//! What the parts of one running relation use: its definition, plan, directory and limits. It outlives each opening.
+
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use daybook_relation::{Decoder, Rejected, Relation};
+use daybook_shards::ShardClient;
+use daybook_types::{Lsn, TimestampMs};
+use parking_lot::Mutex;
+
+use crate::compiled::Compiled;
+use crate::definition::ViewDefinition;
+use crate::log_chunks::LogChunks;
+use crate::memory_budget::MemoryShare;
+use crate::options::ViewOptions;
+use crate::park::park_on;
+use crate::rejected::RejectedRecord;
+use crate::removed_input::ViewOrigin;
+use crate::run_error::{RunError, relation_failed};
+use crate::shared::{SharedView, Stop};
+use crate::status::ViewState;
+use crate::wake_ups::WakeUps;
+
+/// The context in which a view runs.
+pub(crate) struct RunContext {
+    pub shared: Arc<SharedView>,
+    pub compiled: Compiled,
+    pub definition: ViewDefinition,
+    /// Distinguishes this definition from earlier and later ones with the same name.
+    pub version: Lsn,
+    pub origin: ViewOrigin,
+    /// Whether the view was created while this process was running, and does not continue the result of another state.
+    pub is_new: bool,
+    /// The last LSN at which a check found that the log can produce the state again.
+    pub complete_at: Mutex<Option<Lsn>>,
+    pub shard: ShardClient,
+    pub log_chunks: LogChunks,
+    pub dir: PathBuf,
+    pub options: ViewOptions,
+    pub memory: MemoryShare,
+    pub wake_ups: Arc<WakeUps>,
+    /// No step should end before this LSN, because compaction has made an earlier cut of the input unreadable, or
+    /// the result at such a cut does not fit in memory.
+    pub readable_from: Mutex<Lsn>,
+}
+
+impl RunContext {
+    /// Reports `state` and pauses. Returns true if a stop was requested.
+    pub fn rest(&self, state: ViewState, pause: Duration) -> bool {
+        *self.shared.kept.write() = None;
+        self.shared.set_state(state);
+        let mut stop = self.shared.stop.subscribe();
+        let until = Instant::now() + pause;
+        while *stop.borrow_and_update() == Stop::Not && Instant::now() < until {
+            park_on(pin!(stop.changed()), until);
+        }
+        *self.shared.stop.borrow() != Stop::Not
+    }
+
+    /// The state of a view that reads the topics of tables with keys has the bytes of those keys.
+    pub fn decoder(&self, relation: &Relation) -> Result<Decoder, RunError> {
+        let decoder = relation.decoder(&self.shard).map_err(relation_failed)?;
+        Ok(if self.compiled.reads_stored_tables { decoder } else { decoder.with_key_bytes() })
+    }
+
+    pub fn now(&self) -> TimestampMs {
+        TimestampMs(self.shared.clock.now_ms())
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        *self.shared.stop.borrow() != Stop::Not
+    }
+
+    /// Notes records of `table` that the relation omits.
+    pub fn reject(&self, table: impl FnOnce() -> String, records: &[Rejected]) {
+        if records.is_empty() {
+            return;
+        }
+
+        let table = table();
+        let mut rejected = self.shared.rejected.lock();
+        for record in records {
+            rejected.push_first_of(
+                record.records,
+                RejectedRecord {
+                    table: table.clone(),
+                    partition: record.partition,
+                    offset: record.offset,
+                    time: record.time,
+                    reason: record.reason.clone(),
+                    value: record.value.clone(),
+                },
+            );
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Why a relation stops processing, and how the errors of its parts are classified. `runner.rs` acts on the result.
+
+use daybook_dataflow::DataflowError;
+use daybook_kv::TablesError;
+use daybook_relation::RelationError;
+use daybook_types::NodeId;
+use thiserror::Error;
+
+/// The remedy for a view that has lost a part of its input.
+pub(crate) const USE_REMAINING_RECORDS: &str = "To create it again from the remaining records, SET \
+    daybook.allow_data_loss = on and use CREATE OR REPLACE MATERIALIZED VIEW";
+
+/// Why a view stopped processing. Only `InvalidRow` may quote values, because the other reasons are logged.
+#[derive(Debug, Error)]
+pub(crate) enum RunError {
+    /// A permanent failure. The reason includes the remedy.
+    #[error("{0}")]
+    Stalled(String),
+    /// Like `Stalled`, caused by a row.
+    #[error("{0}")]
+    InvalidRow(String),
+    /// Like `Stalled`, unless another member has read the input that was removed.
+    #[error("{0}")]
+    InputLost(String),
+    #[error("node {0} has built the view from other input")]
+    Incomplete(NodeId),
+    /// The stored state is unusable; rebuild from the beginning, if the input still exists.
+    #[error("{0}")]
+    Rebuild(String),
+    /// Input was removed, but a new build loses nothing: no client has read the result, or the log can produce it again.
+    #[error("{0}")]
+    RestartBackfill(String),
+    /// The changes of a table no longer continue what the view has read. It has no other input than stored rows, so a new
+    /// build loses nothing.
+    #[error("{0}")]
+    Reload(String),
+    /// The stored rows of a table do not fit its definition, its topic or an erasure.
+    #[error("the table is written again")]
+    Rewrite,
+    /// The state in memory is unusable; reopen the last checkpoint.
+    #[error("{0}")]
+    Reopen(String),
+    /// An external failure, such as a disk error. Retry from the last checkpoint until it is fixed.
+    #[error("{0}")]
+    Blocked(String),
+    /// Like `Blocked`, but a later change of the data can be the fix, so the retry skips to the latest position.
+    #[error("{0}")]
+    OutOfMemory(String),
+    /// A stop was requested.
+    #[error("stopped")]
+    Stopped,
+}
+
+pub(crate) fn step_failed(error: DataflowError) -> RunError {
+    match error {
+        DataflowError::State(error) => state_failed(error),
+        DataflowError::RecursionMemory { .. } => RunError::OutOfMemory(format!(
+            "{error}; if the data has a cycle, remove it, or else raise sql.process_memory_bytes_max"
+        )),
+        DataflowError::Malformed => RunError::Rebuild(error.to_string()),
+        DataflowError::NegativeCount { .. } | DataflowError::RetractedFinalRow { .. } => broken_invariant(error),
+        error => RunError::InvalidRow(format!("{error}; restart the server, or replace the view with another query")),
+    }
+}
+
+/// Stalls the view without a checkpoint, so that the wrong state is neither read nor stored.
+pub(crate) fn broken_invariant(what: impl std::fmt::Display) -> RunError {
+    RunError::Stalled(format!(
+        "internal error: {what}. The view keeps its last checkpoint. Report this, and replace the view with CREATE OR \
+         REPLACE MATERIALIZED VIEW"
+    ))
+}
+
+pub(crate) fn relation_failed(error: RelationError) -> RunError {
+    match error {
+        RelationError::Indexing { .. } | RelationError::Index { .. } => RunError::Reopen(error.to_string()),
+        RelationError::Decoder(_) => RunError::Rebuild(error.to_string()),
+        RelationError::Definition(error) if error.sqlstate == daybook_text::sqlstate::FEATURE_NOT_SUPPORTED => {
+            RunError::Stalled(error.to_string())
+        }
+        RelationError::State(error) => step_failed(error),
+        RelationError::UnknownTopic { .. }
+        | RelationError::UnknownEventTopic { .. }
+        | RelationError::NotEventTopic { .. } => RunError::Stalled(format!("{error}. {USE_REMAINING_RECORDS}")),
+        error => RunError::Blocked(error.to_string()),
+    }
+}
+
+pub(crate) fn state_failed(error: TablesError) -> RunError {
+    if error.is_damage() { RunError::Rebuild(error.to_string()) } else { RunError::Blocked(error.to_string()) }
+}
+
+pub(crate) fn cannot_encode(error: impl std::fmt::Display) -> RunError {
+    RunError::InvalidRow(format!(
+        "the result can't be stored: {error}; drop the view and create it without columns of that type"
+    ))
+}
+
+pub(crate) fn lost(error: TablesError) -> RunError {
+    RunError::Rebuild(error.to_string())
+}

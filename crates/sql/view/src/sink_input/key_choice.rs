@@ -1,0 +1,42 @@
+//! Chooses the key of a sink from its options and its query, and the indexes that this key needs.
+
+use datafusion::arrow::datatypes::SchemaRef;
+use daybook_query::SqlError;
+use daybook_sink::SinkDefinition;
+use daybook_sql_catalog::SqlCatalog;
+
+use super::RowKeys;
+use super::relations::sinks_of;
+use crate::changelog::changelog_of;
+use crate::compiled::Shape;
+
+/// The indexes through which the sinks and the changelog of the view `name` find the rows of a key.
+pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCatalog) -> Vec<Vec<usize>> {
+    let changelog = definitions.get(name).and_then(|view| changelog_of(view));
+    let sinks = sinks_of(name, definitions).map(|(_, sink)| sink.clone()).chain(changelog);
+    let keys = sinks.filter_map(|sink| upsert_keys(&sink, shape, &shape.schema).ok());
+    keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
+}
+
+/// Fails unless the result only grows.
+pub(super) fn append_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError> {
+    if let Some(cause) = shape.change_cause() {
+        let hint = "for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE; otherwise \
+                    use upserts, or write a changelog topic and append FROM TOPIC";
+        let message = format!("mode = 'append' needs a result that only grows, but {cause}");
+        return Err(SqlError::unsupported(message).with_hint(hint));
+    }
+    RowKeys::named(&shape.schema, sink.key.as_deref().unwrap_or_default())
+}
+
+pub(super) fn upsert_keys(sink: &SinkDefinition, shape: &Shape, schema: &SchemaRef) -> Result<RowKeys, SqlError> {
+    let keys = match (&sink.key, &shape.natural_key) {
+        (Some(names), _) => RowKeys::named(schema, names),
+        (None, Some(columns)) => RowKeys::new(schema, columns.clone()),
+        (None, None) if sink.is_changelog() => RowKeys::new(schema, (0..schema.fields().len()).collect()),
+        (None, None) if sink.written_topic().is_none() => return RowKeys::of_multiset(schema),
+        (None, None) => Err(SqlError::invalid_parameter("no columns are known to identify a row of the sink")
+            .with_hint("name them, as in key = 'shop, id'; or, if rows are only added, set mode = 'append'")),
+    };
+    keys.map(|keys| keys.for_changelog(sink.is_changelog()))
+}

@@ -1,0 +1,53 @@
+//! The directory that has the stored state of one relation: its names, its marker files and its removal.
+
+use std::path::Path;
+use std::{fs, io};
+
+/// The directory of temporary views and of incomplete copies, emptied at startup.
+pub(crate) const TEMPORARY: &str = "temporary";
+/// An empty file beside the store. The store takes a damaged journal for a torn one, and can then look new.
+const MARKER_FILE: &str = "checkpointed";
+/// An empty file beside the store. It exists from the creation of a view until its result is first readable.
+pub(crate) const FIRST_BUILD_FILE: &str = "first-build";
+/// The extension of the old directory while the new one takes its name.
+pub(crate) const REPLACED: &str = "replaced";
+
+/// Names one version of a view on all members.
+pub(crate) fn state_name(dir: &Path) -> String {
+    dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The checkpoint is valid without the marker, so a failure only leaves it to the next checkpoint.
+pub(crate) fn mark_checkpointed(dir: &Path) {
+    let _ = std::fs::File::create_new(dir.join(MARKER_FILE));
+}
+
+pub(crate) fn has_checkpoint(dir: &Path) -> bool {
+    dir.join(MARKER_FILE).exists()
+}
+
+/// Gives each relation in `dir` its old state again if a crash has come between the two renames of a rewrite or a copy.
+pub(crate) fn finish_interrupted_rewrites(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == REPLACED) && !path.with_extension("").exists() {
+            fs::rename(&path, path.with_extension(""))?;
+        }
+    }
+    Ok(())
+}
+
+/// Renames the state first, so that a crash cannot leave a part of it under a name that is used again.
+pub(crate) fn remove_state(dir: &Path) {
+    let removed = dir.with_extension("removed");
+    remove_dir(if std::fs::rename(dir, &removed).is_ok() { &removed } else { dir });
+}
+
+pub(crate) fn remove_dir(dir: &Path) {
+    match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::warn!(dir = %dir.display(), %error, "cannot remove the state of a dropped view; retrying at the next start");
+        }
+        _ => {}
+    }
+}

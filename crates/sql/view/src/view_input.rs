@@ -1,0 +1,111 @@
+//! A stored relation as the input of a plan. `upstream.rs` reads it while the view runs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
+use datafusion::catalog::TableProvider;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::datasource::empty::EmptyTable;
+use datafusion::datasource::source_as_provider;
+use datafusion::logical_expr::{LogicalPlan, TableScan};
+use daybook_dataflow::{Source, SourceId};
+use daybook_query::Finality;
+use daybook_relation::Relation;
+
+use crate::columns::{key_names, nullable};
+use crate::names::StoredResult;
+
+/// Another view's result or the rows of a table, as a plan sees them.
+#[derive(Clone, Debug)]
+pub(crate) struct ViewInput {
+    /// The name in the query.
+    pub name: String,
+    /// All columns are nullable, because they can become so when that view is replaced.
+    pub table: Arc<dyn TableProvider>,
+    pub key: Option<Vec<String>>,
+    /// The columns that the plan reads.
+    pub read: SchemaRef,
+    /// `None` for a view.
+    pub relation: Option<Arc<Relation>>,
+    /// For the columns of `table`.
+    pub finality: Finality,
+    /// Whether the operators rely on `finality`. The reader then cannot keep its state when this input is replaced.
+    pub is_relied_on: bool,
+}
+
+impl ViewInput {
+    /// `None` if `plan` does not scan the result.
+    pub fn of(name: String, result: StoredResult, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
+        let read = result.table.schema();
+        Self {
+            name,
+            table: result.table,
+            key: result.key,
+            read,
+            relation: None,
+            finality: result.finality,
+            is_relied_on: false,
+        }
+        .in_plan(plan)
+    }
+
+    /// The same for a table with keys.
+    pub fn of_table(
+        name: String,
+        relation: Arc<Relation>,
+        plan: &LogicalPlan,
+    ) -> datafusion::common::Result<Option<Self>> {
+        let read = nullable(relation.schema());
+        let key = key_names(relation.schema(), relation.key_columns());
+        Self {
+            name,
+            table: Arc::new(EmptyTable::new(Arc::clone(&read))),
+            key,
+            read,
+            finality: relation.finality(),
+            relation: Some(relation),
+            is_relied_on: false,
+        }
+        .in_plan(plan)
+    }
+
+    fn in_plan(self, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
+        let schema = self.table.schema();
+        let mut columns = None::<BTreeSet<usize>>;
+        plan.apply(|node| {
+            if let LogicalPlan::TableScan(scan) = node
+                && self.is_read_by(scan)
+            {
+                let all = || (0..schema.fields().len()).collect();
+                columns.get_or_insert_default().extend(scan.projection.clone().unwrap_or_else(all));
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+
+        let Some(columns) = columns else { return Ok(None) };
+        Ok(Some(Self { read: Arc::new(schema.project(&Vec::from_iter(columns))?), ..self }))
+    }
+
+    pub fn is_read_by(&self, scan: &TableScan) -> bool {
+        match &self.relation {
+            Some(relation) => crate::names::Input::of(scan).is_some_and(|scanned| scanned.id() == relation.id()),
+            None => source_as_provider(&scan.source).is_ok_and(|table| Arc::ptr_eq(&table, &self.table)),
+        }
+    }
+
+    pub fn source(&self, id: SourceId) -> Source {
+        let schema = self.table.schema();
+        let key = self.key.as_ref().and_then(|key| key.iter().map(|name| schema.index_of(name).ok()).collect());
+        let unknown = || Finality::changing(self.finality.change_cause().unwrap_or("its input can be replaced"));
+        let finality = if self.is_relied_on { self.finality.clone() } else { unknown() };
+        Source { id, keyed: false, finality, key, is_event_topic: false }
+    }
+
+    /// Identifies the encoding of the consumed rows, and what the reader assumes about later ones.
+    pub fn layout(&self) -> String {
+        let column =
+            |field: &FieldRef| format!("{}\0{}\0", field.name(), daybook_dataflow::type_digest(field.data_type()));
+        self.read.fields().iter().map(column).chain(self.is_relied_on.then(|| self.finality.identity())).collect()
+    }
+}

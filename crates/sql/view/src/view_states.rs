@@ -1,0 +1,18 @@
+//! What the rest of a node can ask of its views, which can run in another process.
+
+use crate::dump::DumpPages;
+
+/// The views of a node, for its parts that run in another process.
+#[async_trait::async_trait]
+pub trait ViewStates: std::fmt::Debug + Send + Sync {
+    /// See [`crate::Views::reports`]. Does not block.
+    fn reports(&self) -> Vec<(String, daybook_shards::ViewReport)>;
+    /// Those of [`crate::Views::copies`] that have a label.
+    async fn labeled_copies(&self) -> Result<Vec<crate::PlacedCopy>, String>;
+    /// What retention waits for.
+    fn holds(&self) -> &crate::RetentionHolds;
+    /// See [`crate::Views::dump`].
+    async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String>;
+    /// See [`crate::Views::plan_erasure`].
+    async fn plan_erasure(&self, request: crate::ErasureRequest) -> Result<crate::ErasurePlan, String>;
+}

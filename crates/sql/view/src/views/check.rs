@@ -1,0 +1,93 @@
+//! Checks the query and the options of a materialized view without running it.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use daybook_dataflow::OperatorStatus;
+use daybook_query::{CreateView, SqlError};
+use daybook_sql_catalog::{Binding, SqlCatalog, UNCOMMITTED};
+use daybook_text::sqlstate;
+
+use crate::Views;
+use crate::changelog::check_topic;
+use crate::compiled::Shape;
+use crate::definition::ViewDefinition;
+
+/// The result of [`Views::check`]: describes a view that can be maintained.
+#[derive(Clone, Debug)]
+pub struct Checked {
+    pub schema: SchemaRef,
+    /// The columns that identify a row, if known.
+    pub key: Option<Vec<usize>>,
+    /// The definitions that the query uses, directly or through plain views.
+    pub uses: Vec<String>,
+    /// The operators, starting with the output. Each is listed before its inputs.
+    pub operators: Vec<OperatorStatus>,
+    pub(crate) binding: Binding,
+}
+
+impl Checked {
+    /// The text to store for the statement that was checked. `statement` includes the attributes of the view.
+    pub fn text(&self, statement: &str) -> String {
+        self.binding.text(statement)
+    }
+}
+
+impl Views {
+    /// Plans a view without running it. The error names any part that cannot be maintained and gives its position in
+    /// the SELECT.
+    pub fn check(&self, create: &CreateView) -> Result<Checked, SqlError> {
+        self.check_with(create, self.definitions())
+    }
+
+    /// Like [`Self::check`], over definitions that need not be in the log yet.
+    pub fn check_with(&self, create: &CreateView, definitions: Arc<SqlCatalog>) -> Result<Checked, SqlError> {
+        let (compiled, binding) = self.planner(Arc::clone(&definitions)).bind(&create.select, create.time_zone())?;
+        let binding = Binding { recursion_limit: create.options.get("recursion_limit").cloned(), ..binding };
+        let compiled = compiled.with_recursion_limit(&binding)?;
+        let shape = compiled.shape()?;
+        self.check_options(create, &shape, &definitions)?;
+
+        let Shape { schema, key, operators, .. } = shape;
+        Ok(Checked { schema, key, uses: compiled.uses, operators, binding })
+    }
+
+    pub(crate) fn check_options(
+        &self,
+        create: &CreateView,
+        shape: &Shape,
+        definitions: &SqlCatalog,
+    ) -> Result<(), SqlError> {
+        let view = ViewDefinition::of(create, self.inner.options.retain)?;
+        if create.options.contains_key(daybook_sql_catalog::MEMBERS_OPTION) && !self.stores_attributes() {
+            let message = daybook_command::DefinitionRefusal::NeedsUpgrade.to_string();
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        if let Some(name) = view.key.iter().flatten().find(|name| shape.schema.index_of(name).is_err()) {
+            return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("key: the view has no column \"{name}\"")));
+        }
+
+        let catalog = self.inner.shard.catalog();
+        let mut topics = Vec::new();
+        for input in &shape.all_inputs {
+            // The entry that creates the table also creates its topic.
+            if let daybook_relation::Relation::Table { definition, .. } = &**input
+                && definition.own_topic.is_some()
+                && definition.created == UNCOMMITTED
+                && view.topic.as_ref().is_none_or(|(topic, _)| *topic != definition.topic)
+            {
+                continue;
+            }
+
+            topics.extend(
+                input
+                    .topics(&catalog)
+                    .map_err(|error| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()))?,
+            );
+        }
+        if let Some((topic, _)) = &view.topic {
+            check_topic(topic, &create.name, &topics, (&catalog, definitions))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,132 @@
+//! Starts and ends the job of one relation in the pool.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_account::{Account, Interruption, Owner};
+use daybook_sql_catalog::CatalogItem;
+use daybook_types::Lsn;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::{Inner, Running, StateStart};
+use crate::compiled::Compiled;
+use crate::definition::ViewDefinition;
+use crate::options::ViewOptions;
+use crate::pool::Job;
+use crate::rejected::RejectedRecords;
+use crate::removed_input::ViewOrigin;
+use crate::run_context::RunContext;
+use crate::runner::Runner;
+use crate::shared::{SharedView, StatusDetails, Stop};
+use crate::state_dir::{remove_dir, remove_state};
+use crate::status::ViewState;
+
+impl Inner {
+    /// A view that is not run. Its state stays on disk.
+    pub(super) fn stalled(&self, definition: &CatalogItem, dir: PathBuf, reason: String) -> Running {
+        let name = &definition.name;
+        tracing::error!(view = %name, %reason, "view stalled");
+        let view = ViewDefinition {
+            name: name.to_owned(),
+            is_table: definition.is_stored_table(),
+            retain: self.options.retain,
+            ..Default::default()
+        };
+        let shared = self.shared(&view, Arc::new(Schema::empty()), None);
+        shared.set_state(ViewState::Stalled { reason });
+        Running { planned: None, shared, job: None, account: None, dir }
+    }
+
+    pub(super) fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<SharedView> {
+        let interest = self.wake_ups.register();
+        Arc::new(SharedView {
+            name: Mutex::new(view.name.clone()),
+            schema,
+            key,
+            is_table: view.is_table,
+            topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
+            kept: parking_lot::RwLock::new(None),
+            rejected: Mutex::new(RejectedRecords::new(self.options.rejected_max)),
+            about: Mutex::new(StatusDetails::default()),
+            state: Mutex::new(ViewState::Opening),
+            presence: Mutex::default(),
+            is_scanned: false.into(),
+            lsn: interest.reached.clone(),
+            stop: watch::Sender::new(Stop::Not),
+            interest,
+            stops: Mutex::default(),
+            hold: Arc::default(),
+            holders: Mutex::default(),
+            router: Default::default(),
+            wants_checkpoint: false.into(),
+            wants_rebuild: false.into(),
+            copies: 0.into(),
+            links: Mutex::default(),
+            earlier: Mutex::default(),
+            changelog: Mutex::default(),
+            has_erased_rows: false.into(),
+            free_of_erased_up_to: Mutex::default(),
+            failures: Mutex::default(),
+            checkpoints: watch::Sender::new(0),
+            definitions: self.definitions.clone(),
+            owner_check: Arc::clone(&self.owner_check),
+            shard: self.shard.clone(),
+            clock: Arc::clone(&self.options.clock),
+        })
+    }
+
+    pub(super) fn run(
+        &self,
+        StateStart { version, created, is_new, moved_to, is_successor, removal }: StateStart,
+        definition: ViewDefinition,
+        compiled: Compiled,
+        shared: Arc<SharedView>,
+        dir: PathBuf,
+        owner: Owner,
+    ) -> Running {
+        // A temporary view exists only on this member.
+        let other_members = self.options.other_members.clone().filter(|_| version != Lsn(0));
+        let context = RunContext {
+            shared: Arc::clone(&shared),
+            origin: ViewOrigin { topics: compiled.topics(), lsn: created, moved_to },
+            compiled,
+            definition,
+            version,
+            is_new: is_new && !is_successor,
+            // The statement that created the state has checked its input.
+            complete_at: Mutex::new(is_new.then_some(created)),
+            shard: self.shard.clone(),
+            log_chunks: self.log_chunks.clone(),
+            dir: dir.clone(),
+            options: ViewOptions { other_members, ..self.options.clone() },
+            memory: self.memory.share(),
+            wake_ups: Arc::clone(&self.wake_ups),
+            readable_from: Mutex::new(Lsn(0)),
+        };
+
+        let account = Account::open(owner);
+        let temporary_dir = (version == Lsn(0)).then(|| dir.clone());
+        let job = self.pool.spawn(account.clone(), async move {
+            removal.into_iter().for_each(Job::join);
+            Runner::new(context).run().await;
+            temporary_dir.inspect(|dir| remove_dir(dir));
+        });
+        Running { planned: None, shared, job: Some(job), account: Some(account), dir }
+    }
+
+    /// Stops a view that was dropped or has moved away. The returned job removes its state.
+    pub(super) fn end(&self, Running { shared, job, account, dir, .. }: Running) -> Job {
+        shared.stop.send_replace(Stop::Drop);
+        shared.set_state(ViewState::Dropped);
+        shared.hold.release();
+        account.inspect(|account| account.interrupt(Interruption::Ended));
+
+        self.pool.spawn(Account::open(Owner::TemporaryView { subscription: None }), async move {
+            job.into_iter().for_each(Job::join);
+            *shared.kept.write() = None;
+            remove_state(&dir);
+        })
+    }
+}

@@ -1,0 +1,142 @@
+//! Starts the views of a shard and their background tasks, and stops them.
+
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+
+use daybook_shards::{Definitions, ShardClient};
+use daybook_sql_catalog::CatalogReader;
+use futures::future::{Either, select};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::{Inner, erasure, moves, respelled_keys};
+use crate::Views;
+use crate::error::ViewsError;
+use crate::links::REPLACED_KEPT;
+use crate::log_chunks::LogChunks;
+use crate::memory_budget::MemoryBudget;
+use crate::options::ViewOptions;
+use crate::pool::{Job, Pool};
+use crate::shared::Stop;
+use crate::wake_ups::WakeUps;
+
+impl Views {
+    /// Starts all defined views and watches for definition changes. State is stored in `dir`. On return, every defined
+    /// view has a handle.
+    pub async fn start(shard: ShardClient, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
+        let memory = MemoryBudget::new(options.memory_bytes_max);
+        let definitions = CatalogReader::new(shard.clone());
+        let inner = Arc::new(Inner {
+            pool: Pool::start().map_err(ViewsError::Thread)?,
+            wake_ups: WakeUps::start(shard.clone(), Arc::clone(&memory)).map_err(ViewsError::Thread)?,
+            memory,
+            node: shard.node(),
+            started: shard.applied(),
+            log_chunks: LogChunks::new(options.column_cache.clone(), definitions.clone(), shard.clone()),
+            definitions,
+            owner_check: Arc::default(),
+            erase_in_sessions: Mutex::default(),
+            shard,
+            dir,
+            options,
+            running: Mutex::default(),
+            following: Mutex::default(),
+            elsewhere: Arc::default(),
+            temporary: AtomicU64::new(0),
+            sink_follow_ups: Mutex::default(),
+            follower: Mutex::new(None),
+        });
+        let starting = Arc::clone(&inner);
+        let started = tokio::task::spawn_blocking(move || {
+            starting.prepare_dir()?;
+            starting.follow_definitions();
+            starting.start_column_cache();
+            starting.remove_orphaned_state()
+        });
+        started.await.expect("starting views does not panic, and is not cancelled")?;
+        let definitions = Box::pin(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
+        let weak = Arc::downgrade(&inner);
+        let views = move || weak.upgrade().map(|inner| Self { inner });
+        let watermarks = Box::pin(crate::watermarks::advance_under_leases(views, inner.options.clone()));
+        let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
+        let tombstones = Box::pin(respelled_keys::keep_tombstones(Arc::downgrade(&inner)));
+        let chunks = Box::pin(inner.log_chunks.clone().maintain(inner.options.clone()));
+        let moves = Box::pin(moves::follow_placement(Arc::downgrade(&inner)));
+        let periodic = select(watermarks, select(tombstones, select(chunks, moves)));
+        let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
+        *inner.follower.lock() = Some(follower);
+        Ok(Self { inner })
+    }
+
+    /// Checkpoints and stops all views.
+    pub async fn close(self) {
+        self.end(Stop::Close).await;
+    }
+
+    /// Stops all views as in a power failure, losing progress since the last checkpoint. For tests.
+    pub async fn abandon(self) {
+        self.end(Stop::Abandon).await;
+    }
+
+    async fn end(self, stop: Stop) {
+        if let Some(follower) = self.inner.follower.lock().take() {
+            follower.abort();
+        }
+        let inner = Arc::clone(&self.inner);
+        let ended = tokio::task::spawn_blocking(move || {
+            inner.options.column_cache.stop_work();
+            let mut set = inner.running.lock();
+            set.is_closed = true;
+            let replaced = std::mem::take(&mut set.replaced);
+            set.ending.extend(replaced.into_iter().map(|(_, old)| inner.end(old)));
+
+            let views = std::mem::take(&mut set.views);
+            let ending = std::mem::take(&mut set.ending);
+            let temporary = std::mem::take(&mut set.temporary);
+            drop(set);
+            for shared in temporary.iter().filter_map(|(_, shared)| shared.upgrade()) {
+                shared.stop.send_replace(Stop::Drop);
+            }
+            for running in views.values() {
+                running.shared.stop.send_replace(stop);
+            }
+            views.into_values().filter_map(|running| running.job).chain(ending).for_each(Job::join);
+        });
+        let _ = ended.await;
+    }
+}
+
+/// Starts and stops views when the definitions change.
+async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
+    while let Some(inner) = inner.upgrade() {
+        let following = Arc::clone(&inner);
+        let mut meanwhile = definitions.clone();
+        let mut followed = tokio::task::spawn_blocking(move || {
+            following.follow_definitions();
+            following.options.column_cache.remove_dropped();
+        });
+        let followed = loop {
+            match select(&mut followed, std::pin::pin!(meanwhile.changed())).await {
+                Either::Left((followed, _)) => break followed,
+                Either::Right((Ok(()), _)) => inner.continue_unchanged(),
+                Either::Right((Err(_), _)) => return,
+            }
+        };
+        drop(inner);
+
+        if followed.is_err() || matches!(tokio::time::timeout(REPLACED_KEPT, definitions.changed()).await, Ok(Err(_))) {
+            return;
+        }
+    }
+}
+
+impl Drop for Inner {
+    /// Does not wait for the views. State that is not stored in time is recomputed.
+    fn drop(&mut self) {
+        let set = self.running.get_mut();
+        for running in set.views.values().chain(set.replaced.iter().map(|(_, old)| old)) {
+            running.shared.stop.send_replace(Stop::Close);
+        }
+    }
+}

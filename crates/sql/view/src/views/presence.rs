@@ -1,0 +1,54 @@
+//! Decides for each relation whether this member keeps it, receives it or gives it up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use daybook_shards::{DefinitionId, Presence};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+
+use super::{Inner, Running};
+use crate::placement::{Placement, state_of, with_inputs};
+use crate::state_dir::state_name;
+
+impl Running {
+    /// Whether this member maintains the relation, or has tried to.
+    pub(super) fn is_run(&self) -> bool {
+        self.account.is_some()
+    }
+}
+
+impl Inner {
+    /// The presence that each stored relation gets. One that has a state here remains, unless it is in `released`.
+    pub(super) fn presences(
+        &self,
+        definitions: &SqlCatalog,
+        placement: &Placement,
+        released: &BTreeSet<DefinitionId>,
+    ) -> BTreeMap<DefinitionId, Presence> {
+        let of_running = |running: &Running| (state_name(&running.dir), running.shared.presence());
+        let by_state = BTreeMap::from_iter(self.running.lock().views.values().map(of_running));
+        let relations = Vec::from_iter(definitions.all().filter_map(|item| Some((item, state_of(item)?))));
+
+        let has_state = |state: &String| {
+            by_state.get(state).map_or_else(|| self.dir.join(state).exists(), |known| *known != Presence::Elsewhere)
+        };
+        let kept = relations.iter().filter(|(item, state)| {
+            placement.includes(item.id, self.node) || has_state(state) && !released.contains(&item.id)
+        });
+        let kept = with_inputs(kept.map(|(item, _)| Arc::clone(item)).collect(), definitions);
+
+        let presence = |item: &CatalogItem, state: &String| {
+            let is_wanted = placement.includes(item.id, self.node);
+            match by_state.get(state) {
+                _ if !kept.contains(&item.id) => Presence::Elsewhere,
+                Some(Presence::HandedOver) if !is_wanted => Presence::HandedOver,
+                _ if !is_wanted => Presence::Leaving,
+                Some(Presence::Kept) => Presence::Kept,
+                // All members build a new state at the same time.
+                None if placement.assignment(item.id).is_none() || item.altered > self.started => Presence::Kept,
+                _ => Presence::Arriving,
+            }
+        };
+        relations.iter().map(|(item, state)| (item.id, presence(item, state))).collect()
+    }
+}
