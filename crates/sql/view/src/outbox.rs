@@ -5,6 +5,8 @@
 //!
 //! Invariant: between two marks that the view has not missed, all members have the same rows in the same order.
 
+mod delivery;
+
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::iter::Peekable;
 use std::ops::Range;

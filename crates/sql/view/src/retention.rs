@@ -378,28 +378,4 @@ impl SharedView {
     fn is_stalled(&self) -> bool {
         matches!(*self.state.lock(), ViewState::Stalled { .. })
     }
-
-    /// Whether the log has lost records after its checkpoint, and another member has a readable state with the name `state`.
-    pub fn lacks_state_of_others(&self, state: &str) -> bool {
-        let this_node = self.shard.node();
-        let reports = self.shard.member_reports();
-        let others = reports.iter().filter(|(node, report)| **node != this_node && report.in_sync);
-        if !others.filter_map(|(_, report)| report.views.get(state)).any(|view| view.is_live) {
-            return false;
-        }
-
-        let about = self.about.lock();
-        let topics = about.topics.clone();
-        let stored = about.stored_offsets.clone();
-        let has_lost_input = about.report.has_lost_input;
-        drop(about);
-
-        let catalog = self.shard.catalog();
-        let is_trimmed = |id: PartitionId| {
-            let first_needed = stored.get(&id).copied().unwrap_or_default();
-            self.shard.partition(id).is_some_and(|ends| ends.start_offset > first_needed)
-        };
-        let topics = topics.iter().filter_map(|id| catalog.topic_by_id(*id));
-        has_lost_input || topics.flat_map(|topic| topic.partition_ids()).any(is_trimmed)
-    }
 }

@@ -19,7 +19,7 @@ pub(crate) fn state_name(dir: &Path) -> String {
 
 /// The checkpoint is valid without the marker, so a failure only leaves it to the next checkpoint.
 pub(crate) fn mark_checkpointed(dir: &Path) {
-    let _ = std::fs::File::create_new(dir.join(MARKER_FILE));
+    let _ = fs::File::create_new(dir.join(MARKER_FILE));
 }
 
 pub(crate) fn has_checkpoint(dir: &Path) -> bool {
@@ -40,12 +40,12 @@ pub(crate) fn finish_interrupted_rewrites(dir: &Path) -> io::Result<()> {
 /// Renames the state first, so that a crash cannot leave a part of it under a name that is used again.
 pub(crate) fn remove_state(dir: &Path) {
     let removed = dir.with_extension("removed");
-    remove_dir(if std::fs::rename(dir, &removed).is_ok() { &removed } else { dir });
+    remove_dir(if fs::rename(dir, &removed).is_ok() { &removed } else { dir });
 }
 
 pub(crate) fn remove_dir(dir: &Path) {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(dir = %dir.display(), %error, "cannot remove the state of a dropped view; retrying at the next start");
         }
         _ => {}

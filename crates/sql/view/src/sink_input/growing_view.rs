@@ -1,22 +1,17 @@
 //! Reads the batches of a result that only grows from the outbox of the sink's own view (decision 205).
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::SqlError;
 use daybook_relation::Relation;
-use daybook_shards::ViewReport;
-use daybook_types::{Lsn, NodeId};
+use daybook_types::Lsn;
 
 use super::keys::RowKeys;
-use super::relations::sink_of_outbox;
 use crate::compiled::Shape;
-use crate::links::Role;
-use crate::marks::{MarkedBatch, MarkedInput, SinkMarks};
+use crate::marks::{MarkedBatch, MarkedInput};
 use crate::outbox::{BatchCursor, Outbox, RowsDigest};
-use crate::shared::SharedView;
 use crate::{SnapshotError, ViewHandle, Views};
 
 /// The view of a sink that appends. All methods block. [`SnapshotError::NotYet`] means that the caller should wait for it.
@@ -96,47 +91,6 @@ impl GrowingView {
         })?;
         let rows = read.map_err(|error| shared.unreadable(error))?.filter(|rows| rows.num_rows() > 0);
         rows.ok_or_else(|| shared.unreadable("it no longer has the rows of the current batch"))
-    }
-}
-
-impl SharedView {
-    /// For the replacement of a view, whether its sink must first send more rows of the old state.
-    ///
-    /// The sink announces a batch before it looks at the replacement, and this looks in the opposite order. So either the
-    /// switch waits, or the sink withdraws its batch.
-    ///
-    /// If another member runs the sink, its replacement decides. `others` has the reports of those members.
-    pub(crate) fn awaits_sink(&self, others: &BTreeMap<NodeId, ViewReport>) -> bool {
-        let definitions = self.definitions.current();
-        let Some(sink) = sink_of_outbox(&self.name(), &definitions) else { return false };
-
-        let holder = self.shard.leases().get(&sink.id).map(|lease| lease.holder);
-        let continues_at = match holder.and_then(|node| others.get(&node)) {
-            Some(holder) => holder.continues_at,
-            None => self.continues_at().or_else(|| others.values().filter_map(|copy| copy.continues_at).max()),
-        };
-        let marks = SinkMarks::read(sink, &self.shard);
-        marks.is_sending || continues_at != Some(marks.delivered)
-    }
-
-    /// For the view of a sink that appends, the delivered mark, if it knows which rows were added after it.
-    pub(crate) fn continues_at(&self) -> Option<Lsn> {
-        let definitions = self.definitions.current();
-        let delivered = SinkMarks::read(sink_of_outbox(&self.name(), &definitions)?, &self.shard).delivered;
-        self.with_outbox(delivered, |outbox| outbox.is_divided_at(delivered)).ok()?.then_some(delivered)
-    }
-
-    /// Calls `read` if the outbox has all rows up to `lsn`. A later step can be unfinished.
-    fn with_outbox<T>(&self, lsn: Lsn, read: impl FnOnce(&Outbox) -> T) -> Result<T, SnapshotError> {
-        if let Role::Replaced { at, .. } = self.links().role {
-            return Err(self.replaced(at));
-        }
-
-        // A view is at LSN 0 until its first step has ended.
-        let guard = self.kept.read();
-        let kept = guard.as_ref().filter(|kept| kept.lsn >= lsn.max(Lsn(1)) && !self.is_stopped());
-        let outbox = kept.and_then(|kept| kept.outbox.as_ref()).ok_or_else(|| self.refusal(lsn))?;
-        Ok(read(outbox))
     }
 }
 

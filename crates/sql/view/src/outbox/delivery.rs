@@ -1,0 +1,54 @@
+//! Reads the outbox of a running view, and decides whether its sink can continue from it.
+
+use std::collections::BTreeMap;
+
+use daybook_shards::ViewReport;
+use daybook_types::{Lsn, NodeId};
+
+use super::Outbox;
+use crate::SnapshotError;
+use crate::links::Role;
+use crate::marks::SinkMarks;
+use crate::shared::SharedView;
+use crate::sink_input::relations::sink_of_outbox;
+
+impl SharedView {
+    /// For the replacement of a view, whether its sink must first send more rows of the old state.
+    ///
+    /// The sink announces a batch before it looks at the replacement, and this looks in the opposite order. So either the
+    /// switch waits, or the sink withdraws its batch.
+    ///
+    /// If another member runs the sink, its replacement decides. `others` has the reports of those members.
+    pub(crate) fn awaits_sink(&self, others: &BTreeMap<NodeId, ViewReport>) -> bool {
+        let definitions = self.definitions.current();
+        let Some(sink) = sink_of_outbox(&self.name(), &definitions) else { return false };
+
+        let holder = self.shard.leases().get(&sink.id).map(|lease| lease.holder);
+        let continues_at = match holder.and_then(|node| others.get(&node)) {
+            Some(holder) => holder.continues_at,
+            None => self.continues_at().or_else(|| others.values().filter_map(|copy| copy.continues_at).max()),
+        };
+        let marks = SinkMarks::read(sink, &self.shard);
+        marks.is_sending || continues_at != Some(marks.delivered)
+    }
+
+    /// For the view of a sink that appends, the delivered mark, if it knows which rows were added after it.
+    pub(crate) fn continues_at(&self) -> Option<Lsn> {
+        let definitions = self.definitions.current();
+        let delivered = SinkMarks::read(sink_of_outbox(&self.name(), &definitions)?, &self.shard).delivered;
+        self.with_outbox(delivered, |outbox| outbox.is_divided_at(delivered)).ok()?.then_some(delivered)
+    }
+
+    /// Calls `read` if the outbox has all rows up to `lsn`. A later step can be unfinished.
+    pub(crate) fn with_outbox<T>(&self, lsn: Lsn, read: impl FnOnce(&Outbox) -> T) -> Result<T, SnapshotError> {
+        if let Role::Replaced { at, .. } = self.links().role {
+            return Err(self.replaced(at));
+        }
+
+        // A view is at LSN 0 until its first step has ended.
+        let guard = self.kept.read();
+        let kept = guard.as_ref().filter(|kept| kept.lsn >= lsn.max(Lsn(1)) && !self.is_stopped());
+        let outbox = kept.and_then(|kept| kept.outbox.as_ref()).ok_or_else(|| self.refusal(lsn))?;
+        Ok(read(outbox))
+    }
+}
