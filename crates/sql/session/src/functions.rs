@@ -26,6 +26,7 @@ use crate::catalog::pg::{
 };
 use crate::catalog::relations;
 use crate::names::SessionNames;
+use crate::settings::refuse_show_only;
 
 /// The kind of result that a function returns.
 #[derive(Clone)]
@@ -213,6 +214,7 @@ impl ScalarUDFImpl for SessionFunction {
             Kind::Sequence(names) => sequences::call(&names.now(), self.name, &args).map_err(external)?,
             Kind::Setting(values) => {
                 let names = array(0, &DataType::Utf8)?;
+                names.as_string::<i32>().iter().flatten().try_for_each(refuse_show_only).map_err(external)?;
                 let value = |name: Option<&str>| values.get(&name?.to_ascii_lowercase()).cloned();
                 Arc::new(names.as_string::<i32>().iter().map(value).collect::<StringArray>())
             }

@@ -443,6 +443,15 @@ fn find(name: &str) -> Result<&'static Row, SqlError> {
     ROWS.iter().find(|row| row.name.eq_ignore_ascii_case(name)).ok_or_else(|| unknown(name))
 }
 
+/// Fails for the settings that only SHOW can read. They change with each result, whereas a plan keeps the values of settings.
+pub(crate) fn refuse_show_only(name: &str) -> Result<(), SqlError> {
+    if ["daybook.lsn", "daybook.last_token"].iter().any(|setting| setting.eq_ignore_ascii_case(name)) {
+        return Err(SqlError::unsupported(format!("current_setting cannot read \"{name}\""))
+            .with_hint(format!("use SHOW {name}")));
+    }
+    Ok(())
+}
+
 fn unknown(name: &str) -> SqlError {
     SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
         .with_hint("SHOW ALL lists what can be set")

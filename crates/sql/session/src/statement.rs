@@ -306,10 +306,15 @@ fn explain(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Ki
         for option in options.split(',') {
             let mut parts = option.split_whitespace();
             let name = parts.next().unwrap_or_default().to_ascii_lowercase();
-            let on = !matches!(parts.next().map(str::to_ascii_lowercase).as_deref(), Some("false" | "off" | "0"));
+            let value = parts.next().unwrap_or_default().trim_matches(['\'', '"']).to_ascii_lowercase();
+            let on = !matches!(value.as_str(), "false" | "off" | "0");
             match name.as_str() {
                 "analyze" => analyze = on,
                 "verbose" => verbose = on,
+                "format" if value != "text" => {
+                    return Err(SqlError::unsupported(format!("EXPLAIN does not support the format \"{value}\""))
+                        .with_hint("omit FORMAT to get the plan as text"));
+                }
                 // The other options only select additional output in PostgreSQL.
                 _ => {}
             }

@@ -13,10 +13,13 @@ mod watermarks;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
+use daybook_command::{
+    AlterDefinition, CreateDefinition, DefinitionChange, DefinitionId, DefinitionRefusal, DropDefinition,
+};
 use daybook_query::SqlError;
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED, conversion_completion};
+use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
@@ -39,6 +42,8 @@ pub struct Draft {
     vacated: Vec<FormerName>,
     /// The names that have a new meaning, which their dependents do not reflect yet.
     redefined: BTreeSet<String>,
+    /// The plain views that have got a new statement.
+    replaced_views: BTreeSet<DefinitionId>,
 }
 
 /// Why a change is not possible.
@@ -62,6 +67,7 @@ impl Draft {
             changes: Vec::new(),
             vacated: Vec::new(),
             redefined: BTreeSet::new(),
+            replaced_views: BTreeSet::new(),
         }
     }
 
@@ -105,6 +111,9 @@ impl Draft {
             if !has_same_meaning(&old, &new) {
                 self.redefined.insert(alter.name.clone());
             }
+            if old.kind == DefinitionKind::View {
+                self.replaced_views.insert(old.id);
+            }
             let text = old.text_with(new.statement(), new.scope());
             self.apply(DefinitionChange::Alter(AlterDefinition { text, ..alter }))?;
         }
@@ -128,7 +137,35 @@ impl Draft {
         self.refuse_incomplete_replacements()?;
         self.refuse_ended_exclusions()?;
         self.refuse_shared_watermarks()?;
+        self.refuse_lost_columns()?;
         self.refuse_lost_names()
+    }
+
+    /// Fails if a query uses a column that a replaced plain view no longer has. [`Self::update_dependents`] has already
+    /// checked the materialized views and sinks.
+    fn refuse_lost_columns(&self) -> Result<(), DraftError> {
+        let replaced = self.replaced_views.iter().filter_map(|id| self.definitions.by_id(*id));
+        for name in replaced.flat_map(|view| self.definitions.dependents(&view.name)) {
+            let user = self.get(&name)?;
+            if matches!(user.kind, DefinitionKind::MaterializedView | DefinitionKind::Sink) {
+                continue;
+            }
+            let Some(cause) = self.missing_column(&self.definitions, &name) else { continue };
+
+            let was_invalid = self.missing_column(&self.base, &name).is_some();
+            if !was_invalid {
+                return Err(DraftError::BreaksView { view: name, cause: cause.into() });
+            }
+        }
+        Ok(())
+    }
+
+    /// The error of the query of `name`, if it uses a column that does not exist. Other errors do not show that the query
+    /// is invalid, because this planner lacks the functions of a session.
+    fn missing_column(&self, definitions: &Arc<SqlCatalog>, name: &str) -> Option<SqlError> {
+        let query = definitions.get(name)?.query().ok()??;
+        let error = self.views.planner(Arc::clone(definitions)).uses_of(query.tree().ok()?).err()?;
+        (error.sqlstate == sqlstate::UNDEFINED_COLUMN).then_some(error)
     }
 
     /// Stores the complete bindings of `name` and its dependents, which can no longer be derived after a change.

@@ -147,12 +147,16 @@ impl SessionNames {
             ("current_user" | "current_role" | "user", Some([])) => Some(self.settings.current_user()),
             ("session_user", Some([])) => Some(self.settings.session_user()),
             ("current_setting", Some([Value::SingleQuotedString(name), Value::Boolean(true)])) => {
+                crate::settings::refuse_show_only(name)?;
                 self.settings.get(name).ok()
             }
             (
                 "current_setting",
                 Some([Value::SingleQuotedString(name)] | [Value::SingleQuotedString(name), Value::Boolean(false)]),
-            ) => Some(self.settings.get(name)?),
+            ) => {
+                crate::settings::refuse_show_only(name)?;
+                Some(self.settings.get(name)?)
+            }
             _ => return Ok(None),
         };
         let value = value.map_or(Value::Null, |value| Value::SingleQuotedString(value.to_owned()));

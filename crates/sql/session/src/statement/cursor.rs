@@ -76,7 +76,12 @@ fn declare(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Cu
         if scrolls {
             return Err(SqlError::unsupported("cursor can only scan forward").at_byte(words.text, words.byte()));
         }
-        if !(words.accept(&["NO", "SCROLL"]) || words.accept_any(&["BINARY", "INSENSITIVE", "ASENSITIVE"])) {
+        if words.sees(&["BINARY"]) {
+            return Err(SqlError::unsupported("binary cursors are not supported")
+                .with_hint("omit BINARY, and let the driver request binary results for FETCH")
+                .at_byte(words.text, words.byte()));
+        }
+        if !(words.accept(&["NO", "SCROLL"]) || words.accept_any(&["INSENSITIVE", "ASENSITIVE"])) {
             return Err(words.unexpected("CURSOR"));
         }
     }

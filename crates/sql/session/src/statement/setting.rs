@@ -69,7 +69,11 @@ fn set(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if words.accept(&["TRANSACTION"]) && !words.sees(&["SNAPSHOT"]) {
         return Ok(Kind::Transaction(TransactionStatement::Set(Modes::parse(words)?)));
     }
-    if words.sees(&["SNAPSHOT"]) || words.sees(&["CONSTRAINTS"]) {
+    if words.sees(&["SNAPSHOT"]) {
+        return Err(SqlError::unsupported("SET TRANSACTION SNAPSHOT is not supported")
+            .with_hint("to read the same state in several sessions, use the same AS OF LSN in each query"));
+    }
+    if words.sees(&["CONSTRAINTS"]) {
         return Ok(Kind::Nothing { tag: "SET" });
     }
     if words.accept(&["SESSION", "AUTHORIZATION"]) {

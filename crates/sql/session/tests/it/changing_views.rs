@@ -253,3 +253,18 @@ async fn a_view_whose_input_is_gone_is_dropped_only_on_request() {
     client.done("DROP TABLE orders CASCADE").await;
     assert_eq!(client.rows("SELECT count(*) FROM daybook.views").await, ["0"]);
 }
+
+#[tokio::test]
+async fn a_replaced_view_keeps_the_columns_that_plain_views_use() {
+    let (_node, _, mut client) = Node::with_orders().await;
+    client.done("CREATE VIEW base AS SELECT 1 AS a, 2 AS b, 3 AS c").await;
+    client.done("CREATE VIEW reader AS SELECT b FROM base").await;
+
+    let without_b = "CREATE OR REPLACE VIEW base AS SELECT 1 AS a";
+    assert_eq!(client.error(without_b).await.sqlstate, "2BP01");
+    client.done("CREATE OR REPLACE VIEW base AS SELECT 1 AS a, 4 AS b").await;
+    assert_eq!(client.rows("SELECT * FROM reader").await, ["4"]);
+
+    client.done(&format!("BEGIN; {without_b}; CREATE OR REPLACE VIEW reader AS SELECT a FROM base; COMMIT")).await;
+    assert_eq!(client.rows("SELECT * FROM reader").await, ["1"]);
+}

@@ -233,3 +233,15 @@ async fn a_reset_restores_the_settings_of_the_connection() {
     client.done("DISCARD ALL").await;
     assert_eq!(client.error("CREATE SCHEMA s").await.sqlstate, "25006");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_would_give_a_wrong_answer_if_ignored_is_refused() {
+    run("
+        SET TRANSACTION SNAPSHOT '00000003-0000001B-1' => 0A000
+        DECLARE c BINARY CURSOR WITH HOLD FOR SELECT 1 => 0A000
+        EXPLAIN (ANALYZE, FORMAT JSON) SELECT 1 => 0A000
+        EXPLAIN (FORMAT 'text', BUFFERS) SELECT 1; SELECT 2 => 2
+        SELECT current_setting('daybook.lsn') => 0A000
+        SELECT current_setting('Daybook.Last_Token', true) => 0A000")
+    .await;
+}
