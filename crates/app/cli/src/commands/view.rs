@@ -8,10 +8,10 @@ use super::definitions::{self, DeleteRelationArguments};
 use super::sql::Client;
 use super::system_rows::{literal, print, select};
 
-/// `daybook.views` has only the materialized views.
+/// `daybook.views` has only the materialized views. The internal views of sinks are omitted.
 const VIEWS: &str = "(SELECT d.name, d.kind, d.owner, v.state, v.rows, v.lag_records, v.reason \
     FROM daybook.definitions d LEFT JOIN daybook.views v ON v.name = d.name \
-    WHERE d.kind IN ('view', 'materialized view')) AS all_views";
+    WHERE d.kind IN ('view', 'materialized view') AND d.name NOT LIKE '(sink) %') AS all_views";
 const COLUMNS: &[Column] =
     &[Text("NAME"), Text("KIND"), Text("STATE"), Number("ROWS"), Number("LAG_RECORDS"), Text("OWNER"), Text("REASON")];
 

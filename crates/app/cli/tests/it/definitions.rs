@@ -17,7 +17,16 @@ fn objects_are_listed_described_and_deleted() {
     let server = Server::start(data.path());
     server.run(&["sql", "-c", STATEMENTS]);
     assert_eq!(names(&server, "table"), ["shop.t"]);
+
+    // A sink with its own query has an internal view.
+    server.run(&[
+        "sql",
+        "-c",
+        "CREATE SINK own FROM (SELECT id, count(*) AS n FROM shop.t GROUP BY id) INTO TOPIC (topic = 'own')",
+    ]);
     assert_eq!(names(&server, "view"), ["plain", "shop.total"]);
+    server.run(&["sink", "delete", "own"]);
+
     assert_eq!(server.json(&["view", "describe", "SHOP.total"])["kind"], "materialized view");
     assert!(server.fail(&["view", "describe", "shop.t"]).contains("shop.t is not a view"));
 
