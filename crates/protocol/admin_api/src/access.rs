@@ -1,4 +1,4 @@
-//! The routes behind `daybook user`, `daybook role`, `daybook token` and `daybook acl`, and their documents (`docs/reference/security.md`).
+//! The routes behind `daybook user`, `daybook role`, `daybook token` and `daybook acl`, and their documents (`docs/reference/security/http.md`).
 //!
 //! Any member accepts them. [`daybook_auth::Identity`] authorizes and audits each change.
 

@@ -51,7 +51,7 @@ enum Class {
     Activity,
 }
 
-/// The fields of a record, as `docs/reference/security.md` describes them.
+/// The fields of a record, as `docs/reference/security/audit.md` describes them.
 #[derive(Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AuditEvent {
     user: Option<String>,

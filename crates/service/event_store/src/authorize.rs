@@ -1,7 +1,7 @@
 //! The access rules of the event store. They are checked here, below the protocols, so that no protocol can omit one.
 //!
 //! A stream is governed by the rules for its category and for its topic. The category is taken from the topic wherever the two
-//! have the same name, because a Kafka producer can give a record any key. `docs/reference/security.md` lists the rules for users.
+//! have the same name, because a Kafka producer can give a record any key. `docs/reference/security/http.md` lists the rules for users.
 
 use daybook_auth::{Denied, Identity, Operation};
 use daybook_event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, is_shared_topic};

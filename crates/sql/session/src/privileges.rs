@@ -1,4 +1,4 @@
-//! What the user of a session may read and see (`docs/reference/security.md`).
+//! What the user of a session may read and see (`docs/reference/security/sql.md`).
 //!
 //! A query needs READ on what it names, but not on the inputs of its views. Errors and notices can quote records, so they
 //! lose their details if the user may not read those inputs.
