@@ -39,9 +39,6 @@ use crate::commands::transaction::TransactionArguments;
 use crate::commands::user::UserArguments;
 use crate::commands::view::ViewArguments;
 
-/// Path of the configuration file.
-pub const CONFIG_VARIABLE: &str = "DAYBOOK_CONFIG";
-
 /// Kafka topics, an event store and live SQL views over one durable log.
 #[derive(Debug, Parser)]
 #[command(name = "daybook", version, propagate_version = true, max_term_width = 110)]

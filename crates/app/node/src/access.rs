@@ -3,8 +3,7 @@
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
-use daybook::{Daybook, OpenError};
+use anyhow::{Context, bail, ensure};
 use daybook_auth::{Access, AccessOptions, AccessRefusal, ChangeError, JwtOptions, PutUser, verifiers_of_password};
 use daybook_command::ProposeError;
 use daybook_member::Port;
@@ -13,27 +12,6 @@ use daybook_shards::ShardHandle;
 
 const ADMINISTRATOR_ATTEMPTS_MAX: u32 = 60;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Creates or changes a user in the data directory of a stopped node. Fails for a member of a cluster, whose log must not
-/// be changed alone.
-pub async fn put_user_offline(settings: &Settings, put: PutUser) -> anyhow::Result<()> {
-    let data = &settings.data;
-    let in_cluster = || {
-        anyhow!("{} is for a member of a cluster; omit --data to send the change to a running member", data.display())
-    };
-    crate::follow::refuse_follower(data)?;
-    ensure!(settings.cluster.join.is_none(), in_cluster());
-    ensure!(put.must_exist != Some(true) || data.exists(), "{} does not exist; check --data", data.display());
-    let engine = match Daybook::open_with(data, crate::node::engine_options(settings)).await {
-        Err(OpenError::ClusterMember { .. }) => return Err(in_cluster()),
-        opened => opened?,
-    };
-    let access = Access::new(engine.shards().of_metadata().clone(), options(settings)?);
-    let changed = access.internal().put_user(put).await;
-    access.run(async {}).await;
-    engine.close().await;
-    Ok(changed?)
-}
 
 /// The access control of a member that has caught up. Call it before any client listener is bound.
 pub(crate) async fn start(settings: &Settings, shard: &ShardHandle) -> anyhow::Result<Access> {

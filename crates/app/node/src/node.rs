@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use daybook::{DataDir, SyncPolicy};
+use daybook::DataDir;
 use daybook_admin_api::{Addresses, HttpPort, McpOptions, OperatorOptions, PortOptions, ShardView};
 use daybook_capture::{NodeParts, Sources};
 use daybook_group_coordinator::{GroupService, MigrationPolicy};
@@ -28,6 +28,7 @@ use tokio::task::JoinHandle;
 use crate::connector_settings::{UPSTREAM_KINDS, connector_policy, defined_sinks, defined_sources, source_kinds};
 use crate::declare_connectors::{declare_sinks, declare_sources};
 use crate::distances::{Figures, sampler_options};
+use crate::engine_options::engine_options;
 use crate::erasure_routes::ErasureApi;
 use crate::event_routes;
 use crate::follow::Follower;
@@ -345,24 +346,6 @@ fn wal_sync_name(sync: WalSync) -> &'static str {
     match sync {
         WalSync::Always => "always",
         WalSync::Os => "os",
-    }
-}
-
-pub(crate) fn engine_options(settings: &Settings) -> daybook::Options {
-    daybook::Options {
-        node_id: settings.node.id,
-        rules_max: settings.cluster.rules_max.unwrap_or(u32::MAX),
-        sync: match settings.wal.sync {
-            WalSync::Always => SyncPolicy::Always,
-            WalSync::Os => SyncPolicy::Os,
-        },
-        wal_dir: settings.wal.dir.clone(),
-        wal_segment_bytes: settings.wal.segment_bytes.0,
-        in_flight_bytes_max: settings.shard.in_flight_bytes_max.0 as usize,
-        cache_bytes_max: settings.memory.cache_bytes_max.0,
-        checkpoint_wal_bytes: settings.checkpoint.wal_bytes.0,
-        checkpoint_interval: Duration::from_millis(settings.checkpoint.interval_ms),
-        default_partitions: settings.kafka.default_partitions,
     }
 }
 

@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use daybook_capture::Sources;
 use daybook_sampler::Sampler;
 use daybook_shards::{DefinitionKind, Shards};
-use daybook_sink::{SinkState, SinkStatus};
 use daybook_source::SourceControl;
-use daybook_view::{ViewState, ViewStatus, Views};
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::formatting::sanitize_label_value;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -90,16 +88,6 @@ impl NodeMetrics {
     }
 }
 
-/// The series of all views and sinks, in the SQL process.
-pub(crate) fn of_views_and_sinks(views: &Views, sinks: &[SinkStatus]) -> String {
-    let current = PrometheusBuilder::new().build_recorder();
-    metrics::with_local_recorder(&current, || {
-        views.all().iter().for_each(|view| measure_view(&view.status(), view.lacks_rights()));
-        sinks.iter().for_each(measure_sink);
-    });
-    current.handle().render()
-}
-
 /// Both processes record some metrics, but the format allows each only once. Of two equal series, the first is kept.
 fn merge(text: &str) -> String {
     let mut families = BTreeMap::<&str, Vec<&str>>::new();
@@ -117,22 +105,4 @@ fn merge(text: &str) -> String {
 
 fn series_of(line: &str) -> &str {
     line.rsplit_once(' ').map_or(line, |(series, _)| series)
-}
-
-fn measure_sink(status: &SinkStatus) {
-    let labels = [("sink", status.name.clone())];
-    gauge!("daybook_sink_parked_rows", &labels).set(status.parked_rows as f64);
-    gauge!("daybook_sink_failing", &labels)
-        .set(f64::from(matches!(status.state, SinkState::Retrying | SinkState::Failed)));
-    counter!("daybook_sink_rows_total", &labels).absolute(status.rows_written);
-}
-
-fn measure_view(status: &ViewStatus, lacks_rights: bool) {
-    let labels = [("view", status.name.clone())];
-    gauge!("daybook_view_state_bytes", &labels).set(status.state_bytes as f64);
-    gauge!("daybook_view_rows", &labels).set(status.rows as f64);
-    let has_failure = status.failure.is_some() || status.changelog_failure.is_some();
-    gauge!("daybook_view_stalled", &labels)
-        .set(f64::from(matches!(status.state, ViewState::Stalled { .. }) || has_failure || lacks_rights));
-    counter!("daybook_view_rejected_total", &labels).absolute(status.rejected);
 }

@@ -4,6 +4,7 @@
 //! The node owns the SQL port and lends it to each child. Clients that connect during a restart wait in its queue.
 
 mod child;
+mod child_metrics;
 mod child_requests;
 mod constraints;
 mod http;

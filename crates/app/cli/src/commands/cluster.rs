@@ -22,8 +22,7 @@ use daybook_member::{ClusterStatus, MemberRole, join_token};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use crate::arguments::CONFIG_VARIABLE;
-use crate::commands::config::SettingFlags;
+use crate::commands::config::{CONFIG_VARIABLE, SettingFlags};
 
 #[derive(Debug, Args)]
 pub struct ClusterArguments {

@@ -14,7 +14,8 @@ use daybook_settings::{Layers, Settings, SettingsError, TierSettings};
 use daybook_source::shown_option;
 use serde::Serialize;
 
-use crate::arguments::CONFIG_VARIABLE;
+/// Path of the configuration file.
+pub const CONFIG_VARIABLE: &str = "DAYBOOK_CONFIG";
 
 /// Variables with our prefix that are not settings.
 const FOREIGN_VARIABLES: [&str; 5] =

@@ -13,8 +13,7 @@ use daybook_client::output::{Table, print_json, print_line};
 use daybook_client::session::{Session, block_on};
 use serde_json::{Value, json};
 
-use crate::arguments::CONFIG_VARIABLE;
-use crate::commands::config::SettingFlags;
+use crate::commands::config::{CONFIG_VARIABLE, SettingFlags};
 
 /// More than the longest password, so that a longer one is refused and not truncated.
 const INPUT_BYTES_MAX: u64 = 4096;

@@ -19,10 +19,10 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::child_metrics::of_views_and_sinks;
 use super::http::{self, ResponsePart};
 use super::messages::{Page, send_pages};
 use super::{readers, sinks};
-use crate::node_metrics::of_views_and_sinks;
 
 daybook_ipc::requests! {
     pub(super) enum ToChild;

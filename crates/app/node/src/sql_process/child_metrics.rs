@@ -1,0 +1,34 @@
+//! The metrics of views and sinks, which the SQL process computes for each request.
+
+use daybook_sink::{SinkState, SinkStatus};
+use daybook_view::{ViewState, ViewStatus, Views};
+use metrics::{counter, gauge};
+use metrics_exporter_prometheus::PrometheusBuilder;
+
+/// The series of all views and sinks, in the Prometheus text format.
+pub(super) fn of_views_and_sinks(views: &Views, sinks: &[SinkStatus]) -> String {
+    let current = PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&current, || {
+        views.all().iter().for_each(|view| measure_view(&view.status(), view.lacks_rights()));
+        sinks.iter().for_each(measure_sink);
+    });
+    current.handle().render()
+}
+
+fn measure_sink(status: &SinkStatus) {
+    let labels = [("sink", status.name.clone())];
+    gauge!("daybook_sink_parked_rows", &labels).set(status.parked_rows as f64);
+    gauge!("daybook_sink_failing", &labels)
+        .set(f64::from(matches!(status.state, SinkState::Retrying | SinkState::Failed)));
+    counter!("daybook_sink_rows_total", &labels).absolute(status.rows_written);
+}
+
+fn measure_view(status: &ViewStatus, lacks_rights: bool) {
+    let labels = [("view", status.name.clone())];
+    gauge!("daybook_view_state_bytes", &labels).set(status.state_bytes as f64);
+    gauge!("daybook_view_rows", &labels).set(status.rows as f64);
+    let has_failure = status.failure.is_some() || status.changelog_failure.is_some();
+    gauge!("daybook_view_stalled", &labels)
+        .set(f64::from(matches!(status.state, ViewState::Stalled { .. }) || has_failure || lacks_rights));
+    counter!("daybook_view_rejected_total", &labels).absolute(status.rejected);
+}
