@@ -65,7 +65,7 @@ pub(crate) fn names(source: &DatabaseSource) -> Vec<String> {
 }
 
 pub(crate) fn filter(source: &DatabaseSource, table: &CatalogTable) -> Option<String> {
-    table.published_filter.clone().or_else(|| source.selection(&table.name)?.filter.clone())
+    table.published_filter.clone().or_else(|| source.row_filter(table.oid, &table.name))
 }
 
 /// Whether the table is the source's outbox, of which only new rows count.
@@ -197,7 +197,7 @@ fn read_restrictions(
 
         let name = &table.name;
         let Some(selection) = source.selection(name).filter(|_| source.takes(name)) else { continue };
-        if selection.filter.is_some() {
+        if source.row_filter(table.oid, name).is_some() {
             let what = format!("the condition for {name} cannot be applied to the publication {publication}");
             let remedy = "Move it from the option tables to the publication. The source also uses it for the copy.";
             obstacles.insert(name.clone(), CaptureError::new(what).remedy(remedy));

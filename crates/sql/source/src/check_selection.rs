@@ -14,7 +14,10 @@ pub struct TableOutline {
 pub fn check_selection(source: &DatabaseSource, tables: &[TableOutline], is_new: bool) -> Result<(), SqlError> {
     // What the source already follows can have another name by now.
     let is_followed = |selection: &TableSelection| {
-        selection.name().is_some_and(|name| source.lineage.has_list(&name, &selection.columns))
+        let Some(name) = selection.name() else { return false };
+        let has_only_condition = selection.filter.is_some() && selection.columns.is_empty();
+        source.lineage.has_list(&name, &selection.columns)
+            || (has_only_condition && source.lineage.has_moved_condition(&name))
     };
     for selection in source.tables.iter().filter(|selection| !is_followed(selection)) {
         check_selected(source, selection, tables)?;

@@ -25,7 +25,7 @@ pub struct DatabaseSource {
     pub tables: Vec<TableSelection>,
     /// For each table that `tables` names, the index of its first selection.
     named: BTreeMap<TableName, usize>,
-    excluded: Vec<Exclusion>,
+    pub(crate) excluded: Vec<Exclusion>,
     /// Columns whose values are masked. Only the presence of a value is captured.
     pub mask: Vec<ColumnName>,
     pub outbox: Option<Outbox>,

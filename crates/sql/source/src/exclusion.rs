@@ -7,18 +7,19 @@
 //! ```
 
 use daybook_text::{Token, TokenCursor};
+use serde::{Deserialize, Serialize};
 
 use crate::{SqlError, TableName};
 
 /// The schema is required, because a pattern that silently matches nothing would publish a table.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Exclusion {
     schema: Pattern,
     table: Pattern,
 }
 
 /// The texts before, between and after the stars. It has at least one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Pattern(Vec<String>);
 
 impl Exclusion {

@@ -1,12 +1,14 @@
-//! Follows the columns that a source masks or omits through changes of its database (decision 195).
+//! Follows the columns and rows that a source withholds through changes of its database (decision 195).
 //!
 //! The options name a column as it was called when they were written. A [`Lineage`] records where that column is now. It is
 //! part of the stored progress, so it changes together with the position.
 //!
 //! Invariant: a column that may hold the values of a withheld column is withheld too. In doubt, too much is withheld.
 
+mod catalog;
 mod decisions;
 mod observe;
+mod row_rules;
 mod statements;
 mod treatment;
 
@@ -14,6 +16,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use self::row_rules::RowRules;
 pub use self::statements::NameChange;
 pub use self::treatment::Treatment;
 use crate::TableName;
@@ -31,6 +34,8 @@ pub struct Lineage {
     has_begun: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     followed: Vec<Followed>,
+    #[serde(skip_serializing_if = "is_default")]
+    row_rules: RowRules,
     /// Captured tables that a migration tool has copied. Their replacements are not new tables.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     migrated: Vec<TableName>,
@@ -129,6 +134,7 @@ impl Lineage {
     /// Discards the ids of tables and columns, and keeps their names. Call it when the source continues in another
     /// database, where the same ids mean other objects.
     pub fn forget_ids(&mut self) {
+        self.row_rules.forget_ids();
         self.followed.retain(|entry| !(entry.is_gone && entry.waits()));
         // The entries of existing tables have the latest names, so they count as the newest.
         self.followed.sort_by_key(|entry| !entry.is_gone);

@@ -9,7 +9,7 @@ use crate::{ColumnName, DatabaseSource, SqlError, TableName};
 impl Lineage {
     /// Whether the table waits for a decision.
     pub fn waits(&self, id: u32, table: &TableName) -> bool {
-        self.of(id, table).any(Followed::waits)
+        self.of(id, table).any(Followed::waits) || self.row_rules.was_excluded(id, table)
     }
 
     /// Whether the source has applied this mask. The column can have been renamed or dropped since.
@@ -21,6 +21,11 @@ impl Lineage {
     /// The same for a column list.
     pub(crate) fn has_list(&self, table: &TableName, listed: &[String]) -> bool {
         !listed.is_empty() && self.followed.iter().any(|entry| entry.origin == *table && entry.listed == listed)
+    }
+
+    /// Whether the condition that the options have for this name has followed a table to another name.
+    pub(crate) fn has_moved_condition(&self, table: &TableName) -> bool {
+        self.row_rules.has_moved_condition(table)
     }
 
     pub(super) fn find_suspects(&mut self, source: &DatabaseSource, tables: &[TableFacts]) {
@@ -88,6 +93,13 @@ impl DatabaseSource {
         let name = &table.name;
         let excluded = self.options().text("exclude_tables").into_iter().map(str::to_owned).chain([name.to_string()]);
         let exclude = self.statement_to_set("exclude_tables", excluded);
+
+        if self.lineage.row_rules.was_excluded(table.id, name) {
+            let what = format!("{name} waits for a decision: its rows were excluded under another name");
+            let publish = format!("ALTER SOURCE {source} ADD TABLE {name};");
+            let hint = format!("To omit the table: {exclude} To publish it as it is: {publish}");
+            return Some(SqlError::invalid_parameter(what).with_hint(hint));
+        }
 
         let waiting = Vec::from_iter(self.lineage.of(table.id, name).filter(|entry| entry.waits()));
         let Some(first) = waiting.first() else {

@@ -1,16 +1,10 @@
 //! Updates a lineage from the options and from the catalog of the database.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use super::catalog::Catalog;
 use super::{Followed, FollowedColumn, Kinship, Lineage, REMEMBERED_MAX, TableFacts, name_hash};
 use crate::{ColumnName, DatabaseSource, TableName};
-
-/// The tables of a catalog, for lookups.
-struct Catalog<'a> {
-    by_id: BTreeMap<u32, &'a TableFacts>,
-    by_name: BTreeMap<&'a TableName, &'a TableFacts>,
-    children: BTreeMap<u32, Vec<u32>>,
-}
 
 impl Lineage {
     /// Updates the tables and columns to which each mask and column list applies. `tables` is the current catalog.
@@ -32,6 +26,7 @@ impl Lineage {
             self.follow_columns(&catalog);
         }
 
+        self.row_rules.observe(source, &catalog);
         self.find_suspects(source, tables);
         self.forget_oldest();
         self.topics.assign(source, tables);
@@ -189,7 +184,9 @@ impl Followed {
             let by_number = table.columns.iter().find(|found| found.number == column.number);
             match by_number.or_else(|| table.column(&column.name)) {
                 Some(found) => {
-                    (column.number, column.name, column.is_dropped) = (found.number, found.name.clone(), false)
+                    column.number = found.number;
+                    column.name = found.name.clone();
+                    column.is_dropped = false;
                 }
                 None => column.is_dropped |= column.number != 0,
             }
@@ -205,28 +202,5 @@ impl Followed {
         if self.missing(table.names()).is_none() {
             self.seen = table.names().map(name_hash).collect();
         }
-    }
-}
-
-impl<'a> Catalog<'a> {
-    fn of(tables: &'a [TableFacts]) -> Self {
-        let mut children = BTreeMap::<_, Vec<_>>::new();
-        for table in tables {
-            table.parents.iter().for_each(|parent| children.entry(*parent).or_default().push(table.id));
-        }
-        Self {
-            by_id: tables.iter().filter(|table| table.id != 0).map(|table| (table.id, table)).collect(),
-            by_name: tables.iter().map(|table| (&table.name, table)).collect(),
-            children,
-        }
-    }
-
-    fn descendants(&self, id: u32) -> BTreeSet<u32> {
-        let mut found = BTreeSet::new();
-        let mut pending = vec![id];
-        while let Some(parent) = pending.pop() {
-            pending.extend(self.children.get(&parent).into_iter().flatten().filter(|child| found.insert(**child)));
-        }
-        found
     }
 }

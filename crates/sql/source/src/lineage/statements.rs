@@ -33,9 +33,10 @@ pub enum NameChange {
 }
 
 impl Lineage {
-    /// Lets the masks and column lists follow one statement that changes names. `is_selected` says whether the source
+    /// Lets all that is withheld follow one statement that changes names. `is_selected` says whether the source
     /// would capture a table.
     pub fn apply(&mut self, source: &DatabaseSource, change: &NameChange, is_selected: impl Fn(&TableName) -> bool) {
+        self.row_rules.apply(source, change);
         match change {
             NameChange::Create { table, .. } if is_scratch(table) && !is_selected(table) => {
                 let originals = self.followed.iter().filter(|entry| is_copy_of(table, &entry.table));
@@ -148,7 +149,10 @@ impl Followed {
     fn change_columns(&mut self, changes: &[(String, Option<String>)]) {
         for column in &mut self.columns {
             match changes.iter().find(|(old, _)| is_same_name(old, &column.name)) {
-                Some((_, Some(new))) => (column.name, column.is_dropped) = (new.clone(), false),
+                Some((_, Some(new))) => {
+                    column.name = new.clone();
+                    column.is_dropped = false;
+                }
                 Some((_, None)) => column.is_dropped = true,
                 None => {}
             }

@@ -296,3 +296,46 @@ fn topics_are_distinct_and_keep_their_names() {
     let source = Capture::new("topic = '{source}-{table}'", vec![]).source;
     assert_ne!(source.topic_of(&name("tables")), source.description_topic());
 }
+
+#[test]
+fn a_condition_follows_its_table_until_the_options_remove_it() {
+    let options = "tables = '*.*, orders WHERE (id > 5), sales WHERE (id < 9)'";
+    let mut capture = Capture::new(options, vec![table(1, "orders", "id")]);
+    capture.observe(vec![table(1, "old", "id"), table(2, "other", "id")]);
+    assert_eq!(capture.source.row_filter(1, &name("old")).as_deref(), Some("id > 5"));
+    assert_eq!(capture.source.row_filter(2, &name("other")), None);
+
+    // A restore gives the tables other ids.
+    capture.source.lineage.forget_ids();
+    capture.observe(vec![table(2, "old", "id"), table(1, "other", "id")]);
+    capture.observe(vec![table(2, "sales", "id"), table(1, "other", "id")]);
+    assert_eq!(capture.source.row_filter(2, &name("sales")).as_deref(), Some("(id < 9) AND (id > 5)"));
+    assert_eq!(capture.source.row_filter(1, &name("other")), None);
+
+    capture.alter("ALTER SOURCE s DROP TABLE orders");
+    assert_eq!(capture.source.row_filter(2, &name("sales")).as_deref(), Some("id < 9"));
+}
+
+#[test]
+fn an_excluded_table_waits_under_a_new_name() {
+    let tables = vec![table(1, "pay_a", "id"), table(2, "pay_b", "id"), table(3, "users", "id")];
+    let mut capture = Capture::new("exclude_tables = '*.pay_*'", tables);
+    let renamed = vec![table(1, "a", "id"), table(2, "b", "id"), table(3, "people", "id")];
+    capture.expect(renamed.clone(), &["stopped", "stopped", "id"]);
+
+    capture.alter("ALTER SOURCE s ADD TABLE a");
+    capture.expect(renamed.clone(), &["id", "stopped", "id"]);
+    capture.alter("ALTER SOURCE s SET (exclude_tables = '')");
+    capture.expect(renamed, &["id", "id", "id"]);
+}
+
+#[test]
+fn an_exclusion_follows_statements_but_not_the_copies_of_migration_tools() {
+    let tables = vec![table(0, "pay", "id"), table(0, "users", "id")];
+    let mut capture = Capture::new("exclude_tables = 'public.pay, *.*_new'", tables);
+    capture.apply(&[rename("pay", "between"), rename("between", "wages")]);
+    capture.apply(&[rename("wages", "_wages_old"), rename("_wages_new", "wages")]);
+    capture.apply(&[rename("users", "_users_old"), rename("_users_new", "users")]);
+    capture.expect(vec![table(0, "wages", "id"), table(0, "users", "id")], &["stopped", "id"]);
+    assert!(capture.source.lineage.waits(0, &name("between")));
+}

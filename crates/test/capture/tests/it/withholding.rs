@@ -85,3 +85,28 @@ async fn only_granted_columns_are_published() {
     pair.expect("SELECT * FROM t", &["1|y"]).await;
     assert_nothing_is_revealed(&pair).await;
 }
+
+#[requires(postgres)]
+#[tokio::test(flavor = "multi_thread")]
+async fn conditions_and_exclusions_follow_renames_and_partitions() {
+    let setup = "CREATE TABLE orders (id int PRIMARY KEY, note text); INSERT INTO orders VALUES (1, 'hidden'), (11, 'a');
+        CREATE TABLE pay (id int PRIMARY KEY, note text) PARTITION BY LIST (id); CREATE TABLE old PARTITION OF pay DEFAULT;
+        CREATE TABLE secrets (id int PRIMARY KEY, note text); INSERT INTO pay TABLE orders; INSERT INTO secrets TABLE orders";
+    let options = ", tables = '*.*, orders WHERE (id > 10), pay WHERE (id > 10)', exclude_tables = 'public.secrets'";
+    let pair = Pair::start(setup, options).await;
+    rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
+    pair.expect("SELECT * FROM orders", &["11|a"]).await;
+
+    let changes = "ALTER TABLE orders RENAME TO sales; CREATE SCHEMA crm; ALTER TABLE sales SET SCHEMA crm;
+        INSERT INTO crm.sales VALUES (2, 'hidden'), (12, 'b'); ALTER TABLE pay DETACH PARTITION old;
+        ALTER TABLE secrets RENAME TO vault; INSERT INTO vault VALUES (2, 'hidden')";
+    rows(&pair.there, changes).await;
+    pair.expect(STOPPED, &["vault"]).await;
+    pair.expect("SELECT * FROM orders", &["11|a", "12|b"]).await;
+
+    rows(&pair.here, "ALTER SOURCE shop SET (exclude_tables = 'public.vault')").await;
+    pair.expect(STOPPED, NONE).await;
+    rows(&pair.here, "CREATE TABLE old FROM SOURCE shop TABLE old").await;
+    pair.expect("SELECT * FROM old", &["11|a"]).await;
+    assert_nothing_is_revealed(&pair).await;
+}
