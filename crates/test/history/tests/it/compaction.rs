@@ -408,3 +408,24 @@ async fn a_value_stays_while_later_records_of_debezium_omit_it() {
     assert_eq!(kept, [1, 2, 4].map(Offset));
     log.running.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_stays_while_later_records_in_avro_omit_it() {
+    const UNCHANGED: &str = "__debezium_unavailable_value";
+    let mut log = Log::open(1, &[COMPACT, EAGER]).await;
+    for (body, tag) in [("a", "x"), ("b", "x"), ("c", UNCHANGED), (UNCHANGED, "y"), (UNCHANGED, "z")] {
+        // The prefix with the schema id, and then two strings, each after its length in zigzag encoding.
+        let string = |text: &str| [&[2 * text.len() as u8][..], text.as_bytes()].concat();
+        let change = [vec![0, 0, 0, 0, 1], string(body), string(tag)].concat();
+        log.append(&[(Some(Bytes::from("row")), Some(Bytes::from(change)))], Compression::None, false).await;
+    }
+    for _ in 0..10 {
+        log.append(&[(Some(Bytes::from("other")), Some(Bytes::from(vec![5; 2_000])))], Compression::None, false).await;
+    }
+
+    log = log.restart().await;
+    log.compact(PLENTY).await;
+    let kept = Vec::from_iter(log.read(Offset(0)).into_keys().filter(|offset| *offset < Offset(5)));
+    assert_eq!(kept, [1, 2, 3, 4].map(Offset));
+    log.running.stop().await;
+}
