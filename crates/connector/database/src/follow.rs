@@ -64,7 +64,9 @@ impl StepWriter {
 
     fn report_refusals(&mut self, changes: &mut impl Changes) {
         self.context.catch_ups.set_omitting(!self.refused.is_empty());
-        self.refused.report(changes);
+        for (topic, error) in self.refused.take_unreported() {
+            changes.refuse(topic, error);
+        }
     }
 }
 

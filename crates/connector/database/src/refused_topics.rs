@@ -11,8 +11,6 @@ use bytes::Bytes;
 use daybook_capture::CaptureError;
 use serde::Deserialize;
 
-use crate::Changes;
-
 #[derive(Debug, Default)]
 pub(crate) struct RefusedTopics {
     /// The number of each topic's refusal, starting at 1.
@@ -58,8 +56,9 @@ impl RefusedTopics {
         (self.count, self.unhandled.len())
     }
 
-    pub fn report(&mut self, changes: &mut impl Changes) {
-        self.unreported.drain(..).for_each(|(topic, error)| changes.refuse(topic, error));
+    /// Returns the topic and the error of each refusal since the last call. The caller passes them to the capture.
+    pub fn take_unreported(&mut self) -> Vec<(String, CaptureError)> {
+        std::mem::take(&mut self.unreported)
     }
 
     /// Forgets the first `handled` refusals.

@@ -19,7 +19,7 @@ use daybook_database::{ComparisonInputs, Rounds, StoppedTables};
 use daybook_source::{DatabaseSource, SourceStatus, TableName};
 use futures::FutureExt;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use self::cascades::CascadeState;
 use self::copy::Copier;
@@ -44,8 +44,6 @@ const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The same while a table waits for such a change.
 const OBSTACLE_INTERVAL: Duration = Duration::from_secs(10);
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
-const VISIBILITY_WAIT_MAX: Duration = Duration::from_secs(2);
-const VISIBILITY_PAUSE: Duration = Duration::from_millis(10);
 
 pub(crate) struct Capture {
     source: DatabaseSource,
@@ -249,25 +247,6 @@ impl Capture {
         }
         Ok(())
     }
-}
-
-async fn wait_until_executed(connection: &mut Connection, captured: &GtidSet) -> Result<(), CaptureError> {
-    match has_executed(connection, captured).await? {
-        true => Ok(()),
-        false => Err(CaptureError::new(format!("the server does not show all transactions of '{captured}'"))),
-    }
-}
-
-/// A server sends a transaction shortly before it makes it visible, so this waits for a moment.
-pub(crate) async fn has_executed(connection: &mut Connection, captured: &GtidSet) -> Result<bool, CaptureError> {
-    let deadline = Instant::now() + VISIBILITY_WAIT_MAX;
-    while !connection.executed().await?.includes(captured) {
-        if Instant::now() >= deadline {
-            return Ok(false);
-        }
-        sleep(VISIBILITY_PAUSE).await;
-    }
-    Ok(true)
 }
 
 fn now_us() -> i64 {

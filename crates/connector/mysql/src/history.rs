@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::binlog::Binlog;
 use crate::binlog::event::Content;
-use crate::capture::has_executed;
 use crate::connection::{Connection, Flavor, diverged, parse_gtids, purged};
 use crate::gtid::{Gtid, GtidSet};
 use crate::progress::Progress;
 use crate::records::is_outbox;
+use crate::transaction_visibility::has_executed;
 
 /// What identifies the history of a position. A fingerprint is `None` until the source could read one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,6 +22,7 @@ mod records;
 mod server_settings;
 mod snapshot;
 mod statement;
+mod transaction_visibility;
 mod value;
 mod xa;
 

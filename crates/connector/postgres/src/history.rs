@@ -18,7 +18,6 @@ use crate::connection::{Connection, Purpose, literal};
 use crate::dialect::lsn_text;
 use crate::error::{ServerError, from_server};
 use crate::progress::Progress;
-use crate::setup_and_cleanup::check_slot;
 use crate::{CaptureError, publication, slot};
 
 const UNDEFINED_FILE: &str = "58P01";
@@ -112,7 +111,7 @@ pub(crate) fn resume(
         }
     } else if !progress.system.is_empty() && progress.system != server.system {
         // The source has stored only its intent to create a slot, and that was on another server.
-        check_slot(queries, source)?;
+        slot::check_absent(queries, source)?;
     }
     if progress.has_slot {
         slot::apply_options(replication, source)?;

@@ -28,7 +28,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
     let connection = &mut Connection::open(source, Purpose::Queries)?;
     check_server(connection, source)?;
     if is_new {
-        check_slot(connection, source)?;
+        slot::check_absent(connection, source)?;
     }
 
     let mut tables = catalog::tables(connection)?;
@@ -131,15 +131,6 @@ fn check_server(connection: &mut Connection, source: &DatabaseSource) -> Result<
         return Err(CaptureError::new(what).remedy("Remove the option failover."));
     }
     Ok(())
-}
-
-pub(crate) fn check_slot(connection: &mut Connection, source: &DatabaseSource) -> Result<(), CaptureError> {
-    if slot::look(connection, &source.slot)?.0.is_none() {
-        return Ok(());
-    }
-    let name = &source.slot;
-    Err(CaptureError::new(format!("the replication slot {name} already exists and may belong to another client"))
-        .remedy(format!("Choose another name with the option slot, or SELECT pg_drop_replication_slot('{name}').")))
 }
 
 /// The tables that the source captures, with SQL types that hold the values captured up to `progress`.

@@ -113,3 +113,13 @@ pub(crate) fn once_free<T>(mut attempt: impl FnMut() -> Result<T, CaptureError>)
     }
     attempt()
 }
+
+/// Fails if a slot with the name that the source would use already exists.
+pub(crate) fn check_absent(connection: &mut Connection, source: &DatabaseSource) -> Result<(), CaptureError> {
+    if look(connection, &source.slot)?.0.is_none() {
+        return Ok(());
+    }
+    let name = &source.slot;
+    Err(CaptureError::new(format!("the replication slot {name} already exists and may belong to another client"))
+        .remedy(format!("Choose another name with the option slot, or SELECT pg_drop_replication_slot('{name}').")))
+}

@@ -12,13 +12,14 @@ use daybook_source::TableName;
 use mysql_async::prelude::Queryable;
 use tokio::time::Instant;
 
-use super::{Capture, VISIBILITY_PAUSE, now_us};
+use super::{Capture, now_us};
 use crate::binlog::FilePosition;
 use crate::catalog::CatalogTable;
 use crate::connection::{Connection, Flavor, answer, explain, quote_table};
 use crate::progress::PendingCopy;
 use crate::records::{Place, Provenance, RowBuffer, is_outbox};
 use crate::snapshot::{Snapshot, chunk_query, definition, key_literals};
+use crate::transaction_visibility::VISIBILITY_PAUSE;
 use crate::value::ColumnType;
 
 /// A table without a key needs a snapshot whose place is exact. After this many attempts, it is locked for a moment.

@@ -8,13 +8,14 @@ use daybook_source::{
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{CATALOG_INTERVAL, Capture, OBSTACLE_INTERVAL, wait_until_executed};
+use super::{CATALOG_INTERVAL, Capture, OBSTACLE_INTERVAL};
 use crate::catalog::{Catalog, CatalogTable, selects};
 use crate::collation::has_collations;
 use crate::progress::TableProgress;
 use crate::records::is_outbox;
 use crate::server_settings;
 use crate::statement::Effect;
+use crate::transaction_visibility::wait_until_executed;
 
 impl Capture {
     /// Schedules copies for what a transaction has done without logging rows, and stores that with the transaction.
