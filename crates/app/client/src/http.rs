@@ -257,8 +257,8 @@ impl Target {
 
     pub fn text(&self) -> String {
         let mut text = self.path.clone();
-        for (place, (name, value)) in self.query.iter().enumerate() {
-            let separator = if place == 0 { '?' } else { '&' };
+        for (index, (name, value)) in self.query.iter().enumerate() {
+            let separator = if index == 0 { '?' } else { '&' };
             text.push_str(&format!("{separator}{name}={}", encoded(value)));
         }
         text

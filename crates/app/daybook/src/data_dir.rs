@@ -288,5 +288,5 @@ fn sync_name(dir: &Path) -> io::Result<()> {
 pub fn new_cluster_id() -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let bits = Uuid::new_v4().as_u128();
-    (0..22).map(|place| DIGITS[(bits >> (122_u32.saturating_sub(place * 6)) & 63) as usize] as char).collect()
+    (0..22).map(|index| DIGITS[(bits >> (122_u32.saturating_sub(index * 6)) & 63) as usize] as char).collect()
 }

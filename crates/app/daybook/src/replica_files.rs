@@ -57,7 +57,7 @@ impl DataDir {
         self.path.join(Storage::shard_dir(shard)).try_exists().unwrap_or(true)
     }
 
-    /// Whether the replica has one of the two places that store its vote.
+    /// Whether the replica has one of the two locations that store its vote.
     pub fn has_log_or_witness(&self, shard: ShardId) -> bool {
         let dir = self.path.join(Storage::shard_dir(shard));
         [Storage::wal_dir(&dir), Storage::witness_path(&dir)].iter().any(|path| path.try_exists().unwrap_or(true))

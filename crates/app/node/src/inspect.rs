@@ -200,12 +200,12 @@ pub(crate) fn read_log(
 /// Applies an entry in memory. Returns its time, if it has commands.
 pub(crate) fn apply(state: &mut ShardState, record: Record) -> anyhow::Result<Option<TimestampMs>> {
     let at = EntryId { term: record.term, lsn: record.lsn };
-    let place = || format!("can't apply the entry at LSN {}", at.lsn);
-    let Said::Commands(entry) = decode(record).with_context(place)? else {
+    let context = || format!("can't apply the entry at LSN {}", at.lsn);
+    let Said::Commands(entry) = decode(record).with_context(context)? else {
         state.apply_empty(at);
         return Ok(None);
     };
-    daybook_state_machine::catch_panic(|| state.apply(at, &entry)).flatten().with_context(place)?;
+    daybook_state_machine::catch_panic(|| state.apply(at, &entry)).flatten().with_context(context)?;
     Ok(Some(entry.time))
 }
 
@@ -306,9 +306,9 @@ fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Re
             for (name, stream) in block {
                 verified.streams += 1;
                 // Earlier versions of an imported stream can be missing.
-                let places = index.places(topic, &name, stream.created_version, stream.next)?;
+                let locations = index.places(topic, &name, stream.created_version, stream.next)?;
                 let name = String::from_utf8_lossy(&name);
-                let found = places.len() as u64;
+                let found = locations.len() as u64;
                 let versions = stream.next.0.saturating_sub(stream.created_version.0);
                 ensure!(
                     found == versions,

@@ -88,7 +88,7 @@ pub(crate) fn without_secret(key: &str, value: &str) -> String {
         ("cluster.secret" | "security.admin_password", _) if !value.is_empty() => "***".to_owned(),
         ("cluster.join", Some((_, addresses))) => format!("***@{addresses}"),
         ("tier.secret_access_key" | "tier.azure_account_key", _) if !value.is_empty() => "***".to_owned(),
-        ("tier.url" | "tier.endpoint", Some((_, place))) => format!("***@{place}"),
+        ("tier.url" | "tier.endpoint", Some((_, location))) => format!("***@{location}"),
         _ => value.to_owned(),
     }
 }

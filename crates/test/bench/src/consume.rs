@@ -86,9 +86,9 @@ async fn ranges(bench_topic: &mut BenchTopic, connections: u16) -> anyhow::Resul
     let with_ranges = lanes.into_iter().map(|lane| {
         let range = |partition: &PartitionIndex| {
             let shares = &sharers[partition];
-            let place = shares.iter().position(|share| *share == lane.share).unwrap_or(0);
+            let index = shares.iter().position(|share| *share == lane.share).unwrap_or(0);
             let whole = TopicPartition::new(&name, *partition);
-            part(*partition, starts[&whole], ends[&whole], place, shares.len())
+            part(*partition, starts[&whole], ends[&whole], index, shares.len())
         };
         let ranges = lane.partitions.iter().map(range).filter(|range| range.from < range.to).collect();
         (lane, ranges)
@@ -96,11 +96,11 @@ async fn ranges(bench_topic: &mut BenchTopic, connections: u16) -> anyhow::Resul
     Ok(with_ranges.collect())
 }
 
-/// Splits the offsets into `count` equal ranges and returns the one at index `place`.
-pub(crate) fn part(partition: PartitionIndex, start: Offset, end: Offset, place: usize, count: usize) -> Range {
+/// Splits the offsets into `count` equal ranges and returns the one at `index`.
+pub(crate) fn part(partition: PartitionIndex, start: Offset, end: Offset, index: usize, count: usize) -> Range {
     let length = i128::from(end.0) - i128::from(start.0);
-    let at = |place: usize| Offset(start.0 + (length * place as i128 / count as i128) as i64);
-    Range { partition, from: at(place), to: at(place + 1) }
+    let at = |index: usize| Offset(start.0 + (length * index as i128 / count as i128) as i64);
+    Range { partition, from: at(index), to: at(index + 1) }
 }
 
 async fn read(

@@ -32,7 +32,7 @@ fn parts_of_a_partition_meet_and_cover_it() {
     for (start, end) in [(0, 0), (0, 1), (5, 12), (0, i64::MAX), (1 << 40, (1 << 40) + 1001)] {
         for count in 1..9 {
             let parts: Vec<_> =
-                (0..count).map(|place| part(PartitionIndex(0), Offset(start), Offset(end), place, count)).collect();
+                (0..count).map(|index| part(PartitionIndex(0), Offset(start), Offset(end), index, count)).collect();
             assert_eq!((parts[0].from.0, parts[count - 1].to.0), (start, end));
             assert!(parts.windows(2).all(|pair| pair[0].to == pair[1].from));
             assert!(parts.iter().all(|part| part.from <= part.to));

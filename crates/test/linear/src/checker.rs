@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::history::{Actual, Attempt, Event, History, Observation, Observed, Outcome, Request, TopicRecord};
 use crate::lanes::{Operation, is_linearizable};
-use crate::places;
+use crate::positions;
 use crate::promises::{StoredEvents, check, locate};
 use crate::stream_model::{StreamModel, StreamOp, StreamRet};
 use crate::tag_model::{After, TagModel, TagOp, TagRet};
@@ -81,7 +81,7 @@ type TagOperation = Operation<TagOp, TagRet>;
 
 /// Checks whether a sequential, durable store could have given these responses.
 pub fn check_history(history: &History) -> Result<Summary, Violation> {
-    places::check(&history.found)?;
+    positions::check(&history.found)?;
     let stored_events = locate(history)?;
     check(history, &stored_events)?;
     let mut summary = count(history, &stored_events);
@@ -159,10 +159,10 @@ impl<'a> Objects<'a> {
     fn add(&mut self, attempt: &Attempt, request: &'a Request, events: &[&Event]) {
         let Attempt { begin, end, .. } = *attempt;
         let mut written = 0;
-        for (place, part) in request.streams.iter().enumerate() {
+        for (stream_index, part) in request.streams.iter().enumerate() {
             let span = written;
             written += usize::from(part.events > 0);
-            let found = events.get(request.first_number(place) as usize).and_then(|event| event.version);
+            let found = events.get(request.first_number(stream_index) as usize).and_then(|event| event.version);
             let append = StreamOp::Append {
                 request: attempt.request,
                 expected: part.expected,
@@ -182,7 +182,7 @@ impl<'a> Objects<'a> {
                     (op, StreamRet::Appended { first: found, repeated: false })
                 }
                 Outcome::Refused => (op, StreamRet::Conflict { next: None }),
-                Outcome::Conflict(conflicts) => match conflicts.iter().find(|(stream, _)| *stream == place) {
+                Outcome::Conflict(conflicts) => match conflicts.iter().find(|(stream, _)| *stream == stream_index) {
                     Some((_, actual)) => (op, StreamRet::Conflict { next: Some(events_of(*actual)) }),
                     // This stream was checked at the same moment and matched.
                     None => (StreamOp::Check(part.expected), StreamRet::Fits),

@@ -13,7 +13,7 @@
 mod checker;
 mod history;
 mod lanes;
-mod places;
+mod positions;
 mod promises;
 mod stream_model;
 mod tag_model;

@@ -3,25 +3,25 @@
 use thiserror::Error;
 
 use crate::history::{Ending, FoundRecord, History, Isolation, Plan, RecordId};
-use crate::{consumed, fate, moments, placed};
+use crate::{consumed, fate, moments, stored};
 
 /// A rule that was broken.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Violation {
-    #[error("partition {place}: offset {offset} comes after {after}")]
-    Offset { place: usize, offset: i64, after: i64 },
-    #[error("partition {place}: no client sent this record to this partition: {record:?}")]
-    NeverSent { place: usize, record: FoundRecord },
+    #[error("partition {partition}: offset {offset} comes after {after}")]
+    Offset { partition: usize, offset: i64, after: i64 },
+    #[error("partition {partition}: no client sent this record to this partition: {record:?}")]
+    NeverSent { partition: usize, record: FoundRecord },
     #[error("{id:?} appears at {first} and again at {second}")]
     Doubled { id: RecordId, first: i64, second: i64 },
-    #[error("partition {place}: {after:?} comes after {before:?}")]
-    Order { place: usize, before: RecordId, after: RecordId },
+    #[error("partition {partition}: {after:?} comes after {before:?}")]
+    Order { partition: usize, before: RecordId, after: RecordId },
     #[error("{id:?} was acknowledged at {answered}; read_uncommitted finds it at {stored_at:?}")]
     Missing { id: RecordId, answered: i64, stored_at: Option<i64> },
-    #[error("partition {place}: read_committed returns a record that read_uncommitted does not: {record:?}")]
-    OnlyCommitted { place: usize, record: FoundRecord },
-    #[error("partition {place}: a {isolation:?} follower got {polled:?}, expected {expected:?}")]
-    Followed { isolation: Isolation, place: usize, polled: FoundRecord, expected: Option<FoundRecord> },
+    #[error("partition {partition}: read_committed returns a record that read_uncommitted does not: {record:?}")]
+    OnlyCommitted { partition: usize, record: FoundRecord },
+    #[error("partition {partition}: a {isolation:?} follower got {polled:?}, expected {expected:?}")]
+    Followed { isolation: Isolation, partition: usize, polled: FoundRecord, expected: Option<FoundRecord> },
     #[error("transaction {transaction} ended {ending:?}; read_committed shows {shown} of its records")]
     AbortedShown { transaction: usize, ending: Ending, shown: usize },
     #[error("transaction {transaction} ended {ending:?}; read_committed shows nothing of it")]
@@ -30,14 +30,14 @@ pub enum Violation {
     Torn { transaction: usize, ending: Ending, shown: usize, sent: usize },
     #[error("transaction {transaction} had ended by {ended_by} ({ended:?}) and was open at {open_at} ({open:?})")]
     Moments { transaction: usize, open_at: u64, open: Evidence, ended_by: u64, ended: Evidence },
-    #[error("partition {place}: no transaction left the group at {offset:?}, as it was seen at {begin}")]
-    GroupOffset { place: usize, offset: Option<i64>, begin: u64 },
-    #[error("transaction {transaction} consumed {found} of partition {place}, where {expected:?} was next")]
-    Consumed { transaction: usize, place: usize, found: i64, expected: Option<i64> },
-    #[error("transaction {transaction} consumed {offset} of partition {place}, which isn't committed")]
-    Input { transaction: usize, place: usize, offset: i64 },
-    #[error("partition {place}: the group is at {found:?}, its transactions left it at {expected:?}")]
-    GroupEnd { place: usize, found: Option<i64>, expected: Option<i64> },
+    #[error("partition {partition}: no transaction left the group at {offset:?}, as it was seen at {begin}")]
+    GroupOffset { partition: usize, offset: Option<i64>, begin: u64 },
+    #[error("transaction {transaction} consumed {found} of partition {partition}, where {expected:?} was next")]
+    Consumed { transaction: usize, partition: usize, found: i64, expected: Option<i64> },
+    #[error("transaction {transaction} consumed {offset} of partition {partition}, which isn't committed")]
+    Input { transaction: usize, partition: usize, offset: i64 },
+    #[error("partition {partition}: the group is at {found:?}, its transactions left it at {expected:?}")]
+    GroupEnd { partition: usize, found: Option<i64>, expected: Option<i64> },
 }
 
 /// Evidence that a transaction was open or had ended.
@@ -50,13 +50,13 @@ pub enum Evidence {
     /// Another instance had the transactional id.
     Fence,
     Poll {
-        place: usize,
+        partition: usize,
     },
     StableOffset {
-        place: usize,
+        partition: usize,
     },
     GroupOffset {
-        place: usize,
+        partition: usize,
     },
 }
 
@@ -87,10 +87,10 @@ pub struct Summary {
 
 /// Checks whether a log with atomic transactions could have produced this history.
 pub fn check_history(history: &History) -> Result<Summary, Violation> {
-    let placed = placed::locate(history)?;
-    let is_visible = fate::decide(history, &placed)?;
+    let stored = stored::locate(history)?;
+    let is_visible = fate::decide(history, &stored)?;
     consumed::check(history, &is_visible)?;
-    moments::check(history, &placed, &is_visible)?;
+    moments::check(history, &stored, &is_visible)?;
     Ok(count(history, &is_visible))
 }
 

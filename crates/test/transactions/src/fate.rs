@@ -2,7 +2,7 @@
 
 use crate::checker::Violation;
 use crate::history::{Ending, History};
-use crate::placed::Placed;
+use crate::stored::StoredRecords;
 
 /// The possible outcomes of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,13 +13,13 @@ enum Fate {
 }
 
 /// Determines whether each transaction is visible under `read_committed`.
-pub fn decide(history: &History, placed: &Placed) -> Result<Vec<bool>, Violation> {
-    let decide = |transaction| decide_one(history, placed, transaction);
+pub fn decide(history: &History, stored: &StoredRecords) -> Result<Vec<bool>, Violation> {
+    let decide = |transaction| decide_one(history, stored, transaction);
     (0..history.transactions.len()).map(decide).collect()
 }
 
-fn decide_one(history: &History, placed: &Placed, transaction: usize) -> Result<bool, Violation> {
-    let shown = placed.shown[transaction];
+fn decide_one(history: &History, stored: &StoredRecords, transaction: usize) -> Result<bool, Violation> {
+    let shown = stored.shown[transaction];
     let sent = history.transactions[transaction].records.len();
     let ending = history.transactions[transaction].ending;
     match (fate(history, transaction), shown) {

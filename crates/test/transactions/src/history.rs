@@ -1,6 +1,6 @@
 //! The recorded transactions and the final contents. Times are ticks of one counter, so they are totally ordered.
 //!
-//! A place is a partition, by its number in the run's list.
+//! A `partition` is an index into the list of the partitions of all topics of the run.
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
@@ -49,7 +49,7 @@ pub enum Plan {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
-    pub place: usize,
+    pub partition: usize,
     /// The record's offset, if acknowledged.
     pub offset: Option<i64>,
 }
@@ -57,7 +57,7 @@ pub struct Sent {
 /// The records that a transaction consumed from one partition. It commits the offset after the last one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumed {
-    pub place: usize,
+    pub partition: usize,
     pub offsets: Vec<i64>,
 }
 
@@ -98,7 +98,7 @@ pub struct Follower {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Polled {
-    pub place: usize,
+    pub partition: usize,
     pub record: FoundRecord,
     pub tick: u64,
 }
@@ -120,9 +120,9 @@ pub struct Observation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Observed {
     /// The last stable offset of a partition.
-    Stable { place: usize, offset: i64 },
+    Stable { partition: usize, offset: i64 },
     /// The group's offset in an input partition.
-    Group { place: usize, offset: Option<i64> },
+    Group { partition: usize, offset: Option<i64> },
 }
 
 /// The final contents of each partition, once no transaction is open.

@@ -15,7 +15,7 @@ mod consumed;
 mod fate;
 mod history;
 mod moments;
-mod placed;
+mod stored;
 
 pub use checker::{Evidence, Kinds, Summary, Violation, check_history};
 pub use history::{

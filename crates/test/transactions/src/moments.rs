@@ -6,7 +6,7 @@
 use crate::checker::{Evidence, Violation};
 use crate::consumed::visible;
 use crate::history::{Ending, History, Isolation, Observed, RecordId};
-use crate::placed::Placed;
+use crate::stored::StoredRecords;
 
 /// Bounds on the time at which a transaction ended.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,12 +29,12 @@ impl Moment {
     }
 }
 
-pub fn check(history: &History, placed: &Placed, is_visible: &[bool]) -> Result<(), Violation> {
+pub fn check(history: &History, stored: &StoredRecords, is_visible: &[bool]) -> Result<(), Violation> {
     let mut moments = vec![Moment::default(); history.transactions.len()];
     add_answers(history, is_visible, &mut moments);
     add_fencing(history, &mut moments);
     add_polls(history, &mut moments);
-    add_stable_offsets(history, placed, &mut moments);
+    add_stable_offsets(history, stored, &mut moments);
     add_group_offsets(history, is_visible, &mut moments)?;
     for (transaction, moment) in moments.iter().enumerate() {
         if let Moment { open_at: Some((open_at, open)), ended_by: Some((ended_by, ended)) } = *moment
@@ -85,54 +85,54 @@ fn add_polls(history: &History, moments: &mut [Moment]) {
     for polled in followers.flat_map(|follower| &follower.polled) {
         // Unknown records were rejected by an earlier check.
         if let Some(moment) = RecordId::of(&polled.record.value).and_then(|id| moments.get_mut(id.transaction)) {
-            moment.ended_by(polled.tick, Evidence::Poll { place: polled.place });
+            moment.ended_by(polled.tick, Evidence::Poll { partition: polled.partition });
         }
     }
 }
 
 /// The last stable offset is where the first open transaction begins: that one is open, all that begin before have ended.
-fn add_stable_offsets(history: &History, placed: &Placed, moments: &mut [Moment]) {
+fn add_stable_offsets(history: &History, stored: &StoredRecords, moments: &mut [Moment]) {
     let mut firsts: Vec<Vec<(i64, usize)>> = vec![Vec::new(); history.found.uncommitted.len()];
     for transaction in 0..history.transactions.len() {
-        for (place, first) in placed.firsts(history, transaction) {
-            firsts[place].push((first, transaction));
+        for (partition, first) in stored.firsts(history, transaction) {
+            firsts[partition].push((first, transaction));
         }
     }
-    for (place, firsts) in firsts.iter_mut().enumerate() {
+    for (partition, firsts) in firsts.iter_mut().enumerate() {
         firsts.sort_unstable();
         let sights = history.looks.iter().filter_map(|look| match look.at {
-            Observed::Stable { place: at, offset } if at == place => {
+            Observed::Stable { partition: at, offset } if at == partition => {
                 let ended = firsts.partition_point(|(first, _)| *first < offset);
                 let next_is_open = firsts.get(ended).is_some_and(|(first, _)| *first == offset);
                 Some(Sight { begin: look.begin, end: look.end, ended, next_is_open })
             }
             _ => None,
         });
-        add_sights(firsts, sights, Evidence::StableOffset { place }, moments);
+        add_sights(firsts, sights, Evidence::StableOffset { partition }, moments);
     }
 }
 
 /// A group's offset comes from the last transaction that ended, so the next one has not ended yet.
 fn add_group_offsets(history: &History, is_visible: &[bool], moments: &mut [Moment]) -> Result<(), Violation> {
-    for place in 0..history.found.group.len() {
-        let mut nexts: Vec<(i64, usize)> = visible(history, is_visible, place)
+    for partition in 0..history.found.group.len() {
+        let mut nexts: Vec<(i64, usize)> = visible(history, is_visible, partition)
             .filter_map(|(transaction, consumed)| Some((consumed.next()?, transaction)))
             .collect();
         nexts.sort_unstable();
         let mut sights = Vec::new();
         for look in &history.looks {
-            let Observed::Group { place: at, offset } = look.at else { continue };
-            if at != place {
+            let Observed::Group { partition: at, offset } = look.at else { continue };
+            if at != partition {
                 continue;
             }
             let ended = nexts.partition_point(|(next, _)| Some(*next) <= offset);
             let last = ended.checked_sub(1).map(|last| nexts[last].0);
             if last != offset {
-                return Err(Violation::GroupOffset { place, offset, begin: look.begin });
+                return Err(Violation::GroupOffset { partition, offset, begin: look.begin });
             }
             sights.push(Sight { begin: look.begin, end: look.end, ended, next_is_open: true });
         }
-        add_sights(&nexts, sights.into_iter(), Evidence::GroupOffset { place }, moments);
+        add_sights(&nexts, sights.into_iter(), Evidence::GroupOffset { partition }, moments);
     }
     Ok(())
 }

@@ -37,15 +37,15 @@ impl ModelLog {
     }
 
     /// Begins a transaction, sends one record per partition and returns the transaction's number.
-    fn begin(&mut self, instance: usize, plan: Plan, places: &[usize]) -> usize {
+    fn begin(&mut self, instance: usize, plan: Plan, partitions: &[usize]) -> usize {
         let number = self.history.transactions.len();
         let mut records = Vec::new();
-        for place in places {
+        for partition in partitions {
             let id = RecordId { transaction: number, number: records.len() };
-            let offset = self.ends[*place];
-            self.ends[*place] += 1;
-            self.history.found.uncommitted[*place].push(FoundRecord { offset, value: id.value() });
-            records.push(Sent { place: *place, offset: Some(offset) });
+            let offset = self.ends[*partition];
+            self.ends[*partition] += 1;
+            self.history.found.uncommitted[*partition].push(FoundRecord { offset, value: id.value() });
+            records.push(Sent { partition: *partition, offset: Some(offset) });
         }
         let transaction = Transaction { instance, plan, records, consumed: None, ending: Ending::Left };
         self.history.transactions.push(transaction);
@@ -53,28 +53,28 @@ impl ModelLog {
     }
 
     fn consume(&mut self, transaction: usize, offsets: &[i64]) {
-        let consumed = Consumed { place: INPUT, offsets: offsets.to_vec() };
+        let consumed = Consumed { partition: INPUT, offsets: offsets.to_vec() };
         self.history.transactions[transaction].consumed = Some(consumed);
     }
 
     /// Writes the markers, and makes the records visible on commit.
     fn end(&mut self, transaction: usize, commits: bool) {
         let Transaction { records, consumed, .. } = self.history.transactions[transaction].clone();
-        for place in 0..self.ends.len() {
-            let is_there = records.iter().any(|sent| sent.place == place);
-            self.ends[place] += i64::from(is_there);
+        for partition in 0..self.ends.len() {
+            let is_there = records.iter().any(|sent| sent.partition == partition);
+            self.ends[partition] += i64::from(is_there);
         }
         if !commits {
             return;
         }
         for (number, sent) in records.iter().enumerate() {
             let record = FoundRecord { offset: sent.offset.unwrap(), value: RecordId { transaction, number }.value() };
-            let shown = &mut self.history.found.committed[sent.place];
+            let shown = &mut self.history.found.committed[sent.partition];
             let at = shown.partition_point(|other| other.offset < record.offset);
             shown.insert(at, record);
         }
         if let Some(consumed) = consumed {
-            self.history.found.group[consumed.place] = consumed.next();
+            self.history.found.group[consumed.partition] = consumed.next();
         }
     }
 
@@ -142,12 +142,12 @@ fn two_consumed() -> ModelLog {
     let input = model.begin(writer, Plan::Commit, &[INPUT, INPUT]);
     model.commit(input);
     for offset in [0, 1] {
-        model.look(Observed::Group { place: INPUT, offset: (offset > 0).then_some(offset) });
+        model.look(Observed::Group { partition: INPUT, offset: (offset > 0).then_some(offset) });
         let transaction = model.begin(transformer, Plan::Commit, &[OUTPUT]);
         model.consume(transaction, &[offset]);
         model.commit(transaction);
     }
-    model.look(Observed::Group { place: INPUT, offset: Some(2) });
+    model.look(Observed::Group { partition: INPUT, offset: Some(2) });
     model
 }
 
@@ -156,9 +156,9 @@ fn a_valid_history_passes() {
     let mut model = ModelLog::new();
     let writer = model.instance(0);
     let committed = model.begin(writer, Plan::Commit, &[INPUT, OUTPUT]);
-    model.look(Observed::Stable { place: INPUT, offset: 0 });
+    model.look(Observed::Stable { partition: INPUT, offset: 0 });
     model.commit(committed);
-    model.look(Observed::Stable { place: INPUT, offset: 2 });
+    model.look(Observed::Stable { partition: INPUT, offset: 2 });
     let aborted = model.begin(writer, Plan::Abort, &[INPUT]);
     model.abort(aborted);
     let timed_out = model.begin(writer, Plan::TimeOut, &[OUTPUT]);
@@ -241,7 +241,7 @@ fn records_in_another_order() {
     let second = input[1].value.clone();
     input[0].value = second;
     input[1].value = first;
-    assert!(matches!(model.violation(), Violation::Order { place: INPUT, .. }));
+    assert!(matches!(model.violation(), Violation::Order { partition: INPUT, .. }));
     let mut model = one_aborted();
     model.history.found.uncommitted[INPUT].reverse();
     assert!(matches!(model.violation(), Violation::Offset { .. }));
@@ -254,7 +254,7 @@ fn a_zombies_record_after_its_successors() {
     let left = model.begin(zombie, Plan::Leave, &[INPUT]);
     let successor = model.instance(0);
     model.begin(successor, Plan::Leave, &[INPUT]);
-    model.history.transactions[left].records.push(Sent { place: INPUT, offset: None });
+    model.history.transactions[left].records.push(Sent { partition: INPUT, offset: None });
     let late = FoundRecord { offset: 9, value: RecordId { transaction: left, number: 1 }.value() };
     model.history.found.uncommitted[INPUT].push(late);
     assert!(matches!(model.violation(), Violation::Order { .. }));
@@ -266,7 +266,7 @@ fn a_record_that_was_never_sent() {
     {
         let mut model = one_aborted();
         model.history.found.uncommitted[INPUT].push(FoundRecord { offset: 8, value: value.to_vec() });
-        assert!(matches!(model.violation(), Violation::NeverSent { place: INPUT, .. }), "{value:?}");
+        assert!(matches!(model.violation(), Violation::NeverSent { partition: INPUT, .. }), "{value:?}");
     }
 }
 
@@ -282,7 +282,7 @@ fn a_follower_that_saw_something_else() {
     for isolation in [Isolation::Committed, Isolation::Uncommitted] {
         let mut model = one_committed();
         let tick = model.tick();
-        let polled = |record| Polled { place: INPUT, record, tick };
+        let polled = |record| Polled { partition: INPUT, record, tick };
         let input = model.history.found.uncommitted[INPUT].clone();
         let follower = |polled| vec![Follower { isolation, polled }];
         model.history.followers = follower(input.iter().cloned().map(polled).collect());
@@ -304,9 +304,9 @@ fn a_record_seen_before_its_commit_was_asked_for() {
     let tick = model.tick();
     model.commit(transaction);
     let record = model.history.found.committed[INPUT][0].clone();
-    let polled = vec![Polled { place: INPUT, record, tick }];
+    let polled = vec![Polled { partition: INPUT, record, tick }];
     model.history.followers = vec![Follower { isolation: Isolation::Committed, polled }];
-    let Violation::Moments { open: Evidence::CommitRequest, ended: Evidence::Poll { place: INPUT }, .. } =
+    let Violation::Moments { open: Evidence::CommitRequest, ended: Evidence::Poll { partition: INPUT }, .. } =
         model.violation()
     else {
         panic!("{:?}", model.violation());
@@ -316,7 +316,7 @@ fn a_record_seen_before_its_commit_was_asked_for() {
 #[test]
 fn a_stable_offset_behind_an_answered_end() {
     for mut model in [one_committed(), one_aborted()] {
-        model.look(Observed::Stable { place: INPUT, offset: 0 });
+        model.look(Observed::Stable { partition: INPUT, offset: 0 });
         let violation = model.violation();
         let is_found = matches!(violation, Violation::Moments { ended: Evidence::Answer, .. });
         assert!(is_found, "{violation:?}");
@@ -324,18 +324,18 @@ fn a_stable_offset_behind_an_answered_end() {
 }
 
 #[test]
-fn an_end_at_one_place_before_another() {
+fn an_end_in_one_partition_before_another() {
     let mut model = ModelLog::new();
     let instance = model.instance(0);
     let transaction = model.begin(instance, Plan::Commit, &[INPUT, OUTPUT]);
     let asked = model.tick();
-    model.look(Observed::Stable { place: INPUT, offset: 2 });
-    model.look(Observed::Stable { place: OUTPUT, offset: 0 });
+    model.look(Observed::Stable { partition: INPUT, offset: 2 });
+    model.look(Observed::Stable { partition: OUTPUT, offset: 0 });
     model.end(transaction, true);
     model.history.transactions[transaction].ending = Ending::Committed { asked, answered: model.tick() };
     let Violation::Moments { open, ended, .. } = model.violation() else { panic!("{:?}", model.violation()) };
-    assert_eq!(open, Evidence::StableOffset { place: OUTPUT });
-    assert_eq!(ended, Evidence::StableOffset { place: INPUT });
+    assert_eq!(open, Evidence::StableOffset { partition: OUTPUT });
+    assert_eq!(ended, Evidence::StableOffset { partition: INPUT });
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn a_stable_offset_that_stays_behind_a_dead_producer() {
     let instance = model.instance(0);
     model.begin(instance, Plan::Leave, &[INPUT]);
     model.instance(0);
-    model.look(Observed::Stable { place: INPUT, offset: 0 });
+    model.look(Observed::Stable { partition: INPUT, offset: 0 });
     assert!(matches!(model.violation(), Violation::Moments { ended: Evidence::Fence, .. }));
 }
 
@@ -356,8 +356,8 @@ fn waiting_for_another_transaction_is_not_a_violation() {
     let slow = model.begin(slow, Plan::Commit, &[INPUT]);
     let quick = model.begin(quick, Plan::Commit, &[INPUT, OUTPUT]);
     model.commit(quick);
-    model.look(Observed::Stable { place: INPUT, offset: 0 });
-    model.look(Observed::Stable { place: OUTPUT, offset: 2 });
+    model.look(Observed::Stable { partition: INPUT, offset: 0 });
+    model.look(Observed::Stable { partition: OUTPUT, offset: 2 });
     model.commit(slow);
     check_history(&model.history).unwrap();
 }
@@ -384,7 +384,7 @@ fn offsets_that_move_without_their_transaction() {
 fn offsets_that_are_seen_too_early_or_too_late() {
     let look = |at| {
         let mut model = two_consumed();
-        model.look(Observed::Group { place: INPUT, offset: at });
+        model.look(Observed::Group { partition: INPUT, offset: at });
         model.violation()
     };
     assert!(matches!(look(Some(1)), Violation::Moments { open: Evidence::GroupOffset { .. }, .. }));
@@ -394,7 +394,7 @@ fn offsets_that_are_seen_too_early_or_too_late() {
     model
         .history
         .looks
-        .insert(0, Observation { begin: 1, end: 2, at: Observed::Group { place: INPUT, offset: Some(2) } });
+        .insert(0, Observation { begin: 1, end: 2, at: Observed::Group { partition: INPUT, offset: Some(2) } });
     assert!(matches!(model.violation(), Violation::Moments { ended: Evidence::GroupOffset { .. }, .. }));
 }
 
@@ -403,7 +403,7 @@ fn inputs_consumed_twice_left_out_or_never_committed() {
     let consuming = |offsets: &[i64]| {
         let mut model = two_consumed();
         model.history.looks.clear();
-        model.history.transactions[2].consumed = Some(Consumed { place: INPUT, offsets: offsets.to_vec() });
+        model.history.transactions[2].consumed = Some(Consumed { partition: INPUT, offsets: offsets.to_vec() });
         model.history.found.group = vec![offsets.last().map(|last| last + 1)];
         model
     };

@@ -140,23 +140,23 @@ impl Reader {
 
     /// Prints the records of a partition from its position on, and moves the position.
     fn take(&mut self, partition: &TopicPartition, bytes: bytes::Bytes) -> anyhow::Result<()> {
-        let place = || format!("reading partition {} of {}", partition.partition, partition.topic);
+        let context = || format!("reading partition {} of {}", partition.partition, partition.topic);
         let end = self.ends.as_ref().map_or(Offset(i64::MAX), |ends| ends[partition]);
         let position = self.positions.get_mut(partition).expect("only partitions with a position are fetched");
         for batch in batches(bytes) {
             // The last batch of a response may be truncated; it is fetched again.
             let Ok((header, batch)) = batch else { break };
             if !header.is_control() {
-                verify(&batch).with_context(place)?;
-                for record in records(&batch).with_context(place)? {
-                    let mut record = record.with_context(place)?;
+                verify(&batch).with_context(context)?;
+                for record in records(&batch).with_context(context)? {
+                    let mut record = record.with_context(context)?;
                     if record.offset < *position {
                         continue;
                     }
                     if record.offset >= end || self.printer.rest == 0 {
                         return Ok(());
                     }
-                    self.decoder.decode(&mut record).with_context(place)?;
+                    self.decoder.decode(&mut record).with_context(context)?;
                     self.printer.print(partition, &record)?;
                     *position = record.offset.next();
                 }

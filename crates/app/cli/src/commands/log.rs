@@ -343,7 +343,9 @@ fn describe(command: &Command) -> String {
                 order.headers.len()
             )
         }
-        Command::PlaceDecisions(place) => format!("{name} from {} decisions {}", place.from.0, place.decisions.len()),
+        Command::PlaceDecisions(placement) => {
+            format!("{name} from {} decisions {}", placement.from.0, placement.decisions.len())
+        }
         Command::PlanShard(plan) => {
             let nodes: Vec<_> = plan.nodes.iter().map(|node| node.0).collect();
             format!("{name} shard {} nodes {nodes:?}", plan.shard)

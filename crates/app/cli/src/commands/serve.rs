@@ -60,9 +60,9 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
 /// Like [`start_log`]. A panic can quote a value that a query has read, so only a constant message is logged.
 pub fn start_sql_log(filter: &str) -> anyhow::Result<()> {
     std::panic::set_hook(Box::new(|panic| {
-        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let location = panic.location().map(ToString::to_string).unwrap_or_default();
         let message = panic.payload().downcast_ref::<&str>().unwrap_or(&"the message is omitted");
-        log_panic(&format!("a SQL thread panicked at {place}: {message}"));
+        log_panic(&format!("a SQL thread panicked at {location}: {message}"));
     }));
 
     // After a fatal error, this process ends without returning from `main`.

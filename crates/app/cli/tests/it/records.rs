@@ -3,7 +3,7 @@
 use crate::harness::{Server, dir};
 
 #[test]
-fn lines_come_back_with_keys_headers_and_places() {
+fn lines_come_back_with_keys_headers_and_offsets() {
     let data = dir();
     let server = Server::start(data.path());
     let produce = ["produce", "t", "--key-separator", "=", "--header", "a=1", "--header", "a=2", "--json"];
@@ -82,16 +82,16 @@ fn keys_keep_their_partition_and_others_are_spread() {
     let input: String = (0..400).map(|n| format!("key{}:{n}\n", n % 20)).collect();
     server.run_with(&["produce", "t", "--key-separator", ":"], input.as_bytes());
     let lines = server.run(&["consume", "t", "--format", r"%k %p %s\n"]);
-    let mut places = std::collections::BTreeMap::new();
+    let mut partition_of_key = std::collections::BTreeMap::new();
     let mut last = std::collections::BTreeMap::new();
     for line in lines.lines() {
         let [key, partition, number] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
-        assert_eq!(*places.entry(key.to_owned()).or_insert(partition.to_owned()), partition, "{key}");
+        assert_eq!(*partition_of_key.entry(key.to_owned()).or_insert(partition.to_owned()), partition, "{key}");
         let number: i32 = number.parse().expect("a number");
         assert!(last.insert(key.to_owned(), number).is_none_or(|before| before < number), "in order of writing");
     }
     assert_eq!(lines.lines().count(), 400);
-    assert!(places.values().collect::<std::collections::BTreeSet<_>>().len() > 1);
+    assert!(partition_of_key.values().collect::<std::collections::BTreeSet<_>>().len() > 1);
     server.run_with(&["produce", "t", "--partition", "2"], b"here\n");
     assert!(server.run(&["consume", "t", "--partition", "2", "--from", "-1"]).contains("here"));
 }

@@ -36,7 +36,7 @@ fn rows_are_a_table_or_objects() {
 }
 
 #[test]
-fn an_error_has_its_place_and_ends_a_script() {
+fn an_error_has_its_position_and_ends_a_script() {
     let data = dir();
     let server = Server::start(data.path());
     let output = server.output(&["sql", "--sql", &server.sql], b"SELECT 1;\nSELECT nothing;\nSELECT 3;\n");

@@ -121,9 +121,9 @@ impl Downloaded {
     fn place<'a>(&'a self, placed: &mut DecisionNumber) -> Vec<&'a Decision> {
         let mut new = Vec::new();
         for command in &self.entry.commands {
-            if let Command::PlaceDecisions(place) = command
-                && let Some(repeated) = placed.0.checked_sub(place.from.0)
-                && let Some(rest) = place.decisions.get(repeated as usize..)
+            if let Command::PlaceDecisions(placement) = command
+                && let Some(repeated) = placed.0.checked_sub(placement.from.0)
+                && let Some(rest) = placement.decisions.get(repeated as usize..)
             {
                 placed.0 += rest.len() as u64;
                 new.extend(rest);
@@ -140,8 +140,8 @@ pub(super) fn last_entry(local: &LocalShard) -> anyhow::Result<(Term, Lsn)> {
 
 fn compacts(command: &Command) -> bool {
     match command {
-        Command::PlaceDecisions(place) => {
-            place.decisions.iter().any(|decision| matches!(decision, Decision::Compact { .. }))
+        Command::PlaceDecisions(placement) => {
+            placement.decisions.iter().any(|decision| matches!(decision, Decision::Compact { .. }))
         }
         command => matches!(command, Command::CompactedTo(_)),
     }

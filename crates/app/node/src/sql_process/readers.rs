@@ -28,12 +28,13 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
     let upstreams = inputs.views.into_iter().map(|name| FlowEnd::Reader(ReaderKind::View, name));
     connect(topics.chain(tables).chain(upstreams), FlowEnd::Reader(kind_of(view), name.clone()), inputs.output, flows);
 
-    let place = |(partition, next): (PartitionId, _)| Place {
+    let position = |(partition, next): (PartitionId, _)| Place {
         is_stored: inputs.stored_topics.contains(&partition.topic),
         ..Place::new(partition, next)
     };
-    let places = Vec::from_iter(inputs.offsets.into_iter().map(place));
-    let progress = if places.is_empty() { Progress::Counted(Counted::default()) } else { Progress::Offsets(places) };
+    let positions = Vec::from_iter(inputs.offsets.into_iter().map(position));
+    let progress =
+        if positions.is_empty() { Progress::Counted(Counted::default()) } else { Progress::Offsets(positions) };
     let activity = if inputs.has_failed { Activity::Failed } else { Activity::Running };
     let fault = inputs.can_skip_rows.then_some(Fault::FailingRows);
     let hold = view.largest_hold().map(hold_of);
@@ -80,7 +81,7 @@ fn of_sink(
         flows,
     );
 
-    let places = shard.sink(sink.name.clone()).needed.and_then(|needed| {
+    let positions = shard.sink(sink.name.clone()).needed.and_then(|needed| {
         let catalog = shard.catalog();
         let mut offsets = needed.from.into_iter();
         let partitions = catalog.topic_by_id(needed.topic)?.partition_ids();
@@ -103,7 +104,7 @@ fn of_sink(
         _ => None,
     };
     let subject = Subject::Sink(sink.name.clone());
-    let progress = places.unwrap_or(Progress::Counted(counted));
+    let progress = positions.unwrap_or(Progress::Counted(counted));
     let observation = Observation::new(ReaderKind::Sink, sink.name.clone(), subject, activity, progress);
     Some(Observation { parked: status.parked_rows, fault, hold, ..observation })
 }

@@ -310,7 +310,7 @@ fn come_and_go(strategy: &str) -> Arc<GroupHistory> {
     drop(sixth);
     group_history.assert_no_faults();
     let inner = group_history.inner.lock();
-    let doubled: Vec<_> = inner.read.iter().filter(|(_, times)| **times != 1).map(|(place, _)| place).collect();
+    let doubled: Vec<_> = inner.read.iter().filter(|(_, times)| **times != 1).map(|(position, _)| position).collect();
     let history = inner.history.join("\n");
     assert!(doubled.is_empty(), "{} records, from {:?} on, were read twice:\n{history}", doubled.len(), doubled[0]);
     assert!(inner.owners.is_empty(), "closing releases all partitions");

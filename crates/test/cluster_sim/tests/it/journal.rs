@@ -105,8 +105,8 @@ impl Compared {
                 );
                 assert_eq!(outcomes, first_outcomes, "member {member} has different outcomes at LSN {lsn}");
             }
-            Vacant(place) => {
-                place.insert((at.term, entry.cloned(), outcomes.to_vec()));
+            Vacant(slot) => {
+                slot.insert((at.term, entry.cloned(), outcomes.to_vec()));
                 if let Some(entry) = entry {
                     assert!(entry.time.0 >= recorded.time_ms, "the time of the log goes back at LSN {lsn}");
                     assert!(

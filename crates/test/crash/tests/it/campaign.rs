@@ -64,7 +64,7 @@ pub struct TestPartition {
 pub struct CampaignContext {
     pub address: String,
     /// Sorted by topic.
-    pub places: Vec<TestPartition>,
+    pub partitions: Vec<TestPartition>,
     /// One per partition.
     pub histories: Vec<Mutex<PartitionHistory>>,
     /// Records, over the whole campaign.
@@ -121,8 +121,8 @@ impl Campaign {
             .set("checkpoint.interval_ms", "100")
             .set("log.level", "info,daybook_shard=debug");
         let mut server = launch.start().map_err(|error| error.to_string())?;
-        let shared = Arc::new(make_places(server.kafka()).await?);
-        let mut clients = Clients::new(seed, shared.places.len() as u32);
+        let shared = Arc::new(create_topics(server.kafka()).await?);
+        let mut clients = Clients::new(seed, shared.partitions.len() as u32);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut start_time = Duration::from_millis(300);
         let mut torn = 0;
@@ -202,29 +202,30 @@ fn explain(when: &str, fault: String, server: &Server) -> String {
     format!("{when}: {fault}; server log:\n{}", server.log())
 }
 
-async fn make_places(address: &str) -> Result<CampaignContext, String> {
+async fn create_topics(address: &str) -> Result<CampaignContext, String> {
     let mut cluster = cluster(address).await?;
-    let mut places = Vec::new();
+    let mut partitions = Vec::new();
     for topic in 0..TOPICS {
         let name = format!("t{topic}");
         let configs = vec![("max.message.bytes".to_owned(), "10000000".to_owned())];
         let topic = NewTopic { name: name.clone(), partitions: Some(PARTITIONS), replication: Some(1), configs };
         cluster.create_topic(&topic).await.map_err(|error| error.to_string())?;
-        places.extend((0..PARTITIONS).map(|partition| TestPartition { topic: name.clone(), partition }));
+        partitions.extend((0..PARTITIONS).map(|partition| TestPartition { topic: name.clone(), partition }));
     }
     Ok(CampaignContext {
         address: address.to_owned(),
-        histories: places.iter().map(|_| Mutex::default()).collect(),
-        places,
+        histories: partitions.iter().map(|_| Mutex::default()).collect(),
+        partitions,
         acknowledged: AtomicU64::new(0),
     })
 }
 
 impl Clients {
-    fn new(seed: u64, places: u32) -> Self {
+    fn new(seed: u64, partitions: u32) -> Self {
         let writer = |number: u32| {
             // Each writes to some partitions, and each partition has several writers.
-            let of_writer = (0..places).filter(|place| !(place + number).is_multiple_of(3)).collect();
+            let of_writer =
+                (0..partitions).filter(|partition_index| !(partition_index + number).is_multiple_of(3)).collect();
             WritingClient::new(number, number < IDEMPOTENT_WRITERS, of_writer, seed)
         };
         Self {
@@ -246,7 +247,8 @@ impl Clients {
     }
 
     async fn verify(&mut self, shared: &CampaignContext, is_full: bool) -> Result<(), String> {
-        let from = |place: usize| if is_full { 0 } else { shared.histories[place].lock().seen_end() };
+        let from =
+            |partition_index: usize| if is_full { 0 } else { shared.histories[partition_index].lock().seen_end() };
         reading::verify(shared, from).await?;
         for committer in &mut self.committers {
             committer.verify(shared).await?;

@@ -67,6 +67,6 @@ impl Committer {
 /// The same offset in every partition.
 fn offsets(shared: &CampaignContext, offset: i64) -> BTreeMap<TopicPartition, Offset> {
     let at =
-        |place: &TestPartition| (TopicPartition::new(&place.topic, PartitionIndex(place.partition)), Offset(offset));
-    shared.places.iter().map(at).collect()
+        |tested: &TestPartition| (TopicPartition::new(&tested.topic, PartitionIndex(tested.partition)), Offset(offset));
+    shared.partitions.iter().map(at).collect()
 }

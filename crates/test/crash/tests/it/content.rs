@@ -12,7 +12,7 @@ use rand::{Rng, RngCore, SeedableRng};
 pub struct RecordId {
     pub writer: u32,
     /// Index of the partition in the campaign's list.
-    pub place: u32,
+    pub partition_index: u32,
     /// The record's number for its writer and partition, starting at 0.
     pub number: u64,
 }
@@ -29,7 +29,7 @@ pub struct Content {
 
 impl RecordId {
     pub fn content(self) -> Content {
-        let seed = (u64::from(self.writer) << 48) ^ (u64::from(self.place) << 40) ^ self.number;
+        let seed = (u64::from(self.writer) << 48) ^ (u64::from(self.partition_index) << 40) ^ self.number;
         let mut rng = SmallRng::seed_from_u64(seed);
         let fill_bytes = match rng.random_range(0..100) {
             0..50 => rng.random_range(0..200),
@@ -38,7 +38,7 @@ impl RecordId {
         };
         let mut value = Vec::with_capacity(ID_BYTES + fill_bytes);
         value.put_u32(self.writer);
-        value.put_u32(self.place);
+        value.put_u32(self.partition_index);
         value.put_u64(self.number);
         value.resize(ID_BYTES + fill_bytes, 0);
         rng.fill_bytes(&mut value[ID_BYTES..]);
@@ -55,7 +55,7 @@ impl RecordId {
         let Some(mut value) = record.value.as_deref().filter(|value| value.len() >= ID_BYTES) else {
             return Err(format!("a record that no client wrote: {record:?}"));
         };
-        let id = Self { writer: value.get_u32(), place: value.get_u32(), number: value.get_u64() };
+        let id = Self { writer: value.get_u32(), partition_index: value.get_u32(), number: value.get_u64() };
         let expected = id.content();
         let same = record.key == expected.key
             && record.value.as_ref() == Some(&expected.value)

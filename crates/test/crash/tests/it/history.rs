@@ -45,7 +45,12 @@ impl PartitionHistory {
     }
 
     /// A record was read. Offsets are read without gaps, from any offset seen before or the next one.
-    pub fn read(&mut self, place: u32, is_gapless: impl Fn(u32) -> bool, record: &Record) -> Result<(), String> {
+    pub fn read(
+        &mut self,
+        partition_index: u32,
+        is_gapless: impl Fn(u32) -> bool,
+        record: &Record,
+    ) -> Result<(), String> {
         let id = RecordId::of(record).map_err(|fault| format!("at offset {}: {fault}", record.offset))?;
         let offset = record.offset.0;
         if let Some(seen) = self.seen.get(offset as usize) {
@@ -54,8 +59,8 @@ impl PartitionHistory {
         if offset != self.seen_end() {
             return Err(format!("offset {offset} follows {}", self.seen_end() - 1));
         }
-        if id.place != place {
-            return Err(format!("{id:?} is in partition {place}"));
+        if id.partition_index != partition_index {
+            return Err(format!("{id:?} is in partition {partition_index}"));
         }
         let next = self.next_number.entry(id.writer).or_default();
         if id.number < *next {

@@ -25,7 +25,7 @@ async fn follow_until(shared: &CampaignContext) -> Stop {
         Err(stop) => return stop,
     };
     loop {
-        let positions = positions(shared, |place| shared.histories[place].lock().seen_end());
+        let positions = positions(shared, |partition_index| shared.histories[partition_index].lock().seen_end());
         let limits = FetchLimits { wait_ms_max: 100, ..FetchLimits::default() };
         match cluster.fetch(limits, &positions).await {
             Ok(fetched) => {
@@ -64,9 +64,9 @@ pub async fn verify(shared: &CampaignContext, from: impl Fn(usize) -> i64) -> Re
             positions.insert(at, Offset(next));
         }
     }
-    for (place, history) in shared.places.iter().zip(&shared.histories) {
-        let end = ends[&TopicPartition::new(&place.topic, PartitionIndex(place.partition))];
-        history.lock().assert_complete(end.0).map_err(|fault| format!("{place:?}: {fault}"))?;
+    for (tested, history) in shared.partitions.iter().zip(&shared.histories) {
+        let end = ends[&TopicPartition::new(&tested.topic, PartitionIndex(tested.partition))];
+        history.lock().assert_complete(end.0).map_err(|fault| format!("{tested:?}: {fault}"))?;
     }
     Ok(())
 }
@@ -82,18 +82,18 @@ async fn ends(
 }
 
 fn positions(shared: &CampaignContext, from: impl Fn(usize) -> i64) -> BTreeMap<TopicPartition, Offset> {
-    let position = |(index, place): (usize, &crate::campaign::TestPartition)| {
-        (TopicPartition::new(&place.topic, PartitionIndex(place.partition)), Offset(from(index)))
+    let position = |(index, tested): (usize, &crate::campaign::TestPartition)| {
+        (TopicPartition::new(&tested.topic, PartitionIndex(tested.partition)), Offset(from(index)))
     };
-    shared.places.iter().enumerate().map(position).collect()
+    shared.partitions.iter().enumerate().map(position).collect()
 }
 
 /// Records the data starting at `from`. Returns the offset after the last record.
 fn read(shared: &CampaignContext, at: &TopicPartition, from: i64, records: &Bytes) -> Result<i64, String> {
-    let is_place =
-        |place: &crate::campaign::TestPartition| place.topic == at.topic && place.partition == at.partition.0;
-    let place = shared.places.iter().position(is_place).expect("only these are asked for");
-    let mut history = shared.histories[place].lock();
+    let is_fetched =
+        |tested: &crate::campaign::TestPartition| tested.topic == at.topic && tested.partition == at.partition.0;
+    let partition_index = shared.partitions.iter().position(is_fetched).expect("only these are asked for");
+    let mut history = shared.histories[partition_index].lock();
     let fail = |fault: String| format!("{at:?}: {fault}");
     let mut next = from;
     for batch in daybook_record::batches(records.clone()) {
@@ -113,7 +113,7 @@ fn read(shared: &CampaignContext, at: &TopicPartition, from: i64, records: &Byte
             if record.offset.0 != next {
                 return Err(fail(format!("offset {} comes where {next} should", record.offset)));
             }
-            history.read(place as u32, |writer| shared.is_idempotent(writer), &record).map_err(fail)?;
+            history.read(partition_index as u32, |writer| shared.is_idempotent(writer), &record).map_err(fail)?;
             next += 1;
         }
     }

@@ -25,7 +25,7 @@ pub struct WritingClient {
     is_idempotent: bool,
     identity: Option<ProducerIdentity>,
     /// Indices of its partitions.
-    places: Vec<u32>,
+    partitions: Vec<u32>,
     /// The next record number per partition. It is also the sequence number, since no record is dropped.
     next_number: Vec<u64>,
     /// Unanswered requests in order, each with one batch for some of the partitions.
@@ -36,17 +36,17 @@ pub struct WritingClient {
 #[derive(Clone)]
 struct Batch {
     writer: u32,
-    place: u32,
+    partition_index: u32,
     first_number: u64,
     count: u64,
     records: Bytes,
 }
 
 impl WritingClient {
-    pub fn new(number: u32, is_idempotent: bool, places: Vec<u32>, seed: u64) -> Self {
-        let next_number = vec![0; places.len()];
+    pub fn new(number: u32, is_idempotent: bool, partitions: Vec<u32>, seed: u64) -> Self {
+        let next_number = vec![0; partitions.len()];
         let rng = StdRng::seed_from_u64(seed ^ u64::from(number));
-        Self { number, is_idempotent, identity: None, places, next_number, unanswered: VecDeque::new(), rng }
+        Self { number, is_idempotent, identity: None, partitions, next_number, unanswered: VecDeque::new(), rng }
     }
 
     /// Writes until the server is gone.
@@ -87,16 +87,16 @@ impl WritingClient {
     }
 
     fn next_request(&mut self) -> Vec<Batch> {
-        let of_one = self.rng.random_range(0..self.places.len());
+        let of_one = self.rng.random_range(0..self.partitions.len());
         let chosen: Vec<usize> = match self.rng.random_bool(0.7) {
             true => vec![of_one],
-            false => (0..self.places.len()).collect(),
+            false => (0..self.partitions.len()).collect(),
         };
         chosen.into_iter().map(|at| self.next_batch(at)).collect()
     }
 
     fn next_batch(&mut self, at: usize) -> Batch {
-        let place = self.places[at];
+        let partition_index = self.partitions[at];
         let first_number = self.next_number[at];
         let count = self.rng.random_range(1..=30_u64);
         let codec = Compression::ALL[self.rng.random_range(0..Compression::ALL.len())];
@@ -106,12 +106,12 @@ impl WritingClient {
             builder = builder.producer(identity.id, identity.epoch, sequence);
         }
         for number in first_number..first_number + count {
-            let content = RecordId { writer: self.number, place, number }.content();
+            let content = RecordId { writer: self.number, partition_index, number }.content();
             builder.push(content.timestamp, content.key.as_deref(), Some(&content.value), &content.headers);
         }
         self.next_number[at] += count;
         let records = builder.build().expect("these records make a batch");
-        Batch { writer: self.number, place, first_number, count, records }
+        Batch { writer: self.number, partition_index, first_number, count, records }
     }
 }
 
@@ -120,11 +120,11 @@ async fn send(wire: &mut Wire, shared: &CampaignContext, request: &[Batch]) -> R
     let batches: Vec<_> = request
         .iter()
         .map(|batch| {
-            let place = &shared.places[batch.place as usize];
+            let tested = &shared.partitions[batch.partition_index as usize];
             PartitionBatch {
-                topic: &place.topic,
+                topic: &tested.topic,
                 topic_id: TopicId::default(),
-                partition: PartitionIndex(place.partition),
+                partition: PartitionIndex(tested.partition),
                 records: &batch.records,
             }
         })
@@ -138,14 +138,14 @@ fn note(shared: &CampaignContext, request: &[Batch], answer: &[ProducedPartition
     let mut is_retried = false;
     for row in answer {
         let is_row = |batch: &&Batch| {
-            let place = &shared.places[batch.place as usize];
-            place.topic == row.topic && place.partition == row.partition.0
+            let tested = &shared.partitions[batch.partition_index as usize];
+            tested.topic == row.topic && tested.partition == row.partition.0
         };
         let batch =
             request.iter().find(is_row).ok_or_else(|| Stop::Fault(format!("an answer to no batch: {row:?}")))?;
-        let id = |number| RecordId { writer: batch.writer, place: batch.place, number };
+        let id = |number| RecordId { writer: batch.writer, partition_index: batch.partition_index, number };
         let numbers = batch.first_number..batch.first_number + batch.count;
-        let mut history = shared.histories[batch.place as usize].lock();
+        let mut history = shared.histories[batch.partition_index as usize].lock();
         match row.code {
             KafkaCode::NONE => {
                 for (offset, number) in (row.base_offset.0..).zip(numbers) {

@@ -220,9 +220,9 @@ fn fresh_id() -> String {
 /// Offsets of the records of each key, in their order.
 fn by_stream(contents: &Contents) -> BTreeMap<String, Vec<(PartitionId, Offset)>> {
     let mut streams: BTreeMap<String, Vec<_>> = BTreeMap::new();
-    for (place, record) in contents {
+    for (position, record) in contents {
         if let Some(key) = &record.key {
-            streams.entry(String::from_utf8_lossy(key).into_owned()).or_default().push(*place);
+            streams.entry(String::from_utf8_lossy(key).into_owned()).or_default().push(*position);
         }
     }
     streams
@@ -273,21 +273,21 @@ async fn fill(shop: &Shop, rounds: usize) -> BTreeMap<String, usize> {
 /// The records that must survive any scavenge: the last events of each stream, and all records without a stream.
 fn must_stay(before: &Contents, kept: &BTreeMap<String, usize>) -> BTreeSet<(PartitionId, Offset)> {
     let mut stays: BTreeSet<_> =
-        before.iter().filter(|(_, record)| record.key.is_none()).map(|(place, _)| *place).collect();
-    for (stream, places) in by_stream(before) {
+        before.iter().filter(|(_, record)| record.key.is_none()).map(|(position, _)| *position).collect();
+    for (stream, positions) in by_stream(before) {
         let count = kept.get(&stream).unwrap_or_else(|| panic!("{stream} is not foreseen"));
-        stays.extend(&places[places.len() - count..]);
+        stays.extend(&positions[positions.len() - count..]);
     }
     stays
 }
 
 /// Checks that remaining records are unchanged and that no required record is missing. Returns the number removed.
 fn check_left(before: &Contents, after: &Contents, stays: &BTreeSet<(PartitionId, Offset)>) -> usize {
-    for (place, record) in after {
-        assert_eq!(before.get(place), Some(record), "a record that was not there, or another one, at {place:?}");
+    for (position, record) in after {
+        assert_eq!(before.get(position), Some(record), "a record that was not there, or another one, at {position:?}");
     }
-    for place in stays {
-        assert!(after.contains_key(place), "the record at {place:?} is gone: {:?}", before[place].key);
+    for position in stays {
+        assert!(after.contains_key(position), "the record at {position:?} is gone: {:?}", before[position].key);
     }
     before.len() - after.len()
 }

@@ -18,9 +18,9 @@ pub fn body(number: u32, request: &Request) -> String {
         range.map(event).collect()
     };
     let streams: Vec<Value> = (0..request.streams.len())
-        .map(|place| {
-            let part = &request.streams[place];
-            let first = request.first_number(place);
+        .map(|stream_index| {
+            let part = &request.streams[stream_index];
+            let first = request.first_number(stream_index);
             let expected = match part.expected {
                 Expected::Exact(version) => version.into(),
                 expected => Value::from(expected.text()),
@@ -69,13 +69,13 @@ fn appended(body: &Value) -> Option<Outcome> {
 fn conflict(request: &Request, body: &Value) -> Option<Outcome> {
     let one = |conflict: &Value| {
         let stream = conflict["stream"].as_str()?;
-        let place = request.streams.iter().position(|part| part.stream == stream)?;
+        let stream_index = request.streams.iter().position(|part| part.stream == stream)?;
         let actual = match &conflict["actual"] {
             Value::Number(version) => Actual::At(version.as_u64()?),
             Value::String(state) if state == "none" => Actual::None,
             _ => return None,
         };
-        Some((place, actual))
+        Some((stream_index, actual))
     };
     Some(Outcome::Conflict(body["conflicts"].as_array()?.iter().map(one).collect::<Option<_>>()?))
 }

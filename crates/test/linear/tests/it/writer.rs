@@ -214,8 +214,8 @@ impl EventClient {
                 }
             }
             Outcome::Conflict(conflicts) => {
-                for (place, actual) in conflicts {
-                    let seen = self.shared.stream(&request.streams[*place].stream);
+                for (stream_index, actual) in conflicts {
+                    let seen = self.shared.stream(&request.streams[*stream_index].stream);
                     let last = match actual {
                         Actual::None => None,
                         Actual::At(version) => Some(*version),
@@ -255,8 +255,9 @@ impl EventClient {
             // Several streams, some of which are only checked.
             60..80 => {
                 let mut request = Request::default();
-                for place in 0..self.rng.random_range(2..=4) {
-                    let events = if place > 0 && self.rng.random_bool(0.25) { 0 } else { self.rng.random_range(1..=3) };
+                for stream_index in 0..self.rng.random_range(2..=4) {
+                    let events =
+                        if stream_index > 0 && self.rng.random_bool(0.25) { 0 } else { self.rng.random_range(1..=3) };
                     let part = self.next_part(events);
                     if request.streams.iter().all(|other| other.stream != part.stream) {
                         request.streams.push(part);

@@ -56,26 +56,31 @@ impl CampaignContext {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    pub fn places(&self) -> usize {
+    pub fn partition_count(&self) -> usize {
         TOPICS.len() * PARTITIONS_PER_TOPIC
     }
 
-    pub fn topic_partition(&self, place: usize) -> (&'static str, i32) {
-        (TOPICS[place / PARTITIONS_PER_TOPIC], (place % PARTITIONS_PER_TOPIC) as i32)
+    pub fn topic_partition(&self, partition: usize) -> (&'static str, i32) {
+        (TOPICS[partition / PARTITIONS_PER_TOPIC], (partition % PARTITIONS_PER_TOPIC) as i32)
     }
 
-    pub fn place(&self, topic: &str, partition: i32) -> usize {
+    pub fn partition_of(&self, topic: &str, in_topic: i32) -> usize {
         let topic = TOPICS.iter().position(|name| *name == topic).expect("only these are read");
-        topic * PARTITIONS_PER_TOPIC + partition as usize
+        topic * PARTITIONS_PER_TOPIC + in_topic as usize
     }
 
     /// The group's offset in a partition. An offset that may still change is not reported.
-    pub fn group_offset(&self, consumer: &BaseConsumer, place: usize, timeout: Duration) -> KafkaResult<Option<i64>> {
-        let (topic, partition) = self.topic_partition(place);
+    pub fn group_offset(
+        &self,
+        consumer: &BaseConsumer,
+        partition: usize,
+        timeout: Duration,
+    ) -> KafkaResult<Option<i64>> {
+        let (topic, in_topic) = self.topic_partition(partition);
         let mut asked = TopicPartitionList::new();
-        asked.add_partition(topic, partition);
+        asked.add_partition(topic, in_topic);
         let reported = consumer.committed_offsets(asked, timeout)?;
-        let element = reported.find_partition(topic, partition).expect("what is asked for is answered");
+        let element = reported.find_partition(topic, in_topic).expect("what is asked for is answered");
         element.error()?;
         Ok(match element.offset() {
             Offset::Offset(offset) => Some(offset),
@@ -180,8 +185,8 @@ impl Campaign {
             let writer = TransactionalClient::new(shared, number, self.seed);
             spawn(Box::new(move || writer.run()));
         }
-        for place in 0..PARTITIONS_PER_TOPIC {
-            let transformer = Transformer::new(shared, writers + place as u32, place, self.seed);
+        for partition in 0..PARTITIONS_PER_TOPIC {
+            let transformer = Transformer::new(shared, writers + partition as u32, partition, self.seed);
             spawn(Box::new(move || transformer.run()));
         }
         for isolation in [Isolation::Committed, Isolation::Uncommitted] {

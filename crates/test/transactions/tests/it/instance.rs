@@ -52,13 +52,13 @@ impl Instance {
     }
 
     /// Sends one record per partition and waits for delivery. Returns false if delivery is uncertain.
-    pub fn write(&self, transaction: usize, places: impl IntoIterator<Item = usize>) -> bool {
-        for place in places {
-            let id = self.shared.recorder.send(transaction, place);
-            let (topic, partition) = self.shared.topic_partition(place);
+    pub fn write(&self, transaction: usize, partitions: impl IntoIterator<Item = usize>) -> bool {
+        for partition in partitions {
+            let id = self.shared.recorder.send(transaction, partition);
+            let (topic, in_topic) = self.shared.topic_partition(partition);
             let value = id.value();
             let record =
-                BaseRecord::<(), _, _>::with_opaque_to(topic, Box::new(id)).partition(partition).payload(&value);
+                BaseRecord::<(), _, _>::with_opaque_to(topic, Box::new(id)).partition(in_topic).payload(&value);
             if self.producer.send(record).is_err() {
                 self.shared.recorder.take_back(id);
                 return false;
@@ -69,10 +69,10 @@ impl Instance {
 
     /// Makes the group's offset part of the transaction. False if it may not be.
     pub fn consume(&self, transaction: usize, consumer: &BaseConsumer, consumed: Consumed) -> Result<bool, String> {
-        let (topic, partition) = self.shared.topic_partition(consumed.place);
+        let (topic, in_topic) = self.shared.topic_partition(consumed.partition);
         let mut offsets = TopicPartitionList::new();
         let next = consumed.next().expect("something was consumed");
-        offsets.add_partition_offset(topic, partition, Offset::Offset(next)).unwrap();
+        offsets.add_partition_offset(topic, in_topic, Offset::Offset(next)).unwrap();
         let group = consumer.group_metadata().expect("the consumer has a group");
         self.shared.recorder.consume(transaction, consumed);
         let deadline = Instant::now() + TEST_TIMEOUT;

@@ -19,13 +19,13 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Reads records as they arrive until the run ends.
 pub fn follow(shared: &Arc<CampaignContext>, isolation: Isolation) -> Result<(), String> {
     let consumer = client::consumer(&shared.bootstrap, isolation);
-    assign(shared, &consumer, 0..shared.places());
+    assign(shared, &consumer, 0..shared.partition_count());
     let mut polled = Vec::new();
     while !shared.is_over() {
         match consumer.poll(POLL) {
             Some(Ok(message)) => {
-                let place = shared.place(message.topic(), message.partition());
-                polled.push(Polled { place, record: found(&message), tick: shared.recorder.tick() });
+                let partition = shared.partition_of(message.topic(), message.partition());
+                polled.push(Polled { partition, record: found(&message), tick: shared.recorder.tick() });
             }
             Some(Err(KafkaError::PartitionEOF(_))) | None => {}
             Some(Err(error)) if is_transient(&error) => {}
@@ -42,18 +42,18 @@ pub fn look(shared: &Arc<CampaignContext>) -> Result<(), String> {
     let check_history =
         |error: KafkaError| if is_transient(&error) { Ok(()) } else { Err(format!("looking: {error}")) };
     while !shared.is_over() {
-        for place in 0..shared.places() {
-            let (topic, partition) = shared.topic_partition(place);
+        for partition in 0..shared.partition_count() {
+            let (topic, in_topic) = shared.topic_partition(partition);
             let begin = shared.recorder.tick();
-            match consumer.fetch_watermarks(topic, partition, LOOK) {
-                Ok((_, offset)) => shared.recorder.look(begin, Observed::Stable { place, offset }),
+            match consumer.fetch_watermarks(topic, in_topic, LOOK) {
+                Ok((_, offset)) => shared.recorder.look(begin, Observed::Stable { partition, offset }),
                 Err(error) => check_history(error)?,
             }
         }
-        for place in 0..PARTITIONS_PER_TOPIC {
+        for partition in 0..PARTITIONS_PER_TOPIC {
             let begin = shared.recorder.tick();
-            match shared.group_offset(&consumer, place, LOOK) {
-                Ok(offset) => shared.recorder.look(begin, Observed::Group { place, offset }),
+            match shared.group_offset(&consumer, partition, LOOK) {
+                Ok(offset) => shared.recorder.look(begin, Observed::Group { partition, offset }),
                 Err(error) => check_history(error)?,
             }
         }
@@ -64,7 +64,7 @@ pub fn look(shared: &Arc<CampaignContext>) -> Result<(), String> {
 /// Reads every partition from beginning to end.
 pub fn find(shared: &CampaignContext) -> Result<Found, String> {
     let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
-    let group = |place| shared.group_offset(&consumer, place, TEST_TIMEOUT).map_err(|error| error.to_string());
+    let group = |partition| shared.group_offset(&consumer, partition, TEST_TIMEOUT).map_err(|error| error.to_string());
     Ok(Found {
         committed: find_all(shared, Isolation::Committed)?,
         uncommitted: find_all(shared, Isolation::Uncommitted)?,
@@ -73,7 +73,7 @@ pub fn find(shared: &CampaignContext) -> Result<Found, String> {
 }
 
 fn find_all(shared: &CampaignContext, isolation: Isolation) -> Result<Vec<Vec<FoundRecord>>, String> {
-    let mut all = vec![Vec::new(); shared.places()];
+    let mut all = vec![Vec::new(); shared.partition_count()];
     for topic in 0..TOPICS.len() {
         let consumer = client::consumer(&shared.bootstrap, isolation);
         assign(shared, &consumer, topic * PARTITIONS_PER_TOPIC..(topic + 1) * PARTITIONS_PER_TOPIC);
@@ -82,7 +82,9 @@ fn find_all(shared: &CampaignContext, isolation: Isolation) -> Result<Vec<Vec<Fo
         // Partitions end with markers, which the consumer must read past.
         while is_at_end.contains(&false) {
             match consumer.poll(POLL) {
-                Some(Ok(message)) => all[shared.place(message.topic(), message.partition())].push(found(&message)),
+                Some(Ok(message)) => {
+                    all[shared.partition_of(message.topic(), message.partition())].push(found(&message))
+                }
                 Some(Err(KafkaError::PartitionEOF(partition))) => is_at_end[partition as usize] = true,
                 Some(Err(error)) if !is_transient(&error) => return Err(format!("reading: {error}")),
                 _ if Instant::now() > deadline => return Err(format!("{isolation:?} doesn't get to the end")),
@@ -93,11 +95,11 @@ fn find_all(shared: &CampaignContext, isolation: Isolation) -> Result<Vec<Vec<Fo
     Ok(all)
 }
 
-fn assign(shared: &CampaignContext, consumer: &BaseConsumer, places: std::ops::Range<usize>) {
+fn assign(shared: &CampaignContext, consumer: &BaseConsumer, partitions: std::ops::Range<usize>) {
     let mut assignment = TopicPartitionList::new();
-    for place in places {
-        let (topic, partition) = shared.topic_partition(place);
-        assignment.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
+    for partition in partitions {
+        let (topic, in_topic) = shared.topic_partition(partition);
+        assignment.add_partition_offset(topic, in_topic, Offset::Beginning).unwrap();
     }
     consumer.assign(&assignment).unwrap();
 }

@@ -39,10 +39,10 @@ impl Recorder {
         transactions.len() - 1
     }
 
-    /// The next record of a transaction, for `place`.
-    pub fn send(&self, transaction: usize, place: usize) -> RecordId {
+    /// The next record of a transaction, for `partition`.
+    pub fn send(&self, transaction: usize, partition: usize) -> RecordId {
         let records = &mut self.history.lock().transactions[transaction].records;
-        records.push(Sent { place, offset: None });
+        records.push(Sent { partition, offset: None });
         RecordId { transaction, number: records.len() - 1 }
     }
 

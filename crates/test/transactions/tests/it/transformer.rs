@@ -25,16 +25,16 @@ pub struct Transformer {
     shared: Arc<CampaignContext>,
     transactional_id: u32,
     /// The input partition.
-    place: usize,
+    partition: usize,
     consumer: BaseConsumer,
     rng: StdRng,
 }
 
 impl Transformer {
-    pub fn new(shared: &Arc<CampaignContext>, transactional_id: u32, place: usize, seed: u64) -> Self {
+    pub fn new(shared: &Arc<CampaignContext>, transactional_id: u32, partition: usize, seed: u64) -> Self {
         let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
         let rng = StdRng::seed_from_u64(seed ^ u64::from(transactional_id) << 32);
-        Self { shared: Arc::clone(shared), transactional_id, place, consumer, rng }
+        Self { shared: Arc::clone(shared), transactional_id, partition, consumer, rng }
     }
 
     /// Runs until the campaign ends.
@@ -58,7 +58,7 @@ impl Transformer {
             let transaction = instance.begin(plan)?;
             let outputs: Vec<_> =
                 offsets.iter().map(|_| PARTITIONS_PER_TOPIC + self.rng.random_range(0..PARTITIONS_PER_TOPIC)).collect();
-            let consumed = Consumed { place: self.place, offsets };
+            let consumed = Consumed { partition: self.partition, offsets };
             // Offsets before records or after them: both are allowed.
             let is_whole = match self.rng.random_bool(0.5) {
                 true => {
@@ -83,16 +83,16 @@ impl Transformer {
     fn resume(&self) -> Result<i64, String> {
         let deadline = Instant::now() + TEST_TIMEOUT;
         let offset = loop {
-            match self.shared.group_offset(&self.consumer, self.place, CALL) {
+            match self.shared.group_offset(&self.consumer, self.partition, CALL) {
                 Ok(offset) => break offset,
                 Err(error) if is_transient(&error) && Instant::now() < deadline => {}
                 Err(error) => return Err(format!("asking for the group's offset: {error}")),
             }
         };
-        let (topic, partition) = self.shared.topic_partition(self.place);
+        let (topic, in_topic) = self.shared.topic_partition(self.partition);
         let from = offset.map_or(Offset::Beginning, Offset::Offset);
         let mut assignment = TopicPartitionList::new();
-        assignment.add_partition_offset(topic, partition, from).unwrap();
+        assignment.add_partition_offset(topic, in_topic, from).unwrap();
         self.consumer.unassign().map_err(|error| error.to_string())?;
         self.consumer.assign(&assignment).map_err(|error| error.to_string())?;
         Ok(offset.unwrap_or(0))

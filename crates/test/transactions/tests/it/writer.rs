@@ -60,9 +60,9 @@ impl TransactionalClient {
             None => self.open()?,
         };
         let transaction = instance.begin(plan)?;
-        let places: Vec<_> =
+        let partitions: Vec<_> =
             (0..self.rng.random_range(2..8)).map(|_| self.rng.random_range(0..PARTITIONS_PER_TOPIC)).collect();
-        if !instance.write(transaction, places) {
+        if !instance.write(transaction, partitions) {
             let after = instance.abort(transaction)?;
             self.keep(instance, after);
             return Ok(());

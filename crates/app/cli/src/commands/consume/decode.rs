@@ -53,8 +53,8 @@ impl RecordDecoder {
         for (part, (name, bytes)) in [("key", &mut record.key), ("value", &mut record.value)].into_iter().enumerate() {
             let Some(bytes) = bytes else { continue };
 
-            let place = || format!("cannot decode the {name} at offset {}", record.offset);
-            match self.replace(part, name, bytes).with_context(place) {
+            let context = || format!("cannot decode the {name} at offset {}", record.offset);
+            match self.replace(part, name, bytes).with_context(context) {
                 Err(error) if self.is_strict => return Err(error),
                 Err(error) if !self.has_warned => {
                     self.has_warned = true;

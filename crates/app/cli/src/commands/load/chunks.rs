@@ -124,14 +124,14 @@ impl Chunks {
 }
 
 impl Chunk {
-    /// Replaces the server's `COPY t, line 7, column c`, which counts the rows of this chunk, with the place in the input.
+    /// Replaces the server's `COPY t, line 7, column c`, which counts the rows of this chunk, with the location in the input.
     pub fn locate(&self, mut error: anyhow::Error, unit: &str) -> anyhow::Error {
         if let Some(server) = error.downcast_mut::<ServerError>()
             && let Some(detail) = server.detail.clone()
-            && let Some((_, place)) = detail.strip_prefix("COPY ").and_then(|context| context.split_once(", line "))
-            && let (place, cause) = place.split_once(": ").unwrap_or((place, ""))
-            && let column = place.trim_start_matches(|character: char| character.is_ascii_digit())
-            && let Ok(number) = place[..place.len() - column.len()].parse::<usize>()
+            && let Some((_, location)) = detail.strip_prefix("COPY ").and_then(|context| context.split_once(", line "))
+            && let (location, cause) = location.split_once(": ").unwrap_or((location, ""))
+            && let column = location.trim_start_matches(|character: char| character.is_ascii_digit())
+            && let Ok(number) = location[..location.len() - column.len()].parse::<usize>()
             && let Some(line) = self.lines.get(number.wrapping_sub(1))
         {
             server.message = format!("{unit} {line}{column}: {}", server.message);

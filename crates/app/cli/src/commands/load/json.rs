@@ -15,7 +15,7 @@ use super::row::{COLUMNS_MAX, Notation, ROW_BYTES_MAX, Row, RowReader};
 
 pub struct JsonRows {
     text: Text,
-    place: Place,
+    array_position: ArrayPosition,
     line: u64,
     object: Vec<u8>,
     names: Vec<String>,
@@ -23,7 +23,7 @@ pub struct JsonRows {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ArrayPosition {
     OutsideArray,
     BeforeElement,
     AfterElement,
@@ -33,7 +33,7 @@ impl JsonRows {
     pub fn new(text: Text) -> Self {
         Self {
             text,
-            place: Place::OutsideArray,
+            array_position: ArrayPosition::OutsideArray,
             line: 1,
             object: Vec::new(),
             names: Vec::new(),
@@ -44,21 +44,25 @@ impl JsonRows {
     /// Moves to the next opening brace. Returns false at the end.
     fn find_object(&mut self) -> anyhow::Result<bool> {
         loop {
-            match (self.text.fill_buf()?.first(), self.place) {
-                (None, Place::OutsideArray) => return Ok(false),
+            match (self.text.fill_buf()?.first(), self.array_position) {
+                (None, ArrayPosition::OutsideArray) => return Ok(false),
                 (None, _) => bail!("the array is not closed"),
-                (Some(b'{'), Place::OutsideArray) => return Ok(true),
-                (Some(b'{'), Place::BeforeElement) => {
-                    self.place = Place::AfterElement;
+                (Some(b'{'), ArrayPosition::OutsideArray) => return Ok(true),
+                (Some(b'{'), ArrayPosition::BeforeElement) => {
+                    self.array_position = ArrayPosition::AfterElement;
                     return Ok(true);
                 }
                 (Some(b'\n'), _) => self.line += 1,
                 (Some(b' ' | b'\t' | b'\r'), _) => {}
-                (Some(b'['), Place::OutsideArray) | (Some(b','), Place::AfterElement) => {
-                    self.place = Place::BeforeElement
+                (Some(b'['), ArrayPosition::OutsideArray) | (Some(b','), ArrayPosition::AfterElement) => {
+                    self.array_position = ArrayPosition::BeforeElement
                 }
-                (Some(b']'), Place::BeforeElement | Place::AfterElement) => self.place = Place::OutsideArray,
-                (Some(other), Place::AfterElement) => bail!("expected a comma, but found `{}`", other.escape_ascii()),
+                (Some(b']'), ArrayPosition::BeforeElement | ArrayPosition::AfterElement) => {
+                    self.array_position = ArrayPosition::OutsideArray
+                }
+                (Some(other), ArrayPosition::AfterElement) => {
+                    bail!("expected a comma, but found `{}`", other.escape_ascii())
+                }
                 (Some(other), _) => bail!("expected a JSON object, but found `{}`", other.escape_ascii()),
             }
             self.text.consume(1);

@@ -43,7 +43,7 @@ impl Row {
         Some((notation, &self.bytes[range]))
     }
 
-    /// Returns the place of the value in `bytes`.
+    /// Returns the span of the value in `bytes`.
     pub fn append(&mut self, value: &[u8]) -> Range<usize> {
         self.bytes.extend_from_slice(value);
         self.bytes.len() - value.len()..self.bytes.len()

@@ -68,7 +68,7 @@ struct Search<'a> {
 
 pub(super) fn run(session: &Session, arguments: &SearchArguments) -> anyhow::Result<()> {
     let texts = &arguments.texts;
-    let place = arguments.data.display();
+    let location = arguments.data.display();
     let is_valid = |text: &String| (1..=TEXT_BYTES_MAX).contains(&text.len());
     ensure!(texts.iter().all(is_valid), "each text must have 1 to {TEXT_BYTES_MAX} bytes");
 
@@ -82,11 +82,11 @@ pub(super) fn run(session: &Session, arguments: &SearchArguments) -> anyhow::Res
         }
         anyhow::Ok(search.report)
     })?;
-    ensure!(report.files > 0, "{place} has no files; name a data directory, a backup or a bucket with --data");
+    ensure!(report.files > 0, "{location} has no files; name a data directory, a backup or a bucket with --data");
 
     if session.is_json { print_json(&report) } else { print(&report) }?;
     let files: HashSet<_> = report.matches.iter().map(|found| &found.file).collect();
-    ensure!(files.is_empty(), "the text is stored in {} of {place}", counted(files.len() as u64, "file"));
+    ensure!(files.is_empty(), "the text is stored in {} of {location}", counted(files.len() as u64, "file"));
     Ok(())
 }
 

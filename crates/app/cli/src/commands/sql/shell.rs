@@ -62,7 +62,7 @@ fn print_if_error(result: anyhow::Result<()>) -> anyhow::Result<()> {
 /// Formats an error as psql does: the line, with a mark below the error position.
 pub fn explain(error: &ServerError) -> String {
     let mut out = format!("{}:  {}\n", error.severity, error.message);
-    if let Some((number, line, column)) = error.position.and_then(|position| place(&error.text, position)) {
+    if let Some((number, line, column)) = error.position.and_then(|position| line_and_column(&error.text, position)) {
         let head = format!("LINE {number}: ");
         out.push_str(&format!("{head}{line}\n{}^\n", " ".repeat(head.chars().count() + column)));
     }
@@ -75,7 +75,7 @@ pub fn explain(error: &ServerError) -> String {
 }
 
 /// Returns the line number, line text and 0-based column of a character position.
-fn place(text: &str, position: usize) -> Option<(usize, &str, usize)> {
+fn line_and_column(text: &str, position: usize) -> Option<(usize, &str, usize)> {
     let mut before = position.checked_sub(1)?;
     for (at, line) in text.split('\n').enumerate() {
         let length = line.chars().count();

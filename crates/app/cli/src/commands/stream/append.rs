@@ -106,8 +106,8 @@ pub async fn run(session: &Session, client: Client, arguments: AppendArguments) 
             }
         }
     } else {
-        for (place, data) in arguments.data.iter().enumerate() {
-            writer.add(data.as_bytes(), &format!("--data number {}", place + 1))?;
+        for (index, data) in arguments.data.iter().enumerate() {
+            writer.add(data.as_bytes(), &format!("--data number {}", index + 1))?;
         }
     }
     writer.flush()?;
@@ -131,11 +131,11 @@ struct EventAppender<'a> {
 }
 
 impl EventAppender<'_> {
-    fn add(&mut self, data: &[u8], place: &str) -> anyhow::Result<()> {
+    fn add(&mut self, data: &[u8], origin: &str) -> anyhow::Result<()> {
         if self.is_json && data.iter().all(u8::is_ascii_whitespace) {
             return Ok(());
         }
-        let event = self.event(data).with_context(|| place.to_owned())?;
+        let event = self.event(data).with_context(|| origin.to_owned())?;
         if !self.arguments.atomic && self.bytes + event.len() > APPEND_BYTES_MAX {
             self.flush()?;
         }

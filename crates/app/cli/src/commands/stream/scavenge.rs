@@ -90,8 +90,8 @@ fn text(report: &Report) -> String {
     if run.segments_skipped > 0 {
         text.push_str(&format!(", {} left for the next run", counted(run.segments_skipped, "segment")));
     }
-    for place in &run.still_stored {
-        text.push_str(&format!("\nstill stored: {place}"));
+    for location in &run.still_stored {
+        text.push_str(&format!("\nstill stored: {location}"));
     }
     text
 }

@@ -48,8 +48,8 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
     let start = limit.before.map(|offset| Start::At(Offset(offset))).or(limit.before_time.map(Start::Time));
     let from = positions::find(cluster, &partitions, &Start::Beginning).await?;
     let to = positions::find(cluster, &partitions, &start.unwrap_or(Start::End)).await?;
-    for (place, offset) in &to {
-        let index = place.partition;
+    for (topic_partition, offset) in &to {
+        let index = topic_partition.partition;
         ensure!(
             limit.before <= Some(offset.0),
             "partition {index} ends at offset {offset}; use a lower offset or --all"
@@ -58,9 +58,9 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
 
     let mut table = Table::new(&["PARTITION", "OLD START", "NEW START"].map(Column::Number));
     let mut rows = Vec::new();
-    for ((place, to), from) in to.into_iter().zip(from.into_values()) {
+    for ((topic_partition, to), from) in to.into_iter().zip(from.into_values()) {
         if !dry_run {
-            match cluster.trim(topic, place.partition, to).await {
+            match cluster.trim(topic, topic_partition.partition, to).await {
                 // This answer has no field for a message.
                 Err(error) if error.code() == Some(POLICY_VIOLATION) => {
                     bail!(explain_refusal(cluster, topic).await)
@@ -68,8 +68,8 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
                 result => result?,
             }
         }
-        table.row([place.partition.to_string(), from.to_string(), to.to_string()]);
-        rows.push(json!({ "partition": place.partition.0, "from": from.0, "to": to.0 }));
+        table.row([topic_partition.partition.to_string(), from.to_string(), to.to_string()]);
+        rows.push(json!({ "partition": topic_partition.partition.0, "from": from.0, "to": to.0 }));
     }
 
     if session.is_json {

@@ -83,7 +83,7 @@ fn translate(mut command: Command, outcome: Outcome, staged: &mut Staged) -> Vec
         Command::OrderBatches(order) => {
             let answers = OrderBatches::answer(outcome).unwrap().map(|ordered| ordered.answers).unwrap_or_default();
             let batches = staged.get_mut(&order.shard).unwrap().drain(..answers.len());
-            // In one shard, nothing can happen between the arrival of a batch and its place in the order.
+            // In one shard, nothing can happen between the arrival of a batch and its position in the order.
             let in_time = batches.zip(answers).filter(|(_, answer)| *answer != Err(AppendRefusal::Late));
             return in_time.map(|(batch, answer)| (append(batch), Expected::Batch(answer))).collect();
         }

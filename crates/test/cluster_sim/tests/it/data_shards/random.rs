@@ -168,7 +168,7 @@ pub(super) fn repeat_commands(group: &Cluster) {
         tokio::spawn(async move {
             match command {
                 Command::OrderBatches(order) => _ = shard.propose(order).await,
-                Command::PlaceDecisions(place) => _ = shard.propose(place).await,
+                Command::PlaceDecisions(placement) => _ = shard.propose(placement).await,
                 Command::PlanShard(plan) => _ = shard.propose(plan).await,
                 Command::ReportShard(report) => _ = shard.propose(report).await,
                 _ => {}

@@ -121,8 +121,8 @@ pub fn check(workload: &Workload, shard: &ShardHandle) {
     for StreamPart { stream, .. } in history.requests.iter().flat_map(|request| &request.streams) {
         found.streams.entry(stream.clone()).or_insert_with(|| {
             let end = next_version(shard, stream);
-            let places = shard.streams().places(partition.topic, stream.as_bytes(), StreamVersion(0), end).unwrap();
-            places.iter().map(|(version, at)| event(at.offset, at.position, Some(version.0))).collect()
+            let locations = shard.streams().places(partition.topic, stream.as_bytes(), StreamVersion(0), end).unwrap();
+            locations.iter().map(|(version, at)| event(at.offset, at.position, Some(version.0))).collect()
         });
     }
     let summary = check_history(&history).unwrap_or_else(|violation| panic!("{violation}"));

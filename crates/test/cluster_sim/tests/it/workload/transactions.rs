@@ -15,7 +15,7 @@ use daybook_types::{Offset, TimestampMs, TransactionalId};
 use super::{Topic, Workload, read};
 use crate::run::{chance, pick, tick, trace};
 
-const PLACES: [usize; 2] = [0, 1];
+const PARTITIONS: [usize; 2] = [0, 1];
 
 pub async fn write(workload: Arc<Workload>) {
     let mut current = None;
@@ -45,22 +45,22 @@ async fn transact(workload: &Workload, producer: TransactionalProducer) -> Optio
     let transaction = {
         let mut history = workload.transactions.lock();
         let instance = history.instances.len() - 1;
-        let records = PLACES.map(|place| Sent { place, offset: None }).into();
+        let records = PARTITIONS.map(|partition| Sent { partition, offset: None }).into();
         history.transactions.push(Transaction { instance, plan, records, consumed: None, ending: Ending::Left });
         history.transactions.len() - 1
     };
-    for place in PLACES {
+    for partition in PARTITIONS {
         let mut builder =
             BatchBuilder::new(Compression::None).transactional(true).producer(producer.id, producer.epoch, 0);
-        builder.push(TimestampMs(1), None, Some(&RecordId { transaction, number: place }.value()), &[]);
+        builder.push(TimestampMs(1), None, Some(&RecordId { transaction, number: partition }.value()), &[]);
         let append = AppendToTransaction {
             transactional_id: producer.transactional_id.clone(),
-            partition: Topic::Transactions.partition(place),
+            partition: Topic::Transactions.partition(partition),
             joins: true,
             batch: builder.build().unwrap(),
         };
         let offset = workload.produce_in_transaction(append).await.ok()?.base_offset;
-        workload.transactions.lock().transactions[transaction].records[place].offset = Some(offset.0);
+        workload.transactions.lock().transactions[transaction].records[partition].offset = Some(offset.0);
     }
     if plan == Plan::Leave {
         return None;
@@ -91,17 +91,19 @@ pub async fn consume(workload: Arc<Workload>) {
     let mut polled = Vec::new();
     let mut next = [Offset(0); 2];
     while workload.pause().await {
-        let place = pick(&PLACES);
-        let holder = workload.connect().await.shard.holder(Topic::Transactions.partition(place), next[place]);
-        for record in holder.map(|shard| found(&shard, place, next[place], Isolation::Committed)).unwrap_or_default() {
-            next[place] = Offset(record.offset + 1);
-            polled.push(Polled { place, record, tick: tick() });
+        let partition = pick(&PARTITIONS);
+        let holder = workload.connect().await.shard.holder(Topic::Transactions.partition(partition), next[partition]);
+        for record in
+            holder.map(|shard| found(&shard, partition, next[partition], Isolation::Committed)).unwrap_or_default()
+        {
+            next[partition] = Offset(record.offset + 1);
+            polled.push(Polled { partition, record, tick: tick() });
         }
         let begin = tick();
         if let Some(ends) =
-            workload.barrier().await.and_then(|shard| shard.partition(Topic::Transactions.partition(place)))
+            workload.barrier().await.and_then(|shard| shard.partition(Topic::Transactions.partition(partition)))
         {
-            let at = Observed::Stable { place, offset: ends.stable_offset.0 };
+            let at = Observed::Stable { partition, offset: ends.stable_offset.0 };
             workload.transactions.lock().looks.push(Observation { begin, end: tick(), at });
         }
     }
@@ -109,15 +111,17 @@ pub async fn consume(workload: Arc<Workload>) {
     workload.transactions.lock().followers.push(Follower { isolation, polled });
 }
 
-fn found(shard: &ShardHandle, place: usize, from: Offset, isolation: Isolation) -> Vec<FoundRecord> {
-    let records = read(shard, Topic::Transactions.partition(place), from, isolation).into_iter();
+fn found(shard: &ShardHandle, partition: usize, from: Offset, isolation: Isolation) -> Vec<FoundRecord> {
+    let records = read(shard, Topic::Transactions.partition(partition), from, isolation).into_iter();
     records.map(|record| FoundRecord { offset: record.offset.0, value: record.value.unwrap().to_vec() }).collect()
 }
 
 pub fn check(workload: &Workload, shard: &ShardHandle) {
     let mut history = workload.transactions.lock();
-    history.found.committed = PLACES.map(|place| found(shard, place, Offset(0), Isolation::Committed)).into();
-    history.found.uncommitted = PLACES.map(|place| found(shard, place, Offset(0), Isolation::Uncommitted)).into();
+    history.found.committed =
+        PARTITIONS.map(|partition| found(shard, partition, Offset(0), Isolation::Committed)).into();
+    history.found.uncommitted =
+        PARTITIONS.map(|partition| found(shard, partition, Offset(0), Isolation::Uncommitted)).into();
     let summary = check_history(&history).unwrap_or_else(|violation| panic!("{violation}"));
     if summary.kinds.committed > 0 && summary.kinds.aborted > 0 {
         trace("transactions were committed and aborted");

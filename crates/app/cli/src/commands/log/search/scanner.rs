@@ -81,10 +81,10 @@ impl Scanner {
         Ok(found)
     }
 
-    fn search(&self, bytes: &[u8], found: &mut Found, place: impl Fn(usize, &'static str) -> (u64, &'static str)) {
+    fn search(&self, bytes: &[u8], found: &mut Found, locate: impl Fn(usize, &'static str) -> (u64, &'static str)) {
         for spelling in &self.spellings {
             if let Some((at, form)) = spelling.find(bytes) {
-                found.entry(spelling.text).or_insert_with(|| place(at, form));
+                found.entry(spelling.text).or_insert_with(|| locate(at, form));
             }
         }
     }
