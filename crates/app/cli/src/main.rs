@@ -2,6 +2,11 @@
 //!
 //! Each command has one file under `commands/` with its arguments. Exit codes: 0 for success, 1 for failure
 //! (with the cause and a hint on standard error), 2 for wrong usage.
+//!
+//! Files:
+//! - `arguments` lists the commands, and `commands/` implements them.
+//! - `help` builds the help pages, with the examples of `help/examples.txt`.
+//! - `standard_error` writes the log of a server without blocking it.
 
 mod arguments;
 mod commands;

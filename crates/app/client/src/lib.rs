@@ -2,6 +2,12 @@
 //!
 //! [`session::Session`] has the flags that select a server and sign in to it, and opens the connections. The other modules
 //! parse values and print results, so that both programs accept and show them in the same way.
+//!
+//! Files:
+//! - Which server a command acts on, and as which user: `addresses`, `profiles` and `credentials`.
+//! - Connections: `session`, `http` and `sql`. `leaders` waits until a new topic takes writes.
+//! - Arguments: `values` and `positions`.
+//! - Printing: `output`, `progress`, and `advice` for errors.
 
 pub mod addresses;
 pub mod advice;

@@ -33,6 +33,13 @@
 //! ```
 //!
 //! See `examples/embedded.rs` for a longer example with an invariant and a subscription.
+//!
+//! # Source files
+//!
+//! - Opening and closing: `daybook`, `open_shard`, `options`, `error` and `upgrade`.
+//! - The data directory: `data_dir`, `replica_files`, `follow_file`, and `wal_device` for a WAL on another device.
+//! - Replacing a shard's state or members: `install_snapshot` and `recover_replica`.
+//! - `cache_budget` divides the memory for caches. `local_storage` gives scavenges and erasures access to the files.
 
 mod cache_budget;
 mod data_dir;

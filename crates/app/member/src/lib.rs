@@ -2,6 +2,12 @@
 //!
 //! Every server is a member. One that no other node has joined only listens on its member port, and writes nothing about
 //! the cluster to its log. `docs/decisions/0028-joining-and-snapshots.md` explains the design.
+//!
+//! Files:
+//! - Start and stop: `local_member`, `ending`, `copied_directory`, `stopped_member` and `start_without_leader`.
+//! - Applying the settings: `ports`, `transports` (TLS), `tier` and `own_info`.
+//! - Data shards: `replicas` creates, reopens and deletes the replicas, and `replica` runs one.
+//! - Damage: `scrub` finds it, and `replace_state` replaces an unusable checkpoint.
 
 mod copied_directory;
 mod ending;

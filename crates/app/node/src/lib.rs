@@ -1,4 +1,19 @@
-//! One node: starts the engine and its listeners, and stops them in order. Wiring only.
+//! One node: starts the engine and its listeners, and stops them in order. It also has the tools that work on the
+//! data directory of a stopped node.
+//!
+//! Files:
+//! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line.
+//! - Applying the settings: `engine_options`, `kafka_listeners`, `access` (the first administrator),
+//!   `connector_settings` (the list of the kinds of sources) and `declare_connectors` (sources and sinks of the
+//!   configuration file).
+//! - SQL in a child process: `sql_process`. Its `supervisor` restarts the child, and `child` is the child's main
+//!   function.
+//! - HTTP: `backup_routes`, `erasure_routes`, `event_routes` and `console`.
+//! - Metrics and readers: `node_metrics`, `sql_process/child_metrics` (views and sinks), `distances` and
+//!   `retention_holds`.
+//! - A stopped node: `inspect` (verification), `repair`, `export`, `offline_user` and `stopped_shard`.
+//! - Restoring: `restore`, `restored_erasures`, and `follow` for a server that follows a bucket.
+//! - After the loss of a majority or a region: `recover`, `promotion`, `lost_writes` and `new_history`.
 
 mod access;
 mod backup_routes;

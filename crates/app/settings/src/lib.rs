@@ -6,6 +6,11 @@
 //! From lowest to highest priority: defaults, the TOML file, the environment (`DAYBOOK_…`), flags. An unknown key is an
 //! error that suggests the nearest known key, so no setting is silently ignored. This crate does not read the process's
 //! environment or arguments; the caller passes them in [`Layers`].
+//!
+//! Files:
+//! - The keys: `keys` is the table, and `key` describes one row.
+//! - Reading: `layers`, `file`, `error`, and `kubernetes` for the variables that are not settings.
+//! - Types of values: `value`, `secret`, `bucket`, `member` and `extra_listeners`.
 
 mod bucket;
 mod error;

@@ -3,6 +3,12 @@
 //! The goal is to measure the server: batches are built before timing starts, and one task drives each connection.
 //! Every report includes the client's CPU time, which shows when the client is the limit. Latency is measured from a
 //! record's scheduled send time, so it includes server stalls that delay the client.
+//!
+//! Files:
+//! - The benchmarks: `produce`, `consume`, `latency`, `single`, `events`, `sign_in`, `disk` and `all`, with their
+//!   `arguments`.
+//! - Making load: `lanes` (connections), `payload`, `pacer`, and `cold` to empty the page cache.
+//! - Results: `report`, and `process` for the use of resources.
 
 mod all;
 mod arguments;

@@ -5,6 +5,10 @@
 //! - an entry once applied is the same entry after every restart;
 //! - every acknowledged append is stored once, unchanged, at the acknowledged offset;
 //! - aborted records are reported to readers as aborted, and committed records are not.
+//!
+//! Files:
+//! - `run` is a shard on a disk that can lose power, and `journal` records what it applied.
+//! - `workload` and `transactions` choose the commands. The tests are in `tests/it`.
 
 mod journal;
 mod run;

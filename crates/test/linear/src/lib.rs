@@ -6,6 +6,11 @@
 //! - positions and versions are gapless, and positions follow the order of real time;
 //! - every acknowledged event appears once in its stream, in `$all` and in its topic; refused events appear nowhere; an
 //!   unanswered request is stored completely and once, or not at all.
+//!
+//! Files:
+//! - `history` is the input, and `checker` runs all checks.
+//! - The checks: `positions`, `promises` (responses), and `lanes` with `stream_model` and `tag_model`
+//!   (linearizability).
 
 // A violation carries all diagnostic data, and there is at most one per run.
 #![allow(clippy::result_large_err)]

@@ -3,6 +3,10 @@
 //! [`Launch`] configures the start, [`Process`] is a started child, and [`Server`] is a child that has reported that it
 //! is ready. A [`guard`] ensures that no child outlives the test process. When a test fails, the end of the child's log
 //! is printed to standard error.
+//!
+//! Files:
+//! - One server: `binary`, `launch`, `process`, `ready`, `output`, `ports` and `guard`. Several servers: `cluster`.
+//! - For the tests themselves: `http`, `wait`, `seed`, `s3`, and `fixture` for the oldest supported data.
 
 mod binary;
 mod cluster;

@@ -9,6 +9,10 @@
 //! - all observations (last stable offsets, polled records, group offsets) agree on one moment at which each
 //!   transaction ended, across its partitions and offsets;
 //! - committed transactions consumed each input record exactly once, up to the group's offset.
+//!
+//! Files:
+//! - `history` is the input, and `checker` runs all checks.
+//! - The checks, in the order of the list above: `stored`, `fate`, `moments` and `consumed`.
 
 mod checker;
 mod consumed;
