@@ -61,12 +61,12 @@ impl Envelope {
         operation: Operation,
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
-        place: impl ChangeOrigin,
+        origin: impl ChangeOrigin,
     ) -> Record {
         let mut out = Vec::with_capacity(1024);
         let has_key = after.or(before).is_some_and(|row| table.key(row, &mut out));
         let key_end = out.len();
-        self.value(table, operation, before, after, &place, &mut out);
+        self.value(table, operation, before, after, &origin, &mut out);
         let mut value = Bytes::from(out);
         let key = value.split_to(key_end);
         Record {
@@ -75,7 +75,7 @@ impl Envelope {
             value: Some(value),
             omitted: after.and_then(|row| table.omitted(row)),
             fields: Some(Arc::clone(&table.event_fields)),
-            time_ms: place.committed_us().div_euclid(1000),
+            time_ms: origin.committed_us().div_euclid(1000),
             is_for_all: operation == Operation::Truncate,
             is_beginning: false,
             is_keyed: table.has_key,
@@ -89,7 +89,7 @@ impl Envelope {
         operation: Operation,
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
-        place: &impl ChangeOrigin,
+        origin: &impl ChangeOrigin,
         out: &mut Vec<u8>,
     ) {
         out.extend(table.value_schema.iter().flatten());
@@ -100,17 +100,17 @@ impl Envelope {
                 None => out.extend_from_slice(b"null"),
             }
         }
-        self.ending(table, operation, place, out);
+        self.ending(table, operation, origin, out);
     }
 
     /// What follows the field `after`.
-    pub(crate) fn ending(&self, table: &Table, operation: Operation, place: &impl ChangeOrigin, out: &mut Vec<u8>) {
+    pub(crate) fn ending(&self, table: &Table, operation: Operation, origin: &impl ChangeOrigin, out: &mut Vec<u8>) {
         out.push(b',');
-        self.source(table, operation == Operation::Read, place, out);
-        let us = place.committed_us();
+        self.source(table, operation == Operation::Read, origin, out);
+        let us = origin.committed_us();
         let ms = us.div_euclid(1000);
         let ns = us.saturating_mul(1000);
-        match place.transaction() {
+        match origin.transaction() {
             Some((id, order, table_order)) => put(
                 out,
                 format_args!(
@@ -133,12 +133,12 @@ impl Envelope {
     }
 
     /// The field `source`.
-    fn source(&self, table: &Table, is_copy: bool, place: &impl ChangeOrigin, out: &mut Vec<u8>) {
-        let ms = place.committed_us().div_euclid(1000);
+    fn source(&self, table: &Table, is_copy: bool, origin: &impl ChangeOrigin, out: &mut Vec<u8>) {
+        let ms = origin.committed_us().div_euclid(1000);
         out.extend_from_slice(&self.head);
         put(out, format_args!(",\"ts_ms\":{ms},\"snapshot\":\"{is_copy}\",\"db\":"));
         out.extend_from_slice(&self.database);
-        place.write_source(table, out);
+        origin.write_source(table, out);
         out.push(b'}');
     }
 }

@@ -33,7 +33,7 @@ pub type IndexKey = Vec<(String, Option<Collation>)>;
 pub type Cells = BTreeMap<String, Vec<u8>>;
 
 /// An index that finds the current rows of a captured table by the values of some columns. Each version of a row is a
-/// node, which holds the number of equal rows and has the row as its data. For each key, another node holds the place
+/// node, which holds the number of equal rows and has the row as its data. For each key, another node holds the position
 /// of that version. If it holds 0, the earlier rows with its values are all gone.
 pub struct RowIndex {
     keys: Vec<IndexKey>,
@@ -164,7 +164,7 @@ impl RowIndex {
 
             search.has_seen_rows = true;
             let version = self.chains.node(node.number)?;
-            if self.latest(version.hash)?.is_some_and(|latest| latest.place == version.place) {
+            if self.latest(version.hash)?.is_some_and(|latest| latest.position == version.position) {
                 return self.cells(&self.chains.data(&version)?).map(Some);
             }
         }

@@ -26,17 +26,17 @@ pub struct RowTemplate {
 }
 
 impl RowTemplate {
-    pub fn new(envelope: &Envelope, table: &Table, place: &impl ChangeOrigin) -> Self {
+    pub fn new(envelope: &Envelope, table: &Table, origin: &impl ChangeOrigin) -> Self {
         let ending = |operation| {
             let mut ending = Vec::new();
-            envelope.ending(table, operation, place, &mut ending);
+            envelope.ending(table, operation, origin, &mut ending);
             ending
         };
         let unmasked = table.columns.iter().filter(|column| column.is_taken && !column.is_masked);
         Self {
             topic: Arc::clone(&table.topic),
             fields: Arc::clone(&table.event_fields),
-            time_ms: place.committed_us().div_euclid(1000),
+            time_ms: origin.committed_us().div_euclid(1000),
             key_schema: table.key_schema.clone(),
             value_schema: table.value_schema.clone(),
             endings: [Operation::Read, Operation::Delete, Operation::Truncate].map(ending),

@@ -22,7 +22,7 @@ const HEARTBEAT_NS: u64 = 250_000_000;
 /// The CRC-32 of any bytes that end with their own CRC-32.
 const CRC32_RESIDUE: u32 = 0x2144_df1c;
 
-/// A place in the binlog of one server. It is never stored, because it has no meaning after a failover.
+/// A position in the binlog of one server. It is never stored, because it has no meaning after a failover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FilePosition {
     file: u64,

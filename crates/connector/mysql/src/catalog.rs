@@ -172,9 +172,16 @@ impl CatalogColumn {
 
 impl CatalogTable {
     pub fn new(name: TableName) -> Self {
-        let (columns, order, rows_about, has_only_column_grants, has_denied_key, foreign_keys, obstacle) =
-            Default::default();
-        Self { name, columns, order, rows_about, has_only_column_grants, has_denied_key, foreign_keys, obstacle }
+        Self {
+            name,
+            columns: Vec::new(),
+            order: Vec::new(),
+            rows_about: 0,
+            has_only_column_grants: false,
+            has_denied_key: false,
+            foreign_keys: Vec::new(),
+            obstacle: None,
+        }
     }
 
     /// Whether the records have the real values of a column.

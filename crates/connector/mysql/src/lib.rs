@@ -1,7 +1,7 @@
 //! The source for MySQL and MariaDB. It reads the binlog as a replica does, and writes nothing to the server.
 //!
 //! The position is a set of GTIDs, which is stored with the rows. Existing rows are copied in chunks, and each chunk is
-//! written at the place in the binlog where it was current (`docs/decisions/0114-copying-mysql-tables.md`).
+//! written at the position in the binlog where it was current (`docs/decisions/0114-copying-mysql-tables.md`).
 
 mod binlog;
 mod capture;

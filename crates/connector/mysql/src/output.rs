@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::error;
 
 use crate::progress::Progress;
-use crate::records::{Place, RowFormat};
+use crate::records::{RowFormat, RowOrigin};
 
 /// The approximate size of a step, chosen to suit one log entry.
 const STEP_BYTES: usize = 1024 * 1024;
@@ -75,7 +75,7 @@ impl Batch {
     }
 
     /// A row that is not a valid event becomes a record.
-    pub fn push_outbox_row(&mut self, outbox: &Outbox, format: &RowFormat, row: &[Value<'_>], place: &Place) {
+    pub fn push_outbox_row(&mut self, outbox: &Outbox, format: &RowFormat, row: &[Value<'_>], origin: &RowOrigin) {
         match outbox_event(outbox, &format.table, row) {
             Ok(event) => {
                 self.bytes += size_of::<OutboxEvent>() + event.data.len() + event.metadata.len();
@@ -83,7 +83,7 @@ impl Batch {
             }
             Err(error) => {
                 error!(topic = &*format.table.topic, %error, remedy = error.remedy, "a row of the outbox is not a valid event");
-                self.push(format.record(Operation::Create, None, Some(row), place));
+                self.push(format.record(Operation::Create, None, Some(row), origin));
             }
         }
     }

@@ -79,13 +79,13 @@ impl RowFormat {
         operation: Operation,
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
-        place: &Place,
+        origin: &RowOrigin,
     ) -> Record {
-        self.envelope.record(&self.table, operation, before, after, place)
+        self.envelope.record(&self.table, operation, before, after, origin)
     }
 
-    pub fn template(&self, place: &Place) -> RowTemplate {
-        RowTemplate::new(&self.envelope, &self.table, &place)
+    pub fn template(&self, origin: &RowOrigin) -> RowTemplate {
+        RowTemplate::new(&self.envelope, &self.table, &origin)
     }
 }
 
@@ -142,7 +142,7 @@ pub(crate) struct Provenance {
 
 /// The origin of the rows of one event or chunk. What they have in common is formatted once.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct RowOrigin {
     committed_us: i64,
     gtid: Option<String>,
     fields: Vec<u8>,
@@ -152,7 +152,7 @@ pub(crate) struct Place {
     pub table_order: u64,
 }
 
-impl Place {
+impl RowOrigin {
     pub fn new(provenance: &Provenance, table: &TableName) -> Self {
         let Provenance { committed_us: us, server_id, gtid, file, offset } = provenance;
         let mut fields = Vec::with_capacity(256);
@@ -170,7 +170,7 @@ impl Place {
     }
 }
 
-impl ChangeOrigin for &Place {
+impl ChangeOrigin for &RowOrigin {
     fn committed_us(&self) -> i64 {
         self.committed_us
     }

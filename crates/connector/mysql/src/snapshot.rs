@@ -1,6 +1,6 @@
 //! A read view of the server, and where it lies in the binlog.
 //!
-//! MariaDB reports that place. For MySQL it is between the GTIDs read before the view and the end of the binlog after
+//! MariaDB reports that position. For MySQL it is between the GTIDs read before the view and the end of the binlog after
 //! it. The view may or may not include a transaction in between, so rows that such a transaction changed are not copied.
 
 use std::collections::HashSet;

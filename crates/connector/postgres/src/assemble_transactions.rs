@@ -392,8 +392,8 @@ impl Assembly {
                 Err(error) => {
                     let remedy = error.remedy.as_deref();
                     error!(source = source.name, topic = &*table.topic, %error, remedy, "a row of the outbox is not a valid event");
-                    let place = self.place(oid, lsn);
-                    self.part.push(self.envelope.record(&table, Operation::Create, None, Some(&row), place));
+                    let position = self.next_position(oid, lsn);
+                    self.part.push(self.envelope.record(&table, Operation::Create, None, Some(&row), position));
                 }
             }
             return Ok(());
@@ -474,8 +474,8 @@ impl Assembly {
         if self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == table.name) {
             return;
         }
-        let place = self.place(oid, lsn);
-        self.part.push(self.envelope.record(&table, Operation::Truncate, None, None, place));
+        let position = self.next_position(oid, lsn);
+        self.part.push(self.envelope.record(&table, Operation::Truncate, None, None, position));
         self.open.iter_mut().for_each(|open| open.truncated.push(oid));
     }
 
@@ -484,8 +484,8 @@ impl Assembly {
             return Ok(());
         }
         // After a restore, another message can have the same position.
-        let place = format!("{}/{lsn}/", self.progress.system);
-        let id = || Uuid::new_v5(&Uuid::NAMESPACE_OID, &[place.as_bytes(), content].concat()).to_string();
+        let position = format!("{}/{lsn}/", self.progress.system);
+        let id = || Uuid::new_v5(&Uuid::NAMESPACE_OID, &[position.as_bytes(), content].concat()).to_string();
         match outbox_message(content, id) {
             Ok(event) if self.is_between() => self.whole.push_event(event),
             Ok(event) => self.part.push_event(event),
@@ -527,8 +527,8 @@ impl Assembly {
         if let Some(destination) = self.destination(table, row)? {
             self.measure(table, row);
             self.note_partition(table.oid);
-            let place = self.place(table.oid, lsn);
-            self.part.push(Record { destination, ..self.envelope.record(table, operation, before, after, place) });
+            let position = self.next_position(table.oid, lsn);
+            self.part.push(Record { destination, ..self.envelope.record(table, operation, before, after, position) });
         }
         Ok(())
     }
@@ -581,7 +581,7 @@ impl Assembly {
     }
 
     /// Counts a change of the open transaction.
-    fn place(&mut self, oid: u32, lsn: u64) -> ChangePosition {
+    fn next_position(&mut self, oid: u32, lsn: u64) -> ChangePosition {
         let Some(open) = &mut self.open else { return ChangePosition { lsn, ..ChangePosition::default() } };
         open.order += 1;
         let table_order = open.table_orders.entry(oid).or_default();

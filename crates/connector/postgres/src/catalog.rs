@@ -107,13 +107,13 @@ impl Identity {
 impl CatalogTable {
     /// The key columns in index order; empty if the table has no key.
     pub fn key(&self) -> Vec<&CatalogColumn> {
-        let place = |column: &CatalogColumn| match self.identity {
+        let key_position = |column: &CatalogColumn| match self.identity {
             _ if self.has_unusable_key => None,
             Identity::Index => column.in_identity_index,
             _ => column.in_primary_key,
         };
-        let mut key: Vec<_> = self.columns.iter().filter(|column| place(column).is_some()).collect();
-        key.sort_by_key(|column| place(column));
+        let mut key: Vec<_> = self.columns.iter().filter(|column| key_position(column).is_some()).collect();
+        key.sort_by_key(|column| key_position(column));
         key
     }
 

@@ -169,7 +169,7 @@ impl Copier {
             .filter_map(|key| of_catalog.columns.iter().position(|column| column.name == key.name))
             .map(|column| column as i32)
             .collect();
-        let place =
+        let position =
             ChangePosition { commit_lsn: rows.seen.lsn, lsn: rows.seen.lsn, committed_us: now_us(), transaction: None };
         let mut steps = Vec::new();
         let mut records = Vec::new();
@@ -184,7 +184,7 @@ impl Copier {
             records.extend(assembly.describe_copied(&table, rows.seen.lsn));
             if rows.is_first {
                 // Invalidate the records of an earlier attempt.
-                let emptied = assembly.envelope.record(&table, Operation::Truncate, None, None, place);
+                let emptied = assembly.envelope.record(&table, Operation::Truncate, None, None, position);
                 records.push(Record { is_beginning: true, destination: beginning, ..emptied });
             }
         }
@@ -202,7 +202,7 @@ impl Copier {
                 // An outbox row that is not a valid event is stored as a plain record.
                 _ => {
                     assembly.measure(&table, &values);
-                    let record = assembly.envelope.record(&table, Operation::Read, None, Some(&values), place);
+                    let record = assembly.envelope.record(&table, Operation::Read, None, Some(&values), position);
                     bytes += record.value.as_ref().map_or(0, bytes::Bytes::len);
                     records.push(Record { destination, ..record });
                 }

@@ -174,7 +174,7 @@ impl CatalogTable {
     fn add_table_oid(&mut self) {
         let key = self.key();
         let Some(last) = self.columns.iter().rposition(|column| key.contains(&column)) else { return };
-        let place = Some(key.len() as u32 + 1);
+        let key_position = Some(key.len() as u32 + 1);
 
         let column = CatalogColumn {
             name: TABLE_OID.to_owned(),
@@ -189,8 +189,8 @@ impl CatalogTable {
             type_name: "oid".to_owned(),
             collation: None,
             is_nondeterministic: false,
-            in_primary_key: place,
-            in_identity_index: place,
+            in_primary_key: key_position,
+            in_identity_index: key_position,
         };
         self.columns.insert(last + 1, column);
     }

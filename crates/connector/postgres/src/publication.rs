@@ -291,7 +291,7 @@ impl Own<'_> {
         for Entry { publication, table: oid, name, .. } in entries(self.connection, &names)? {
             let is_right = tables.get(&oid).is_some_and(|table| {
                 let known = self.progress.tables.get(&oid);
-                publication == names[self.place(table)]
+                publication == names[self.publication_index(table)]
                     && known.is_none_or(|known| known.filter == filter(self.source, table))
             });
             if is_right {
@@ -311,7 +311,7 @@ impl Own<'_> {
             // No change is missed while a table moves between the publications.
             let moved = self.in_transaction(|own| {
                 removals.get(&table.oid).into_iter().flatten().try_for_each(|removal| own.change(removal))?;
-                own.add(&names[own.place(table)], table)
+                own.add(&names[own.publication_index(table)], table)
             });
             match moved {
                 Ok(()) => drop(removals.remove(&table.oid)),
@@ -402,7 +402,7 @@ impl Own<'_> {
     }
 
     /// Which of our publications a table belongs to.
-    fn place(&self, table: &CatalogTable) -> usize {
+    fn publication_index(&self, table: &CatalogTable) -> usize {
         usize::from(is_outbox(self.source, table) || table.identity_problem().is_some())
     }
 
@@ -422,7 +422,7 @@ impl Own<'_> {
     /// PostgreSQL refuses the application's updates if a filter uses columns whose old values it doesn't log. That must not happen because of us.
     fn check_filter(&mut self, publication: &str, table: &CatalogTable) -> Result<(), CaptureError> {
         let unlogged = self.unlogged_columns(publication, table)?;
-        if self.place(table) == 1 || unlogged.is_empty() {
+        if self.publication_index(table) == 1 || unlogged.is_empty() {
             return Ok(());
         }
 

@@ -143,7 +143,7 @@ impl Appends {
         let earlier = self.writer.parking.rows().filter(|parked| parked.lsn < due.lsn);
         for parked in Vec::from_iter(earlier.cloned()) {
             let Some(origin) = parked.origin() else { continue };
-            let shown = place(PartitionId { topic: self.topic, index: origin.partition }, origin.offset);
+            let shown = position_text(PartitionId { topic: self.topic, index: origin.partition }, origin.offset);
             let reason = if parked.is_waiting { RefusedRow::WAITING } else { ERASED }.to_owned();
             self.writer.parking.park(Parked { shown, reason, ..parked }, &mut self.writer.progress.last_parked_id)?;
         }
@@ -195,7 +195,7 @@ impl Appends {
                 self.writer.parking.deliver(&RowId::Append(*origin));
             } else {
                 let reason = "its record is no longer available, so it can only be skipped".to_owned();
-                self.park(*origin, lsn, place(partition, origin.offset), reason)?;
+                self.park(*origin, lsn, position_text(partition, origin.offset), reason)?;
             }
         }
 
@@ -226,7 +226,7 @@ impl Appends {
 
         if let Some(invalid) = &chunk.records.invalid {
             let offset = invalid.offsets.start.max(from);
-            found.failures.insert(offset, (place(partition, offset), invalid.reason.clone()));
+            found.failures.insert(offset, (position_text(partition, offset), invalid.reason.clone()));
         }
         if chunk.is_trimmed && !is_repeated {
             let reason = format!(
@@ -235,7 +235,7 @@ impl Appends {
                 chunk.next.0 - 1
             );
             tracing::error!(sink = self.writer.connection.log.name, %partition, reason, "sink has missed records");
-            found.failures.insert(from, (place(partition, from), reason));
+            found.failures.insert(from, (position_text(partition, from), reason));
         }
         Ok(found)
     }
@@ -253,6 +253,6 @@ fn origins_of(partition: PartitionId, offsets: &[Offset]) -> Vec<Origin> {
     numbered.map(|(offset, ordinal)| Origin { partition: partition.index, offset: *offset, ordinal }).collect()
 }
 
-fn place(partition: PartitionId, offset: Offset) -> String {
+fn position_text(partition: PartitionId, offset: Offset) -> String {
     format!(r#"{{"partition":{},"offset":{offset}}}"#, partition.index.0)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_command::{SinkChange, UpdateSink};
 use daybook_shards::{Definition, DefinitionKind, ShardClient, StoredSink};
-use daybook_sink::{SinkOptions, SinkState, WrittenPlaces, without_credentials};
+use daybook_sink::{SinkOptions, SinkState, WrittenLocations, without_credentials};
 use daybook_sink_target::{Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TimestampMs};
 use daybook_view::{MarkedBatch, MarkedInput, SinkPlan};
@@ -80,7 +80,7 @@ pub(crate) struct Report {
     pub failed_at: Option<TimestampMs>,
     /// Erasures read this field by its name. It is not in [`Progress`], which every commit writes to the log.
     #[serde(default)]
-    pub written: WrittenPlaces,
+    pub written: WrittenLocations,
     /// An earlier progress of all tables. It is here for the same reason, and [`Progress::tables`] overrides it.
     #[serde(default, skip_serializing_if = "ProgressOfTables::is_empty")]
     pub tables: ProgressOfTables,

@@ -44,8 +44,8 @@ impl SinkCluster {
         Self { timeline, take_over, stores_timeline }
     }
 
-    /// Fails unless this cluster may write to a place that the sink `name` of `owner` has.
-    fn check(&self, place: &str, name: &str, owner: OwningTimeline) -> Result<(), TargetError> {
+    /// Fails unless this cluster may write to a location that the sink `name` of `owner` has.
+    fn check(&self, location: &str, name: &str, owner: OwningTimeline) -> Result<(), TargetError> {
         let is_related = owner.first == self.timeline.first;
         let rank = if is_related { self.timeline.rank } else { self.take_over };
         if owner.id == self.timeline.id || self.stores_timeline && rank > owner.rank {
@@ -55,7 +55,7 @@ impl SinkCluster {
         let cluster = if is_related { "another copy of this cluster, after a restore" } else { "another cluster" };
         let upgrade = if self.stores_timeline { "" } else { "run `daybook cluster upgrade` and " };
         Err(TargetError::Invalid(format!(
-            "{place} belongs to the sink {name} of {cluster} (timeline {}); choose another name, or {upgrade}set \
+            "{location} belongs to the sink {name} of {cluster} (timeline {}); choose another name, or {upgrade}set \
              {TAKE_OVER_OPTION} = '{}' to stop that sink and write here instead",
             owner.id,
             owner.rank.saturating_add(1)
@@ -72,11 +72,11 @@ impl TargetSpec {
     }
 }
 
-/// Fails if `place` belongs to another sink or cluster, or has rows of unknown origin. `has_rows` is awaited only if it
+/// Fails if `location` belongs to another sink or cluster, or has rows of unknown origin. `has_rows` is awaited only if it
 /// matters.
 pub async fn check_owner(
     spec: &TargetSpec,
-    place: &str,
+    location: &str,
     owner: Option<&str>,
     has_rows: impl Future<Output = Result<bool, TargetError>>,
 ) -> Result<(), TargetError> {
@@ -86,13 +86,13 @@ pub async fn check_owner(
     let owner = owner.map(|owner| owner.strip_suffix(APPENDS).unwrap_or(owner));
 
     if let Some((name, (_, timeline))) = owner.zip(with_timeline) {
-        spec.cluster.check(place, name, timeline)?;
+        spec.cluster.check(location, name, timeline)?;
     }
 
-    // The option stays in the definition, so two sinks that have it would take the place from each other endlessly.
+    // The option stays in the definition, so two sinks that have it would take the location from each other endlessly.
     if let Some(owner) = spec.active_sinks.iter().find(|name| Some(name.as_str()) == owner && **name != spec.name) {
         return Err(TargetError::Invalid(format!(
-            "{place} belongs to the sink {owner}; choose another name, or drop or pause that sink and set overwrite = 'true'"
+            "{location} belongs to the sink {owner}; choose another name, or drop or pause that sink and set overwrite = 'true'"
         )));
     }
 
@@ -102,10 +102,10 @@ pub async fn check_owner(
 
     match owner {
         Some(owner) if owner != spec.name => Err(TargetError::Invalid(format!(
-            "{place} belongs to the sink {owner}, which does not run here; choose another name, or set overwrite = 'true'"
+            "{location} belongs to the sink {owner}, which does not run here; choose another name, or set overwrite = 'true'"
         ))),
         _ if spec.mode == SinkMode::Upsert && !owns_all_rows && has_rows.await? => Err(TargetError::Invalid(format!(
-            "{place} has data that this sink would delete; choose another name, or set overwrite = 'true'"
+            "{location} has data that this sink would delete; choose another name, or set overwrite = 'true'"
         ))),
         _ => Ok(()),
     }

@@ -186,10 +186,10 @@ impl Kafka {
         stored: Option<StoredPosition>,
     ) -> Result<Option<StoredPosition>, TargetError> {
         let stored = stored.filter(|stored| stored.topic_id == self.topic.id.0.to_string());
-        let place = format!("topic {}", self.topic.name);
+        let location = format!("topic {}", self.topic.name);
 
         let has_records = async { Ok(self.offset_ranges(cluster).await?.iter().any(|(_, range)| !range.is_empty())) };
-        check_owner(&self.spec, &place, stored.as_ref().map(|stored| stored.sink.as_str()), has_records).await?;
+        check_owner(&self.spec, &location, stored.as_ref().map(|stored| stored.sink.as_str()), has_records).await?;
         Ok(stored)
     }
 

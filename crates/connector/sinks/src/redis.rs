@@ -98,8 +98,8 @@ async fn connect_table(spec: TargetSpec, nodes: Arc<Nodes>) -> Result<Box<dyn Ta
     let owner = target.nodes.run::<Option<String>>(checks).await?.into_iter().flatten().next();
 
     owners::check_overlaps(&target.nodes, &spec, &target.layout).await?;
-    let place = target.layout.to_string();
-    check_owner(&spec, &place, owner.as_deref(), async { Ok(target.scan(true).await?.is_some()) }).await?;
+    let location = target.layout.to_string();
+    check_owner(&spec, &location, owner.as_deref(), async { Ok(target.scan(true).await?.is_some()) }).await?;
     if spec.mode == SinkMode::Append {
         // Fails if the key has another type.
         target.nodes.run::<u64>(vec![(target.home, cmd("XLEN").arg(&target.layout.name).clone())]).await?;

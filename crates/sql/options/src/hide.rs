@@ -30,7 +30,7 @@ pub fn has_stored_secret(options: &BTreeMap<String, String>) -> bool {
     options.iter().any(|(name, value)| is_secret(name) || Address::of(name, value).is_some_and(|own| own.has_password))
 }
 
-/// Refuses a change of options that would send a stored secret to another place. No right protects a secret that is in
+/// Refuses a change of options that would send a stored secret to another location. No right protects a secret that is in
 /// a definition, so only a user who knows it may decide what it is used for.
 ///
 /// Fails if an option for which `redirects` is true differs between `old` and `new`, and `new` keeps a secret that is

@@ -16,7 +16,7 @@ pub use daybook_options::{
 pub use definition::{ExcludedTable, SinkDefinition, SinkInput, SinkMode, sink_of_view};
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
 pub use table::{ColumnDescription, SinkTableName, TableDescription};
-pub use written::WrittenPlaces;
+pub use written::WrittenLocations;
 
 #[cfg(test)]
 mod tests;

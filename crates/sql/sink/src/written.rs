@@ -1,4 +1,4 @@
-//! Where a sink has written data that it no longer updates. An erasure cannot clean these places, so it names them.
+//! Where a sink has written data that it no longer updates. An erasure cannot clean these locations, so it names them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 /// The target and the columns that a sink writes, and those that it has abandoned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct WrittenPlaces {
+pub struct WrittenLocations {
     /// A hash of the options that locate the target. `None` before the first connection.
     location: Option<u64>,
     columns: BTreeSet<String>,
     /// The columns of the current target that the input has lost.
     abandoned_columns: BTreeSet<String>,
     has_former_target: bool,
-    /// When the first of the abandoned places stopped receiving changes.
+    /// When the first of the abandoned locations stopped receiving changes.
     abandoned_at: Option<Lsn>,
     /// For a sink with several tables, each `schema.table` that it has written, with the topics of its rows. The names of
     /// its columns begin with that name.
@@ -23,7 +23,7 @@ pub struct WrittenPlaces {
     tables: BTreeMap<String, BTreeSet<TopicId>>,
 }
 
-impl WrittenPlaces {
+impl WrittenLocations {
     /// Records that the sink writes `columns` to the target at `location` from the LSN `now` on.
     pub fn begin(&mut self, location: u64, columns: BTreeSet<String>, now: Lsn) {
         self.abandoned_columns.append(&mut self.columns);
@@ -48,20 +48,21 @@ impl WrittenPlaces {
         &self.tables
     }
 
-    /// When the sink first connected without one of its earlier places.
+    /// When the sink first connected without one of its earlier locations.
     pub fn abandoned_at(&self) -> Option<Lsn> {
         self.abandoned_at
     }
 
     /// If the sink has abandoned a target, or columns whose names begin with `prefix`: a description, and the remedy.
     pub fn abandoned(&self, prefix: &str) -> Option<String> {
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         if self.has_former_target {
-            places.push("the target that its options have named before".to_owned());
+            locations.push("the target that its options have named before".to_owned());
         }
         let columns = self.abandoned_columns.range(prefix.to_owned()..).map_while(|name| name.strip_prefix(prefix));
-        places.extend(columns.map(|column| format!("column \"{column}\" of its target")));
+        locations.extend(columns.map(|column| format!("column \"{column}\" of its target")));
 
-        (!places.is_empty()).then(|| format!("the sink no longer updates {}; remove the data there", places.join(", ")))
+        (!locations.is_empty())
+            .then(|| format!("the sink no longer updates {}; remove the data there", locations.join(", ")))
     }
 }

@@ -60,7 +60,7 @@ pub struct TableFacts {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ColumnFacts {
-    /// Its place among all columns that the table has ever had, starting at 1. 0 if the database has no ids.
+    /// Its position among all columns that the table has ever had, starting at 1. 0 if the database has no ids.
     pub number: u32,
     pub name: String,
     pub is_key: bool,

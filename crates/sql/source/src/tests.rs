@@ -111,7 +111,7 @@ fn an_outbox_alone_takes_no_tables() {
 }
 
 #[test]
-fn faults_are_named_with_their_place() {
+fn faults_are_named_with_their_position() {
     let cases = [
         ("CREATE SOURCE s FROM ORACLE ()", "Some(22): \"oracle\" is not a kind of source"),
         ("CREATE SOURCE s FROM MYSQL (connection 'x', slot 'y')", "no option slot. The options for MYSQL"),

@@ -1,7 +1,7 @@
-//! A hash table in a file that only grows. Memory has the place of the newest node of each bucket, and each node has the
-//! place of the one before it. So a write reads nothing, and a search finds the newest node of a hash first.
+//! A hash table in a file that only grows. Memory has the position of the newest node of each bucket, and each node has the
+//! position of the one before it. So a write reads nothing, and a search finds the newest node of a hash first.
 //!
-//! Invariant: a node has a higher place than all earlier ones, and none has the place 0.
+//! Invariant: a node has a higher position than all earlier ones, and none has the position 0.
 
 use std::io;
 
@@ -24,9 +24,9 @@ pub(super) struct Chains {
 }
 
 pub(super) struct Node {
-    pub place: u64,
+    pub position: u64,
     pub hash: u128,
-    /// The place of the previous node in its bucket, or 0.
+    /// The position of the previous node in its bucket, or 0.
     pub earlier: u64,
     pub number: u64,
     data_bytes: u64,
@@ -40,12 +40,12 @@ impl Chains {
         Self { file, unwritten: vec![0], buckets: vec![0; buckets], nodes: 0, nodes_max }
     }
 
-    /// Returns the place of the new node.
+    /// Returns the position of the new node.
     pub fn push(&mut self, hash: u128, number: u64, data: &[u8]) -> io::Result<u64> {
-        let place = self.end();
+        let position = self.end();
         let bucket = self.bucket(hash);
         self.unwritten.put_u128(hash);
-        self.unwritten.put_u64(std::mem::replace(&mut self.buckets[bucket], place));
+        self.unwritten.put_u64(std::mem::replace(&mut self.buckets[bucket], position));
         self.unwritten.put_u64(number);
         self.unwritten.put_u64(data.len() as u64);
         self.unwritten.put_slice(data);
@@ -54,29 +54,29 @@ impl Chains {
         if self.unwritten.len() > UNWRITTEN_BYTES_MAX {
             self.file.append(&std::mem::take(&mut self.unwritten))?;
         }
-        Ok(place)
+        Ok(position)
     }
 
-    /// The place of the newest node that can have this hash, or 0.
+    /// The position of the newest node that can have this hash, or 0.
     pub fn first(&self, hash: u128) -> u64 {
         self.buckets[self.bucket(hash)]
     }
 
-    pub fn node(&self, place: u64) -> io::Result<Node> {
-        let mut bytes = self.read(place, NODE_BYTES)?;
+    pub fn node(&self, position: u64) -> io::Result<Node> {
+        let mut bytes = self.read(position, NODE_BYTES)?;
         let hash = bytes.get_u128();
         let earlier = bytes.get_u64();
-        if earlier >= place {
+        if earlier >= position {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        Ok(Node { place, hash, earlier, number: bytes.get_u64(), data_bytes: bytes.get_u64() })
+        Ok(Node { position, hash, earlier, number: bytes.get_u64(), data_bytes: bytes.get_u64() })
     }
 
     pub fn data(&self, node: &Node) -> io::Result<Bytes> {
-        self.read(node.place + NODE_BYTES as u64, node.data_bytes as usize)
+        self.read(node.position + NODE_BYTES as u64, node.data_bytes as usize)
     }
 
-    /// The place of the next node.
+    /// The position of the next node.
     pub fn end(&self) -> u64 {
         self.file.bytes() + self.unwritten.len() as u64
     }
@@ -104,8 +104,8 @@ impl Chains {
     }
 
     /// A node and its data are either written or unwritten.
-    fn read(&self, place: u64, length: usize) -> io::Result<Bytes> {
-        let Some(start) = place.checked_sub(self.file.bytes()) else { return self.file.read(place, length) };
+    fn read(&self, position: u64, length: usize) -> io::Result<Bytes> {
+        let Some(start) = position.checked_sub(self.file.bytes()) else { return self.file.read(position, length) };
         let bytes = self.unwritten.get(start as usize..).and_then(|rest| rest.get(..length));
         bytes.map(Bytes::copy_from_slice).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }

@@ -242,10 +242,11 @@ impl Capture {
     ) -> Result<(), CaptureError> {
         let plan = Arc::clone(&self.cascades.plan);
         let name = &plan.keys[firing.key].key.child;
-        let Some(place) = plan.of_child(name).iter().position(|key| *key == firing.key) else { return Ok(()) };
+        let Some(key_index) = plan.of_child(name).iter().position(|key| *key == firing.key) else { return Ok(()) };
         if firing.search.is_none() {
             self.prepare_index(open, &firing).await?;
-            let search = |index: &ChildIndex| Some((index.rows.search(place, &firing.old)?, Arc::clone(&index.format)));
+            let search =
+                |index: &ChildIndex| Some((index.rows.search(key_index, &firing.old)?, Arc::clone(&index.format)));
             firing.search = self.cascades.indexes.get(name).and_then(search);
         }
 
@@ -257,7 +258,7 @@ impl Capture {
             return Ok(());
         };
         let Some(row) = index.rows.next_row(&mut search)? else {
-            return index.rows.finish(&search, place, &firing.changed(&firing.old).unwrap_or_default());
+            return index.rows.finish(&search, key_index, &firing.changed(&firing.old).unwrap_or_default());
         };
 
         let changed = firing.changed(&row);

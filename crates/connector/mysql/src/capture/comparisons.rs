@@ -42,7 +42,7 @@ impl Capture {
                 self.progress.comparisons.retain(|other| other != name);
                 continue;
             };
-            let template = table.format(&self.source).template(&self.copy_place(table));
+            let template = table.format(&self.source).template(&self.copy_origin(table));
             self.output.finished.extend(self.progress.comparisons.finish(name, name.clone(), template));
         }
 

@@ -1,7 +1,7 @@
 //! Copies rows between the transactions of the binlog.
 //!
 //! For each chunk, a snapshot is opened, the binlog is read up to it, and the rows are written there. So every record
-//! has the value that its row had at that place, and a table is exact as soon as its last chunk is written.
+//! has the value that its row had at that position, and a table is exact as soon as its last chunk is written.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::binlog::FilePosition;
 use crate::catalog::CatalogTable;
 use crate::connection::{Connection, Flavor, answer, explain, quote_table};
 use crate::progress::PendingCopy;
-use crate::records::{Place, Provenance, RowBuffer, is_outbox};
+use crate::records::{Provenance, RowBuffer, RowOrigin, is_outbox};
 use crate::snapshot::{Snapshot, chunk_query, definition, key_literals};
 use crate::transaction_visibility::VISIBILITY_PAUSE;
 use crate::value::ColumnType;
 
-/// A table without a key needs a snapshot whose place is exact. After this many attempts, it is locked for a moment.
+/// A table without a key needs a snapshot whose position is exact. After this many attempts, it is locked for a moment.
 const UNLOCKED_ATTEMPTS_MAX: u32 = 20;
 /// A request for a lock delays the table's users, so it is short and is seldom repeated.
 const LOCK_WAIT_SECONDS_MAX: u32 = 1;
@@ -276,7 +276,7 @@ impl Capture {
     ) -> Result<(u64, Vec<String>), CaptureError> {
         let table = &*snapshot.table;
         let mut format = table.format(&self.source);
-        let place = self.copy_place(table);
+        let origin = self.copy_origin(table);
         for (column_type, column) in format.types.iter_mut().zip(&table.columns) {
             if let ColumnType::String { charset, .. } = column_type {
                 *charset = self.charsets.named(&mut self.connection, &column.charset).await?;
@@ -295,9 +295,9 @@ impl Capture {
             let values = buffer.read_selected(&format.types, &row);
             if let Some(outbox) = outbox {
                 self.output.ready.may_repeat = true;
-                self.output.ready.push_outbox_row(outbox, &format, &values, &place);
+                self.output.ready.push_outbox_row(outbox, &format, &values, &origin);
             } else {
-                let record = format.record(Operation::Read, None, Some(&values), &place);
+                let record = format.record(Operation::Read, None, Some(&values), &origin);
                 if record.key.as_ref().is_none_or(|key| !snapshot.changed.contains(key)) {
                     self.cascades.note_copied(&table.name, reason, &record);
                     self.output.ready.push(Record { destination, ..record });
@@ -319,15 +319,15 @@ impl Capture {
     }
 
     async fn invalidate_records(&mut self, table: &CatalogTable) -> Result<(), CaptureError> {
-        let record = table.format(&self.source).record(Operation::Truncate, None, None, &self.copy_place(table));
+        let record = table.format(&self.source).record(Operation::Truncate, None, None, &self.copy_origin(table));
         let is_compared = self.progress.comparisons.reason(&table.name).is_some();
         let destination = if is_compared { Destination::NewCopy } else { Destination::Topic };
         self.output.ready.push(Record { is_beginning: true, destination, ..record });
         self.begin_indexed_copy(table).await
     }
 
-    pub(super) fn copy_place(&self, table: &CatalogTable) -> Place {
-        Place::new(
+    pub(super) fn copy_origin(&self, table: &CatalogTable) -> RowOrigin {
+        RowOrigin::new(
             &Provenance { committed_us: now_us(), file: self.binlog.file.clone(), ..Provenance::default() },
             &table.name,
         )

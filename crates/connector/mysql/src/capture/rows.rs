@@ -10,7 +10,7 @@ use crate::binlog::event::{Change, Rows};
 use crate::binlog::table_map::{MappedColumn, TableMap};
 use crate::input::{Input, Malformed};
 use crate::output::Batch;
-use crate::records::{Place, RowBuffer, RowFormat};
+use crate::records::{RowBuffer, RowFormat, RowOrigin};
 use crate::statement::Effect;
 use crate::value::ColumnType;
 
@@ -101,9 +101,9 @@ impl Capture {
             return Ok(());
         };
 
-        let mut writer = RowWriter { source: &self.source, format, place: Place::new(provenance, name) };
-        writer.place.order = changes.counts.values().sum();
-        writer.place.table_order = changes.counts.get(name).copied().unwrap_or_default();
+        let mut writer = RowWriter { source: &self.source, format, origin: RowOrigin::new(provenance, name) };
+        writer.origin.order = changes.counts.values().sum();
+        writer.origin.table_order = changes.counts.get(name).copied().unwrap_or_default();
         let mut input = Input(&rows.images);
         let mut first = RowBuffer::default();
         let mut second = RowBuffer::default();
@@ -114,13 +114,13 @@ impl Capture {
             match (rows.change, outbox) {
                 (_, Some(outbox)) => {
                     batch.may_repeat |= may_repeat;
-                    batch.push_outbox_row(outbox, format, &row, &writer.place);
+                    batch.push_outbox_row(outbox, format, &row, &writer.origin);
                 }
                 (Change::Insert, _) => writer.write(Operation::Create, None, Some(&row), batch),
                 (Change::Delete, _) => writer.write(Operation::Delete, Some(&row), None, batch),
                 (Change::Update, _) => writer.update(&row, &second.read_logged(&format.types, &mut input)?, batch),
             }
-            writer.place.row += 1;
+            writer.origin.row += 1;
 
             self.cascades.note(name, &batch.records[earlier_records..]);
             if let Some(snapshot) = &mut snapshot {
@@ -132,7 +132,7 @@ impl Capture {
                 changes.savepoints.clear();
             }
         }
-        changes.counts.insert(name.clone(), writer.place.table_order);
+        changes.counts.insert(name.clone(), writer.origin.table_order);
         Ok(())
     }
 
@@ -145,16 +145,16 @@ impl Capture {
         after: Option<&[Value<'_>]>,
     ) {
         let name = &format.table.name;
-        let mut writer = RowWriter { source: &self.source, format, place: Place::new(provenance, name) };
-        writer.place.order = changes.counts.values().sum();
-        writer.place.table_order = changes.counts.get(name).copied().unwrap_or_default();
+        let mut writer = RowWriter { source: &self.source, format, origin: RowOrigin::new(provenance, name) };
+        writer.origin.order = changes.counts.values().sum();
+        writer.origin.table_order = changes.counts.get(name).copied().unwrap_or_default();
 
         let earlier_records = changes.batch.records.len();
         match after {
             Some(after) => writer.update(before, after, &mut changes.batch),
             None => writer.write(Operation::Delete, Some(before), None, &mut changes.batch),
         }
-        changes.counts.insert(name.clone(), writer.place.table_order);
+        changes.counts.insert(name.clone(), writer.origin.table_order);
         self.cascades.note(name, &changes.batch.records[earlier_records..]);
 
         if changes.batch.is_full() {
@@ -174,7 +174,8 @@ impl Capture {
             Some(table) => table.format(&self.source),
             None => RowFormat::new(&self.source, name.clone(), []),
         };
-        let mut writer = RowWriter { source: &self.source, format: &format, place: Place::new(&open.provenance, name) };
+        let mut writer =
+            RowWriter { source: &self.source, format: &format, origin: RowOrigin::new(&open.provenance, name) };
         writer.write(Operation::Truncate, None, None, &mut open.changes.batch);
         self.cascades.note(name, open.changes.batch.records.last().map_or(&[], std::slice::from_ref));
     }
@@ -183,7 +184,7 @@ impl Capture {
 struct RowWriter<'a> {
     source: &'a DatabaseSource,
     format: &'a RowFormat,
-    place: Place,
+    origin: RowOrigin,
 }
 
 impl RowWriter<'_> {
@@ -204,10 +205,10 @@ impl RowWriter<'_> {
         after: Option<&[Value<'_>]>,
         batch: &mut Batch,
     ) {
-        self.place.order += 1;
-        self.place.table_order += 1;
+        self.origin.order += 1;
+        self.origin.table_order += 1;
         let record =
-            Record { destination: Destination::Both, ..self.format.record(operation, before, after, &self.place) };
+            Record { destination: Destination::Both, ..self.format.record(operation, before, after, &self.origin) };
 
         let has_tombstone = operation == Operation::Delete && self.source.tombstones && record.key.is_some();
         let tombstone = has_tombstone.then(|| tombstone(&record));

@@ -80,12 +80,12 @@ impl Assembly {
 
         let lsn = progress.lsn;
         let mut finished = Vec::new();
-        let place = ChangePosition { commit_lsn: lsn, lsn, committed_us: now_us(), transaction: None };
+        let position = ChangePosition { commit_lsn: lsn, lsn, committed_us: now_us(), transaction: None };
         for oid in progress.comparisons.finished(|oid| progress.is_copied(*oid)) {
             let Some(of_catalog) = self.tables.get(&oid) else { continue };
             self.types.learn(&mut self.connection, of_catalog.columns.iter().map(|column| column.type_oid))?;
             let table = crate::table::of_catalog(&self.source, &self.types, of_catalog);
-            let template = RowTemplate::new(&self.envelope, &table, &place);
+            let template = RowTemplate::new(&self.envelope, &table, &position);
             finished.extend(self.progress.comparisons.finish(&oid, table.name, template));
             self.end_copy(oid);
         }

@@ -1,6 +1,6 @@
 //! Applies masks, column lists and grants to the tables of a running capture (decision 195).
 //!
-//! The lineage has the names of the current catalog, so the columns of a change are matched by their places.
+//! The lineage has the names of the current catalog, so the columns of a change are matched by their positions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -116,12 +116,13 @@ impl Assembly {
         let treatments = match self.withholding.tables.get(&oid) {
             Some(table) => {
                 let own = Vec::from_iter(names.iter().copied().filter(|name| *name != TABLE_OID));
-                let mut by_place = self.source.lineage.treatments_by_place(&table.as_published(), &own, &table.denied);
-                if let Some(place) = names.iter().position(|name| *name == TABLE_OID) {
-                    by_place.insert(place, Treatment::Publish);
+                let mut by_position =
+                    self.source.lineage.treatments_by_position(&table.as_published(), &own, &table.denied);
+                if let Some(position) = names.iter().position(|name| *name == TABLE_OID) {
+                    by_position.insert(position, Treatment::Publish);
                 }
                 let granted = |(treatment, name)| if table.may_select(name) { treatment } else { Treatment::Omit };
-                by_place.into_iter().zip(names.iter().copied()).map(granted).collect()
+                by_position.into_iter().zip(names.iter().copied()).map(granted).collect()
             }
             None if self.was_granted(oid) => Vec::new(),
             None => vec![Treatment::Omit; names.len()],

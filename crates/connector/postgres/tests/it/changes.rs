@@ -126,9 +126,9 @@ async fn changes_at_one_wal_position_survive_an_interruption() {
     let lsn = |record: &daybook_database::Record| {
         serde_json::from_slice::<Value>(record.value.as_ref().unwrap()).unwrap()["source"]["lsn"].as_u64()
     };
-    let places: BTreeSet<_> =
+    let positions: BTreeSet<_> =
         consumer.records.iter().filter(|record| &*record.topic == "shop.public.t").map(lsn).collect();
-    assert!(places.len() < ROWS / 10, "else this tests nothing: {}", places.len());
+    assert!(positions.len() < ROWS / 10, "else this tests nothing: {}", positions.len());
 }
 
 #[requires(postgres)]

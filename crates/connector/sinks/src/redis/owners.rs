@@ -40,8 +40,8 @@ pub(super) async fn check_overlaps(
         let contains = layout.mode == SinkMode::Upsert && name.starts_with(&layout.name);
 
         if (is_inside || contains) && name != layout.name && !owner.is_empty() {
-            let place = format!("{layout} overlaps the {kind} '{name}' that");
-            check_owner(spec, &place, Some(&owner), async { Ok(false) }).await?;
+            let location = format!("{layout} overlaps the {kind} '{name}' that");
+            check_owner(spec, &location, Some(&owner), async { Ok(false) }).await?;
             overlapping.push(field);
         }
     }

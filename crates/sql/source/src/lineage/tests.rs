@@ -237,7 +237,7 @@ fn statements_move_masks_to_other_tables() {
 }
 
 #[test]
-fn earlier_changes_are_masked_by_the_places_of_their_columns() {
+fn earlier_changes_are_masked_by_the_positions_of_their_columns() {
     for (now, then, expected) in [
         ("id - mail a", "id mail a", "id * a"),
         ("id - mail a", "id x email a", "id x * a"),
@@ -250,7 +250,7 @@ fn earlier_changes_are_masked_by_the_places_of_their_columns() {
         let mut capture = Capture::new("mask = 't.email'", vec![table(1, "t", "id x email a")]);
         capture.observe(vec![table(1, "t", now)]);
         let treatments =
-            capture.source.lineage.treatments_by_place(&capture.tables[0], &Vec::from_iter(then.split(' ')), &[]);
+            capture.source.lineage.treatments_by_position(&capture.tables[0], &Vec::from_iter(then.split(' ')), &[]);
         assert_eq!(shown(then.split(' '), treatments), expected, "{now} after {then}");
     }
 }

@@ -66,9 +66,9 @@ impl Lineage {
         withheld.map(|(entry, _)| entry.treatment()).max().unwrap_or(Treatment::Publish)
     }
 
-    /// The treatments that follow from the places of the columns. `logged` are the columns that `table` had at some earlier
+    /// The treatments that follow from the positions of the columns. `logged` are the columns that `table` had at some earlier
     /// time, in their order. `denied` are the numbers of more columns to omit.
-    pub fn treatments_by_place(&self, table: &TableFacts, logged: &[&str], denied: &[u32]) -> Vec<Treatment> {
+    pub fn treatments_by_position(&self, table: &TableFacts, logged: &[&str], denied: &[u32]) -> Vec<Treatment> {
         let followed = self.numbered(table.id);
         let followed =
             followed.map(|(entry, column)| (column.number, [&*column.origin, &*column.name], entry.treatment()));
@@ -77,8 +77,8 @@ impl Lineage {
 
         let mut treatments = vec![Treatment::Publish; logged.len()];
         for (number, names, treatment) in followed.chain(denied) {
-            for place in places(table, logged, number, names) {
-                treatments[place] = treatment.max(treatments[place]);
+            for position in possible_positions(table, logged, number, names) {
+                treatments[position] = treatment.max(treatments[position]);
             }
         }
         treatments
@@ -109,18 +109,18 @@ fn is_unlisted(listed: &[String], name: &str) -> bool {
 
 /// Where the column with this number can be in `logged`. The catalog does not say when a column was dropped, so each
 /// dropped column before it can shift it by one.
-fn places(table: &TableFacts, logged: &[&str], number: u32, names: [&str; 2]) -> Vec<usize> {
+fn possible_positions(table: &TableFacts, logged: &[&str], number: u32, names: [&str; 2]) -> Vec<usize> {
     let current = table.columns.iter().position(|column| column.number == number);
     let is_unchanged = logged.len() <= table.columns.len() && table.names().zip(logged).all(|(now, then)| now == *then);
     if is_unchanged {
-        return current.filter(|place| *place < logged.len()).into_iter().collect();
+        return current.filter(|position| *position < logged.len()).into_iter().collect();
     }
 
     let first = table.columns.iter().filter(|column| column.number < number).count();
     let possible = first..logged.len().min(number as usize);
     let is_other = |name: &str| table.columns.iter().any(|column| column.name == name && column.number != number);
-    let named = possible.clone().find(|place| names.contains(&logged[*place]) && !is_other(logged[*place]));
+    let named = possible.clone().find(|position| names.contains(&logged[*position]) && !is_other(logged[*position]));
     // A column that still exists can have had the name of another, after which it was swapped.
-    let unnamed = possible.filter(|place| current.is_some() || !is_other(logged[*place]));
-    named.map_or_else(|| unnamed.collect(), |place| vec![place])
+    let unnamed = possible.filter(|position| current.is_some() || !is_other(logged[*position]));
+    named.map_or_else(|| unnamed.collect(), |position| vec![position])
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_shards::{DefinitionKind, Erasure, PlaceReport};
-use daybook_sink::{SinkDefinition, WrittenPlaces};
+use daybook_sink::{SinkDefinition, WrittenLocations};
 use daybook_sql_catalog::{Binding, CatalogItem};
 use daybook_types::{Lsn, TopicId};
 use serde::Deserialize;
@@ -64,7 +64,7 @@ struct Unhandled {
 /// The part of the stored report of a sink that concerns erasures.
 #[derive(Deserialize)]
 struct SinkReport {
-    written: WrittenPlaces,
+    written: WrittenLocations,
 }
 
 impl Views {
@@ -182,7 +182,7 @@ impl Views {
         found
     }
 
-    fn written_locations(&self, sink: &SinkDefinition) -> Option<WrittenPlaces> {
+    fn written_locations(&self, sink: &SinkDefinition) -> Option<WrittenLocations> {
         let stored = self.shard().sink(sink.name.clone()).report;
         Some(serde_json::from_slice::<SinkReport>(&stored).ok()?.written)
     }
@@ -333,7 +333,7 @@ fn last_handled(
     survey: &Survey,
     sink: &SinkDefinition,
     topics: &BTreeSet<TopicId>,
-    written: &WrittenPlaces,
+    written: &WrittenLocations,
 ) -> Option<Lsn> {
     let is_handled = |id: Uuid| {
         let follow_up = survey.erasures.get(follow_up_id(id, sink.id));
