@@ -3,6 +3,13 @@
 //!
 //! Invariant: a source writes its data and its progress in one numbered step, and continues from the stored progress.
 //! It can therefore be cancelled or killed at any point.
+//!
+//! - What a kind of source implements: `upstream`, `error`. A new kind also needs an entry in the node's
+//!   `connector_settings`.
+//! - Running and promoting one source: `runner`
+//! - Statements and status: `sources`
+//! - `WAIT FOR SOURCE`: `catch_ups`
+//! - `VERIFY SOURCE`: `verifications`, `comparison_requests`
 
 mod catch_ups;
 mod comparison_requests;

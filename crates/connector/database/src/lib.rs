@@ -2,6 +2,16 @@
 //!
 //! Invariant: the records, events and progress of a [`Step`] are written atomically, and only applied steps are
 //! confirmed to the database. A crash at any point therefore loses nothing and duplicates nothing.
+//!
+//! - From a capture to the log: `step`, `follow`, `writer`; the stored progress of tables in `tracked_tables`
+//! - Rows as records: `table`, `dialect`, `debezium_envelope`, `row_template`, `schema`
+//! - The outbox: `outbox`, `stored_events`
+//! - A second copy, and its difference: `comparisons`, `comparer`
+//! - Why one table stops, and when it continues: `stopped_tables`, `refused_topics`
+//! - What a source does after a failover or a restore: `lost_position`
+//! - The SQL tables of a source: `follow_columns`, `tables_for_sinks`
+//! - `WAIT FOR SOURCE`: `rounds`
+//! - The rows that cascades of foreign keys change: `row_index`
 
 mod comparer;
 mod comparisons;

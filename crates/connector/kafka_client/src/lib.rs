@@ -8,6 +8,14 @@
 //! The message structs come from a library and are not exposed: callers see topics, offsets and codes.
 //!
 //! Not here: membership in classic groups.
+//!
+//! - One connection: `connection`, `stream`, `sasl`, `versions`
+//! - Brokers and leaders: `cluster`, `metadata`, `retry`
+//! - Writing: `produce`, `transaction`
+//! - Reading: `fetch`, `committed`, `offsets`, `membership`
+//! - Administration: `topics`, `configs`, `groups`, `rights`, `open_transactions`
+//! - The options of sources and sinks: `connector_options`
+//! - Errors and their texts: `error`
 
 mod cluster;
 mod committed;

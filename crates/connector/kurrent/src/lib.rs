@@ -1,6 +1,11 @@
 //! `CREATE SOURCE … FROM KURRENTDB`: imports `$all` in order, with ids, versions and times (decision 110).
 //!
 //! Invariant: events and the upstream position after them are in one step, and only the source writes to their topics.
+//!
+//! - The kind of source and its options: `kind`, `upstream`, `address`
+//! - Reading from KurrentDB: `client`, `event`
+//! - Writing to the log: `import`
+//! - Persistent subscriptions and their checkpoints: `subscriptions`, `positions`
 
 mod address;
 mod client;

@@ -1,4 +1,8 @@
 //! The lifecycle that sources and sinks share: when they run, and when they try again (decision 108).
+//!
+//! - Starting and stopping with a lease: `supervisor`
+//! - The pauses between connections: `attempts`
+//! - Clients that block their thread: `blocking`
 
 mod attempts;
 mod blocking;

@@ -2,6 +2,11 @@
 //!
 //! The position of the source is the end of each local partition, so records and position cannot differ.
 //! Nothing is written to the upstream cluster.
+//!
+//! - The kind of source and its options: `kind`, `options`
+//! - One run: `mirror`, `status`, `failure`, `promotion`
+//! - What is copied: `topics`, `records`, `groups`, `schemas`
+//! - Writing to the log: `writer`, `progress`
 
 mod failure;
 mod groups;

@@ -2,6 +2,15 @@
 //!
 //! The position is a set of GTIDs, which is stored with the rows. Existing rows are copied in chunks, and each chunk is
 //! written at the position in the binlog where it was current (`docs/decisions/0114-copying-mysql-tables.md`).
+//!
+//! - Options and the server: `kind`, `connection`, `server_settings`, `catalog`, `grants`
+//! - One run: `capture`, `output`, `progress`
+//! - Reading the binlog: `binlog`, `input`, `gtid`, `statement`, `xa`
+//! - Values and records: `value`, `charset`, `collation`, `records`
+//! - Copying rows: `capture/copy`, `snapshot`, `transaction_visibility`; second copies in `capture/comparisons`
+//! - Whether an `ALTER TABLE` has changed values: `column_changes`
+//! - Cascades: `foreign_keys` chooses which are followed, and `capture/cascades` applies them
+//! - The checks after a failover or a restore: `history`
 
 mod binlog;
 mod capture;

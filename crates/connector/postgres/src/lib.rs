@@ -7,6 +7,16 @@
 //! Existing rows are copied in pieces while changes continue. Each piece is read in a snapshot, and changes visible in
 //! that snapshot are skipped. No row is lost or duplicated, and no upstream transaction stays open
 //! (`docs/decisions/0017-copying-beside-the-changes.md`).
+//!
+//! - Options, creating and dropping a source: `kind`, `upstream`, `setup_and_cleanup`
+//! - The server: `connection`, `error`, `slot`, `publication`, `replication_stream`
+//! - One run: `capture`, `assemble_transactions`, `progress`, `stop_tables`
+//! - Tables: `catalog`, `table`; which may be published in `identity`; grants in `table_facts`
+//! - `ALTER TABLE`: `layout`; second copies in `assemble_transactions/comparisons`
+//! - Children of `INHERITS`: `inheritance`, `assemble_transactions/children`
+//! - Copying rows: `copy_with_changes`, `copy_workers`, `copy_query`, `transaction_visibility`
+//! - Values and types: `value_to_json`, `array_to_json`, `dialect`, `extent`
+//! - The checks after a failover or a restore: `history`
 
 mod array_to_json;
 mod assemble_transactions;

@@ -10,6 +10,15 @@
 //!
 //! These are asserted. A failed assertion ends only the connection, and the sink is shown as failed. What a target reports
 //! is input: it is checked first, and a wrong report is an error.
+//!
+//! - Statements about sinks: `control`
+//! - One sink and its retries: `runner`, `fault`
+//! - What a sink reads: `upserts`, `appends`, `batches`, `records`; incomplete tables in `copies`
+//! - The common LSN of several tables: `upserts/changes`; loads and their cursors in `upserts/load`
+//! - When a sink commits, and where it continues: `writer`, `writer/resume`, `progress`, `table_progress`
+//! - Refused rows: `parking`
+//! - `VERIFY`: `upserts/verify`, `target_rows`
+//! - Topics of this cluster as targets: `topic_target`, `view_changelog`
 
 mod appends;
 mod batches;

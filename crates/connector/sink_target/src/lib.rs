@@ -7,6 +7,11 @@
 //!
 //! After any error the runtime drops the target and connects again, so a target never retries. It also connects again
 //! when columns or options change. It can drop a target in the middle of a call.
+//!
+//! - What a target receives and returns: `batch`, `position`, `error`
+//! - Its options: `options`, `tls`
+//! - Which sink and which cluster may write to it: `ownership`
+//! - Sinks with several tables: `group`, `separate`
 
 mod batch;
 mod error;

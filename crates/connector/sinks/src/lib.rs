@@ -1,4 +1,11 @@
 //! The systems to which a sink can write. Each has one module, which implements [`daybook_sink_target::Target`].
+//!
+//! - The targets: `clickhouse`, `files`, `iceberg`, `kafka`, `opensearch`, `postgres`, `redis`, `webhook`. A new one
+//!   also needs an entry in `KINDS`.
+//! - Storage and types of files: `lake`
+//! - Iceberg's commits and updates: `iceberg/table`, `iceberg/key_index`
+//! - The targets that a connection allows: `target_names`
+//! - Rows as text: `row_text`
 
 mod clickhouse;
 mod files;

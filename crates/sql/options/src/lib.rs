@@ -1,6 +1,12 @@
 //! The options of sources, sinks and connections: their syntax, their values, and the secrets and local files that they may use.
 //!
 //! The log stores the name of a variable or file that holds a secret, and never its content.
+//!
+//! - Lists of options: `syntax`, `values`
+//! - Connections, and the targets that they allow: `connection`, `statement`
+//! - How addresses and secrets are shown, and when a secret is needed again: `address`, `hide`
+//! - What a node allows on its machine: `policy`
+//! - PostgreSQL's connection strings: `postgres`
 
 mod address;
 mod connection;

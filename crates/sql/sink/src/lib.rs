@@ -1,6 +1,10 @@
 //! Sink definitions, their statements, and the interface through which SQL reaches the running sinks (decision 96).
 //!
 //! No connection is made here, and the options of a target are not interpreted.
+//!
+//! - Statements, and what the log stores: `statement`, `definition`
+//! - Running sinks and their inputs: `control`, `table`
+//! - Data that a sink no longer updates: `written`
 
 mod control;
 mod definition;

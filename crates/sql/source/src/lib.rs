@@ -1,6 +1,13 @@
 //! Source definitions: statements, options and table selection.
 //!
 //! No connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
+//!
+//! - Statements: `statement`, `inquiry`
+//! - Options: `definition`, `kind`, `database`
+//! - Which tables are captured: `selection`, `exclusion`, `scratch_tables`, `check_selection`
+//! - What is withheld after a rename or a migration, and which tables wait: `lineage`
+//! - The topic and the SQL table of a captured table: `topic_names`, `captured_table`
+//! - Running sources: `control`, `status`, `comparison`, `table_lag`
 
 mod captured_table;
 mod check_selection;
