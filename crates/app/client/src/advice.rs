@@ -1,7 +1,5 @@
 //! Formats an error for the user: its causes and the next step.
 
-mod kafka_errors;
-
 use daybook_kafka_client::{ClientError, KafkaCode, WireError};
 
 use crate::http::HttpError;
@@ -21,7 +19,7 @@ pub fn causes(error: &anyhow::Error) -> String {
 
     // An outer error can quote the error of the Kafka client, so its text is replaced wherever it occurs.
     for cause in error.chain().filter_map(|cause| cause.downcast_ref::<ClientError>()) {
-        text = text.replace(&cause.to_string(), &kafka_errors::sentence(cause));
+        text = text.replace(&cause.to_string(), &cause.sentence());
     }
     text
 }

@@ -1,5 +1,7 @@
 //! Errors of connections and of cluster operations.
 
+mod sentences;
+
 use std::fmt;
 use std::sync::Arc;
 

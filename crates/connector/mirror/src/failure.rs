@@ -12,7 +12,10 @@ pub(crate) fn failed(cause: impl Display) -> CaptureError {
 pub(crate) fn kafka_failed(error: impl Into<ClientError>) -> CaptureError {
     let error = error.into();
     let remedy = "Allow the user READ and DESCRIBE_CONFIGS on the topics, and DESCRIBE on the groups.";
-    CaptureError { remedy: error.code().is_some_and(KafkaCode::is_denial).then(|| remedy.to_owned()), ..failed(error) }
+    CaptureError {
+        remedy: error.code().is_some_and(KafkaCode::is_denial).then(|| remedy.to_owned()),
+        ..failed(error.sentence_with_code())
+    }
 }
 
 /// The local topic cannot be continued with the records of the upstream one.

@@ -235,7 +235,7 @@ fn failure(error: ClientError) -> TargetError {
     // OFFSET_OUT_OF_RANGE, and the errors of a producer whose state the broker has expired or aborted.
     let needs_new_start = error.code().is_some_and(|code| matches!(code.0, 1 | 45 | 48 | 49 | 59 | 120));
     match error.kind() {
-        FaultKind::Reject | FaultKind::Corrupt if !needs_new_start => TargetError::invalid(error),
-        _ => TargetError::unavailable(error),
+        FaultKind::Reject | FaultKind::Corrupt if !needs_new_start => TargetError::invalid(error.sentence_with_code()),
+        _ => TargetError::unavailable(error.sentence_with_code()),
     }
 }

@@ -42,7 +42,9 @@ impl Kafka {
                 match errors.get(partition) {
                     None => queue.acknowledge(),
                     Some(_) if queue.batch_records > 1 => queue.batch_records /= 2,
-                    Some(error) => queue.refuse_first(error.to_string(), !self.spec.key.is_empty(), &mut refused),
+                    Some(error) => {
+                        queue.refuse_first(error.sentence_with_code(), !self.spec.key.is_empty(), &mut refused)
+                    }
                 }
             }
             queues.retain(|_, queue| !queue.records.is_empty());

@@ -1,0 +1,10 @@
+//! The texts that sources and sinks report.
+
+use super::*;
+
+#[test]
+fn the_name_of_a_code_follows_its_sentence() {
+    let error =
+        ClientError::Topic { topic: "a".to_owned(), code: KafkaCode::UNKNOWN_TOPIC_OR_PARTITION, message: None };
+    assert_eq!(error.sentence_with_code(), "topic a does not exist [UNKNOWN_TOPIC_OR_PARTITION]");
+}
