@@ -5,7 +5,7 @@ use daybook_shards::{Erasure, PlaceState};
 use daybook_sink_target::RefusedRow;
 use daybook_view::ViewOptions;
 
-use super::erasure::{erase, places, until_waiting};
+use super::erasure::{erase, locations, until_waiting};
 use super::harness::{Node, until};
 use super::memory_target::Crash;
 
@@ -112,7 +112,7 @@ async fn an_erasure_removes_waiting_rows_and_repeats_none() {
     node.sql("ALTER SINK s RESUME").await;
     until_waiting(&node, lsn, &[]).await;
     assert_eq!(node.delivered().await, ["1|sent", "3|other"]);
-    assert_eq!(places(&node, lsn, PlaceState::OutOfReach), ["target of sink s"]);
+    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), ["target of sink s"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,7 +142,7 @@ async fn changes_that_the_target_cannot_follow_are_refused() {
     node.sql("INSERT INTO e VALUES (1, 'a')").await;
 
     for (statement, words) in [
-        ("CREATE OR REPLACE MATERIALIZED VIEW merged AS SELECT * FROM f", "already appended"),
+        ("CREATE OR RELOCATION MATERIALIZED VIEW merged AS SELECT * FROM f", "already appended"),
         ("TRUNCATE e", "sink \"s\""),
         ("DELETE FROM e", "sink \"s\""),
         ("ALTER SINK s RELOAD", "does not keep"),

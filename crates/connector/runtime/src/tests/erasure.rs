@@ -29,21 +29,21 @@ pub async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> L
     lsn
 }
 
-/// The places of views and sinks that have this state, sorted.
-pub fn places(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
+/// The locations of views and sinks that have this state, sorted.
+pub fn locations(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
     let is_sql = |name: &String| {
         ["view", "changelog", "earlier", "tombstones", "sink", "target", "topic", "table", "rows of"]
             .iter()
             .any(|s| name.starts_with(s))
     };
-    let found = node.log.handle().erasure_places(lsn).into_iter().filter(|place| place.state == state);
-    let mut names = Vec::from_iter(found.map(|place| place.place).filter(is_sql));
+    let found = node.log.handle().erasure_places(lsn).into_iter().filter(|location| location.state == state);
+    let mut names = Vec::from_iter(found.map(|location| location.place).filter(is_sql));
     names.sort();
     names
 }
 
 pub async fn until_waiting(node: &Node, lsn: Lsn, expected: &[&str]) {
-    until(|| places(node, lsn, PlaceState::Waiting) == expected).await;
+    until(|| locations(node, lsn, PlaceState::Waiting) == expected).await;
 }
 
 async fn is_in_views(node: &Node) -> bool {
@@ -69,7 +69,7 @@ async fn views_and_their_dependents_are_built_again_across_a_crash() {
     assert_eq!(node.delivered().await, [format!("1|{SECRET}").as_str(), "2|Eve"]);
     assert!(is_in_views(&node).await);
 
-    let planned = Vec::from_iter(plan(&node, "e", &[], &[]).steps.into_iter().map(|(place, _)| place));
+    let planned = Vec::from_iter(plan(&node, "e", &[], &[]).steps.into_iter().map(|(location, _)| location));
     assert_eq!(planned, ["view earliest", "view overall", "sink s"]);
     let before = node.log.handle().definitions();
     let lsn = erase(&node, "e", 0, Erasure::default()).await;
@@ -147,7 +147,7 @@ async fn a_view_whose_input_was_trimmed_is_rebuilt_only_on_request() {
     node.sql("ALTER MATERIALIZED VIEW b RENAME TO c").await;
 
     until_waiting(&node, unchecked, &[]).await;
-    until(|| places(&node, unchecked, PlaceState::OutOfReach) == ["view c"]).await;
+    until(|| locations(&node, unchecked, PlaceState::OutOfReach) == ["view c"]).await;
     assert_eq!(node.sql("SELECT a.n, c.n AS kept FROM a, c").await, ["100|111"]);
 }
 
@@ -164,7 +164,7 @@ async fn a_parked_append_loses_its_values_and_is_never_sent() {
     let lsn = erase(&node, "e", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &[]).await;
     assert_eq!(node.sql(&count).await, ["0"]);
-    assert_eq!(places(&node, lsn, PlaceState::OutOfReach), ["target of sink s"]);
+    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), ["target of sink s"]);
 
     node.store.lock().refuses = None;
     node.sql("ALTER SINK s RETRY").await;
@@ -236,18 +236,18 @@ async fn copies_and_all_that_is_derived_from_them_are_named() {
     node.sql("DROP MATERIALIZED VIEW names").await;
 
     let expected = ["table renamed", "topic appended", "topic filled", "topic log", "topic second", "view reader"];
-    let mut planned = Vec::from_iter(plan(&node, "t", &[], &[]).unreached.into_iter().map(|(place, _)| place));
+    let mut planned = Vec::from_iter(plan(&node, "t", &[], &[]).unreached.into_iter().map(|(location, _)| location));
     planned.sort();
     assert_eq!(planned, expected);
 
     let lsn = erase(&node, "t", 0, Erasure::default()).await;
     node.sql("CREATE TABLE afterwards AS SELECT * FROM t").await;
     until_waiting(&node, lsn, &[]).await;
-    assert_eq!(places(&node, lsn, PlaceState::OutOfReach), expected);
+    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), expected);
 
     node = node.crash(100).await;
     until_waiting(&node, lsn, &[]).await;
-    assert_eq!(places(&node, lsn, PlaceState::OutOfReach), expected);
+    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -259,14 +259,14 @@ async fn rows_that_were_moved_within_a_table_are_only_a_note() {
     node.create_sink("reader", "").await;
     node.sql("UPDATE t SET id = 20 WHERE id = 2").await;
     node.sql("INSERT INTO t SELECT 30, v FROM t WHERE id = 20").await;
-    let planned = Vec::from_iter(plan(&node, "t", &[], &[]).unreached.into_iter().map(|(place, _)| place));
+    let planned = Vec::from_iter(plan(&node, "t", &[], &[]).unreached.into_iter().map(|(location, _)| location));
     assert_eq!(planned, ["moved rows in topic t"]);
 
     let lsn = erase(&node, "t", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &[]).await;
     let report = node.log.handle().erasure_places(lsn);
-    assert!(!report.iter().any(|place| place.keeps_data()), "{report:?}");
-    assert_eq!(report.iter().filter(|place| place.place == planned[0]).count(), 1);
+    assert!(!report.iter().any(|location| location.keeps_data()), "{report:?}");
+    assert_eq!(report.iter().filter(|location| location.place == planned[0]).count(), 1);
     assert_eq!(node.delivered().await, ["20|Bob", "30|Bob"]);
 }
 
@@ -331,7 +331,7 @@ async fn a_removed_row_is_erased_only_together_with_its_removal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
-    const PLACE: [&str; 1] = ["earlier data of sink s"];
+    const LOCATION: [&str; 1] = ["earlier data of sink s"];
     let mut node = Node::start().await;
     for id in 0..4 {
         node.sql(&format!("INSERT INTO t VALUES ({id}, '{SECRET}')")).await;
@@ -341,19 +341,19 @@ async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
     let first = erase(&node, "t", 0, Erasure::default()).await;
     until_waiting(&node, first, &[]).await;
 
-    node.sql("CREATE OR REPLACE MATERIALIZED VIEW people AS SELECT id FROM t").await;
+    node.sql("CREATE OR RELOCATION MATERIALIZED VIEW people AS SELECT id FROM t").await;
     node.sql("WAIT FOR SINK s").await;
     let second = erase(&node, "t", 1, Erasure::default()).await;
     until_waiting(&node, second, &[]).await;
-    assert_eq!(places(&node, second, PlaceState::OutOfReach), PLACE);
-    assert!(places(&node, first, PlaceState::OutOfReach).is_empty());
+    assert_eq!(locations(&node, second, PlaceState::OutOfReach), LOCATION);
+    assert!(locations(&node, first, PlaceState::OutOfReach).is_empty());
     let planned = plan(&node, "t", &[], &[]).unreached;
     assert!(matches!(&planned[..], [(_, reason)] if reason.contains(r#"column "v""#)), "{planned:?}");
 
     // The sink corrects a column that has returned. An option that does not locate the target changes nothing.
-    node.sql("CREATE OR REPLACE MATERIALIZED VIEW people AS SELECT id, v FROM t").await;
+    node.sql("CREATE OR RELOCATION MATERIALIZED VIEW people AS SELECT id, v FROM t").await;
     node.sql("ALTER SINK s SET (interval = '1 ms')").await;
-    until(|| places(&node, second, PlaceState::OutOfReach).is_empty()).await;
+    until(|| locations(&node, second, PlaceState::OutOfReach).is_empty()).await;
 
     // The former target misses an erasure that is earlier than the change.
     node.sql("ALTER SINK s PAUSE").await;
@@ -361,12 +361,12 @@ async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
     node.sql("ALTER SINK s SET (table = 'other')").await;
     node.sql("ALTER SINK s RESUME").await;
     until_waiting(&node, third, &[]).await;
-    assert_eq!(places(&node, third, PlaceState::OutOfReach), PLACE);
+    assert_eq!(locations(&node, third, PlaceState::OutOfReach), LOCATION);
 
     node = node.crash(100).await;
     let fourth = erase(&node, "t", 3, Erasure::default()).await;
     until_waiting(&node, fourth, &[]).await;
-    assert_eq!(places(&node, fourth, PlaceState::OutOfReach), PLACE);
+    assert_eq!(locations(&node, fourth, PlaceState::OutOfReach), LOCATION);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -388,7 +388,7 @@ async fn copies_of_errors_and_parked_rows_are_named() {
 
     let lsn = erase(&node, "e", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &[]).await;
-    assert_eq!(places(&node, lsn, PlaceState::OutOfReach), ["target of sink s", "topic parked", "topic reasons"]);
+    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), ["target of sink s", "topic parked", "topic reasons"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -406,7 +406,7 @@ async fn a_row_is_erased_from_a_table_after_its_record_is_gone() {
 
     let lsn = erase(&node, "t", 0, Erasure::default()).await;
     assert_eq!(node.sql("SELECT * FROM t").await, ["2|Bob"]);
-    until(|| places(&node, lsn, PlaceState::Done).len() == 3).await;
+    until(|| locations(&node, lsn, PlaceState::Done).len() == 3).await;
     assert_eq!(node.sql("SELECT * FROM earliest").await, ["Bob"]);
     assert!(!is_in_views(&node).await);
 }
@@ -420,7 +420,7 @@ async fn copies_of_the_invalid_records_of_a_table_are_named() {
 
     node.sql("CREATE TABLE reasons AS SELECT reason FROM daybook.table_errors").await;
     assert_eq!(node.sql("SELECT count(*) FROM reasons").await, ["1"]);
-    assert!(plan(&node, "t", &[], &[]).unreached.iter().any(|(place, _)| place == "topic reasons"));
+    assert!(plan(&node, "t", &[], &[]).unreached.iter().any(|(location, _)| location == "topic reasons"));
     assert!(plan(&node, "e", &[], &[]).unreached.is_empty());
 }
 
@@ -432,7 +432,8 @@ async fn copies_of_stream_names_and_frequent_keys_are_named() {
     node.sql("CREATE TABLE names AS SELECT min(stream) AS name FROM daybook.streams").await;
     node.sql("CREATE TABLE hot AS SELECT min(key) AS name FROM daybook.frequent_keys").await;
 
-    let is_named = |topic, copy: &str| plan(&node, topic, &[], &[]).unreached.iter().any(|(place, _)| place == copy);
+    let is_named =
+        |topic, copy: &str| plan(&node, topic, &[], &[]).unreached.iter().any(|(location, _)| location == copy);
     assert!(is_named("e", "topic names"));
     assert!(!is_named("t", "topic names"));
     assert!(is_named("t", "topic hot"));

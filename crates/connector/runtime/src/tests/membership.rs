@@ -4,7 +4,7 @@ use daybook_auth::{Access, PutUser};
 use daybook_shards::{Erasure, PlaceState};
 use daybook_sink::{SinkControl, SinkState};
 
-use super::erasure::{erase, places, plan, until_waiting};
+use super::erasure::{erase, locations, plan, until_waiting};
 use super::harness::{Node, until};
 use super::memory_target::store;
 
@@ -52,7 +52,7 @@ async fn a_schema_includes_later_tables_and_follows_their_changes() {
     assert_eq!([rows_in_target(&node, "a"), rows_in_target(&node, "m")], [1, 2]);
     until(|| node.views.view("shop.m").unwrap().held_by_sink("s").is_some()).await;
 
-    run(&mut node, "CREATE OR REPLACE MATERIALIZED VIEW shop.m AS SELECT * FROM t WHERE id = 1").await;
+    run(&mut node, "CREATE OR RELOCATION MATERIALIZED VIEW shop.m AS SELECT * FROM t WHERE id = 1").await;
     run(&mut node, "ALTER SCHEMA shop RENAME TO store; TRUNCATE store.a; WAIT FOR SINK s").await;
     assert_eq!([rows_in_target(&node, "a"), rows_in_target(&node, "m")], [0, 1]);
 
@@ -148,6 +148,6 @@ async fn an_erasure_waits_for_all_tables_and_names_one_that_has_left() {
     let second = erase(&node, "t", 1, Erasure::default()).await;
     until_waiting(&node, second, &[]).await;
     assert_eq!(rows_in_target(&node, "m"), 0);
-    assert_eq!(places(&node, second, PlaceState::OutOfReach), [left]);
-    assert!(places(&node, first, PlaceState::OutOfReach).is_empty());
+    assert_eq!(locations(&node, second, PlaceState::OutOfReach), [left]);
+    assert!(locations(&node, first, PlaceState::OutOfReach).is_empty());
 }
