@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::EstimatedSize;
-use crate::{AppendBatch, MemberId, PutSharePartition};
+use crate::{AppendBatch, MemberId, PutSharePartition, ShareRefusal};
 
 /// Replicas of a data shard, if the cluster has as many members.
 pub const REPLICAS: usize = 3;
@@ -86,6 +86,17 @@ pub enum ShardRefusal {
     Invalid,
     #[error("batch {expected} of the data shard must be ordered first")]
     Gap { expected: BatchNumber },
+}
+
+/// Why [`PutSpreadShare`] had no effect.
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SpreadShareRefusal {
+    /// The sender is not the recorded leader of the partition's data shard.
+    #[error(transparent)]
+    Shard(ShardRefusal),
+    /// The sender leads the partition, but the progress or the dead letters were refused.
+    #[error(transparent)]
+    Share(ShareRefusal),
 }
 
 impl EstimatedSize for PlanShard {}

@@ -58,7 +58,7 @@ pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 pub use data_shards::{
     AbandonShard, DrainMember, LostOffsets, PlanShard, PutSpreadShare, REPLICAS, RecoverShard, ReportShard,
-    ShardRefusal,
+    ShardRefusal, SpreadShareRefusal,
 };
 pub use daybook_codec::DecodeError;
 pub use daybook_types::NodeRole;
@@ -185,7 +185,7 @@ declare::commands! {
     124 "report_shard" ReportShard -> Result<(), ShardRefusal>;
     125 "drain_member" DrainMember -> ();
     126 "abandon_shard" AbandonShard -> Result<LostOffsets, ShardRefusal>;
-    127 "put_spread_share" PutSpreadShare -> Result<Result<(), ShareRefusal>, ShardRefusal>;
+    127 "put_spread_share" PutSpreadShare -> Result<(), SpreadShareRefusal>;
     /// The LSN at which the erasure was first applied.
     130 "erase" Erase -> daybook_types::Lsn;
     131 "note_derivation" NoteDerivation -> ();

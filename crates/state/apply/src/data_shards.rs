@@ -15,7 +15,7 @@ use std::sync::Arc;
 use daybook_catalog::{Members, ShardMap};
 use daybook_command::{
     AbandonShard, Decision, LostOffsets, PlaceDecisions, PlanShard, PutSpreadShare, ReportShard, ShardRefusal,
-    ShareRefusal,
+    SpreadShareRefusal,
 };
 use daybook_kv::KvError;
 use daybook_partition::{DecisionQueue, OrderProgress, Placement};
@@ -178,16 +178,20 @@ impl ShardState {
         at: EntryId,
         time: TimestampMs,
         PutSpreadShare { shard, term, put, read_at, letters }: &PutSpreadShare,
-    ) -> Result<Result<Result<(), ShareRefusal>, ShardRefusal>, KvError> {
+    ) -> Result<Result<(), SpreadShareRefusal>, KvError> {
         let recorded = self.derived.shard_map.borrow().find(*shard).map(|info| info.term());
         let exists = self.partitions.contains_key(&put.partition);
         let is_elsewhere = exists && self.shard_of(put.partition) != Some(*shard);
 
         Ok(match (recorded, letters) {
-            (Err(refusal), _) => Err(refusal),
-            (Ok(recorded), _) if recorded != *term || is_elsewhere => Err(ShardRefusal::Stale),
-            (Ok(_), Some(letters)) => Ok(self.write_dead_letters(at, time, put, *read_at, letters)?),
-            (Ok(_), None) => Ok(self.derived.share_groups.write().put(put, |_| exists)),
+            (Err(refusal), _) => Err(SpreadShareRefusal::Shard(refusal)),
+            (Ok(recorded), _) if recorded != *term || is_elsewhere => {
+                Err(SpreadShareRefusal::Shard(ShardRefusal::Stale))
+            }
+            (Ok(_), Some(letters)) => {
+                self.write_dead_letters(at, time, put, *read_at, letters)?.map_err(SpreadShareRefusal::Share)
+            }
+            (Ok(_), None) => self.derived.share_groups.write().put(put, |_| exists).map_err(SpreadShareRefusal::Share),
         })
     }
 

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use daybook_command::{
-    AppendBatch, ProposeError, PutSharePartition, PutSpreadShare, SharePartitionState, ShareRefusal, WriteDeadLetters,
+    AppendBatch, ProposeError, PutSharePartition, PutSpreadShare, SharePartitionState, ShareRefusal,
+    SpreadShareRefusal, WriteDeadLetters,
 };
 use daybook_delivery::MonotonicMs;
 use daybook_shards::LeadingTerm;
@@ -189,10 +190,12 @@ impl SharePartition {
         let (read_at, letters) = letters.unzip();
         let read_at = read_at.unwrap_or_default();
         let answer = match letters {
-            _ if shard != main.id() => main
-                .propose(PutSpreadShare { shard, term, put, read_at, letters })
-                .await?
-                .map_err(|_| ProposeError::NotLeader)?,
+            _ if shard != main.id() => match main.propose(PutSpreadShare { shard, term, put, read_at, letters }).await?
+            {
+                Ok(()) => Ok(()),
+                Err(SpreadShareRefusal::Share(refusal)) => Err(refusal),
+                Err(SpreadShareRefusal::Shard(_)) => return Err(ProposeError::NotLeader.into()),
+            },
             Some(letters) => main.fenced(term).propose(WriteDeadLetters { put, read_at, letters }).await?,
             None => main.fenced(term).propose(put).await?,
         };

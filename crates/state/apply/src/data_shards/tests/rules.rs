@@ -191,9 +191,9 @@ fn only_the_recorded_leader_stores_the_progress_of_a_share_group() {
         })
     };
     for (shard, term) in [(FIRST, 1), (FIRST, 3), (SECOND, 1)] {
-        assert_eq!(store(shard, term), Err(ShardRefusal::Stale));
+        assert_eq!(store(shard, term), Err(SpreadShareRefusal::Shard(ShardRefusal::Stale)));
     }
-    assert_eq!(store(FIRST, 2), Ok(Ok(())));
+    assert_eq!(store(FIRST, 2), Ok(()));
 }
 
 #[test]
