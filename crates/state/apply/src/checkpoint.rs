@@ -2,44 +2,14 @@
 
 use std::sync::Arc;
 
-use daybook_codec::DecodeError;
-use daybook_kv::{KvError, Space, Store};
+use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
-use daybook_types::{FaultKind, Lsn, PartitionId, ShardId, UnsupportedRules};
-use thiserror::Error;
+use daybook_types::{Lsn, PartitionId};
 
 use crate::kinds::KINDS;
+use crate::restore_error::RestoreError;
 use crate::state::ShardState;
 use crate::steps::{Cuts, Steps};
-
-/// Why the state cannot be restored from a checkpoint.
-#[derive(Debug, Error)]
-pub enum RestoreError {
-    #[error(transparent)]
-    Index(#[from] KvError),
-    #[error(transparent)]
-    Rules(#[from] UnsupportedRules),
-    #[error("invalid key in space \"{space}\" of the index store")]
-    Key { space: Space },
-    #[error("could not read the value of {key} in space \"{space}\" of the index store: {source}")]
-    Value { space: Space, key: String, source: DecodeError },
-    #[error(transparent)]
-    Streams(#[from] daybook_event_stream::RestoreError),
-    #[error("partition {partition} does not belong to any topic")]
-    Stray { partition: PartitionId },
-    #[error("the files of data shard {shard} do not belong to this cluster; move them away, or restore a backup")]
-    Misfit { shard: ShardId },
-}
-
-impl RestoreError {
-    pub fn kind(&self) -> FaultKind {
-        match self {
-            Self::Index(error) => error.kind(),
-            Self::Streams(error) => error.kind(),
-            _ => FaultKind::Corrupt,
-        }
-    }
-}
 
 impl ShardState {
     /// The state as of the last checkpoint; empty if there was none.

@@ -25,12 +25,12 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use crate::change_counters::{ChangeCounters, Metadata};
+use crate::clock_jumps::ClockJumps;
 use crate::data_shards::{StageProgress, Staged};
 use crate::digest::Digest;
 use crate::history::{History, Removal, Removals};
-use crate::kinds::clock_jumps::ClockJumps;
-use crate::kinds::leases::Leases;
-use crate::kinds::schema_marks::SchemaMarks;
+use crate::leases::Leases;
+use crate::schema_marks::SchemaMarks;
 use crate::steps::Steps;
 use crate::watermarks::Watermarks;
 

@@ -1,14 +1,13 @@
 //! A digest of the whole state. Two states that applied the same entries have the same digest, regardless of
 //! checkpoints and restarts. Digests are comparable only if [`Digest::program`] is equal.
 
+mod compute;
+
 use std::fmt;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::{Arc, LazyLock};
 
-use daybook_types::{Lsn, RulesVersion};
-
-use crate::kinds::KINDS;
-use crate::state::ShardState;
+use daybook_types::Lsn;
 
 /// One hash per kind of state, so that a difference shows which kind differs.
 #[derive(Clone, Debug)]
@@ -28,34 +27,7 @@ pub(crate) struct KindHasher {
     deferred: Vec<DeferredHash>,
 }
 
-impl ShardState {
-    /// The digest of the state as it is now. Offsets, users and rules are only hashed when the digest is read.
-    pub fn digest(&self) -> Digest {
-        let mut kinds = Vec::new();
-        for kind in KINDS {
-            let mut hasher = KindHasher::default();
-            kind.digest(self, &mut hasher);
-            kinds.push((kind.name(), hasher));
-        }
-        let finish: FinishHashes =
-            Box::new(move || kinds.into_iter().map(|(name, hasher)| (name, hasher.complete())).collect());
-        Digest { hashes: Arc::new(LazyLock::new(finish)), applied: self.applied }
-    }
-
-    /// Applies `TakeDigest` in the entry `lsn`.
-    pub(crate) fn publish_digest(&self, lsn: Lsn) {
-        self.derived.digest.send_replace(Some(Digest { applied: lsn, ..self.digest() }));
-    }
-}
-
 impl Digest {
-    /// Identifies how this program computes digests: its release, its kinds of state and its hash function.
-    pub fn program() -> u64 {
-        let mut hasher = DefaultHasher::new();
-        (env!("CARGO_PKG_VERSION"), RulesVersion::LATEST, ShardState::empty().digest().hashes()).hash(&mut hasher);
-        hasher.finish()
-    }
-
     /// The name and the hash of each kind of state. The first call blocks for a time proportional to the state.
     pub fn hashes(&self) -> &[(&'static str, u64)] {
         self.hashes.as_slice()

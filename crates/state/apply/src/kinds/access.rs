@@ -7,9 +7,9 @@ use bytes::Bytes;
 use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
 
-use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::ShardState;
 use crate::stored::{put_or_remove, scan};
 

@@ -7,9 +7,9 @@ use daybook_consumer_group::{decode_offset, encode_offset};
 use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
 
-use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::ShardState;
 use crate::stored::{GroupPartition, Key, put_or_remove, scan};
 

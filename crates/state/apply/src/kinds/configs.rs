@@ -8,9 +8,9 @@ use daybook_catalog::DynamicConfigs;
 use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
 
-use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::ShardState;
 use crate::stored::{Key, put_or_remove, scan};
 

@@ -13,9 +13,9 @@ use daybook_partition::{DecisionQueue, NumberedQueue, OrderState};
 use daybook_state_machine::CheckpointContent;
 use daybook_types::ShardId;
 
-use super::{Kind, MapKind};
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::{Kind, MapKind};
 use crate::state::ShardState;
 use crate::stored::{get_meta, put_meta};
 

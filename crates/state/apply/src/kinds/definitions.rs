@@ -9,9 +9,9 @@ use daybook_definition::{Definition, Definitions, FormerNames, PUBLIC_SCHEMA};
 use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
 
-use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::ShardState;
 use crate::stored::{Key, get_meta, put_or_remove, scan};
 

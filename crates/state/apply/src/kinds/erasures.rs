@@ -10,7 +10,7 @@ use daybook_kv::Space;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 use tokio::sync::watch;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::{DerivedState, Metadata, ShardState};
 
 /// Of the erasures that cause one command to be refused, only this many of the latest wait for its removal from the WAL.

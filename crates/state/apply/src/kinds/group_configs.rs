@@ -6,7 +6,7 @@ use daybook_consumer_group::{decode_configs, encode_configs};
 use daybook_kv::Space;
 use daybook_types::GroupId;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 
 pub(super) struct GroupConfigsKind;

@@ -7,8 +7,8 @@ use daybook_codec::{DecodeError, Reader};
 use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
 
-use super::Kind;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::ShardState;
 use crate::stored::{put_or_remove, scan};
 use crate::{Removal, RestoreError};

@@ -5,7 +5,7 @@ use daybook_codec::DecodeError;
 use daybook_kv::Space;
 use daybook_types::GroupId;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 
 pub(super) struct MembershipsKind;

@@ -16,9 +16,9 @@ use daybook_segment::{Roll, StampedBatch};
 use daybook_state_machine::{CheckpointContent, PartitionAppend};
 use daybook_types::{Offset, PartitionId, ProducerId};
 
-use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::{Removed, ShardState};
 use crate::stored::{put_or_remove, scan};
 

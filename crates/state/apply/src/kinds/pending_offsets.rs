@@ -6,7 +6,7 @@ use daybook_consumer_group::{decode_pending, encode_pending};
 use daybook_kv::Space;
 use daybook_types::ProducerId;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 use crate::stored::GroupPartition;
 

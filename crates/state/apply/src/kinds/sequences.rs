@@ -7,7 +7,7 @@ use daybook_definition::SequencesOfDefinition;
 use daybook_kv::Space;
 use daybook_types::Lsn;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 
 pub(super) struct SequencesKind;

@@ -5,7 +5,7 @@ use daybook_codec::DecodeError;
 use daybook_consumer_group::{decode_share_partition, encode_share_partition};
 use daybook_kv::Space;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 use crate::stored::GroupPartition;
 

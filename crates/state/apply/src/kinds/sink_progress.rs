@@ -4,7 +4,7 @@ use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_kv::Space;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 
 pub(super) struct SinkProgressKind;

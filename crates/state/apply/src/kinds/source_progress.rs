@@ -5,7 +5,7 @@ use daybook_codec::DecodeError;
 use daybook_definition::Progress;
 use daybook_kv::Space;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 
 pub(super) struct SourceProgressKind;

@@ -11,9 +11,9 @@ use daybook_partition::NumberedQueue;
 use daybook_state_machine::CheckpointContent;
 use daybook_types::DecisionNumber;
 
-use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::ShardState;
 use crate::stored::{get_meta, put_meta, put_or_remove, scan};
 

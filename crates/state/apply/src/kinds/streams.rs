@@ -7,9 +7,9 @@ use daybook_event_stream::EventStreams;
 use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
 
-use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::ShardState;
 
 pub(super) struct StreamsKind;

@@ -10,9 +10,9 @@ use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
-use super::{Kind, MapKind};
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::{Kind, MapKind};
 use crate::state::ShardState;
 use crate::stored::{Key, get_meta, put_meta, take_array};
 use crate::watermarks::Watermark;

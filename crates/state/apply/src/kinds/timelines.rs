@@ -9,9 +9,9 @@ use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
 use daybook_types::Timelines;
 
-use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
+use crate::kind::Kind;
 use crate::state::ShardState;
 use crate::stored::{get_meta, put_meta};
 

@@ -8,7 +8,7 @@ use daybook_codec::DecodeError;
 use daybook_kv::Space;
 use daybook_types::TopicId;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 
 pub(super) struct TopicsKind;

@@ -6,7 +6,7 @@ use daybook_kv::Space;
 use daybook_transaction::Transactional;
 use daybook_types::TransactionalId;
 
-use super::MapKind;
+use crate::kind::MapKind;
 use crate::state::ShardState;
 
 pub(super) struct TransactionsKind;

@@ -1,4 +1,7 @@
+use std::sync::Arc;
+
 use daybook_command::*;
+use daybook_kv::Store;
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{RulesVersion, Term};
 
