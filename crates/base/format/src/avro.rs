@@ -12,10 +12,10 @@ use daybook_schema::avro_types;
 use daybook_types::{SchemaSource, SchemaType};
 use schema::Schema;
 
+use crate::error::SchemaError;
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
 use crate::path::Step;
-use crate::schema_error::SchemaError;
 use crate::shape::Shape;
 
 /// An attribute of a field in a derived schema: its strings contain JSON.

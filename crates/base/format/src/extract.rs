@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 
 use daybook_codec::write_json_string;
 
+use crate::error::Mismatch;
 use crate::json::{self, FieldSet, Kind, Slot, WantedPaths};
-use crate::payload::Mismatch;
 use crate::typed::Typed;
 
 /// A few bytes can expand to many items and names, so the size of a value is limited. This is the allowance per input byte.

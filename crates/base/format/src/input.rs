@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::error::Mismatch;
 use crate::json::{self, Kind, Slot};
-use crate::payload::Mismatch;
 
 /// Maximum bytes of a value in an error.
 const SHOWN_BYTES_MAX: usize = 80;

@@ -7,6 +7,7 @@
 mod avro;
 mod codec;
 mod derive;
+mod error;
 mod extract;
 mod input;
 pub mod json;
@@ -15,7 +16,6 @@ mod patch;
 mod path;
 mod payload;
 mod protobuf;
-mod schema_error;
 mod shape;
 pub mod text;
 mod typed;
@@ -23,9 +23,9 @@ pub mod value;
 
 pub use codec::{Codec, schema_type_of_option, split_prefix};
 pub use derive::{derive_schema, is_derived};
+pub use error::{Mismatch, SchemaError};
 pub use path::{JsonPath, Step};
-pub use payload::{Format, Mismatch, Payload, RegistryFormat};
-pub use schema_error::SchemaError;
+pub use payload::{Format, Payload, RegistryFormat};
 pub use shape::{NamedShape, Shape};
 pub use typed::Typed;
 

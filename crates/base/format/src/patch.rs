@@ -2,10 +2,10 @@
 
 use daybook_codec::write_json_string;
 
+use crate::error::Mismatch;
 use crate::input::Input;
 use crate::json::{self, Kind, Slot};
 use crate::path::Step;
-use crate::payload::Mismatch;
 
 /// No decoder reads a deeper value.
 pub(crate) const STEPS_MAX: usize = 128;

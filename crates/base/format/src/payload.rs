@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use daybook_types::{SchemaId, SchemaType};
 
 use crate::avro::Avro;
+use crate::error::{Mismatch, SchemaError};
 use crate::extract::{Extractor, Target};
 use crate::json::{self, Slot, WantedPaths};
 use crate::patch::{self, STEPS_MAX};
 use crate::path::JsonPath;
 use crate::protobuf::Protobuf;
-use crate::schema_error::SchemaError;
 
 /// The encoding of record values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,9 +54,6 @@ pub struct RegistryFormat {
     /// The Protobuf message that every value must be.
     pub message: Option<String>,
 }
-
-/// Why a value cannot be read.
-pub type Mismatch = String;
 
 /// A reader for the values of one schema, without their prefix.
 #[derive(Debug)]

@@ -13,10 +13,10 @@ use daybook_types::SchemaSource;
 use schema::{MessageId, Schema};
 use wire::{Wire, put_zigzag, zigzag};
 
+use crate::error::SchemaError;
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
 use crate::path::Step;
-use crate::schema_error::SchemaError;
 use crate::shape::Shape;
 
 #[derive(Debug)]

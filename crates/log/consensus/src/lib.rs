@@ -35,6 +35,7 @@ mod runtime;
 mod start;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 pub use budget_share::BudgetShare;
 pub use change_members::{ControlError, MemberChange};

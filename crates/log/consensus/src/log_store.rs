@@ -24,8 +24,8 @@ use tokio::time::Instant;
 use crate::budget_share::BudgetShare;
 use crate::config::{Commands, LogId, NO_MEMBER, Payload, RaftEntry, Types, Vote, log_id, lsn_of, term_of};
 use crate::entry_cache::EntryCache;
-use crate::lost_state::{describe, restore_vote};
 use crate::membership::{decode_membership, decode_vote, encode_membership, encode_vote};
+use crate::witness::{describe, restore_vote};
 use crate::{record_kind, runtime};
 
 /// Bytes of WAL that are read and decoded at once.

@@ -1,33 +1,21 @@
 //! Detects that this member's disk has lost its vote or entries that it acknowledged (decision 70).
 //!
-//! A member has a [`Witness`] exactly while its group has another voter, from which it can receive lost entries.
+//! A member has a [`daybook_wal::Witness`] exactly while its group has another voter, from which it can receive lost entries.
 
 use std::io;
 use std::sync::Arc;
 
 use daybook_command::Member;
 use daybook_types::{Lsn, Term};
-use daybook_wal::{Wal, Witness, Witnessed};
+use daybook_wal::Witnessed;
 use tokio::time::{sleep, timeout};
 
 use crate::engine::{Consensus, Stopped};
-use crate::membership::decode_vote;
 use crate::openraft_state_machine::ApplyTarget;
 use crate::options::StartMode;
 use crate::probe::Probes;
 use crate::runtime;
-
-/// Replaces a vote that is missing or older than its second copy.
-pub(crate) fn restore_vote(wal: &Wal, witness: &Witness) -> io::Result<()> {
-    let copy = witness.get().unwrap_or_default().hard_state;
-    let rank = |bytes| decode_vote(bytes).map(|vote| (vote.leader_id.term, vote.committed));
-    if copy.is_empty() || wal.hard_state().map(rank).transpose()? >= Some(rank(copy.clone())?) {
-        return Ok(());
-    }
-
-    tracing::warn!("the stored vote was missing, damaged or old, and is restored from its copy; check the disk");
-    wal.save_hard_state(&copy).map_err(io::Error::other)
-}
+use crate::witness::describe;
 
 impl<M: ApplyTarget> Consensus<M> {
     /// Whether damage may have removed entries that this member has not received again.
@@ -35,7 +23,7 @@ impl<M: ApplyTarget> Consensus<M> {
         self.local.lock().is_log_incomplete
     }
 
-    /// Prepares the purge of a file that [`Wal::damaged`] reports. Stops the engine if its entry `lsn` cannot be applied.
+    /// Prepares the purge of a file that `Wal::damaged` reports. Stops the engine if its entry `lsn` cannot be applied.
     pub async fn leave_damaged_file(&self, lsn: Lsn) -> Result<(), Stopped> {
         let wal = Arc::clone(&self.wal);
         let left = runtime::blocking(move || wal.leave_damaged_file().map_err(io::Error::other)).await;
@@ -138,11 +126,4 @@ impl<M: ApplyTarget> Consensus<M> {
             }
         }
     }
-}
-
-/// The witness of a log that is synced.
-pub(crate) fn describe(wal: &Wal) -> Witnessed {
-    let hard_state = wal.hard_state().unwrap_or_default();
-    let last = wal.last();
-    Witnessed { hard_state, acknowledged: last, synced: last, ..Witnessed::default() }
 }

@@ -2,7 +2,7 @@
 //! log is kept behind it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use daybook_consensus::{BudgetShare, StartMode, Status, Stopped};
@@ -11,9 +11,10 @@ use daybook_wal::{SyncPolicy, Wal};
 use tokio::time::Instant;
 
 use crate::apply::Engine;
+use crate::archived_log::ArchivedLog;
 use crate::disk_space::DiskSpace;
 use crate::flush::Flusher;
-use crate::shard::ShardOptions;
+use crate::options::ShardOptions;
 
 /// Checkpoint delay after a rewrite, and on a full disk. Replaced and deleted files use space until the checkpoint.
 const REWRITTEN_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,27 +31,6 @@ const BACKLOG_SYNC_INTERVAL: Duration = Duration::from_secs(5);
 const LOG_KEEP_FACTOR_MAX: u64 = 4;
 /// Shards that share a budget divide the checkpoint threshold by at most this. Flushes limit their memory with fewer fsyncs.
 const THRESHOLD_DIVISOR_MAX: u64 = 4;
-
-/// The last entry that an archive has copied. Later entries are kept, up to four times `log_keep_bytes`. Clones share it.
-#[derive(Clone, Debug)]
-pub struct ArchivedLog(Arc<AtomicU64>);
-
-impl ArchivedLog {
-    pub(crate) fn get(&self) -> Lsn {
-        Lsn(self.0.load(Ordering::Acquire))
-    }
-
-    pub fn set(&self, lsn: Lsn) {
-        self.0.store(lsn.0, Ordering::Release);
-    }
-}
-
-/// Keeps no entries.
-impl Default for ArchivedLog {
-    fn default() -> Self {
-        Self(Arc::new(u64::MAX.into()))
-    }
-}
 
 pub(crate) struct CheckpointTrigger {
     pub wal: Arc<Wal>,

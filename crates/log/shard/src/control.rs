@@ -12,7 +12,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::apply::Engine;
-use crate::checkpoint_trigger::{ArchivedLog, checkpoint_now};
+use crate::archived_log::ArchivedLog;
+use crate::checkpoint_trigger::checkpoint_now;
 use crate::disk_space::Admission;
 
 /// Operations that run at the same time. As many again may be queued.

@@ -8,6 +8,7 @@
 //! The shard does not know the derived state: its caller provides a `StateMachine`.
 
 mod apply;
+mod archived_log;
 mod checkpoint;
 mod checkpoint_trigger;
 mod control;
@@ -16,6 +17,7 @@ mod flight;
 mod flush;
 mod forward;
 mod log_time;
+mod options;
 mod proposer;
 mod publish;
 mod queue;
@@ -24,11 +26,12 @@ mod replay;
 mod shard;
 mod storage;
 
-pub use checkpoint_trigger::ArchivedLog;
+pub use archived_log::ArchivedLog;
 pub use control::{LogHold, ShardControl};
 pub use disk_space::{DiskSpace, PendingBytes};
+pub use options::ShardOptions;
 pub use replay::Replay;
-pub use shard::{Shard, ShardOptions, StartShardError};
+pub use shard::{Shard, StartShardError};
 pub use storage::{OpenStorageError, Storage, StorageOptions};
 
 pub use daybook_command::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};

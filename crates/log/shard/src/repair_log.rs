@@ -10,7 +10,7 @@ use daybook_wal::{OpenError, Salvage, Wal, Witness};
 use daybook_world::Disk;
 
 use crate::apply::Engine;
-use crate::checkpoint_trigger::ArchivedLog;
+use crate::archived_log::ArchivedLog;
 use crate::control::purge;
 use crate::storage::{OpenStorageError, Storage};
 

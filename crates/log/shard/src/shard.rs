@@ -3,14 +3,13 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use daybook_command::{ProposalSender, ProposeError, ShardStatus, StatusWatch};
 use daybook_consensus::{
     ClusterOptions, Consensus, ControlError, Execution, Inbound, Parts, ShardClock, StartError, TaskGroup,
 };
 use daybook_state_machine::StateMachine;
-use daybook_types::{Lsn, NodeId, ShardId};
+use daybook_types::Lsn;
 use daybook_world::Clock;
 use futures::future::BoxFuture;
 use thiserror::Error;
@@ -22,22 +21,11 @@ use crate::apply::{Applier, Crash};
 use crate::checkpoint_trigger::{CheckpointTrigger, is_log_full, threshold};
 use crate::control::{OPERATIONS_MAX, Operation, ShardControl};
 use crate::flush::Flusher;
+use crate::options::ShardOptions;
 use crate::proposer::{Accepted, Proposer, Stop};
 use crate::publish::Publisher;
 use crate::repair_log::count_repair;
 use crate::storage::Storage;
-
-#[derive(Clone, Debug)]
-pub struct ShardOptions {
-    pub node: NodeId,
-    pub shard: ShardId,
-    /// Bytes of commands between acceptance and answer.
-    pub in_flight_bytes_max: usize,
-    /// Bytes of WAL that trigger a checkpoint. Recovery replays about this much.
-    pub checkpoint_wal_bytes: u64,
-    /// Age at which a checkpoint is due even if the WAL is short.
-    pub checkpoint_interval: Duration,
-}
 
 /// A running shard. If it is dropped without `stop`, recovery replays the last writes and nothing is lost.
 #[derive(Debug)]

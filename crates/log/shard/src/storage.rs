@@ -14,7 +14,7 @@ use daybook_wal::{Damage, Options as WalOptions, Salvage, Wal, Witness};
 use daybook_world::{Disk, DiskError};
 use thiserror::Error;
 
-use crate::checkpoint_trigger::ArchivedLog;
+use crate::archived_log::ArchivedLog;
 use crate::disk_space::DiskSpace;
 use crate::log_time::LogTime;
 

@@ -7,7 +7,6 @@ mod local;
 mod query;
 
 use std::fmt::Debug;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use daybook_access::AccessState;
@@ -18,11 +17,8 @@ use daybook_types::{Lsn, NodeId, ShardId, Term, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-pub use self::query::{Answer, BatchRange, Query, QueryError};
-use crate::{Cut, Erasures, HeldLease, ShardHandle};
-
-/// The outcome of a proposal or of a read barrier.
-pub type Proposed<T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Send>>;
+pub use self::query::{Answer, Query, QueryError};
+use crate::{Cut, Erasures, HeldLease, Proposed, ShardHandle};
 
 /// How a [`ShardClient`] reaches its shard. Methods mean the same as those of [`ShardHandle`] with the same name.
 pub trait ShardConnection: Debug + Send + Sync {

@@ -1,6 +1,7 @@
 //! The handle of one shard: proposing commands, and leadership. The other modules of this crate add the reads.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use daybook_apply::DerivedState;
@@ -19,6 +20,9 @@ use uuid::Uuid;
 use crate::data_shards::DataShards;
 use crate::erasures::OwnErasures;
 use crate::member_reports::MemberReport;
+
+/// The outcome of a proposal or of a read barrier.
+pub type Proposed<T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Send>>;
 
 /// Proposes to one shard and reads from it. Clones are cheap.
 #[derive(Clone, Debug)]

@@ -4,19 +4,35 @@ use std::ops::Range;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
+use daybook_codec::{Codec, Rest};
+use daybook_command::CompactionBounds;
 use daybook_partition::{Tail, TailBatch};
 use daybook_record::{BatchError, STAMP_BYTES, batches};
 use daybook_segment::FileSlice;
 use daybook_types::{FaultKind, Offset, PartitionId, ShardId, TimestampMs};
 use daybook_world::{DiskError, scan_step};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::aborted_records::{Isolation, until};
-use crate::client::BatchRange;
 use crate::handle::ShardHandle;
 
 /// Smaller batches are copied: two parts of a vectored write cost more than so few bytes.
 const REFERENCED_BYTES_MIN: usize = 1024;
+
+/// Stored batches, with all that a reader needs to decide which records are visible.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
+pub struct BatchRange {
+    /// The offset after the last batch, or the requested offset if there is none.
+    pub next_offset: Offset,
+    /// As of a time after the batches were read.
+    pub compaction: CompactionBounds,
+    /// The base offsets of the batches whose transaction was aborted, ascending.
+    pub aborted: Vec<Offset>,
+    /// Whole batches in Kafka's format. Empty if compaction has removed all records of the range.
+    #[codec(with = Rest)]
+    pub batches: Bytes,
+}
 
 /// Whole batches, to be sent one piece after the other.
 #[derive(Debug, Default)]

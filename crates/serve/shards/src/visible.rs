@@ -9,8 +9,9 @@ use daybook_record::{BatchError, BatchHeader, DecodedRecords, batches};
 use daybook_types::{Offset, PartitionId, ProducerId};
 use thiserror::Error;
 
-use crate::client::{BatchRange, QueryError, ShardClient};
+use crate::client::{QueryError, ShardClient};
 use crate::member_reports::MissedOffsets;
+use crate::records::BatchRange;
 
 /// A chunk ends with the batch that reaches this size after expansion, or with an invalid batch.
 const CHUNK_BYTES: usize = 4 * 1024 * 1024;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::schema_error::SchemaError;
+use crate::error::SchemaError;
 use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
 
 #[derive(Debug)]

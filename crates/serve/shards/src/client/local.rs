@@ -9,7 +9,8 @@ use daybook_definition::Definitions;
 use daybook_types::{Lsn, RulesVersion, ShardId};
 use tokio::sync::watch;
 
-use super::{Answer, ProposalTerms, Proposed, Query, ShardConnection};
+use super::{Answer, ProposalTerms, Query, ShardConnection};
+use crate::handle::Proposed;
 use crate::{Erasures, ShardHandle};
 
 impl ShardConnection for ShardHandle {

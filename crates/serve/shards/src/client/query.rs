@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bytes::Bytes;
-use daybook_codec::{Codec, Rest};
-use daybook_command::{CompactionBounds, DefinitionId, Leadership, MemberId, SubjectRefusal, WatermarkId};
+use daybook_command::{DefinitionId, Leadership, MemberId, SubjectRefusal, WatermarkId};
 use daybook_definition::{SequencesOfDefinition, StoredLease, StoredParkedRow, StoredSink};
 use daybook_record::EXPANDED_BYTES_MAX;
 use daybook_subject::SubjectState;
@@ -21,8 +19,9 @@ use thiserror::Error;
 
 use super::ShardClient;
 use crate::{
-    BLOCKING_BYTES_MAX, Cut, ErasurePlace, EventLocation, Located, MemberReport, NearestCut, Order, PartitionEnds,
-    PastPosition, PickedRecord, PlaceReport, ReadError, RecordPicker, ShardHandle, StoredForm, Stream, TopicHistory,
+    BLOCKING_BYTES_MAX, BatchRange, Cut, ErasurePlace, EventLocation, Located, MemberReport, NearestCut, Order,
+    PartitionEnds, PastPosition, PickedRecord, PlaceReport, ReadError, RecordPicker, ShardHandle, StoredForm, Stream,
+    TopicHistory,
 };
 
 /// An answer exceeds this by at most one batch or record.
@@ -145,20 +144,6 @@ daybook_ipc::requests! {
     Leads pub fn leads() -> Option<Leadership> = shard.leads();
     Leader pub fn leader() -> Option<MemberId> = shard.leader();
     MemberReports pub fn member_reports() -> Arc<BTreeMap<NodeId, MemberReport>> = shard.member_reports();
-}
-
-/// Stored batches, with all that a reader needs to decide which records are visible.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
-pub struct BatchRange {
-    /// The offset after the last batch, or the requested offset if there is none.
-    pub next_offset: Offset,
-    /// As of a time after the batches were read.
-    pub compaction: CompactionBounds,
-    /// The base offsets of the batches whose transaction was aborted, ascending.
-    pub aborted: Vec<Offset>,
-    /// Whole batches in Kafka's format. Empty if compaction has removed all records of the range.
-    #[codec(with = Rest)]
-    pub batches: Bytes,
 }
 
 /// Why a read has no result.

@@ -1,4 +1,4 @@
-//! Why a schema is refused.
+//! Why a schema or a value is refused.
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
@@ -12,3 +12,6 @@ pub enum SchemaError {
     #[error("the Protobuf schema has no message \"{name}\"")]
     UnknownMessage { name: String, defined: Vec<String> },
 }
+
+/// Why a value cannot be read.
+pub type Mismatch = String;
