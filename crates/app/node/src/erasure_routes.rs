@@ -12,7 +12,7 @@ use bytes::Bytes;
 use daybook_auth::Resource;
 use daybook_erasure::{EraseError, Request};
 use daybook_route::{Client, Json, Page, Paging, Path, Permission, Problem, Route, Routes, State, detached};
-use daybook_shards::{Erasure, PlaceState, Selector, ShardHandle};
+use daybook_shards::{Erasure, LocationState, Selector, ShardHandle};
 use daybook_types::{Offset, PartitionIndex};
 use daybook_view::{ErasureRequest, ViewStates};
 use serde::{Deserialize, Serialize};
@@ -199,8 +199,8 @@ impl ErasureApi {
     }
 
     fn report(&self, erasure: &Erasure) -> ErasureReport {
-        let places = self.shard.erasure_places(erasure.lsn);
-        let finished = places.iter().all(|place| place.state != PlaceState::Waiting);
+        let places = self.shard.erasure_locations(erasure.lsn);
+        let finished = places.iter().all(|place| place.state != LocationState::Waiting);
         let remains =
             BTreeSet::from_iter(places.iter().filter(|place| place.keeps_data()).map(|place| place.place.clone()));
         ErasureReport {

@@ -306,7 +306,7 @@ fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Re
             for (name, stream) in block {
                 verified.streams += 1;
                 // Earlier versions of an imported stream can be missing.
-                let locations = index.places(topic, &name, stream.created_version, stream.next)?;
+                let locations = index.locations(topic, &name, stream.created_version, stream.next)?;
                 let name = String::from_utf8_lossy(&name);
                 let found = locations.len() as u64;
                 let versions = stream.next.0.saturating_sub(stream.created_version.0);

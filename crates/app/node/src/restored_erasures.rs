@@ -15,7 +15,7 @@ use daybook::SHARD;
 use daybook_apply::DerivedState;
 use daybook_erasure::EraseError;
 use daybook_shard::Storage;
-use daybook_shards::{Erasure, PlaceState, ShardHandle};
+use daybook_shards::{Erasure, LocationState, ShardHandle};
 use daybook_snapshot::{seal, unseal};
 
 const PENDING_FILE: &str = "pending-erasures";
@@ -127,8 +127,8 @@ pub(crate) async fn apply_pending(data: &Path, shard: &ShardHandle) -> anyhow::R
 
 fn unfinished_shard(shard: &ShardHandle) -> Option<String> {
     let erasures = shard.erasures();
-    let mut places = erasures.iter().rev().flat_map(|erasure| shard.erasure_places_of_entry(erasure.lsn));
-    let waiting = places.find(|place| place.state == PlaceState::Waiting && place.place.starts_with("shard "))?;
+    let mut places = erasures.iter().rev().flat_map(|erasure| shard.erasure_locations_of_entry(erasure.lsn));
+    let waiting = places.find(|place| place.state == LocationState::Waiting && place.place.starts_with("shard "))?;
     Some(format!("{}: {}", waiting.place, waiting.reason))
 }
 

@@ -90,17 +90,17 @@ fn a_stream_is_standalone_if_its_category_contains_its_id() {
 
 #[test]
 fn a_stream_lives_in_the_topic_of_its_category() {
-    let place = |name: &str| {
+    let location = |name: &str| {
         let name = StreamName::new(name).expect("legal");
         (name.topic().as_str().to_owned(), name.category().to_owned(), name.partition_key().to_vec())
     };
-    assert_eq!(place("order-10491"), ("order".into(), "order".into(), b"order-10491".to_vec()));
-    assert_eq!(place("$$order-10491"), ("order".into(), "order".into(), b"order-10491".to_vec()));
-    assert_eq!(place("order"), ("order".into(), "order".into(), b"order".to_vec()));
-    assert_eq!(place("$settings").0, "_streams");
-    assert_eq!(place("a b-1").0, "_streams");
-    assert_eq!(place("_streams-1").0, "_streams");
-    assert_eq!(place("-1").0, "_streams");
+    assert_eq!(location("order-10491"), ("order".into(), "order".into(), b"order-10491".to_vec()));
+    assert_eq!(location("$$order-10491"), ("order".into(), "order".into(), b"order-10491".to_vec()));
+    assert_eq!(location("order"), ("order".into(), "order".into(), b"order".to_vec()));
+    assert_eq!(location("$settings").0, "_streams");
+    assert_eq!(location("a b-1").0, "_streams");
+    assert_eq!(location("_streams-1").0, "_streams");
+    assert_eq!(location("-1").0, "_streams");
     assert!(StreamName::new("").is_err());
     let is_in = |name: &str, category: &str| StreamName::new(name).expect("legal").is_in(category);
     assert!(is_in("order-1", "order") && is_in("a b-1", "a b") && is_in("a b-1", "_streams"));

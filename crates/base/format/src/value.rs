@@ -115,8 +115,8 @@ pub fn real(text: &str) -> Option<f32> {
 
 /// Whether a number changes if it is rounded to `scale` decimal places.
 pub fn needs_rounding(text: &str, scale: i8) -> bool {
-    let places = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
-    (places as i64 > scale.into() || text.contains(['e', 'E']))
+    let decimal_places = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+    (decimal_places as i64 > scale.into() || text.contains(['e', 'E']))
         && Digits::read(text).is_some_and(|digits| !digits.fits_scale(scale.into()))
 }
 
@@ -294,12 +294,12 @@ pub(crate) fn duration(text: &str) -> Option<(i64, i64, i64)> {
     Some((months.try_into().ok()?, days.try_into().ok()?, micros.try_into().ok()?))
 }
 
-/// The number times `10^places`, rounded to an integer. With 3 places, it converts milliseconds into microseconds.
-pub fn scaled(text: &str, places: i64) -> Option<i64> {
-    if let (Ok(number), Ok(places)) = (text.parse::<i64>(), u32::try_from(places)) {
-        return number.checked_mul(10_i64.checked_pow(places)?);
+/// The number times `10^decimal_places`, rounded to an integer. With 3 places, it converts milliseconds into microseconds.
+pub fn scaled(text: &str, decimal_places: i64) -> Option<i64> {
+    if let (Ok(number), Ok(decimal_places)) = (text.parse::<i64>(), u32::try_from(decimal_places)) {
+        return number.checked_mul(10_i64.checked_pow(decimal_places)?);
     }
-    let (is_negative, digits) = Digits::read(text)?.at_scale(places)?;
+    let (is_negative, digits) = Digits::read(text)?.at_scale(decimal_places)?;
     let value = digits.iter().try_fold(0_i64, |value, digit| value.checked_mul(10)?.checked_add((*digit).into()))?;
     Some(if is_negative { -value } else { value })
 }

@@ -53,7 +53,7 @@ pub enum Op {
 }
 
 impl Op {
-    fn place(&self) -> (u8, &[u8]) {
+    fn sort_key(&self) -> (u8, &[u8]) {
         match self {
             Self::Put { space, key, .. } | Self::Remove { space, key } => (space.tag(), key),
         }
@@ -143,12 +143,12 @@ impl Store {
     /// error the store refuses writes until it is reopened. Commits must not run concurrently.
     pub fn commit(&self, mut batch: Vec<Op>) -> Result<(), KvError> {
         // The engine searches for each key separately, so sorted keys make better use of the CPU cache.
-        batch.sort_by(|a, b| a.place().cmp(&b.place()));
+        batch.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
 
         let mut writes = Vec::with_capacity(batch.len());
         let mut ops = batch.into_iter().peekable();
         while let Some(op) = ops.next() {
-            if ops.peek().is_none_or(|next| next.place() != op.place()) {
+            if ops.peek().is_none_or(|next| next.sort_key() != op.sort_key()) {
                 self.add_writes(op, &mut writes)?;
             }
         }

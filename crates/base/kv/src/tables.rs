@@ -304,14 +304,14 @@ pub struct Table {
 impl Table {
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, TablesError> {
         let value =
-            self.shared.with_engine(|engine| engine.keyspace.get(self.place(key)))?.map_err(self.read_failed())?;
+            self.shared.with_engine(|engine| engine.keyspace.get(self.stored_key(key)))?.map_err(self.read_failed())?;
         Ok(value.map(Bytes::from))
     }
 
     /// All keys that begin with `prefix`, with their values, ascending (descending from the back), as of this moment. An empty
     /// prefix is the whole table.
     pub fn scan(&self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
-        self.shared.scan(&prefix_to_range(&self.place(prefix))).map(self.to_pair())
+        self.shared.scan(&prefix_to_range(&self.stored_key(prefix))).map(self.to_pair())
     }
 
     /// The keys from `from` up to and not including `to`, as of this moment.
@@ -322,7 +322,8 @@ impl Table {
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
         // The engine does not accept a range that ends before it begins.
         let found = (from < to).then(|| {
-            let keys: KeyRange = (Bound::Included(self.place(from).into()), Bound::Excluded(self.place(to).into()));
+            let keys: KeyRange =
+                (Bound::Included(self.stored_key(from).into()), Bound::Excluded(self.stored_key(to).into()));
             self.shared.scan(&keys).map(self.to_pair())
         });
         found.into_iter().flatten()
@@ -341,11 +342,11 @@ impl Table {
     }
 
     /// The key as stored in the engine: the table number, then the key.
-    fn place(&self, key: &[u8]) -> Vec<u8> {
-        let mut place = Vec::with_capacity(2 + key.len());
-        place.extend_from_slice(&self.number.to_be_bytes());
-        place.extend_from_slice(key);
-        place
+    fn stored_key(&self, key: &[u8]) -> Vec<u8> {
+        let mut stored_key = Vec::with_capacity(2 + key.len());
+        stored_key.extend_from_slice(&self.number.to_be_bytes());
+        stored_key.extend_from_slice(key);
+        stored_key
     }
 }
 
@@ -399,7 +400,7 @@ impl TablesBatch {
             return Err(TablesError::Key { bytes: key.len() });
         }
         self.bytes += key.len() + value.as_ref().map_or(0, Vec::len);
-        self.ops.push((table.place(key), value));
+        self.ops.push((table.stored_key(key), value));
         Ok(())
     }
 }

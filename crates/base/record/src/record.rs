@@ -35,8 +35,8 @@ pub fn records_for_apply(batch: &Bytes) -> Result<Records, BatchError> {
     const DECOMPRESSED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
     let mut records = records_within(batch, DECOMPRESSED_BYTES_MAX)?;
-    records.place.expansion = Expansion::new(usize::MAX);
-    records.place.previous_delta = None;
+    records.cursor.expansion = Expansion::new(usize::MAX);
+    records.cursor.previous_delta = None;
     Ok(records)
 }
 
@@ -50,9 +50,9 @@ pub fn records_within(batch: &Bytes, bytes_max: usize) -> Result<Records, BatchE
 
     let body = batch.slice(HEADER_BYTES..header.batch_bytes);
     let body = compression::decompress(header.compression(), &body, bytes_max)?;
-    let place =
+    let cursor =
         RecordCursor { at: 0, index: 0, ended: false, expansion: Expansion::new(bytes_max), previous_delta: Some(-1) };
-    Ok(Records { header, body, place })
+    Ok(Records { header, body, cursor })
 }
 
 /// The records of a batch. A clone continues from the same position and shares the bytes.
@@ -60,7 +60,7 @@ pub fn records_within(batch: &Bytes, bytes_max: usize) -> Result<Records, BatchE
 pub struct Records {
     header: BatchHeader,
     body: Bytes,
-    place: RecordCursor,
+    cursor: RecordCursor,
 }
 
 /// How far records were read.
@@ -87,23 +87,23 @@ impl Records {
     /// Checks the remaining records without allocating. Returns the size of the batch after expansion.
     pub fn check(&self) -> Result<usize, BatchError> {
         let mut rest = self.clone();
-        while rest.place.next(&self.header, &self.body, |_| ()).transpose()?.is_some() {}
+        while rest.cursor.next(&self.header, &self.body, |_| ()).transpose()?.is_some() {}
         Ok(rest.expanded_bytes())
     }
 
     /// The decompressed bytes, plus the memory of the records that were read.
     pub fn expanded_bytes(&self) -> usize {
-        self.body.len() + self.place.expansion.added_bytes
+        self.body.len() + self.cursor.expansion.added_bytes
     }
 
     /// Where in `body` the next record begins.
     pub(crate) fn consumed(&self) -> usize {
-        self.place.at
+        self.cursor.at
     }
 
     /// The next record, borrowed. For callers that scan many records and keep few.
     pub fn next_borrowed(&mut self) -> Option<Result<Record<&[u8]>, BatchError>> {
-        self.place.next(&self.header, &self.body, |part| part)
+        self.cursor.next(&self.header, &self.body, |part| part)
     }
 
     /// Sets the base offset, for a batch whose header does not contain it yet.
@@ -116,7 +116,7 @@ impl Records {
     /// read so far no longer count towards the limit.
     pub fn skip_to(&mut self, offset: Offset) -> Result<(), BatchError> {
         let delta = offset.0.saturating_sub(self.header.base_offset.0);
-        let RecordCursor { at, index, ended, expansion, .. } = &mut self.place;
+        let RecordCursor { at, index, ended, expansion, .. } = &mut self.cursor;
         expansion.added_bytes = 0;
 
         if !*ended {
@@ -133,7 +133,7 @@ impl Iterator for Records {
     type Item = Result<Record, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.place.next(&self.header, &self.body, |part| self.body.slice_ref(part))
+        self.cursor.next(&self.header, &self.body, |part| self.body.slice_ref(part))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

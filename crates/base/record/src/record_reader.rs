@@ -163,9 +163,9 @@ impl<S: Source> Source for Heads<S> {
         let Some(rest) = bytes.checked_sub(HEAD_BYTES) else { return Ok(self.0.piece(bytes)?.map(|_| None)) };
 
         let mut head = [0; HEAD_BYTES];
-        for place in &mut head {
+        for slot in &mut head {
             let Some(byte) = self.0.byte()? else { return Ok(None) };
-            *place = byte;
+            *slot = byte;
         }
         Ok(self.0.piece(rest)?.map(|_| Some(head)))
     }
@@ -253,9 +253,9 @@ fn varlong<S: Source>(source: &mut S, index: i32) -> Result<i64, BatchError> {
 #[inline(always)]
 fn raw<S: Source>(source: &mut S, index: i32, bytes_max: u32) -> Result<u64, BatchError> {
     let mut value = 0;
-    for place in 0..bytes_max {
+    for byte_index in 0..bytes_max {
         let byte = byte(source, index)?;
-        value |= u64::from(byte & 0x7f) << (7 * place);
+        value |= u64::from(byte & 0x7f) << (7 * byte_index);
         if byte & 0x80 == 0 {
             return Ok(value);
         }

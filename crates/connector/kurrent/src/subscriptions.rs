@@ -111,7 +111,7 @@ async fn after_link(
         let topic = catalog.topic(stream.topic().as_str());
         let Some(topic) = topic.filter(|topic| topic.is_mirror_of(&context.source.name)) else { continue };
 
-        let found = context.shard().streams().places(topic.id, stream.as_str().as_bytes(), version, version.next());
+        let found = context.shard().streams().locations(topic.id, stream.as_str().as_bytes(), version, version.next());
         if let Some((_, location)) = found.map_err(failed)?.first() {
             return Ok(StartFrom::At(location.position.next().0));
         }

@@ -87,7 +87,7 @@ async fn gaps_and_repeated_ids_are_imported_but_a_repeated_version_stops_the_sou
     // SQL also reads the events before a gap.
     let topic = store.shard().catalog().topic("a").unwrap().id;
     let located = |shard: &TestShard| {
-        let positions = shard.handle().streams().places(topic, b"a-1", StreamVersion(1), StreamVersion(9)).unwrap();
+        let positions = shard.handle().streams().locations(topic, b"a-1", StreamVersion(1), StreamVersion(9)).unwrap();
         Vec::from_iter(positions.iter().map(|(version, position)| (version.0, position.offset.0)))
     };
     assert_eq!(located(&shard), [(3, 0), (7, 1), (8, 3)]);

@@ -271,7 +271,7 @@ impl Proposer {
     }
 
     fn is_entry_due(&self) -> bool {
-        // A batch that was forwarded to the previous leader may come back, and must keep its place.
+        // A batch that was forwarded to the previous leader may come back, and must keep its position.
         let may_propose = !self.status.is_handing_over && self.work.forwarding.is_none() && self.clock.is_known();
         may_propose && self.work.queue.batch_bytes().is_some_and(|bytes| self.work.flight.has_room_for(bytes))
     }

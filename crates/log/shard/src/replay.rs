@@ -128,8 +128,8 @@ impl Replay {
 
         match command {
             Command::CompactedTo(compacted) => limit(compacted),
-            Command::PlaceDecisions(place) => {
-                for decision in &mut place.decisions {
+            Command::PlaceDecisions(placing) => {
+                for decision in &mut placing.decisions {
                     if let Decision::Compact { compacted, .. } = decision {
                         limit(compacted);
                     }

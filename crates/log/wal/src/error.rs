@@ -79,7 +79,7 @@ pub enum DamageReason {
     #[error("the checksum does not match")]
     Checksum,
     #[error("a complete record is not valid at this position")]
-    OutOfPlace,
+    WrongPosition,
     #[error("too many possible records follow a damaged record to decide whether a durable one is lost")]
     Undecidable,
     #[error("another segment has the same records")]

@@ -127,7 +127,7 @@ impl<'a> Walk<'a> {
                 Some(next) if next.header.first_seq == self.next_seq => {
                     if next.header.prev != self.prev || next.header.before != self.last {
                         let lsn = self.missing_lsn();
-                        return Err(Damage::new(&next.path, 0, lsn, DamageReason::OutOfPlace).into());
+                        return Err(Damage::new(&next.path, 0, lsn, DamageReason::WrongPosition).into());
                     }
                     self.reader = next.reader();
                     self.synced = self.synced.max(next.header.synced);
@@ -163,7 +163,7 @@ impl<'a> Walk<'a> {
         };
         if !fits {
             let file = &self.segments[self.current].path;
-            return Err(Damage::new(file, self.at, self.missing_lsn(), DamageReason::OutOfPlace));
+            return Err(Damage::new(file, self.at, self.missing_lsn(), DamageReason::WrongPosition));
         }
         Ok(match header.what {
             RecordType::Entry | RecordType::Truncate => header.log_id,
@@ -257,7 +257,7 @@ fn search(reader: &mut Reader<'_>, segment: &FoundSegment<'_>, from: u64, missin
         let candidate =
             window.windows(HEADER).step_by(STEP).position(|bytes| (least.0..=most.0).contains(&u64_at(bytes, 16)));
         let Some(steps) = candidate else {
-            // The next place that had no whole header in this window.
+            // The next position that had no whole header in this window.
             at += ((window.len() - HEADER) / STEP + 1) as u64 * ALIGN;
             continue;
         };

@@ -19,7 +19,7 @@ const MAGIC: [u8; 8] = *b"daybkWAL";
 /// Means "no record precedes".
 const NO_LSN: u64 = u64::MAX;
 
-/// A record's place in Raft's log.
+/// A record's position in Raft's log.
 pub(crate) type LogId = (Term, Lsn);
 
 /// Sequence number of a WAL record, including control records. Consecutive across segments and never reused. Starts at

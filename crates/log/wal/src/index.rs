@@ -198,7 +198,7 @@ impl Index {
         (count > 0).then(|| Run { segment: segment.file.clone(), first: from, positions, end })
     }
 
-    /// Segment and place in its positions.
+    /// Segment and index in its positions.
     fn locate(&self, lsn: Lsn) -> Option<(usize, usize)> {
         if self.last.is_none_or(|(_, last)| last < lsn) {
             return None;

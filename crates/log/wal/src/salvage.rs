@@ -236,8 +236,8 @@ impl Segment {
         let mut at = SEGMENT_HEADER_BYTES;
         while at + RECORD_HEADER_BYTES <= self.bytes {
             let window = reader.from(at, RECORD_HEADER_BYTES as usize)?;
-            let places = window.windows(RECORD_HEADER_BYTES as usize).step_by(ALIGN as usize);
-            at += places.take_while(|bytes| !numbers.contains(&u64_at(bytes, 16))).count() as u64 * ALIGN;
+            let candidates = window.windows(RECORD_HEADER_BYTES as usize).step_by(ALIGN as usize);
+            at += candidates.take_while(|bytes| !numbers.contains(&u64_at(bytes, 16))).count() as u64 * ALIGN;
             let is_plausible =
                 |header: &RecordHeader| numbers.contains(&header.seq.0) && header.record_bytes() <= self.bytes - at;
             match reader.header(at)?.filter(is_plausible) {

@@ -81,7 +81,7 @@ pub(crate) struct WalWriter {
     small_writes: u32,
     /// Reused between appends to avoid allocations.
     headers: Vec<[u8; RECORD_HEADER_BYTES as usize]>,
-    places: Vec<(LogId, u64, u64)>,
+    spans: Vec<(LogId, u64, u64)>,
 }
 
 impl WalWriter {
@@ -104,7 +104,7 @@ impl WalWriter {
             is_new_file: false,
             small_writes: RECENT_WRITES,
             headers: Vec::new(),
-            places: Vec::new(),
+            spans: Vec::new(),
         }
     }
 
@@ -207,7 +207,7 @@ impl WalWriter {
 
     fn write(&mut self, records: &[RecordRef<'_>]) -> Result<(), DiskError> {
         self.headers.clear();
-        self.places.clear();
+        self.spans.clear();
         let start = self.at;
         let mut at = start;
         assert!(self.shared.index.read().ends_at(&self.active, start), "a record follows the one before it");
@@ -217,7 +217,7 @@ impl WalWriter {
             let (bytes, header) = self.encode(RecordType::Entry, record.kind, Some(log_id), record.parts);
             let end = at + header.record_bytes();
             self.headers.push(bytes);
-            self.places.push((log_id, at, end));
+            self.spans.push((log_id, at, end));
             at = end;
         }
         let parts: usize = records.iter().map(|record| record.parts.len() + 2).sum();
@@ -231,7 +231,7 @@ impl WalWriter {
         self.active.file.write_all_at(&slices, start)?;
 
         let mut index = self.shared.index.write();
-        for (log_id, at, end) in &self.places {
+        for (log_id, at, end) in &self.spans {
             index.add_entry(*log_id, *at, *end);
         }
         drop(index);

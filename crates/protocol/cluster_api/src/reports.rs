@@ -7,16 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::{MemberId, MemberStatus, ShardStatus};
 use daybook_membership::{LagHistory, RETRY_PAUSE};
-use daybook_peer::wire::{CompactedPartition, Empty, Report, ReportedPlace, ReportedView, Reports};
+use daybook_peer::wire::{CompactedPartition, Empty, Report, Reports};
 use daybook_peer::{MemberStream, PeerError};
-use daybook_shards::{MemberReport, MissedOffsets, PlaceReport, Presence, Scavenged, ViewReport};
-use daybook_types::{Lsn, NodeId, Offset, PartitionId, Term, TopicId};
-use parking_lot::Mutex;
+use daybook_types::{Lsn, NodeId, PartitionId, Term};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::Local;
-use crate::local_shard::{LocalShard, partition_of};
-use crate::replica_reports::{DiskUsage, decode_replica};
+use crate::local_shard::LocalShard;
+use crate::report_encoding::decode;
 use crate::requests::ToMember;
 
 /// A full disk is reported at once.
@@ -37,37 +34,6 @@ pub struct ReceivedReports {
 
 /// Returns the fields of a report that are not about the shard's files.
 type NodeReport<'a> = &'a (dyn Fn() -> Report + Sync);
-
-impl Local {
-    /// Measures this member's disk usage and exchanges reports with the other members, until shard 0 stops.
-    pub async fn exchange_reports(&self) {
-        let usage = Mutex::new(DiskUsage::default());
-        let of_node = || {
-            if let Some(views) = self.views.get() {
-                views.holds().set_reports(self.main.stored_offsets.lock().clone());
-            }
-            self.with_replicas(self.node_report(), &usage.lock())
-        };
-        tokio::select! {
-            () = self.main.exchange_reports(&of_node) => {}
-            () = self.measure_disk(&usage) => {}
-        }
-    }
-
-    fn node_report(&self) -> Report {
-        let scavenged = self.store.scavenges_done();
-        Report {
-            scavenge_ended: scavenged.ended.0,
-            scavenge_finished: scavenged.finished.0,
-            views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
-            stored_offsets: self.views.get().map(|views| views.holds().report()).unwrap_or_default(),
-            sources: self.main.shard.own_source_reports().into_iter().collect(),
-            places: self.main.shard.own_places().into_iter().map(encode_place).collect(),
-            incarnations: self.replicas_to_judge().into_iter().collect(),
-            ..Report::default()
-        }
-    }
-}
 
 impl LocalShard {
     pub(crate) async fn exchange_reports(&self, of_node: NodeReport<'_>) {
@@ -214,72 +180,5 @@ impl LocalShard {
         let catalog = self.shard.catalog();
         let topics = catalog.topics().filter(|topic| topic.settings.is_compacted());
         topics.flat_map(|topic| topic.partition_ids()).filter_map(report).collect()
-    }
-}
-
-fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
-    ReportedView {
-        name,
-        missed_count: view.missed.count,
-        missed_checksum: view.missed.checksum,
-        presence: view.presence as u32,
-        continues_at: view.continues_at.map(|lsn| lsn.0),
-        fingerprint: view.fingerprint,
-        is_live: view.is_live,
-        is_stalled: view.is_stalled,
-        has_lost_input: view.has_lost_input,
-        has_failing_rows: view.has_failing_rows,
-        lag_records: view.lag_records,
-        lag_ms: view.lag_ms,
-    }
-}
-
-fn decode_view(view: &ReportedView) -> (String, ViewReport) {
-    let report = ViewReport {
-        missed: MissedOffsets { count: view.missed_count, checksum: view.missed_checksum },
-        presence: Presence::from_number(view.presence),
-        continues_at: view.continues_at.map(Lsn),
-        fingerprint: view.fingerprint,
-        is_live: view.is_live,
-        is_stalled: view.is_stalled,
-        has_lost_input: view.has_lost_input,
-        has_failing_rows: view.has_failing_rows,
-        lag_records: view.lag_records,
-        lag_ms: view.lag_ms,
-    };
-    (view.name.clone(), report)
-}
-
-fn encode_place(PlaceReport { place, topics, done, reason, is_out_of_reach, rewrites }: PlaceReport) -> ReportedPlace {
-    let topic_ids = topics.iter().flat_map(|topic| *topic.as_bytes()).collect();
-    let rewritten_topic_id = rewrites.iter().flat_map(|topic| *topic.as_bytes()).collect();
-    ReportedPlace { place, topic_ids, done: done.0, reason, is_out_of_reach, rewritten_topic_id }
-}
-
-fn decode_place(reported: ReportedPlace) -> PlaceReport {
-    let ReportedPlace { place, topic_ids, done, reason, is_out_of_reach, rewritten_topic_id } = reported;
-    let topics = topic_ids.as_chunks().0.iter().copied().map(TopicId::from_bytes).collect();
-    let rewrites = rewritten_topic_id.first_chunk().copied().map(TopicId::from_bytes);
-    PlaceReport { place, topics, done: Lsn(done), reason, is_out_of_reach, rewrites }
-}
-
-fn decode(report: &Report) -> MemberReport {
-    let compacted =
-        |entry: &CompactedPartition| Some((partition_of(&entry.topic_id, entry.index)?, Offset(entry.offset)));
-    MemberReport {
-        sources: report.sources.clone().into_iter().collect(),
-        places: report.places.iter().cloned().map(decode_place).collect(),
-        in_sync: report.in_sync,
-        applied: report.applied_lsn.map(Lsn),
-        lag_ms: report.lag_ms,
-        silent_for: Duration::from_millis(report.silent_ms),
-        is_disk_full: report.is_disk_full,
-        obsolete_replicas: report.incarnations.clone().into_iter().collect(),
-        compacted: report.compacted.iter().filter_map(compacted).collect(),
-        scavenged: Scavenged { ended: Lsn(report.scavenge_ended), finished: Lsn(report.scavenge_finished) },
-        views: report.views.iter().map(decode_view).collect(),
-        disk_free_bytes: report.disk_free_bytes,
-        replicas: report.replicas.iter().map(decode_replica).collect(),
-        is_disconnected: report.is_disconnected,
     }
 }

@@ -105,9 +105,9 @@ impl Access {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, SignInError> {
         let threads = Arc::clone(&self.0.passwords.threads);
-        let place = Arc::clone(&self.0.passwords.queue).try_acquire_owned().map_err(|_| SignInError::Unavailable)?;
+        let slot = Arc::clone(&self.0.passwords.queue).try_acquire_owned().map_err(|_| SignInError::Unavailable)?;
         let task = tokio::spawn(async move {
-            let _permits = (place, threads.acquire().await);
+            let _permits = (slot, threads.acquire().await);
             tokio::task::spawn_blocking(work).await.ok()
         });
         task.await.ok().flatten().ok_or(SignInError::Unavailable)

@@ -102,7 +102,9 @@ impl ApplyGate for ShardGate {
         let is_learner = self.prefix.progress(self.shard).is_some_and(|own| own.status.is_some() && !own.votes());
         let decided = main.order_progress(self.shard).map_or(0, |progress| progress.borrow().decided.0);
         let is_decided = |command: &Command| match command {
-            Command::PlaceDecisions(place) => place.from.0.saturating_add(place.decisions.len() as u64) <= decided,
+            Command::PlaceDecisions(placing) => {
+                placing.from.0.saturating_add(placing.decisions.len() as u64) <= decided
+            }
             _ => true,
         };
         !is_learner || entry.commands.iter().all(is_decided)

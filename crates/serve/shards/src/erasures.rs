@@ -1,7 +1,7 @@
-//! The erasures, and how far each place on each member has carried them out (decision 135).
+//! The erasures, and how far each location on each member has carried them out (decision 135).
 //!
-//! A place that must exist but has not reported counts as waiting, so an erasure never appears complete too early.
-//! The places that an erasure cannot clean follow from what the topics are derived from (decision 144).
+//! A location that must exist but has not reported counts as waiting, so an erasure never appears complete too early.
+//! The locations that an erasure cannot clean follow from what the topics are derived from (decision 144).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,16 +17,17 @@ use tokio::sync::watch;
 
 use crate::{DefinitionKind, ShardHandle};
 
-/// The place that every report has, for what no server can know.
+/// The location that every report has, for what no server can know.
 const OUTSIDE: &str = "outside Daybook";
-/// The start of the place that only reminds the user of keys that the erasure may not have selected.
+/// The start of the location that only reminds the user of keys that the erasure may not have selected.
 const MOVED_ROWS: &str = "moved rows in topic ";
-/// The place with which the SQL process confirms that its other places reflect an erasure.
+/// The location with which the SQL process confirms that its other locations reflect an erasure.
 const VIEWS: &str = "views";
 
-/// The progress of one place on one member.
+/// The progress of one location on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlaceReport {
+pub struct LocationReport {
+    /// The name of the location. SQL and the HTTP API show it as `place`.
     pub place: String,
     /// The topics from which it has data. If there are none, every erasure concerns it.
     pub topics: Vec<TopicId>,
@@ -40,18 +41,19 @@ pub struct PlaceReport {
     pub rewrites: Option<TopicId>,
 }
 
-/// The state of one erasure in one place.
+/// The state of one erasure in one location.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ErasurePlace {
+pub struct ErasureLocation {
     pub node: Option<NodeId>,
+    /// The name of the location. SQL and the HTTP API show it as `place`.
     pub place: String,
-    pub state: PlaceState,
+    pub state: LocationState,
     /// Empty if it is done.
     pub reason: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PlaceState {
+pub enum LocationState {
     Done,
     Waiting,
     OutOfReach,
@@ -61,12 +63,12 @@ pub enum PlaceState {
 #[derive(Debug, Default)]
 pub(crate) struct OwnErasures {
     /// By reporter.
-    places: Mutex<BTreeMap<String, Vec<PlaceReport>>>,
+    locations: Mutex<BTreeMap<String, Vec<LocationReport>>>,
     erased_to: AtomicU64,
     has_foreign_batches: AtomicBool,
 }
 
-impl PlaceState {
+impl LocationState {
     pub fn name(self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -76,8 +78,8 @@ impl PlaceState {
     }
 }
 
-impl ErasurePlace {
-    /// The place of the erased keys that stay in `topic`.
+impl ErasureLocation {
+    /// The location of the erased keys that stay in `topic`.
     pub fn of_keys(topic: &Topic) -> Self {
         let reason = match (topic.settings.streams, topic.settings.cleanup_compact) {
             (true, _) => "the names of the erased streams stay permanently",
@@ -99,44 +101,44 @@ impl ErasurePlace {
         Self::out_of_reach(format!("{MOVED_ROWS}{}", topic.name), reason.to_owned())
     }
 
-    /// The place of a topic that an erasure does not clean.
+    /// The location of a topic that an erasure does not clean.
     pub fn of_topic(unreached: &UnreachedTopic) -> Self {
         Self::out_of_reach(format!("topic {}", unreached.topic.name), unreached.reason.clone())
     }
 
-    /// The place of a table, a view or a sink that reads `topics`, if one of those is `unreached`.
-    pub fn of_reader(place: &str, topics: &[TopicId], unreached: &[UnreachedTopic]) -> Option<Self> {
+    /// The location of a table, a view or a sink that reads `topics`, if one of those is `unreached`.
+    pub fn of_reader(name: &str, topics: &[TopicId], unreached: &[UnreachedTopic]) -> Option<Self> {
         let topic = &unreached.iter().find(|found| topics.contains(&found.topic.id))?.topic;
-        Some(Self::out_of_reach(place.to_owned(), format!("it reads topic {}; erase the data there", topic.name)))
+        Some(Self::out_of_reach(name.to_owned(), format!("it reads topic {}; erase the data there", topic.name)))
     }
 
-    /// Whether the place is known to the server, and can keep erased data although nothing more is done there.
+    /// Whether the location is known to the server, and can keep erased data although nothing more is done there.
     pub fn keeps_data(&self) -> bool {
-        self.state == PlaceState::OutOfReach && self.place != OUTSIDE && !self.place.starts_with(MOVED_ROWS)
+        self.state == LocationState::OutOfReach && self.place != OUTSIDE && !self.place.starts_with(MOVED_ROWS)
     }
 
-    fn out_of_reach(place: String, reason: String) -> Self {
-        Self { node: None, place, state: PlaceState::OutOfReach, reason }
+    fn out_of_reach(name: String, reason: String) -> Self {
+        Self { node: None, place: name, state: LocationState::OutOfReach, reason }
     }
 }
 
-impl PlaceReport {
+impl LocationReport {
     /// The segments, the WAL and the index store of a shard.
     pub fn of_shard(shard: ShardId) -> Self {
         Self { place: format!("shard {shard}"), ..Self::default() }
     }
 
-    /// `None` if none of `erasures` concerns this place.
-    fn state_of(&self, node: NodeId, erasures: &[&Erasure]) -> Option<ErasurePlace> {
+    /// `None` if none of `erasures` concerns this location.
+    fn state_of(&self, node: NodeId, erasures: &[&Erasure]) -> Option<ErasureLocation> {
         let concerns = |erasure: &Erasure| self.topics.is_empty() || self.topics.iter().any(|id| erasure.concerns(*id));
         let last = erasures.iter().rfind(|erasure| concerns(erasure))?;
 
         let (state, reason) = match self.is_out_of_reach {
-            _ if self.done >= last.lsn => (PlaceState::Done, String::new()),
-            true => (PlaceState::OutOfReach, self.reason.clone()),
-            false => (PlaceState::Waiting, self.reason.clone()),
+            _ if self.done >= last.lsn => (LocationState::Done, String::new()),
+            true => (LocationState::OutOfReach, self.reason.clone()),
+            false => (LocationState::Waiting, self.reason.clone()),
         };
-        Some(ErasurePlace { node: Some(node), place: self.place.clone(), state, reason })
+        Some(ErasureLocation { node: Some(node), place: self.place.clone(), state, reason })
     }
 }
 
@@ -165,29 +167,29 @@ impl ShardHandle {
         self.log.erasures.has_foreign_batches.swap(has_some, Ordering::AcqRel)
     }
 
-    /// Replaces the places that `reporter` has reported for this member. Call it on the main shard.
-    pub fn report_places(&self, reporter: String, places: Vec<PlaceReport>) {
-        self.log.erasures.places.lock().insert(reporter, places);
+    /// Replaces the locations that `reporter` has reported for this member. Call it on the main shard.
+    pub fn report_locations(&self, reporter: String, locations: Vec<LocationReport>) {
+        self.log.erasures.locations.lock().insert(reporter, locations);
     }
 
-    /// The places of all reporters on this member.
-    pub fn own_places(&self) -> Vec<PlaceReport> {
-        self.log.erasures.places.lock().values().flatten().cloned().collect()
+    /// The locations of all reporters on this member.
+    pub fn own_locations(&self) -> Vec<LocationReport> {
+        self.log.erasures.locations.lock().values().flatten().cloned().collect()
     }
 
     /// The state on all members of the erasure that was requested at `lsn`, including its follow-ups. Empty if there is none.
-    pub fn erasure_places(&self, lsn: Lsn) -> Vec<ErasurePlace> {
-        self.places_of_erasures(lsn, |erasure| erasure.parent.is_none())
+    pub fn erasure_locations(&self, lsn: Lsn) -> Vec<ErasureLocation> {
+        self.locations_of_erasures(lsn, |erasure| erasure.parent.is_none())
     }
 
-    /// Like [`Self::erasure_places`], but also for the follow-ups of earlier erasures that are in the entry `lsn`.
-    pub fn erasure_places_of_entry(&self, lsn: Lsn) -> Vec<ErasurePlace> {
-        self.places_of_erasures(lsn, |_| true)
+    /// Like [`Self::erasure_locations`], but also for the follow-ups of earlier erasures that are in the entry `lsn`.
+    pub fn erasure_locations_of_entry(&self, lsn: Lsn) -> Vec<ErasureLocation> {
+        self.locations_of_erasures(lsn, |_| true)
     }
 
-    fn places_of_erasures(&self, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<ErasurePlace> {
-        // In this order, because a place reports that it is done after it has derived its erasures.
-        let reports = self.all_places();
+    fn locations_of_erasures(&self, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<ErasureLocation> {
+        // In this order, because a location reports that it is done after it has derived its erasures.
+        let reports = self.all_locations();
         let all = self.erasures();
         let catalog = self.catalog();
         let related = related(&all, &catalog, lsn, is_wanted);
@@ -196,7 +198,8 @@ impl ShardHandle {
         }
 
         let states = Vec::from_iter(reports.iter().map(|(node, report)| report.state_of(*node, &related)));
-        let is_waiting = |state: &Option<ErasurePlace>| state.iter().any(|found| found.state == PlaceState::Waiting);
+        let is_waiting =
+            |state: &Option<ErasureLocation>| state.iter().any(|found| found.state == LocationState::Waiting);
         let waiting = reports.iter().zip(&states).filter(|(_, state)| is_waiting(state));
         let waiting = Vec::from_iter(waiting.map(|((_, report), _)| report));
         let erased = erased_topics(&related);
@@ -205,62 +208,65 @@ impl ShardHandle {
                 || waiting.iter().any(|report| report.rewrites == Some(topic.id) || report.place == VIEWS)
         });
 
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for ((node, report), state) in reports.iter().zip(states) {
-            let is_open = state.as_ref().is_some_and(|found| found.state != PlaceState::Done);
-            let reader = ErasurePlace::of_reader(&report.place, &report.topics, &unreached).filter(|_| !is_open);
-            places.extend(reader.map(|reader| ErasurePlace { node: Some(*node), ..reader }).or(state));
+            let is_open = state.as_ref().is_some_and(|found| found.state != LocationState::Done);
+            let reader = ErasureLocation::of_reader(&report.place, &report.topics, &unreached).filter(|_| !is_open);
+            locations.extend(reader.map(|reader| ErasureLocation { node: Some(*node), ..reader }).or(state));
         }
 
         let with_keys = related.iter().flat_map(|erasure| &erasure.rules).filter(|rule| rule.keeps_keys);
-        places.extend(with_keys.filter_map(|rule| Some(ErasurePlace::of_keys(catalog.topic_by_id(rule.topic)?))));
-        places.extend(unreached.iter().map(ErasurePlace::of_topic));
-        places.extend(catalog.topics_with_moved_rows(&erased).iter().map(|topic| ErasurePlace::of_moved_rows(topic)));
+        locations.extend(with_keys.filter_map(|rule| Some(ErasureLocation::of_keys(catalog.topic_by_id(rule.topic)?))));
+        locations.extend(unreached.iter().map(ErasureLocation::of_topic));
+        locations
+            .extend(catalog.topics_with_moved_rows(&erased).iter().map(|topic| ErasureLocation::of_moved_rows(topic)));
 
         let outside = "earlier backups, removed members, freed disk blocks, and the copies of consumers";
-        places.push(ErasurePlace::out_of_reach(OUTSIDE.to_owned(), outside.to_owned()));
-        places
+        locations.push(ErasureLocation::out_of_reach(OUTSIDE.to_owned(), outside.to_owned()));
+        locations
     }
 
-    fn all_places(&self) -> Vec<(NodeId, PlaceReport)> {
+    fn all_locations(&self) -> Vec<(NodeId, LocationReport)> {
         let mut nodes: BTreeSet<_> = self.members().iter().map(|member| member.id.node).collect();
         nodes.extend(self.member_infos().iter().map(|member| member.node).chain([self.node()]));
 
         let reports = self.member_reports();
         let mut all = Vec::new();
         for node in nodes {
-            let (mut places, is_in_sync) = match reports.get(&node) {
-                _ if node == self.node() => (self.own_places(), true),
+            let (mut locations, is_in_sync) = match reports.get(&node) {
+                _ if node == self.node() => (self.own_locations(), true),
                 Some(report) => (report.places.clone(), report.in_sync),
                 None => (Vec::new(), false),
             };
 
-            let mut missing = self.required_places(node);
-            missing.retain(|required| places.iter().all(|reported| reported.place != required.place));
-            places.append(&mut missing);
+            let mut missing = self.required_locations(node);
+            missing.retain(|required| locations.iter().all(|reported| reported.place != required.place));
+            locations.append(&mut missing);
 
-            for mut place in places {
-                if !is_in_sync && !place.is_out_of_reach {
-                    place.reason = "the member is down or behind; it continues when it has caught up".to_owned();
-                } else if place.reason.is_empty() {
-                    place.reason = "not started yet".to_owned();
+            for mut location in locations {
+                if !is_in_sync && !location.is_out_of_reach {
+                    location.reason = "the member is down or behind; it continues when it has caught up".to_owned();
+                } else if location.reason.is_empty() {
+                    location.reason = "not started yet".to_owned();
                 }
-                all.push((node, place));
+                all.push((node, location));
             }
         }
         all
     }
 
-    fn required_places(&self, node: NodeId) -> Vec<PlaceReport> {
+    fn required_locations(&self, node: NodeId) -> Vec<LocationReport> {
         let map = Arc::clone(&self.shard_map().borrow());
         let definitions = self.definitions();
         let held = map.active().filter(|(_, info)| info.replica_on(node).is_some());
-        let shards = [self.id()].into_iter().chain(held.map(|(id, _)| id)).map(PlaceReport::of_shard);
+        let shards = [self.id()].into_iter().chain(held.map(|(id, _)| id)).map(LocationReport::of_shard);
 
-        // The SQL process names the rows of each table when it first reports this place.
+        // The SQL process names the rows of each table when it first reports this location.
         let kinds = [DefinitionKind::Table, DefinitionKind::MaterializedView, DefinitionKind::Sink];
         let has_views = kinds.into_iter().any(|kind| definitions.of_kind(kind).next().is_some());
-        shards.chain(has_views.then(|| PlaceReport { place: VIEWS.to_owned(), ..PlaceReport::default() })).collect()
+        shards
+            .chain(has_views.then(|| LocationReport { place: VIEWS.to_owned(), ..LocationReport::default() }))
+            .collect()
     }
 }
 
@@ -269,10 +275,7 @@ fn related<'a>(all: &'a Erasures, catalog: &Catalog, lsn: Lsn, is_wanted: fn(&Er
     let mut related: Vec<&Erasure> = Vec::new();
     for erasure in all.iter().skip_while(|erasure| erasure.lsn < lsn) {
         let is_child = related.iter().any(|earlier| erasure.parent == Some(earlier.id));
-        if erasure.lsn == lsn && is_wanted(erasure)
-            || is_child
-            || takes_place_of_follow_up(all, catalog, &related, erasure)
-        {
+        if erasure.lsn == lsn && is_wanted(erasure) || is_child || replaces_follow_up(all, catalog, &related, erasure) {
             related.push(erasure);
         }
     }
@@ -281,7 +284,7 @@ fn related<'a>(all: &'a Erasures, catalog: &Catalog, lsn: Lsn, is_wanted: fn(&Er
 
 /// A changelog can handle an erasure together with a later one, and a new view can rewrite the topic of a dropped one. This
 /// returns whether `erasure` is the first to remove the rows that a topic has received before one of `related`.
-fn takes_place_of_follow_up(all: &Erasures, catalog: &Catalog, related: &[&Erasure], erasure: &Erasure) -> bool {
+fn replaces_follow_up(all: &Erasures, catalog: &Catalog, related: &[&Erasure], erasure: &Erasure) -> bool {
     let Some(topic) = erasure.rewritten_topic().and_then(|id| catalog.topic_by_id(id)) else { return false };
     let Some(handled) = erasure.parent.and_then(|id| Some(all.get(id)?.lsn)) else { return false };
     if related.iter().any(|earlier| earlier.rewritten_topic() == Some(topic.id)) {

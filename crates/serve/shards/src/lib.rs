@@ -56,7 +56,7 @@ pub use daybook_partition::{AbortedTransaction, PartitionCut, Placement, Produce
 pub use daybook_segment::FileSlice;
 pub use daybook_transaction::{Open, Phase, Transactional, Transactions};
 pub use decoding::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, on_decoding_thread, report_invalid};
-pub use erasures::{ErasurePlace, PlaceReport, PlaceState};
+pub use erasures::{ErasureLocation, LocationReport, LocationState};
 pub use handle::{Proposed, ShardHandle};
 pub use leader_service::{Service, ServiceHandle, Services, StopSignal};
 pub use leases::{HeldLease, LeaseKeeper};

@@ -9,7 +9,7 @@ use daybook_types::{Lsn, NodeId, Offset, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::DefinitionId;
-use crate::erasures::PlaceReport;
+use crate::erasures::LocationReport;
 use crate::handle::ShardHandle;
 
 /// Begins the keys of sinks in [`MemberReport::sources`]. No name of a source can contain it.
@@ -37,7 +37,7 @@ pub struct MemberReport {
     /// It also carries [`Self::sink_lag_ms`].
     pub sources: BTreeMap<String, String>,
     /// The progress of erasures.
-    pub places: Vec<PlaceReport>,
+    pub places: Vec<LocationReport>,
     /// `None` until it has reported, and from a program of release 0.1.
     pub disk_free_bytes: Option<u64>,
     /// Its replicas of data shards.

@@ -68,8 +68,8 @@ fn picking_counts_whole_decompressed_batches() {
     };
     assert_eq!([1_000_000, 10_000_000, 30_000_000].map(picked_within), [0, 2, 3]);
 
-    let places = [1, 3].map(|offset| (log.partition, Offset(offset))).to_vec();
-    assert!(matches!(ShardClient::from(log.shard.clone()).records(places).unwrap()[..], [PickedRecord::Found(_)]));
+    let locations = [1, 3].map(|offset| (log.partition, Offset(offset))).to_vec();
+    assert!(matches!(ShardClient::from(log.shard.clone()).records(locations).unwrap()[..], [PickedRecord::Found(_)]));
 }
 
 #[test]

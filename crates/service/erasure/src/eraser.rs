@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use daybook_erasure_rule::Erasures;
 use daybook_segment::RewriteError;
-use daybook_shards::{PlaceReport, ShardHandle, StopSignal, is_new_error};
+use daybook_shards::{LocationReport, ShardHandle, StopSignal, is_new_error};
 use daybook_types::{Lsn, TopicId};
 use daybook_upkeep::rewrite::{LocalStorage, Pace, Stop, Stopped, Takeover, TakeoverError};
 use daybook_world::Backoff;
@@ -74,7 +74,7 @@ impl Eraser {
     /// Returns after `signal`, when no file is being changed.
     pub async fn run(self, signal: StopSignal) {
         let main = self.main.clone();
-        let reporter = PlaceReport::of_shard(self.shard.id()).place;
+        let reporter = LocationReport::of_shard(self.shard.id()).place;
         let stop = self.stop.clone();
         let stop_on_drop = stop.on_drop();
         let forward_signal = async {
@@ -83,7 +83,7 @@ impl Eraser {
         };
 
         tokio::join!(self.repeat(&signal), forward_signal);
-        main.report_places(reporter, Vec::new());
+        main.report_locations(reporter, Vec::new());
     }
 
     async fn repeat(mut self, signal: &StopSignal) {
@@ -249,12 +249,12 @@ impl Eraser {
     }
 
     fn report(&self, reason: &str) {
-        let own = PlaceReport {
+        let own = LocationReport {
             done: self.shard.erased_to(),
             reason: reason.to_owned(),
-            ..PlaceReport::of_shard(self.shard.id())
+            ..LocationReport::of_shard(self.shard.id())
         };
-        let out_of_reach = |place, topics, reason: &str| PlaceReport {
+        let out_of_reach = |place, topics, reason: &str| LocationReport {
             place,
             topics,
             done: Lsn(0),
@@ -273,6 +273,6 @@ impl Eraser {
             let topics = self.with_invalid.iter().copied().collect();
             places.push(out_of_reach(place, topics, "they cannot be decoded, and stay until retention removes them"));
         }
-        self.main.report_places(name, places);
+        self.main.report_locations(name, places);
     }
 }

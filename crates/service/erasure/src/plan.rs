@@ -8,7 +8,7 @@ use daybook_command::{Command, Erase, Outcome, ProposeError, Stage};
 use daybook_erasure_rule::{Erasure, ErasureRule, FIELD_STEPS_MAX, Selector};
 use daybook_event::METADATA_PREFIX;
 use daybook_format::{JsonPath, Step};
-use daybook_shards::{ErasurePlace, QueryError, ShardHandle};
+use daybook_shards::{ErasureLocation, QueryError, ShardHandle};
 use daybook_types::{Lsn, Offset, PartitionIndex};
 use thiserror::Error;
 use uuid::Uuid;
@@ -107,7 +107,7 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
     let has_streams = topic.settings.streams && matches.records > 0;
     rule.keeps_keys = rule.fields.is_empty() && (has_streams || matches.has_tombstones || !matches.keys.is_empty());
     if rule.keeps_keys {
-        let ErasurePlace { place, reason, .. } = ErasurePlace::of_keys(topic);
+        let ErasureLocation { place, reason, .. } = ErasureLocation::of_keys(topic);
         plan.warnings.push(format!("{place}: {reason}"));
     }
     plan.add(shard, topic, rule.clone(), &matches)?;

@@ -12,8 +12,9 @@ use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs, TopicId};
 use crate::append::StreamState;
 use crate::authorize::EventScope;
 use crate::cache::Removals;
-use crate::read::{Direction, PAGE_BYTES_MAX, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage, recorded};
+use crate::read::{Direction, PAGE_BYTES_MAX, ReadError, StreamFrom, StreamInfo, StreamPage, recorded};
 use crate::read_attempt::ReadAttempt;
+use crate::recorded::Recorded;
 use crate::store::EventStore;
 
 /// The most events for which a page reserves memory before it has found them.
@@ -160,7 +161,7 @@ impl EventStore {
             return Ok(first);
         }
         let is_gone = |version: StreamVersion| -> Result<bool, ReadError> {
-            let places = self.shard.streams().places_of_known(
+            let places = self.shard.streams().locations_of_known(
                 topic,
                 name.as_str().as_bytes(),
                 stream.id,
@@ -244,7 +245,7 @@ impl PageRead {
         let Range { start, end } = self.left.clone();
         let index = store.shard.streams();
         let mut locations =
-            index.places_of_known(self.topic, name, self.id, StreamVersion(start), StreamVersion(end))?;
+            index.locations_of_known(self.topic, name, self.id, StreamVersion(start), StreamVersion(end))?;
         if self.direction == Direction::Backwards {
             locations.reverse();
         }

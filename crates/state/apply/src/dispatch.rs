@@ -203,7 +203,7 @@ impl ShardState {
             Command::CheckLease(check) => Outcome::CheckLease(self.renew_lease(time, check.lease)),
             Command::UpgradeRules(upgrade) => Outcome::UpgradeRules(self.upgrade_rules(*upgrade)?),
             Command::StageBatch(stage) => Outcome::StageBatch(self.stage_batch(stage)),
-            Command::PlaceDecisions(place) => Outcome::PlaceDecisions(self.place_decisions(at.lsn, place)?),
+            Command::PlaceDecisions(placing) => Outcome::PlaceDecisions(self.place_decisions(at.lsn, placing)?),
             Command::OrderBatches(order) => Outcome::OrderBatches(self.order_batches(at, time, order)),
             Command::PlanShard(plan) => Outcome::PlanShard(self.plan_shard(time, plan)),
             Command::ReportShard(report) => Outcome::ReportShard(self.report_shard(time, report)),

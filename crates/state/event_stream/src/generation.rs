@@ -5,7 +5,7 @@ use daybook_kv::{ORDERED_KEY_BYTES_MAX, Op, Space};
 use daybook_types::{Offset, PartitionIndex, Position, StreamVersion};
 use hashbrown::HashMap;
 
-use crate::stored::{EventLocation, Stream, StreamId, put_place, put_signed, put_varint};
+use crate::stored::{EventLocation, Stream, StreamId, put_location, put_signed, put_varint};
 use crate::topics::TopicNumber;
 
 /// The longest record key that names a stream. Streams are listed in key order, after the four bytes of their topic.
@@ -31,22 +31,22 @@ pub(crate) struct Run {
 #[derive(Clone, Debug)]
 pub(crate) struct Touched {
     pub stream: Stream,
-    /// Version of the first of `places`.
+    /// Version of the first of `locations`.
     pub from: StreamVersion,
-    pub places: Vec<EventLocation>,
+    pub locations: Vec<EventLocation>,
     /// The same for the events before each gap in the versions of an imported stream.
     pub before_gaps: Vec<(StreamVersion, Vec<EventLocation>)>,
 }
 
 impl Touched {
     pub fn new(stream: Stream) -> Self {
-        Self { from: stream.next, stream, places: Vec::with_capacity(1), before_gaps: Vec::new() }
+        Self { from: stream.next, stream, locations: Vec::with_capacity(1), before_gaps: Vec::new() }
     }
 
     /// Leaves a gap, unless `version` is the next one. Readers of the stream no longer see the events before it.
     pub fn skip_to(&mut self, version: StreamVersion) {
         if self.stream.next < version {
-            self.before_gaps.push((self.from, std::mem::take(&mut self.places)));
+            self.before_gaps.push((self.from, std::mem::take(&mut self.locations)));
             self.stream.next = version;
             self.stream.created_version = version;
             self.from = version;
@@ -55,7 +55,10 @@ impl Touched {
 
     /// The runs of consecutive versions, each with its first version.
     pub fn runs(&self) -> impl Iterator<Item = (StreamVersion, &[EventLocation])> {
-        self.before_gaps.iter().map(|(from, places)| (*from, &places[..])).chain([(self.from, &self.places[..])])
+        self.before_gaps
+            .iter()
+            .map(|(from, locations)| (*from, &locations[..]))
+            .chain([(self.from, &self.locations[..])])
     }
 }
 
@@ -117,7 +120,9 @@ impl Generation {
         for (topic, streams) in &self.topics {
             for (name, touched) in streams {
                 ops.push(put(Space::Streams, stream_key(*topic, name), touched.stream.encode()));
-                touched.runs().for_each(|(from, places)| write_places(touched.stream.id, from, places, &mut ops));
+                touched
+                    .runs()
+                    .for_each(|(from, locations)| write_locations(touched.stream.id, from, locations, &mut ops));
             }
         }
         self.write_positions(&mut ops);
@@ -166,10 +171,10 @@ impl Generation {
 /// Varint of a version.
 const VERSION_BYTES_MAX: usize = 10;
 
-fn write_places(id: StreamId, from: StreamVersion, places: &[EventLocation], ops: &mut Vec<Op>) {
+fn write_locations(id: StreamId, from: StreamVersion, locations: &[EventLocation], ops: &mut Vec<Op>) {
     let mut chunk = Chunk::default();
     let mut before = EventLocation::ORIGIN;
-    for (index, place) in places.iter().enumerate() {
+    for (index, location) in locations.iter().enumerate() {
         if chunk.is_full() {
             chunk.close(Space::Versions, ops);
             before = EventLocation::ORIGIN;
@@ -177,8 +182,8 @@ fn write_places(id: StreamId, from: StreamVersion, places: &[EventLocation], ops
         if chunk.is_empty() {
             chunk.open(pair_key(id.0, from.0 + index as u64));
         }
-        put_place(&mut chunk.bytes, place, &before);
-        before = *place;
+        put_location(&mut chunk.bytes, location, &before);
+        before = *location;
     }
     chunk.close(Space::Versions, ops);
 }

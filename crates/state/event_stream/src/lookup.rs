@@ -9,7 +9,7 @@ use daybook_types::{Offset, PartitionIndex, Position, StreamVersion, TopicId};
 
 use crate::generation::{CHUNK_FORMAT_VERSION, Run, number_key, pair_key, stream_key};
 use crate::index::{Located, StreamIndex, malformed};
-use crate::stored::{EventLocation, Stream, StreamId, place, read_format, signed, varint};
+use crate::stored::{EventLocation, Stream, StreamId, location, read_format, signed, varint};
 use crate::topics::TopicNumber;
 
 /// How many items a look-up returns at most.
@@ -23,7 +23,7 @@ pub enum Order {
 
 impl StreamIndex {
     /// The locations of a stream's events with versions from `from` up to `to`, in ascending order.
-    pub fn places(
+    pub fn locations(
         &self,
         topic: TopicId,
         name: &[u8],
@@ -31,11 +31,11 @@ impl StreamIndex {
         to: StreamVersion,
     ) -> Result<Vec<(StreamVersion, EventLocation)>, KvError> {
         let Some(number) = self.topics.read().get(topic).map(|topic| topic.number) else { return Ok(Vec::new()) };
-        self.places_of(number, name, None, from, to)
+        self.locations_of(number, name, None, from, to)
     }
 
-    /// Like [`Self::places`], for a stream whose `id` is known from an earlier lookup.
-    pub fn places_of_known(
+    /// Like [`Self::locations`], for a stream whose `id` is known from an earlier lookup.
+    pub fn locations_of_known(
         &self,
         topic: TopicId,
         name: &[u8],
@@ -44,10 +44,10 @@ impl StreamIndex {
         to: StreamVersion,
     ) -> Result<Vec<(StreamVersion, EventLocation)>, KvError> {
         let Some(number) = self.topics.read().get(topic).map(|topic| topic.number) else { return Ok(Vec::new()) };
-        self.places_of(number, name, Some(id), from, to)
+        self.locations_of(number, name, Some(id), from, to)
     }
 
-    pub(crate) fn places_of(
+    pub(crate) fn locations_of(
         &self,
         topic: TopicNumber,
         name: &[u8],
@@ -61,11 +61,11 @@ impl StreamIndex {
             let memory = self.memory.read();
             for touched in memory.generations().filter_map(|generation| generation.touched(topic, name)) {
                 id = Some(touched.stream.id);
-                for (first, places) in touched.runs() {
+                for (first, locations) in touched.runs() {
                     memory_from.get_or_insert(first);
                     let skipped = from.0.saturating_sub(first.0) as usize;
-                    let places = places.iter().enumerate().skip(skipped);
-                    let versions = places.map(|(index, place)| (first.plus(index as u64), *place));
+                    let locations = locations.iter().enumerate().skip(skipped);
+                    let versions = locations.map(|(index, location)| (first.plus(index as u64), *location));
                     found.extend(versions.take_while(|(version, _)| *version < to));
                 }
             }
@@ -81,12 +81,12 @@ impl StreamIndex {
                 None => return Ok(found),
             },
         };
-        let mut all = self.stored_places(id, from, to.min(memory_from))?;
+        let mut all = self.stored_locations(id, from, to.min(memory_from))?;
         all.append(&mut found);
         Ok(all)
     }
 
-    fn stored_places(
+    fn stored_locations(
         &self,
         id: StreamId,
         from: StreamVersion,
@@ -109,7 +109,7 @@ impl StreamIndex {
             let mut read = || -> Result<(), DecodeError> {
                 read_format(&mut bytes, CHUNK_FORMAT_VERSION)?;
                 while !bytes.is_empty() {
-                    before = place(&mut bytes, &before)?;
+                    before = location(&mut bytes, &before)?;
                     if version >= from && version < to {
                         found.push((version, before));
                     }

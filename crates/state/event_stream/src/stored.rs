@@ -82,7 +82,7 @@ impl Stream {
             put_varint(&mut out, value);
         }
         if let Some(last) = &self.last {
-            put_place(&mut out, last, &EventLocation::ORIGIN);
+            put_location(&mut out, last, &EventLocation::ORIGIN);
         }
         out.freeze()
     }
@@ -100,7 +100,7 @@ impl Stream {
             max_count: optional(4)?,
             max_age_seconds: optional(8)?,
         };
-        let last = (flags & 16 != 0).then(|| place(from, &EventLocation::ORIGIN)).transpose()?;
+        let last = (flags & 16 != 0).then(|| location(from, &EventLocation::ORIGIN)).transpose()?;
         if !from.is_empty() {
             return Err(DecodeError::Malformed);
         }
@@ -125,14 +125,14 @@ pub(crate) fn read_format(from: &mut &[u8], known: u8) -> Result<(), DecodeError
 }
 
 /// Encodes a location as a delta from the previous one; offsets and positions increase.
-pub(crate) fn put_place(out: &mut BytesMut, place: &EventLocation, before: &EventLocation) {
-    put_varint(out, u64::from(place.partition.0.unsigned_abs()));
-    put_signed(out, place.offset.0 - before.offset.0);
-    put_varint(out, place.position.0 - before.position.0);
-    out.put_u64_le(place.id);
+pub(crate) fn put_location(out: &mut BytesMut, location: &EventLocation, before: &EventLocation) {
+    put_varint(out, u64::from(location.partition.0.unsigned_abs()));
+    put_signed(out, location.offset.0 - before.offset.0);
+    put_varint(out, location.position.0 - before.position.0);
+    out.put_u64_le(location.id);
 }
 
-pub(crate) fn place(from: &mut &[u8], before: &EventLocation) -> Result<EventLocation, DecodeError> {
+pub(crate) fn location(from: &mut &[u8], before: &EventLocation) -> Result<EventLocation, DecodeError> {
     let partition = i32::try_from(varint(from)?).map_err(|_| DecodeError::Malformed)?;
     let offset = before.offset.0.checked_add(signed(from)?).ok_or(DecodeError::Malformed)?;
     let position = before.position.0.checked_add(varint(from)?).ok_or(DecodeError::Malformed)?;
@@ -150,9 +150,9 @@ pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
 
 pub(crate) fn varint(from: &mut &[u8]) -> Result<u64, DecodeError> {
     let mut value = 0;
-    for place in 0..10 {
+    for byte_index in 0..10 {
         let byte = from.try_get_u8().map_err(|_| DecodeError::Malformed)?;
-        value |= u64::from(byte & 0x7f) << (7 * place);
+        value |= u64::from(byte & 0x7f) << (7 * byte_index);
         if byte & 0x80 == 0 {
             return Ok(value);
         }

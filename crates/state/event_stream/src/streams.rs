@@ -212,9 +212,9 @@ impl EventStreams {
             let stored_ids = |from, to| -> Result<Vec<u64>, KvError> {
                 Ok(self
                     .index
-                    .places_of(topic.number, &check.name, None, from, to)?
+                    .locations_of(topic.number, &check.name, None, from, to)?
                     .iter()
-                    .map(|(_, place)| place.id)
+                    .map(|(_, location)| location.id)
                     .collect())
             };
             let mut first = None;
@@ -229,8 +229,8 @@ impl EventStreams {
                 StreamDecision::Repeated(from) => {
                     repeated += 1;
                     let last = from.plus(ids.len() as u64 - 1);
-                    let place = self.index.places_of(topic.number, &check.name, None, last, last.next())?;
-                    let last_position = place.first().map_or(Position(0), |(_, place)| place.position);
+                    let location = self.index.locations_of(topic.number, &check.name, None, last, last.next())?;
+                    let last_position = location.first().map_or(Position(0), |(_, location)| location.position);
                     span = Some(StreamSpan { first_version: from, last_version: last, last_position });
                 }
                 StreamDecision::PartlyRepeated => partly = partly.or(Some(stream_number)),
@@ -384,9 +384,9 @@ impl EventStreams {
             }
             assert!(stream.last.is_none_or(|last| last.position < position), "the positions of a stream ascend");
 
-            let place = EventLocation { partition, offset, position, id: fact.id };
-            touched.places.push(place);
-            stream.last = Some(place);
+            let location = EventLocation { partition, offset, position, id: fact.id };
+            touched.locations.push(location);
+            stream.last = Some(location);
             stream.is_tombstoned |= fact.is_tombstone();
             version = Some(stream.next);
             let fingerprint = [xxh3_64(name), stream.next.0, position.0, offset.0 as u64, partition.0 as u64, fact.id];

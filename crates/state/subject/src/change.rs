@@ -71,13 +71,13 @@ impl Subjects {
         time: TimestampMs,
     ) -> Result<VersionAdded, SubjectRefusal> {
         let version = new.version;
-        let place = subject.versions.binary_search_by_key(&version, |each| each.version).err();
-        let place = place.filter(|_| version.0 > 0).ok_or(SubjectRefusal::VersionUnavailable { version })?;
+        let index = subject.versions.binary_search_by_key(&version, |each| each.version).err();
+        let index = index.filter(|_| version.0 > 0).ok_or(SubjectRefusal::VersionUnavailable { version })?;
         limit(subject.versions.len() + 1, VERSIONS_MAX, "versions in a subject")?;
         limit(self.registrations.len() + 1, REGISTRATIONS_MAX, "registrations")?;
 
         let id = self.store(new, lsn)?;
-        subject.versions.insert(place, SubjectVersion { version, id, is_deleted: false, lsn, time });
+        subject.versions.insert(index, SubjectVersion { version, id, is_deleted: false, lsn, time });
 
         let key = (id, name.to_owned());
         let is_new_in_subject = !self.registrations.contains_key(&key);

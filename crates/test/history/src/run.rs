@@ -178,7 +178,8 @@ impl Running {
             assert_eq!(versions, expected, "versions of {name:?} have gaps");
             let stream = index.stream(topic, &name).expect("the index is readable").expect("the stream is known");
             assert_eq!(stream.next, StreamVersion(versions.len() as u64));
-            let locations = index.places(topic, &name, StreamVersion(0), stream.next).expect("the index is readable");
+            let locations =
+                index.locations(topic, &name, StreamVersion(0), stream.next).expect("the index is readable");
             assert_eq!(locations.len(), versions.len());
         }
     }

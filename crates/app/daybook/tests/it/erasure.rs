@@ -9,7 +9,7 @@ use daybook_command::{
 };
 use daybook_erasure::{EraseError, Plan, Request, Selector, reapply};
 use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
-use daybook_shards::{Erasure, ErasureRule, PartitionCut, PlaceState, ShardClient, ShardHandle};
+use daybook_shards::{Erasure, ErasureRule, LocationState, PartitionCut, ShardClient, ShardHandle};
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs, TopicId, TopicName};
 
 use crate::{PATIENCE, append, data_of};
@@ -53,7 +53,7 @@ async fn until(is_reached: impl Fn() -> bool) {
 }
 
 fn is_done(shard: &ShardHandle, erasure: Lsn) -> bool {
-    shard.erasure_places(erasure)[0].state == PlaceState::Done
+    shard.erasure_locations(erasure)[0].state == LocationState::Done
 }
 
 /// With the number of missed offsets.
@@ -136,7 +136,7 @@ async fn events_leave_the_cache_at_once_and_the_disk_after_a_running_backup() {
     let last = erase(shard, "t-1", None).await;
     assert_eq!(daybook.stream_info(&StreamName::new("t-1").unwrap()).await.unwrap().state, StreamState::Tombstoned);
 
-    until(|| shard.erasure_places(last)[0].reason.contains("backup")).await;
+    until(|| shard.erasure_locations(last)[0].reason.contains("backup")).await;
     assert!(is_in_files(directory.path()));
     drop(backup);
     until(|| is_done(shard, last)).await;
@@ -198,7 +198,7 @@ async fn keys_that_stay_are_named_and_a_removed_part_of_a_key_is_found() {
     let shard = daybook.store().shard();
     let id = create(shard, "delete").await;
     let remains = |lsn| {
-        let places = shard.erasure_places(lsn).into_iter().filter(|place| place.keeps_data());
+        let places = shard.erasure_locations(lsn).into_iter().filter(|place| place.keeps_data());
         Vec::from_iter(places.map(|place| place.place))
     };
 
@@ -233,7 +233,7 @@ async fn the_follow_up_of_another_erasure_in_the_same_entry_is_not_reported() {
     let lsns: Vec<Lsn> = shard.propose_all(vec![Erase(follow_up), Erase(second)]).await.unwrap();
     assert_eq!(lsns[0], lsns[1]);
 
-    let keeps_data = |lsn| shard.erasure_places(lsn).iter().any(|place| place.keeps_data());
+    let keeps_data = |lsn| shard.erasure_locations(lsn).iter().any(|place| place.keeps_data());
     assert!(keeps_data(first_lsn) && !keeps_data(lsns[1]));
     daybook.close().await;
 }

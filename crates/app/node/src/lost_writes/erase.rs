@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_shards::{Erasure, ErasureRule, Erasures, PlaceReport, ShardHandle};
+use daybook_shards::{Erasure, ErasureRule, Erasures, LocationReport, ShardHandle};
 use daybook_types::Offset;
 use tokio::task::spawn_blocking;
 
@@ -17,10 +17,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Runs until the data directory `data` has no such file. New ones appear only before a start.
 pub(crate) async fn maintain(data: PathBuf, shard: ShardHandle) {
     let reason = "the saved records are being rewritten".to_owned();
-    let mut report = PlaceReport { place: PLACE.to_owned(), reason, ..PlaceReport::default() };
+    let mut report = LocationReport { place: PLACE.to_owned(), reason, ..LocationReport::default() };
 
     while !files(&data).is_ok_and(|files| files.is_empty()) {
-        shard.report_places(PLACE.to_owned(), vec![report.clone()]);
+        shard.report_locations(PLACE.to_owned(), vec![report.clone()]);
         let erasures = shard.erasures();
         let last = erasures.last_lsn();
         let data = data.clone();
@@ -32,7 +32,7 @@ pub(crate) async fn maintain(data: PathBuf, shard: ShardHandle) {
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 
-    shard.report_places(PLACE.to_owned(), Vec::new());
+    shard.report_locations(PLACE.to_owned(), Vec::new());
     set_gauges(0, 0);
 }
 

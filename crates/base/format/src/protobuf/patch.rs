@@ -35,7 +35,7 @@ pub(super) fn message(
     // The new field takes the place of the old one, or else its place in the order of the numbers.
     let mut others = Vec::with_capacity(bytes.len());
     let mut old = Vec::new();
-    let mut place = None;
+    let mut insert_at = None;
     let mut has_rival = false;
     let mut wire = Wire::new(bytes);
     let mut unread = bytes;
@@ -43,10 +43,10 @@ pub(super) fn message(
         let encoded = &unread[..unread.len() - wire.rest().len()];
         unread = wire.rest();
         if number == field.number {
-            place = Some(others.len());
+            insert_at = Some(others.len());
             old.extend_from_slice(encoded);
         } else {
-            place = place.or((number > field.number).then_some(others.len()));
+            insert_at = insert_at.or((number > field.number).then_some(others.len()));
             has_rival |= is_rival(number);
             others.extend_from_slice(encoded);
         }
@@ -56,7 +56,7 @@ pub(super) fn message(
     if has_rival && !replacement.is_empty() {
         return Err(write::oneof_conflict(field));
     }
-    let (before, after) = others.split_at(place.unwrap_or(others.len()));
+    let (before, after) = others.split_at(insert_at.unwrap_or(others.len()));
     Ok([before, &replacement, after].concat())
 }
 

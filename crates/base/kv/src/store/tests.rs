@@ -248,15 +248,15 @@ fn damage_is_never_a_panic_or_a_wrong_value() {
         let whole = fs::read(&file).unwrap();
         // In other files and in the last section of tables, the engine allocates memory from unchecked lengths; see the
         // crate documentation.
-        let places = match file.parent().and_then(Path::file_name).and_then(|name| name.to_str()) {
+        let positions = match file.parent().and_then(Path::file_name).and_then(|name| name.to_str()) {
             Some("tables") => whole.len() / 2,
             _ if file.extension().is_some_and(|end| end == "jnl") => whole.len(),
             _ => 0,
         };
-        damaged_files += usize::from(places > 0);
-        for place in (0..places).step_by((places / 12).max(1)) {
+        damaged_files += usize::from(positions > 0);
+        for position in (0..positions).step_by((positions / 12).max(1)) {
             let mut damaged = whole.clone();
-            damaged[place] ^= 0x41;
+            damaged[position] ^= 0x41;
             fs::remove_dir_all(copy.path()).unwrap();
             copy_tree(dir.path(), copy.path());
             fs::write(copy.path().join(file.strip_prefix(dir.path()).unwrap()), damaged).unwrap();
@@ -264,7 +264,7 @@ fn damage_is_never_a_panic_or_a_wrong_value() {
             for entry in store.scan(Space::Groups, b"") {
                 let Ok((key, found)) = entry else { break };
                 let number = u32::from_be_bytes(key[..].try_into().unwrap());
-                assert_eq!(found, value(number), "{} damaged at {place}", file.display());
+                assert_eq!(found, value(number), "{} damaged at {position}", file.display());
             }
         }
     }

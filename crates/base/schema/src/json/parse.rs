@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use daybook_types::SchemaSource;
 use serde_json::Value;
 
-use super::references::{Documents, Place};
+use super::references::{Documents, Subschema};
 use super::{ANYTHING, Graph, LIMITS, NOTHING, Node, NodeId, Typed, text_of};
 
 /// Each type, and the keywords besides limits that imply it if `type` is missing.
@@ -44,9 +44,9 @@ pub(crate) fn parse(source: &SchemaSource) -> Result<(Graph, String), String> {
     builder.documents.add("", &own);
     others.iter().for_each(|(name, document)| builder.documents.add(name, document));
 
-    let root = builder.node(Place { json: &own, document: &own })?;
-    while let Some((id, place)) = builder.pending.pop() {
-        builder.nodes[id] = Node::AllOf(builder.parts(place)?);
+    let root = builder.node(Subschema { json: &own, document: &own })?;
+    while let Some((id, subschema)) = builder.pending.pop() {
+        builder.nodes[id] = Node::AllOf(builder.parts(subschema)?);
     }
     Ok((Graph { nodes: builder.nodes, root }, own.to_string()))
 }
@@ -57,16 +57,16 @@ struct Builder<'j> {
     nodes: Vec<Node>,
     ids: HashMap<*const Value, NodeId>,
     /// Nodes that have an id, but no content yet.
-    pending: Vec<(NodeId, Place<'j>)>,
+    pending: Vec<(NodeId, Subschema<'j>)>,
 }
 
 impl<'j> Builder<'j> {
-    fn node(&mut self, place: Place<'j>) -> Result<NodeId, String> {
-        match place.json {
+    fn node(&mut self, subschema: Subschema<'j>) -> Result<NodeId, String> {
+        match subschema.json {
             Value::Bool(true) => Ok(ANYTHING),
             Value::Bool(false) => Ok(NOTHING),
-            Value::Object(_) => Ok(*self.ids.entry(place.json).or_insert_with(|| {
-                self.pending.push((self.nodes.len(), place));
+            Value::Object(_) => Ok(*self.ids.entry(subschema.json).or_insert_with(|| {
+                self.pending.push((self.nodes.len(), subschema));
                 self.nodes.push(Node::AllOf(Vec::new()));
                 self.nodes.len() - 1
             })),
@@ -75,11 +75,11 @@ impl<'j> Builder<'j> {
     }
 
     /// The constraints of one subschema. A value must satisfy all of them.
-    fn parts(&mut self, place: Place<'j>) -> Result<Vec<NodeId>, String> {
-        let json = place.json;
-        let mut parts = self.list(place, "allOf")?;
+    fn parts(&mut self, subschema: Subschema<'j>) -> Result<Vec<NodeId>, String> {
+        let json = subschema.json;
+        let mut parts = self.list(subschema, "allOf")?;
         if let Some(reference) = keyword(json, "$ref", Value::as_str)? {
-            let target = self.documents.find(reference, place);
+            let target = self.documents.find(reference, subschema);
             parts.push(
                 self.node(target.ok_or_else(|| format!("{reference:?} is not defined, here or in a reference"))?)?,
             );
@@ -87,10 +87,11 @@ impl<'j> Builder<'j> {
 
         let mut branches = Vec::new();
         for name in types_of(json)? {
-            let typed = self.typed(place, name)?;
+            let typed = self.typed(subschema, name)?;
             branches.push(self.push(Node::Typed(Box::new(typed))));
         }
-        let unions = [(branches, false), (self.list(place, "anyOf")?, false), (self.list(place, "oneOf")?, true)];
+        let unions =
+            [(branches, false), (self.list(subschema, "anyOf")?, false), (self.list(subschema, "oneOf")?, true)];
         for (branches, is_exclusive) in unions {
             match branches.len() {
                 0 | 1 => parts.extend(branches),
@@ -103,14 +104,14 @@ impl<'j> Builder<'j> {
             parts.push(self.push(Node::Values(values.iter().map(Value::to_string).collect())));
         }
         if let Some(excluded) = json.get("not") {
-            let excluded = self.node(place.at(excluded))?;
+            let excluded = self.node(subschema.at(excluded))?;
             parts.push(self.push(Node::Not(excluded)));
         }
         Ok(parts)
     }
 
-    fn typed(&mut self, place: Place<'j>, name: &'static str) -> Result<Typed, String> {
-        let json = place.json;
+    fn typed(&mut self, subschema: Subschema<'j>, name: &'static str) -> Result<Typed, String> {
+        let json = subschema.json;
         let family = if name == "integer" { "number" } else { name };
         let is_connect_bytes = text_of(json, "connect.type") == Some("bytes");
         let mut typed = Typed { name, is_connect_bytes, limits: limits(json, family)?, ..Typed::default() };
@@ -121,49 +122,53 @@ impl<'j> Builder<'j> {
             "array" => {
                 let (first, others) =
                     if json["items"].is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") };
-                typed.first_items = self.list(place, first)?;
-                typed.others = self.first_of(place, &[others, "additionalItems", "unevaluatedItems"])?;
+                typed.first_items = self.list(subschema, first)?;
+                typed.others = self.first_of(subschema, &[others, "additionalItems", "unevaluatedItems"])?;
                 typed.has_unique_items = keyword(json, "uniqueItems", Value::as_bool)?.unwrap_or(false);
             }
             "object" => {
-                typed.properties = self.map(place, "properties")?;
-                typed.pattern_properties = self.map(place, "patternProperties")?;
-                typed.others = self.first_of(place, &["additionalProperties", "unevaluatedProperties"])?;
+                typed.properties = self.map(subschema, "properties")?;
+                typed.pattern_properties = self.map(subschema, "patternProperties")?;
+                typed.others = self.first_of(subschema, &["additionalProperties", "unevaluatedProperties"])?;
                 typed.required =
                     keyword(json, "required", |names| required(names, &json["properties"]))?.unwrap_or_default();
-                typed.dependencies = self.dependencies(place)?;
+                typed.dependencies = self.dependencies(subschema)?;
             }
             _ => {}
         }
         Ok(typed)
     }
 
-    fn dependencies(&mut self, place: Place<'j>) -> Result<BTreeMap<String, NodeId>, String> {
+    fn dependencies(&mut self, subschema: Subschema<'j>) -> Result<BTreeMap<String, NodeId>, String> {
         let mut all = BTreeMap::<_, Vec<_>>::new();
         for key in ["dependencies", "dependentRequired", "dependentSchemas"] {
-            for (name, json) in keyword(place.json, key, Value::as_object)?.into_iter().flatten() {
+            for (name, json) in keyword(subschema.json, key, Value::as_object)?.into_iter().flatten() {
                 all.entry(name.clone()).or_default().push(match required(json, &Value::Null) {
                     Some(required) => {
                         self.push(Node::Typed(Box::new(Typed { name: "object", required, ..Typed::default() })))
                     }
-                    None => self.node(place.at(json))?,
+                    None => self.node(subschema.at(json))?,
                 });
             }
         }
         Ok(all.into_iter().map(|(name, parts)| (name, self.push(Node::AllOf(parts)))).collect())
     }
 
-    fn first_of(&mut self, place: Place<'j>, keys: &[&str]) -> Result<NodeId, String> {
-        keys.iter().find_map(|key| place.json.get(key)).map_or(Ok(ANYTHING), |json| self.node(place.at(json)))
+    fn first_of(&mut self, subschema: Subschema<'j>, keys: &[&str]) -> Result<NodeId, String> {
+        keys.iter().find_map(|key| subschema.json.get(key)).map_or(Ok(ANYTHING), |json| self.node(subschema.at(json)))
     }
 
-    fn list(&mut self, place: Place<'j>, key: &str) -> Result<Vec<NodeId>, String> {
-        keyword(place.json, key, Value::as_array)?.into_iter().flatten().map(|json| self.node(place.at(json))).collect()
+    fn list(&mut self, subschema: Subschema<'j>, key: &str) -> Result<Vec<NodeId>, String> {
+        keyword(subschema.json, key, Value::as_array)?
+            .into_iter()
+            .flatten()
+            .map(|json| self.node(subschema.at(json)))
+            .collect()
     }
 
-    fn map(&mut self, place: Place<'j>, key: &str) -> Result<BTreeMap<String, NodeId>, String> {
-        let members = keyword(place.json, key, Value::as_object)?.into_iter().flatten();
-        members.map(|(name, json)| Ok((name.clone(), self.node(place.at(json))?))).collect()
+    fn map(&mut self, subschema: Subschema<'j>, key: &str) -> Result<BTreeMap<String, NodeId>, String> {
+        let members = keyword(subschema.json, key, Value::as_object)?.into_iter().flatten();
+        members.map(|(name, json)| Ok((name.clone(), self.node(subschema.at(json))?))).collect()
     }
 
     fn push(&mut self, node: Node) -> NodeId {

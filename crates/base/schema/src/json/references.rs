@@ -9,7 +9,7 @@ use super::text_of;
 
 /// A subschema, and the document that `#` means in it.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'j> {
+pub(super) struct Subschema<'j> {
     pub json: &'j Value,
     pub document: &'j Value,
 }
@@ -41,7 +41,7 @@ impl<'j> Documents<'j> {
         self.name(name, document);
     }
 
-    pub fn find(&self, reference: &'j str, from: Place<'j>) -> Option<Place<'j>> {
+    pub fn find(&self, reference: &'j str, from: Subschema<'j>) -> Option<Subschema<'j>> {
         let (uri, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let document = match self.by_uri.get(uri).or_else(|| self.by_uri.get(uri.trim_start_matches(['.', '/']))) {
             _ if uri.is_empty() => from.document,
@@ -53,7 +53,7 @@ impl<'j> Documents<'j> {
 
         let anchor = || self.anchors.get(&(std::ptr::from_ref(document), fragment)).copied();
         let json = document.pointer(&percent_decode_str(fragment).decode_utf8_lossy()).or_else(anchor)?;
-        Some(Place { json, document })
+        Some(Subschema { json, document })
     }
 
     fn name(&mut self, uri: &'j str, json: &'j Value) {
@@ -62,7 +62,7 @@ impl<'j> Documents<'j> {
     }
 }
 
-impl<'j> Place<'j> {
+impl<'j> Subschema<'j> {
     pub fn at(self, json: &'j Value) -> Self {
         Self { json, ..self }
     }

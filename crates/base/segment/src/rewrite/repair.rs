@@ -77,8 +77,8 @@ fn each_intact_batch(
             has_skipped = true;
             continue;
         };
-        let place = at..at + header.batch_bytes;
-        at = place.end;
+        let span = at..at + header.batch_bytes;
+        at = span.end;
         // No checksum covers the base offset. A segment that was never rewritten has no gaps, so the offset is known.
         // Otherwise it must fit between those of the neighbors.
         let mut limit = ends.next_offset;
@@ -94,7 +94,7 @@ fn each_intact_batch(
         if has_skipped && next < header.base_offset {
             lost.push(next..header.base_offset);
         }
-        let batch = &mut bytes[place];
+        let batch = &mut bytes[span];
         batch[..8].copy_from_slice(&header.base_offset.0.to_be_bytes());
         keep(&header, batch)?;
         next = header.next_offset();

@@ -1,7 +1,7 @@
 //! The rows of a growing result arrive once, however its view divides its steps, and are not kept afterwards.
 
 use daybook_command::TrimPartition;
-use daybook_shards::{Erasure, PlaceState};
+use daybook_shards::{Erasure, LocationState};
 use daybook_sink_target::RefusedRow;
 use daybook_view::ViewOptions;
 
@@ -112,7 +112,7 @@ async fn an_erasure_removes_waiting_rows_and_repeats_none() {
     node.sql("ALTER SINK s RESUME").await;
     until_waiting(&node, lsn, &[]).await;
     assert_eq!(node.delivered().await, ["1|sent", "3|other"]);
-    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), ["target of sink s"]);
+    assert_eq!(locations(&node, lsn, LocationState::OutOfReach), ["target of sink s"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

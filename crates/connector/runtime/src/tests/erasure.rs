@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use daybook_command::{AlterTopicConfigs, Erase, TrimPartition};
-use daybook_shards::{Erasure, ErasureRule, PlaceState, Selector};
+use daybook_shards::{Erasure, ErasureRule, LocationState, Selector};
 use daybook_types::{Lsn, Offset, PartitionIndex};
 use daybook_view::{ErasurePlan, ErasureRequest, ViewState};
 
@@ -30,20 +30,20 @@ pub async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> L
 }
 
 /// The locations of views and sinks that have this state, sorted.
-pub fn locations(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
+pub fn locations(node: &Node, lsn: Lsn, state: LocationState) -> Vec<String> {
     let is_sql = |name: &String| {
         ["view", "changelog", "earlier", "tombstones", "sink", "target", "topic", "table", "rows of"]
             .iter()
             .any(|s| name.starts_with(s))
     };
-    let found = node.log.handle().erasure_places(lsn).into_iter().filter(|location| location.state == state);
+    let found = node.log.handle().erasure_locations(lsn).into_iter().filter(|location| location.state == state);
     let mut names = Vec::from_iter(found.map(|location| location.place).filter(is_sql));
     names.sort();
     names
 }
 
 pub async fn until_waiting(node: &Node, lsn: Lsn, expected: &[&str]) {
-    until(|| locations(node, lsn, PlaceState::Waiting) == expected).await;
+    until(|| locations(node, lsn, LocationState::Waiting) == expected).await;
 }
 
 async fn is_in_views(node: &Node) -> bool {
@@ -147,7 +147,7 @@ async fn a_view_whose_input_was_trimmed_is_rebuilt_only_on_request() {
     node.sql("ALTER MATERIALIZED VIEW b RENAME TO c").await;
 
     until_waiting(&node, unchecked, &[]).await;
-    until(|| locations(&node, unchecked, PlaceState::OutOfReach) == ["view c"]).await;
+    until(|| locations(&node, unchecked, LocationState::OutOfReach) == ["view c"]).await;
     assert_eq!(node.sql("SELECT a.n, c.n AS kept FROM a, c").await, ["100|111"]);
 }
 
@@ -164,7 +164,7 @@ async fn a_parked_append_loses_its_values_and_is_never_sent() {
     let lsn = erase(&node, "e", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &[]).await;
     assert_eq!(node.sql(&count).await, ["0"]);
-    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), ["target of sink s"]);
+    assert_eq!(locations(&node, lsn, LocationState::OutOfReach), ["target of sink s"]);
 
     node.store.lock().refuses = None;
     node.sql("ALTER SINK s RETRY").await;
@@ -243,11 +243,11 @@ async fn copies_and_all_that_is_derived_from_them_are_named() {
     let lsn = erase(&node, "t", 0, Erasure::default()).await;
     node.sql("CREATE TABLE afterwards AS SELECT * FROM t").await;
     until_waiting(&node, lsn, &[]).await;
-    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), expected);
+    assert_eq!(locations(&node, lsn, LocationState::OutOfReach), expected);
 
     node = node.crash(100).await;
     until_waiting(&node, lsn, &[]).await;
-    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), expected);
+    assert_eq!(locations(&node, lsn, LocationState::OutOfReach), expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -264,7 +264,7 @@ async fn rows_that_were_moved_within_a_table_are_only_a_note() {
 
     let lsn = erase(&node, "t", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &[]).await;
-    let report = node.log.handle().erasure_places(lsn);
+    let report = node.log.handle().erasure_locations(lsn);
     assert!(!report.iter().any(|location| location.keeps_data()), "{report:?}");
     assert_eq!(report.iter().filter(|location| location.place == planned[0]).count(), 1);
     assert_eq!(node.delivered().await, ["20|Bob", "30|Bob"]);
@@ -345,15 +345,15 @@ async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
     node.sql("WAIT FOR SINK s").await;
     let second = erase(&node, "t", 1, Erasure::default()).await;
     until_waiting(&node, second, &[]).await;
-    assert_eq!(locations(&node, second, PlaceState::OutOfReach), LOCATION);
-    assert!(locations(&node, first, PlaceState::OutOfReach).is_empty());
+    assert_eq!(locations(&node, second, LocationState::OutOfReach), LOCATION);
+    assert!(locations(&node, first, LocationState::OutOfReach).is_empty());
     let planned = plan(&node, "t", &[], &[]).unreached;
     assert!(matches!(&planned[..], [(_, reason)] if reason.contains(r#"column "v""#)), "{planned:?}");
 
     // The sink corrects a column that has returned. An option that does not locate the target changes nothing.
     node.sql("CREATE OR RELOCATION MATERIALIZED VIEW people AS SELECT id, v FROM t").await;
     node.sql("ALTER SINK s SET (interval = '1 ms')").await;
-    until(|| locations(&node, second, PlaceState::OutOfReach).is_empty()).await;
+    until(|| locations(&node, second, LocationState::OutOfReach).is_empty()).await;
 
     // The former target misses an erasure that is earlier than the change.
     node.sql("ALTER SINK s PAUSE").await;
@@ -361,12 +361,12 @@ async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
     node.sql("ALTER SINK s SET (table = 'other')").await;
     node.sql("ALTER SINK s RESUME").await;
     until_waiting(&node, third, &[]).await;
-    assert_eq!(locations(&node, third, PlaceState::OutOfReach), LOCATION);
+    assert_eq!(locations(&node, third, LocationState::OutOfReach), LOCATION);
 
     node = node.crash(100).await;
     let fourth = erase(&node, "t", 3, Erasure::default()).await;
     until_waiting(&node, fourth, &[]).await;
-    assert_eq!(locations(&node, fourth, PlaceState::OutOfReach), LOCATION);
+    assert_eq!(locations(&node, fourth, LocationState::OutOfReach), LOCATION);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -388,7 +388,7 @@ async fn copies_of_errors_and_parked_rows_are_named() {
 
     let lsn = erase(&node, "e", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &[]).await;
-    assert_eq!(locations(&node, lsn, PlaceState::OutOfReach), ["target of sink s", "topic parked", "topic reasons"]);
+    assert_eq!(locations(&node, lsn, LocationState::OutOfReach), ["target of sink s", "topic parked", "topic reasons"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -406,7 +406,7 @@ async fn a_row_is_erased_from_a_table_after_its_record_is_gone() {
 
     let lsn = erase(&node, "t", 0, Erasure::default()).await;
     assert_eq!(node.sql("SELECT * FROM t").await, ["2|Bob"]);
-    until(|| locations(&node, lsn, PlaceState::Done).len() == 3).await;
+    until(|| locations(&node, lsn, LocationState::Done).len() == 3).await;
     assert_eq!(node.sql("SELECT * FROM earliest").await, ["Bob"]);
     assert!(!is_in_views(&node).await);
 }

@@ -1,7 +1,7 @@
 //! Which tables a sink with several tables has, and how rights, renames and erasures reach them.
 
 use daybook_auth::{Access, PutUser};
-use daybook_shards::{Erasure, PlaceState};
+use daybook_shards::{Erasure, LocationState};
 use daybook_sink::{SinkControl, SinkState};
 
 use super::erasure::{erase, locations, plan, until_waiting};
@@ -148,6 +148,6 @@ async fn an_erasure_waits_for_all_tables_and_names_one_that_has_left() {
     let second = erase(&node, "t", 1, Erasure::default()).await;
     until_waiting(&node, second, &[]).await;
     assert_eq!(rows_in_target(&node, "m"), 0);
-    assert_eq!(locations(&node, second, PlaceState::OutOfReach), [left]);
-    assert!(locations(&node, first, PlaceState::OutOfReach).is_empty());
+    assert_eq!(locations(&node, second, LocationState::OutOfReach), [left]);
+    assert!(locations(&node, first, LocationState::OutOfReach).is_empty());
 }

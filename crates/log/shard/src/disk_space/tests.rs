@@ -16,12 +16,12 @@ fn a_shard_leaves_room_for_the_others_and_still_places() {
 
     let partition = PartitionId { topic: TopicId::default(), index: PartitionIndex(0) };
     let stage = [StageBatch { partition, transaction: None, batch: Default::default() }.into()];
-    let place = [PlaceDecisions { from: DecisionNumber(0), decisions: Vec::new() }.into()];
+    let decisions = [PlaceDecisions { from: DecisionNumber(0), decisions: Vec::new() }.into()];
 
     other.measure(40 * MIB);
     one.measure(40 * MIB);
     assert!(one.refuses(&stage));
-    assert!(!one.refuses(&place) && one.fits_checkpoint());
+    assert!(!one.refuses(&decisions) && one.fits_checkpoint());
 
     drop(other);
     one.measure(40 * MIB);

@@ -147,7 +147,7 @@ fn records_that_make_no_sense_are_damage() {
         let (made, _) = made.record(RecordHeader { prev: crc, ..header });
         let (count, end) = made.walk();
         assert_eq!(count, 1);
-        assert_eq!(reason(end), DamageReason::OutOfPlace, "{header:?}");
+        assert_eq!(reason(end), DamageReason::WrongPosition, "{header:?}");
     }
 }
 
@@ -218,7 +218,7 @@ fn a_segment_that_does_not_continue_the_one_before_is_damage() {
         let (first, crc) = TestSegment::segment().record(entry(1, 0, 0));
         let (second, _) = TestSegment::with(&wrong).record(entry(2, crc, 1));
         let (_, end) = walk(vec![first, second]);
-        assert_eq!(reason(end), DamageReason::OutOfPlace);
+        assert_eq!(reason(end), DamageReason::WrongPosition);
     }
 }
 

@@ -54,7 +54,7 @@ proptest! {
         segment in segment_header(),
         mut header in record_header(),
         parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..50), 0..4),
-        place in any::<prop::sample::Index>(),
+        position in any::<prop::sample::Index>(),
         bit in 0..8_u8,
     ) {
         let (_, seed) = segment.encode();
@@ -69,7 +69,7 @@ proptest! {
         prop_assert_eq!(bytes.len() % 8, 0);
         prop_assert_eq!(crate::segment_reader::whole_record(&bytes, &seed), Some(header));
 
-        let at = place.index(bytes.len());
+        let at = position.index(bytes.len());
         bytes[at] ^= 1 << bit;
         prop_assert_eq!(crate::segment_reader::whole_record(&bytes, &seed), None);
     }

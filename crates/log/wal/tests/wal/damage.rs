@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use crate::fixture::{all, append_durably, dir, fill, open, record, segment_files, try_open};
 
 /// The file, first byte and content of each record, from a scan of the undamaged log.
-fn places(disk: &FaultDisk) -> Vec<(PathBuf, u64, Content)> {
+fn locations(disk: &FaultDisk) -> Vec<(PathBuf, u64, Content)> {
     scan(disk, dir()).map(|item| item.unwrap()).map(|item| (item.file, item.byte, item.content)).collect()
 }
 
@@ -48,8 +48,8 @@ fn closed_log() -> (FaultDisk, Vec<Record>) {
 #[test]
 fn every_record_of_a_closed_log_is_confirmed_durable() {
     let (disk, model) = closed_log();
-    let places = places(&disk);
-    let (last, vouched) = places.split_last().unwrap();
+    let locations = locations(&disk);
+    let (last, vouched) = locations.split_last().unwrap();
     assert_eq!(last.2, Content::Mark);
     for (file, byte, content) in vouched {
         // In the checksum, the header, and the last byte before the next record.
@@ -163,7 +163,7 @@ fn damage_under_a_running_log_is_found_by_reading_and_spares_the_rest() {
     let disk = FaultDisk::new();
     let (wal, _) = open(&disk);
     let records = fill(&wal, 1, 0, 60, 80);
-    let (file, byte, _) = places(&disk)[20].clone();
+    let (file, byte, _) = locations(&disk)[20].clone();
     disk.flip_bit(&file, byte + 60, 7);
     let error = wal.read(Lsn(18), Lsn(30), 1 << 20).unwrap_err();
     assert_eq!(error.kind(), FaultKind::Corrupt);
@@ -194,7 +194,7 @@ fn payload_bytes_are_never_parsed_as_log_records() {
         let mut payload = vec![0; shift];
         payload.extend_from_slice(&copy);
         append_durably(&wal, &[Record { payload: payload.into(), ..record(1, 3, 0) }]);
-        let (file, byte, _) = places(&disk).pop().unwrap();
+        let (file, byte, _) = locations(&disk).pop().unwrap();
         let disk = disk.power_cut(0);
         drop(wal);
         // The record that carries it is torn, so the search for what follows goes through the copy.
@@ -214,7 +214,7 @@ fn truncated_data_does_not_reappear() {
     let records = [record(1, 0, 80), record(1, 1, 80), record(1, 2, 80)];
     append_durably(&wal, &records[..1]);
     append_durably(&wal, &records[1..]);
-    let (file, byte, _) = places(&disk)[1].clone();
+    let (file, byte, _) = locations(&disk)[1].clone();
     let disk = disk.power_cut(0);
     drop(wal);
     disk.flip_bit(&file, byte + 60, 0);
@@ -259,7 +259,7 @@ proptest! {
     #[test]
     fn a_flip_anywhere_is_reported_or_harmless(
         lengths in prop::collection::vec(0..600_usize, 2..40),
-        place in any::<prop::sample::Index>(),
+        position in any::<prop::sample::Index>(),
         bit in 0..8_u8,
     ) {
         let disk = FaultDisk::new();
@@ -271,7 +271,7 @@ proptest! {
         }
         let disk = disk.power_cut(0);
         drop(wal);
-        let places = places(&disk);
+        let locations = locations(&disk);
         let bytes: Vec<(PathBuf, u64)> = segment_files(&disk)
             .iter()
             .flat_map(|file| {
@@ -279,10 +279,10 @@ proptest! {
                 (0..length).map(move |byte| (file.clone(), byte))
             })
             .collect();
-        let (file, byte) = place.get(&bytes).clone();
+        let (file, byte) = position.get(&bytes).clone();
         disk.flip_bit(&file, byte, bit);
 
-        let hit = places.iter().rev().find(|(path, start, _)| *path == file && *start <= byte);
+        let hit = locations.iter().rev().find(|(path, start, _)| *path == file && *start <= byte);
         match try_open(&disk) {
             // Each append except the last is confirmed by the next.
             Ok((wal, _)) => {

@@ -34,7 +34,7 @@ pub fn try_open(disk: &FaultDisk) -> Result<(Wal, Recovered), OpenError> {
     Wal::open(Arc::new(disk.clone()), dir(), options())
 }
 
-/// An entry whose bytes follow from its place and length.
+/// An entry whose bytes follow from its position and length.
 pub fn record(term: u64, lsn: u64, payload_bytes: usize) -> Record {
     let payload = (0..payload_bytes)
         .map(|at| (at * 31 + lsn as usize % 251 * 7 + term as usize * 13 + 1) as u8)

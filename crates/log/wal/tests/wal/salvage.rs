@@ -40,8 +40,8 @@ fn a_damaged_entry_is_a_loss_only_after_the_checkpoint() {
         for (damaged, byte) in (0..30).zip([0, 4, 17, 41, 100].into_iter().cycle()) {
             let (disk, records) = log();
             let entry = Content::Entry(records[damaged].clone());
-            let place = scan(&disk, dir()).flatten().find(|found| found.content == entry).unwrap();
-            flip(&disk, &place.file, place.byte + byte);
+            let location = scan(&disk, dir()).flatten().find(|found| found.content == entry).unwrap();
+            flip(&disk, &location.file, location.byte + byte);
             try_open(&disk).unwrap_err();
 
             let salvage =

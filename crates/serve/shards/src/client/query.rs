@@ -19,9 +19,9 @@ use thiserror::Error;
 
 use super::ShardClient;
 use crate::{
-    BLOCKING_BYTES_MAX, BatchRange, Cut, ErasurePlace, EventLocation, Located, MemberReport, NearestCut, Order,
-    PartitionEnds, PastPosition, PickedRecord, PlaceReport, ReadError, RecordPicker, ShardHandle, StoredForm, Stream,
-    TopicHistory,
+    BLOCKING_BYTES_MAX, BatchRange, Cut, ErasureLocation, EventLocation, Located, LocationReport, MemberReport,
+    NearestCut, Order, PartitionEnds, PastPosition, PickedRecord, ReadError, RecordPicker, ShardHandle, StoredForm,
+    Stream, TopicHistory,
 };
 
 /// An answer exceeds this by at most one batch or record.
@@ -77,9 +77,9 @@ daybook_ipc::requests! {
     /// The first batches that have records in `offsets`. The caller must apply the erasures to their records.
     Batches pub fn batches(id: PartitionId, offsets: Range<Offset>) -> Result<BatchRange, QueryError> =
         shard.read_batches(id, offsets, READ_BYTES).map_err(QueryError::from);
-    /// The records at the first of `places`, at least one.
-    Records pub fn records(places: Vec<(PartitionId, Offset)>) -> Result<Vec<PickedRecord>, QueryError> =
-        pick_records(shard, &places).map_err(QueryError::from);
+    /// The records at the first of `locations`, at least one.
+    Records pub fn records(locations: Vec<(PartitionId, Offset)>) -> Result<Vec<PickedRecord>, QueryError> =
+        pick_records(shard, &locations).map_err(QueryError::from);
 
     /// Whether the stream index covers the whole topic.
     IsIndexed pub fn is_indexed(topic: TopicId) -> bool = shard.streams().topic(topic).is_some_and(|topic| topic.is_ready());
@@ -92,7 +92,7 @@ daybook_ipc::requests! {
     /// Where the events of a stream are stored.
     StreamEvents pub fn stream_events(topic: TopicId, name: String, versions: Range<StreamVersion>)
         -> Result<Vec<(StreamVersion, EventLocation)>, QueryError> =
-        shard.streams().places(topic, name.as_bytes(), versions.start, versions.end).map_err(failed);
+        shard.streams().locations(topic, name.as_bytes(), versions.start, versions.end).map_err(failed);
     /// Up to `max` events of a partition at or after `from`, and the position at which to continue. `None` at the end.
     PartitionEvents pub fn partition_events(id: PartitionId, from: Position, max: usize)
         -> Result<Option<(Vec<Located>, Position)>, QueryError> = find_events(shard, id, from, max);
@@ -129,8 +129,8 @@ daybook_ipc::requests! {
     /// The source that captures a table into the topic with this name.
     CapturingSource pub fn capturing_source(topic: String) -> Option<String> = shard.capturing_source(&topic);
 
-    ReportPlaces pub fn report_places(reporter: String, places: Vec<PlaceReport>) -> () = shard.report_places(reporter, places);
-    ErasurePlaces pub fn erasure_places(lsn: Lsn) -> Vec<ErasurePlace> = shard.erasure_places(lsn);
+    ReportLocations pub fn report_locations(reporter: String, locations: Vec<LocationReport>) -> () = shard.report_locations(reporter, locations);
+    ErasureLocations pub fn erasure_locations(lsn: Lsn) -> Vec<ErasureLocation> = shard.erasure_locations(lsn);
 
     Timelines pub fn timelines() -> Arc<Timelines> = shard.timelines();
     Rules pub fn rules() -> RulesVersion = shard.rules();
@@ -181,23 +181,26 @@ fn failed(error: impl ToString) -> QueryError {
     QueryError::Failed { cause: error.to_string() }
 }
 
-fn pick_records(shard: &ShardHandle, places: &[(PartitionId, Offset)]) -> Result<Vec<PickedRecord>, ReadError> {
+fn pick_records(shard: &ShardHandle, locations: &[(PartitionId, Offset)]) -> Result<Vec<PickedRecord>, ReadError> {
     /// Any number of queries can run, but only one at a time expands a large batch in this process.
     static LARGE: Mutex<()> = Mutex::new(());
 
-    let found = pick_within(RecordPicker::new(shard, BLOCKING_BYTES_MAX), places)?;
+    let found = pick_within(RecordPicker::new(shard, BLOCKING_BYTES_MAX), locations)?;
     if !found.is_empty() {
         return Ok(found);
     }
 
     let _turn = LARGE.lock().unwrap_or_else(PoisonError::into_inner);
-    pick_within(RecordPicker::new(shard, EXPANDED_BYTES_MAX), places)
+    pick_within(RecordPicker::new(shard, EXPANDED_BYTES_MAX), locations)
 }
 
-fn pick_within(mut picker: RecordPicker<'_>, places: &[(PartitionId, Offset)]) -> Result<Vec<PickedRecord>, ReadError> {
+fn pick_within(
+    mut picker: RecordPicker<'_>,
+    locations: &[(PartitionId, Offset)],
+) -> Result<Vec<PickedRecord>, ReadError> {
     let mut found = Vec::new();
     let mut bytes = 0;
-    for (partition, offset) in places {
+    for (partition, offset) in locations {
         let Some(picked) = picker.pick(*partition, *offset)? else { break };
         if let PickedRecord::Found(record) = &picked {
             bytes += record.expanded_bytes();

@@ -32,13 +32,13 @@ impl Link {
             let decided = progress.borrow_and_update().decided;
             while next < decided && in_flight.len() < IN_FLIGHT_MAX {
                 // They are missing only if a later leader has placed them.
-                let place = self.main.derived.decisions(self.replica.id(), next, COMMAND_BYTES_MAX);
-                let place = place.ok_or(ProposeError::NotLeader)?;
-                assert_eq!(place.from, next, "decisions are placed without gaps");
-                assert!(!place.decisions.is_empty(), "a command places at least one decision");
+                let command = self.main.derived.decisions(self.replica.id(), next, COMMAND_BYTES_MAX);
+                let command = command.ok_or(ProposeError::NotLeader)?;
+                assert_eq!(command.from, next, "decisions are placed without gaps");
+                assert!(!command.decisions.is_empty(), "a command places at least one decision");
 
-                next = DecisionNumber(place.from.0 + place.decisions.len() as u64);
-                in_flight.push_back((next, self.replica.submit(place).await?));
+                next = DecisionNumber(command.from.0 + command.decisions.len() as u64);
+                in_flight.push_back((next, self.replica.submit(command).await?));
             }
 
             let oldest = async {

@@ -99,7 +99,7 @@ impl<'a> ScavengeFilter<'a> {
                 return Ok(KEEPS_ALL.from);
             }
             let to = StreamVersion(at.0.saturating_add(count)).min(next);
-            let places = self.index.places(self.partition.topic, name, at, to)?;
+            let places = self.index.locations(self.partition.topic, name, at, to)?;
             if places.len() as u64 != to.0 - at.0 {
                 // The index was dropped or rebuilt meanwhile.
                 return Ok(KEEPS_ALL.from);

@@ -60,7 +60,7 @@ fn in_stream(store: &EventStore, topic: &str, stream: &StreamName, backlog: &Bac
         return None;
     }
 
-    let places = index.places(topic, name, StreamVersion(backlog.next), StreamVersion(backlog.next + 1)).ok()?;
+    let places = index.locations(topic, name, StreamVersion(backlog.next), StreamVersion(backlog.next + 1)).ok()?;
     let oldest = places.first().map(|(_, place)| (PartitionId { topic, index: place.partition }, place.offset));
     Some(Counted { lag_records: Some(unread), oldest, ..Counted::default() })
 }

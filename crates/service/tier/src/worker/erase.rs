@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use daybook_shards::{Erasures, PlaceReport, PlaceState, ShardHandle};
+use daybook_shards::{Erasures, LocationReport, LocationState, ShardHandle};
 use daybook_types::{Lsn, ShardId};
 
 use super::Worker;
@@ -62,8 +62,8 @@ impl Worker {
         if self.tier.shard == MAIN {
             let place = PLACE.to_owned();
             let reason = reason.to_owned();
-            let report = PlaceReport { place, done: self.erased.done, reason, ..PlaceReport::default() };
-            self.main.report_places(PLACE.to_owned(), vec![report]);
+            let report = LocationReport { place, done: self.erased.done, reason, ..LocationReport::default() };
+            self.main.report_locations(PLACE.to_owned(), vec![report]);
         }
     }
 
@@ -184,9 +184,9 @@ impl Worker {
 }
 
 fn waits_for(main: &ShardHandle, erasure: Lsn, is_relevant: &dyn Fn(&str) -> bool) -> bool {
-    main.erasure_places_of_entry(erasure)
+    main.erasure_locations_of_entry(erasure)
         .iter()
-        .any(|place| place.state == PlaceState::Waiting && is_relevant(&place.place))
+        .any(|place| place.state == LocationState::Waiting && is_relevant(&place.place))
 }
 
 /// The last erasure up to `last` that was given `--now`, or 0.

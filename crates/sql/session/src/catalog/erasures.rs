@@ -1,4 +1,4 @@
-//! `daybook.erasures`: one row for each place of each erasure. Only administrators see any.
+//! `daybook.erasures`: one row for each location of each erasure. Only administrators see any.
 
 use std::sync::Arc;
 
@@ -20,17 +20,17 @@ pub(super) fn erasures(names: &SessionNames) -> SystemTable {
 
         for erasure in erasures.iter().filter(|erasure| erasure.parent.is_none() && identity.is_administrator()) {
             let rule = erasure.rules.first();
-            rows.extend(shared.shard.erasure_places(erasure.lsn).into_iter().map(|place| {
+            rows.extend(shared.shard.erasure_locations(erasure.lsn).into_iter().map(|location| {
                 vec![
                     number(erasure.lsn.0),
                     moment(erasure.time.0),
                     texts(&erasure.user),
                     ScalarValue::Utf8(rule.map(|rule| rule.topic_name.clone())),
                     optional(rule.map(|rule| rule.field_paths().join(", ")).unwrap_or_default()),
-                    place.node.map_or(ScalarValue::Int64(None), |node| number(node.0)),
-                    texts(place.place),
-                    texts(place.state.name()),
-                    optional(place.reason),
+                    location.node.map_or(ScalarValue::Int64(None), |node| number(node.0)),
+                    texts(location.place),
+                    texts(location.state.name()),
+                    optional(location.reason),
                 ]
             }));
         }

@@ -228,7 +228,7 @@ async fn an_erasure_frees_the_rows_of_an_idle_session_before_it_is_reported() {
 
     let rules = vec![ErasureRule::new(topic, "orders", &[Selector::Key("1".into())])];
     let (lsn, _) = node.propose(Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..Erasure::default() }).into()).await;
-    while !node.shard.own_places().iter().any(|report| report.place == "views" && report.done >= lsn) {
+    while !node.shard.own_locations().iter().any(|report| report.place == "views" && report.done >= lsn) {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     other.done(fill).await;

@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use daybook_command::{ChangeDefinitions, Erase};
-use daybook_shards::{Erasures, PlaceReport, ShardClient};
+use daybook_shards::{Erasures, LocationReport, ShardClient};
 use daybook_types::Lsn;
 use futures::future::{Either, select};
 use uuid::Uuid;
@@ -96,7 +96,7 @@ impl Inner {
     /// An erasure waits for a location that has not reported only if a definition exists, but `events()` has chunks without one.
     pub(super) fn await_first_erasure(&self) {
         if self.shard.erasures().last_lsn() == Lsn(0) {
-            self.shard.report_places(
+            self.shard.report_locations(
                 REPORTER.to_owned(),
                 vec![location_report(OTHER_STATES.to_owned(), Vec::new(), Lsn(0), "")],
             );
@@ -140,7 +140,7 @@ impl Views {
                 .map(|(name, topic)| location_report(name, vec![topic], survey.erasures.last_lsn(), "")),
         );
         locations.extend(self.remove_tombstones(&survey, &mut remembered.with_tombstones, &mut proposals.erasures));
-        self.shard().report_places(REPORTER.to_owned(), locations);
+        self.shard().report_locations(REPORTER.to_owned(), locations);
 
         if self.shard().follows() { Proposals::default() } else { proposals }
     }
@@ -151,7 +151,7 @@ impl Views {
         survey: &Survey,
         mut reasons: BTreeMap<String, String>,
         reported: &mut BTreeMap<String, Lsn>,
-    ) -> Vec<PlaceReport> {
+    ) -> Vec<LocationReport> {
         const DELETING: &str = "earlier state is being deleted";
         let mut locations =
             vec![location_report(OTHER_STATES.to_owned(), Vec::new(), survey.erasures.last_lsn(), DELETING)];
@@ -163,7 +163,7 @@ impl Views {
             let default = if is_out_of_reach { "it is kept on request, with all that reads it" } else { DELETING };
             let reason = reasons.remove(name).unwrap_or_else(|| default.to_owned());
             let topics = view.all_topics.iter().copied().collect();
-            locations.push(PlaceReport {
+            locations.push(LocationReport {
                 is_out_of_reach,
                 ..location_report(format!("view {name}"), topics, view.done, &reason)
             });
@@ -217,7 +217,7 @@ impl Views {
 }
 
 /// The tables that can have stored erased records. `reported` has the locations of the previous round.
-fn table_locations(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<PlaceReport> {
+fn table_locations(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<LocationReport> {
     let of_table = |table: &SurveyedView| {
         let last = table.last.as_ref()?.lsn;
         let name = format!("rows of table {}", table.definition.name);

@@ -74,10 +74,12 @@ impl ShardState {
         BatchNumber(self.derived.staged.lock().batches.push(stage.clone()))
     }
 
-    pub(crate) fn place_decisions(&mut self, lsn: Lsn, place: &PlaceDecisions) -> Result<DecisionNumber, ApplyError> {
-        let Some(repeated) = self.counters.placed.0.checked_sub(place.from.0) else { return Ok(self.counters.placed) };
+    pub(crate) fn place_decisions(&mut self, lsn: Lsn, command: &PlaceDecisions) -> Result<DecisionNumber, ApplyError> {
+        let Some(repeated) = self.counters.placed.0.checked_sub(command.from.0) else {
+            return Ok(self.counters.placed);
+        };
 
-        for decision in place.decisions.iter().skip(repeated as usize) {
+        for decision in command.decisions.iter().skip(repeated as usize) {
             self.place(lsn, decision).ok_or(ApplyError::Diverged { decision: self.counters.placed })?;
             self.counters.placed = self.counters.placed.next();
         }

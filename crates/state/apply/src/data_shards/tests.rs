@@ -106,14 +106,14 @@ impl Cluster {
         self.main.apply(order).unwrap().answers
     }
 
-    fn next_place(&mut self, shard: ShardId, bytes_max: usize) -> Option<PlaceDecisions> {
+    fn next_decisions(&mut self, shard: ShardId, bytes_max: usize) -> Option<PlaceDecisions> {
         let from = self.data(shard).state.derived.stage_progress().borrow().placed;
         self.main.state.derived.decisions(shard, from, bytes_max)
     }
 
     fn place(&mut self, shard: ShardId) {
-        if let Some(place) = self.next_place(shard, usize::MAX) {
-            self.data(shard).apply(place);
+        if let Some(placing) = self.next_decisions(shard, usize::MAX) {
+            self.data(shard).apply(placing);
         }
     }
 }

@@ -144,7 +144,7 @@ impl Fixture {
         for (name, count) in &self.versions {
             let stream = index.stream(self.topic, name).expect("readable").expect("the stream is known");
             assert_eq!(stream.next, StreamVersion(*count));
-            let places: Vec<(StreamVersion, EventLocation)> = self
+            let locations: Vec<(StreamVersion, EventLocation)> = self
                 .list
                 .iter()
                 .enumerate()
@@ -155,11 +155,12 @@ impl Fixture {
                     Some((*version, EventLocation { partition, offset: listed.offset, position, id: position.0 + 1 }))
                 })
                 .collect();
-            assert_eq!(stream.last, places.last().map(|(_, place)| *place));
+            assert_eq!(stream.last, locations.last().map(|(_, location)| *location));
             for (from, to) in [(0, *count), (*count / 2, *count), (*count / 3, *count / 2), (*count, *count + 3)] {
-                let found = index.places(self.topic, name, StreamVersion(from), StreamVersion(to)).expect("readable");
+                let found =
+                    index.locations(self.topic, name, StreamVersion(from), StreamVersion(to)).expect("readable");
                 let to = to.min(*count);
-                assert_eq!(found, places[from as usize..to as usize], "{name:?} from {from} to {to}");
+                assert_eq!(found, locations[from as usize..to as usize], "{name:?} from {from} to {to}");
             }
         }
         let streams = index.streams(self.topic, b"", 100).expect("readable");

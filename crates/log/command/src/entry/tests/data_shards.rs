@@ -64,8 +64,8 @@ fn decisions() {
         ),
         (Decision::Fill { partition, stamp }, "1:10 T 4:1 8:7 4:8 8:9 1:1"),
     ] {
-        let place = PlaceDecisions { from: DecisionNumber(5), decisions: vec![decision; 2] };
-        check(place, 121, &format!("8:5 4:2 {fields} {fields}"));
+        let command = PlaceDecisions { from: DecisionNumber(5), decisions: vec![decision; 2] };
+        check(command, 121, &format!("8:5 4:2 {fields} {fields}"));
     }
 }
 

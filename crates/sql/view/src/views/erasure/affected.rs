@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use daybook_catalog::Catalog;
 use daybook_relation::Relation;
-use daybook_shards::{DefinitionKind, Erasure, Erasures, PlaceReport};
+use daybook_shards::{DefinitionKind, Erasure, Erasures, LocationReport};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_types::{Lsn, TopicId};
 
@@ -217,8 +217,8 @@ impl SurveyedView {
 }
 
 /// A location that waits for the erasures of `topics` after `done`.
-pub(super) fn location_report(location: String, topics: Vec<TopicId>, done: Lsn, reason: &str) -> PlaceReport {
-    PlaceReport { place: location, topics, done, reason: reason.to_owned(), is_out_of_reach: false, rewrites: None }
+pub(super) fn location_report(location: String, topics: Vec<TopicId>, done: Lsn, reason: &str) -> LocationReport {
+    LocationReport { place: location, topics, done, reason: reason.to_owned(), is_out_of_reach: false, rewrites: None }
 }
 
 /// The erasures of any of `topics`, beginning with the last.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_shards::{DefinitionKind, Erasure, PlaceReport};
+use daybook_shards::{DefinitionKind, Erasure, LocationReport};
 use daybook_sink::{SinkDefinition, WrittenLocations};
 use daybook_sql_catalog::{Binding, CatalogItem};
 use daybook_types::{Lsn, TopicId};
@@ -86,7 +86,7 @@ impl Views {
         stored_inputs(sink, &self.definitions()).iter().filter_map(rebuilt_at).max()
     }
 
-    pub(super) fn clean_outputs(&self, survey: &Survey) -> Vec<PlaceReport> {
+    pub(super) fn clean_outputs(&self, survey: &Survey) -> Vec<LocationReport> {
         let mut locations = Vec::from_iter(self.abandoned_tables(survey).into_iter().map(AbandonedData::report));
         let mut by_definition = BTreeMap::new();
         for output in self.outputs(survey) {
@@ -101,7 +101,7 @@ impl Views {
                 continue;
             };
 
-            let out_of_reach = |name: String, reason: &str| PlaceReport {
+            let out_of_reach = |name: String, reason: &str| LocationReport {
                 is_out_of_reach: true,
                 ..location_report(name, topics.clone(), before(since), reason)
             };
@@ -117,7 +117,7 @@ impl Views {
             }
             let done = parents.first().map_or(survey.erasures.last_lsn(), |first| before(first.lsn));
             let rewrites = output.topic.as_ref().map(|(topic, _)| *topic);
-            locations.push(PlaceReport {
+            locations.push(LocationReport {
                 rewrites,
                 ..location_report(output.location.clone(), topics, done, output.reason(condition))
             });
@@ -232,9 +232,9 @@ impl Views {
 }
 
 impl AbandonedData {
-    fn report(self) -> PlaceReport {
+    fn report(self) -> LocationReport {
         let topics = self.topics.into_iter().collect();
-        PlaceReport { is_out_of_reach: true, ..location_report(self.location, topics, self.done, &self.reason) }
+        LocationReport { is_out_of_reach: true, ..location_report(self.location, topics, self.done, &self.reason) }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
-use daybook_shards::{Erasure, ErasurePlace};
+use daybook_shards::{Erasure, ErasureLocation};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_types::{Lsn, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
@@ -151,10 +151,10 @@ impl Views {
             readers.push((output.location, output.inputs.into_iter().collect()));
         }
 
-        let readers = readers.iter().filter_map(|(location, read)| ErasurePlace::of_reader(location, read, &topics));
+        let readers = readers.iter().filter_map(|(location, read)| ErasureLocation::of_reader(location, read, &topics));
         let moved = survey.catalog.topics_with_moved_rows(&erased);
-        let notes = moved.iter().map(|topic| ErasurePlace::of_moved_rows(topic));
-        let locations = topics.iter().map(ErasurePlace::of_topic).chain(readers).chain(notes);
+        let notes = moved.iter().map(|topic| ErasureLocation::of_moved_rows(topic));
+        let locations = topics.iter().map(ErasureLocation::of_topic).chain(readers).chain(notes);
         locations.map(|found| (found.place, found.reason)).collect()
     }
 

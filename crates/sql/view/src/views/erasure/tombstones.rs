@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use daybook_command::Erase;
-use daybook_shards::{ErasureRule, PlaceReport, Selector};
+use daybook_shards::{ErasureRule, LocationReport, Selector};
 use uuid::Uuid;
 
 use super::affected::{Survey, before, location_report};
@@ -22,12 +22,12 @@ impl Views {
         survey: &Survey,
         with_tombstones: &mut BTreeSet<Uuid>,
         proposals: &mut Vec<Erase>,
-    ) -> Vec<PlaceReport> {
+    ) -> Vec<LocationReport> {
         let erasures = &survey.erasures;
         let now = self.shard().now();
         let known = std::mem::take(with_tombstones);
 
-        let mut locations: Vec<PlaceReport> = Vec::new();
+        let mut locations: Vec<LocationReport> = Vec::new();
         for erasure in erasures.iter() {
             let Some(rule) = erasure.rules.first().filter(|rule| is_follow_up_of(erasure, rule.topic.0)) else {
                 continue;

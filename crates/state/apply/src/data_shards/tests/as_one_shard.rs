@@ -31,7 +31,7 @@ fn a_long_history_has_every_kind_of_decision() {
     comparison.compare_replicas();
 
     let decisions = comparison.sent.iter().flat_map(|(_, command)| match command {
-        Command::PlaceDecisions(place) => &place.decisions[..],
+        Command::PlaceDecisions(placing) => &placing.decisions[..],
         _ => &[],
     });
     assert_eq!(decisions.map(std::mem::discriminant).collect::<HashSet<_>>().len(), 10);
@@ -128,13 +128,13 @@ impl Comparison {
     }
 
     fn relay(&mut self, shard: ShardId, choose: &mut Choices) {
-        self.sent.extend(self.cluster.next_place(shard, choose.below(1000)).map(|place| (shard, place.into())));
+        self.sent.extend(self.cluster.next_decisions(shard, choose.below(1000)).map(|placing| (shard, placing.into())));
         self.sent.push((shard, self.cluster.next_order(shard, choose.below(6)).into()));
 
         let age = choose.of(&[0, 0, 0, 1, 1, 1, 2, 3, 4, 5, 20, 21]);
         match self.sent[self.sent.len().saturating_sub(1 + age)].clone() {
             (_, Command::OrderBatches(order)) => self.order(order),
-            (shard, place) => drop(self.cluster.data(shard).apply(place)),
+            (shard, placing) => drop(self.cluster.data(shard).apply(placing)),
         }
     }
 

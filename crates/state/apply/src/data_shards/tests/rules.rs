@@ -68,14 +68,14 @@ fn gaps_have_no_effect_and_a_decision_that_does_not_fit_stops_the_replica() {
     assert_eq!(cluster.main.apply(OrderBatches { placed: DecisionNumber(9), ..order }), Err(ShardRefusal::Invalid));
 
     cluster.main.apply(direct(plain(partition(1, 0))));
-    let mut place = cluster.next_place(FIRST, usize::MAX).unwrap();
+    let mut placing = cluster.next_decisions(FIRST, usize::MAX).unwrap();
     assert_eq!(
-        cluster.data(FIRST).apply(PlaceDecisions { from: DecisionNumber(1), ..place.clone() }),
+        cluster.data(FIRST).apply(PlaceDecisions { from: DecisionNumber(1), ..placing.clone() }),
         DecisionNumber(0)
     );
 
-    place.decisions.extend(place.decisions.last().cloned());
-    let result = cluster.data(FIRST).apply_all(vec![place.into()]);
+    placing.decisions.extend(placing.decisions.last().cloned());
+    let result = cluster.data(FIRST).apply_all(vec![placing.into()]);
     assert!(matches!(result, Err(ApplyError::Diverged { decision: DecisionNumber(4) })));
 }
 

@@ -121,7 +121,8 @@ pub fn check(workload: &Workload, shard: &ShardHandle) {
     for StreamPart { stream, .. } in history.requests.iter().flat_map(|request| &request.streams) {
         found.streams.entry(stream.clone()).or_insert_with(|| {
             let end = next_version(shard, stream);
-            let locations = shard.streams().places(partition.topic, stream.as_bytes(), StreamVersion(0), end).unwrap();
+            let locations =
+                shard.streams().locations(partition.topic, stream.as_bytes(), StreamVersion(0), end).unwrap();
             locations.iter().map(|(version, at)| event(at.offset, at.position, Some(version.0))).collect()
         });
     }
