@@ -52,7 +52,10 @@ pub async fn repeat_scrub(settings: ScrubSettings, mut pass: impl Fn(Worked<'_>)
             pass
         });
         match thread.await {
-            Ok(returned) => (pass, pause) = (returned, interval.saturating_sub(began.elapsed())),
+            Ok(returned) => {
+                pass = returned;
+                pause = interval.saturating_sub(began.elapsed());
+            }
             Err(error) => return tracing::error!(%error, "the scrub has panicked; restart the server"),
         }
     }

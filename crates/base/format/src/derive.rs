@@ -142,7 +142,8 @@ fn protobuf_message(name: &str, fields: &[NamedShape], previous: Option<&Message
         let name = identifier(name);
         let known = previous.and_then(|message| message.get_field_by_name(&name));
         let number = known.as_ref().map_or(last.saturating_add(1), |field| field.number());
-        (last, is_last_used) = (last.max(number), is_last_used || number >= last);
+        is_last_used |= number >= last;
+        last = last.max(number);
 
         let nested = format!("Record_{name}");
         let declared = match shape {

@@ -144,7 +144,10 @@ impl Index<'_> {
         while low < high {
             let middle = low + (high - low) / 2;
             match Entry::from_bytes(&entries[middle]) {
-                Some(entry) if below(&entry) => (low, found) = (middle + 1, Some(entry)),
+                Some(entry) if below(&entry) => {
+                    low = middle + 1;
+                    found = Some(entry);
+                }
                 Some(_) => high = middle,
                 None => return Ok(IndexSearchResult::Unreadable),
             }

@@ -226,7 +226,11 @@ impl Reconstruction<'_> {
 
             let at = check.received_to;
             match (self.copies.fetch)(member, check.next_offset..extent.offsets.end) {
-                Err(error) => (member, failures, cause) = ((member + 1) % self.copies.members, failures + 1, error),
+                Err(error) => {
+                    member = (member + 1) % self.copies.members;
+                    failures += 1;
+                    cause = error;
+                }
                 Ok(batches) if batches.is_empty() => break,
                 Ok(batches) if check.update(&batches, drop).is_err() => return Ok(false),
                 Ok(batches) => {

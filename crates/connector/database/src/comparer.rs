@@ -79,7 +79,10 @@ struct Comparison {
 impl Comparer {
     pub fn new(writer: &StepWriter) -> Self {
         let shard = writer.context.shard();
-        writer.context.status.send_modify(|status| (status.held_topics, status.holds_all) = (Vec::new(), false));
+        writer.context.status.send_modify(|status| {
+            status.held_topics = Vec::new();
+            status.holds_all = false;
+        });
         Self {
             comparisons: BTreeMap::new(),
             holds_all: false,
@@ -245,7 +248,10 @@ impl Comparer {
     fn report_held(&self, writer: &StepWriter) {
         let held = self.comparisons.keys().filter(|topic| self.holds(topic)).cloned().collect::<Vec<_>>();
         let holds_all = self.holds_all && !held.is_empty();
-        writer.context.status.send_modify(|status| (status.held_topics, status.holds_all) = (held, holds_all));
+        writer.context.status.send_modify(|status| {
+            status.held_topics = held;
+            status.holds_all = holds_all;
+        });
     }
 
     /// A capture lists a table as incomplete during every copy, but the topic of a compared table is as it was before.

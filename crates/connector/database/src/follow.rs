@@ -78,7 +78,10 @@ async fn confirm(
     while let Some((mark, position, pending)) = answers.recv().await {
         check(pending.await?.answer)?;
         keeper.kept(mark);
-        context.status.send_modify(|status| (status.lsn, status.position) = (mark.lsn, Some(position)));
+        context.status.send_modify(|status| {
+            status.lsn = mark.lsn;
+            status.position = Some(position);
+        });
     }
     Ok(())
 }

@@ -48,9 +48,10 @@ impl Upstream for PostgresUpstream {
         if !progress.has_slot {
             return Ok(());
         }
-        context
-            .status
-            .send_modify(|status| (status.lsn, status.position) = (progress.lsn, Some(lsn_text(progress.lsn))));
+        context.status.send_modify(|status| {
+            status.lsn = progress.lsn;
+            status.position = Some(lsn_text(progress.lsn));
+        });
 
         let connection = &mut Connection::open(&source, Purpose::Queries)?;
         let (slot, server_lsn) = slot::look(connection, &source.slot)?;

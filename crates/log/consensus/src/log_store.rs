@@ -449,7 +449,10 @@ impl RaftLogStorage<Types> for LogStore {
         self.on_disk(move |wal, witness| {
             // The witness must never be ahead of the log, so no earlier append may complete after this.
             wal.sync().map_err(io::Error::other)?;
-            update_durably(witness, |known| (known.acknowledged, known.synced) = (last, last))?;
+            update_durably(witness, |known| {
+                known.acknowledged = last;
+                known.synced = last;
+            })?;
             wal.truncate_from(Lsn(keep)).map_err(io::Error::other)
         })
         .await?;

@@ -115,11 +115,17 @@ impl Publisher {
         if self.sets_gauges {
             metrics::gauge!("daybook_shard_failed").set(1.0);
         }
-        self.sender.send_modify(|status| (status.failure, status.has_crashed) = (Some(Arc::clone(cause)), has_crashed));
+        self.sender.send_modify(|status| {
+            status.failure = Some(Arc::clone(cause));
+            status.has_crashed = has_crashed;
+        });
     }
 
     pub fn publish_no_leader(&self) {
-        self.sender.send_modify(|status| (status.leadership, status.leader) = (None, None));
+        self.sender.send_modify(|status| {
+            status.leadership = None;
+            status.leader = None;
+        });
     }
 }
 

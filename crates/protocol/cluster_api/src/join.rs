@@ -50,7 +50,10 @@ pub async fn join(
     let remembered = file.get();
     let incarnation = remembered.joining_as.unwrap_or_else(|| rand::random_range(1..=u32::MAX));
     addresses.retain(|address| *address != remembered.address);
-    file.update(|file| (file.joining_as, file.joined_at) = (Some(incarnation), addresses.clone()))?;
+    file.update(|file| {
+        file.joining_as = Some(incarnation);
+        file.joined_at = addresses.clone();
+    })?;
 
     let credentials = Credentials { secret: remembered.secret.map(Secret), tls, ..Credentials::default() };
     let joining = registration(&MemberInfo { incarnation, ..info }, &remembered.address);

@@ -48,7 +48,10 @@ impl Compaction {
         }
         self.bounds.to = to;
         match self.passes.last_mut() {
-            Some(last) if time.0.saturating_sub(last.since.0) < grace_ms / STEPS => (last.to, last.time) = (to, time),
+            Some(last) if time.0.saturating_sub(last.since.0) < grace_ms / STEPS => {
+                last.to = to;
+                last.time = time;
+            }
             _ => self.passes.push(Pass { to, since: time, time }),
         }
         if self.passes.len() > PASSES_MAX {

@@ -186,7 +186,10 @@ fn wait(client: &Client, report: &mut ErasureReport) -> anyhow::Result<()> {
 
         std::thread::sleep(POLL_INTERVAL);
         match client.get(&format!("{PATH}/{lsn}")) {
-            Ok(new) => (*report, answered) = (new, Instant::now()),
+            Ok(new) => {
+                *report = new;
+                answered = Instant::now();
+            }
             Err(error) if error.is_retriable() && answered.elapsed() < OUTAGE_MAX => {}
             Err(error) => return Err(error).context(format!("erasure {lsn} continues, but its state is not known")),
         }

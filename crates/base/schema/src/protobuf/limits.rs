@@ -36,7 +36,10 @@ pub(super) fn checked_text(text: &str) -> Result<String, String> {
             }
             (_, '{' | '[' | '<') => open.push(first),
             (Some('{'), '}') | (Some('['), ']') | (Some('<'), '>') => open.truncate(open.len() - 1),
-            (_, ';' | ',' | ':') => (dots, declarations) = (0, declarations + 1),
+            (_, ';' | ',' | ':') => {
+                dots = 0;
+                declarations += 1;
+            }
             _ => dots += token.matches('.').count(),
         }
         limit(open.len().max(dots), DEPTH_MAX, "levels in a definition or a name")?;

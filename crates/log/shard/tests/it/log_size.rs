@@ -14,7 +14,11 @@ use tokio::time::{sleep, timeout};
 use crate::group::{Group, MS, SECOND, id};
 
 async fn keeping_50_entries() -> Group {
-    Group::with(3, |group| (group.options.log_keep_bytes, group.checkpoint_wal_bytes) = (56 << 10, 4 << 10)).await
+    Group::with(3, |group| {
+        group.options.log_keep_bytes = 56 << 10;
+        group.checkpoint_wal_bytes = 4 << 10;
+    })
+    .await
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,7 +100,11 @@ async fn a_checkpoint_without_a_log_can_start_a_new_group() {
 /// On real threads, so that a checkpoint can block. With one voter, no delay can cause an election.
 #[tokio::test]
 async fn a_follower_takes_no_more_entries_while_its_checkpoint_is_far_behind() {
-    let mut group = Group::with(1, |group| (group.has_threads, group.checkpoint_wal_bytes) = (true, 4 << 10)).await;
+    let mut group = Group::with(1, |group| {
+        group.has_threads = true;
+        group.checkpoint_wal_bytes = 4 << 10;
+    })
+    .await;
     group.add_learner().await;
     group.until("it is in sync", || group.status(0).members[1].in_sync).await;
     let (release, gate) = tokio::sync::oneshot::channel();
@@ -120,7 +128,11 @@ async fn proposals_wait_before_unsynced_bytes_would_block_the_thread() {
     const ENTRY_BYTES: usize = 8 << 20;
     let dir = tempfile::TempDir::new().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
-    let mut group = Group::with(1, |group| (group.sync, group.real_disk) = (SyncPolicy::Os, Some(disk))).await;
+    let mut group = Group::with(1, |group| {
+        group.sync = SyncPolicy::Os;
+        group.real_disk = Some(disk);
+    })
+    .await;
     group.add_learner().await;
     group.kill(1).await;
     *group.nodes[0].sync_time.lock() = Duration::MAX;

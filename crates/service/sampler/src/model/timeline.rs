@@ -23,7 +23,10 @@ impl Timeline {
     pub fn note(&mut self, end: i64, since: f64, until: f64, now: f64) {
         match self.spans.last_mut() {
             Some(last) if end <= last.end => return,
-            Some(last) if until - last.since < PRECISE * (now - until) => (last.end, last.until) = (end, until),
+            Some(last) if until - last.since < PRECISE * (now - until) => {
+                last.end = end;
+                last.until = until;
+            }
             _ => self.spans.push(Span { end, since, until }),
         }
 

@@ -265,7 +265,10 @@ fn cover_sessions(mut rows: &mut [TimedRow<'_>], gap_us: i64) {
         }
 
         let (session, later) = rows.split_at_mut(count);
-        session.iter_mut().for_each(|row| (row.first, row.last) = (first, last));
+        session.iter_mut().for_each(|row| {
+            row.first = first;
+            row.last = last;
+        });
         rows = later;
     }
 }

@@ -37,9 +37,15 @@ pub(crate) fn refuse_long(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
         match &token.token {
             Token::LParen | Token::LBracket => outer.push(std::mem::take(&mut level)),
             Token::RParen | Token::RBracket => level = outer.pop().unwrap_or_default(),
-            Token::Comma => (level.operators, level.conditions) = (0, 0),
+            Token::Comma => {
+                level.operators = 0;
+                level.conditions = 0;
+            }
             Token::Word(word) => match word.keyword {
-                Keyword::AND | Keyword::OR => (level.operators, level.conditions) = (0, level.conditions + 1),
+                Keyword::AND | Keyword::OR => {
+                    level.operators = 0;
+                    level.conditions += 1;
+                }
                 Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT => level.sets += 1,
                 Keyword::IS | Keyword::LIKE | Keyword::ILIKE | Keyword::SIMILAR | Keyword::COLLATE | Keyword::AT => {
                     level.operators += 1;
@@ -54,7 +60,10 @@ pub(crate) fn refuse_long(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
                 | Keyword::ORDER
                 | Keyword::WHEN
                 | Keyword::THEN
-                | Keyword::ELSE => (level.operators, level.conditions) = (0, 0),
+                | Keyword::ELSE => {
+                    level.operators = 0;
+                    level.conditions = 0;
+                }
                 _ => {}
             },
             token if is_operator(token) => level.operators += 1,

@@ -41,7 +41,10 @@ impl Pass for ReadAll {
         if !unread.is_empty() {
             self.has_unread = true;
             match parse::parse_query(&format!("SELECT 1 LIMIT (SELECT 1 FROM {})", unread.join(", "))) {
-                Ok(reader) => (query.limit_clause, query.fetch) = (reader.limit_clause, None),
+                Ok(reader) => {
+                    query.limit_clause = reader.limit_clause;
+                    query.fetch = None;
+                }
                 Err(error) => return ControlFlow::Break(error),
             }
         }

@@ -236,7 +236,10 @@ fn part_of(column: &Column, role: &str) -> Column {
 fn like(call: &Expr, function: Arc<AggregateUDF>, value: Expr) -> Expr {
     let mut call = with_function(call, function);
     match &mut call {
-        Expr::AggregateFunction(own) => (own.params.args, own.params.order_by) = (vec![value], vec![]),
+        Expr::AggregateFunction(own) => {
+            own.params.args = vec![value];
+            own.params.order_by = vec![];
+        }
         Expr::WindowFunction(own) => own.params.args = vec![value],
         _ => {}
     }

@@ -189,7 +189,10 @@ pub fn elements(text: &str) -> Option<Texts> {
     while let Some(character) = rest.next() {
         match character {
             '\\' => item.push(rest.next()?),
-            '"' => (is_in_quotes, was_quoted) = (!is_in_quotes, true),
+            '"' => {
+                is_in_quotes = !is_in_quotes;
+                was_quoted = true;
+            }
             _ if is_in_quotes => item.push(character),
             '{' => return None,
             '}' if text == "{}" => {}
