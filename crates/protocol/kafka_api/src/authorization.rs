@@ -12,7 +12,7 @@ use daybook_types::TopicId;
 
 use crate::broker::Caller;
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::Refusal;
+use crate::refusal::Refusal;
 use crate::topic_ref::TopicRef;
 
 /// The authorized operations in a response whose request did not ask for them.
@@ -20,23 +20,6 @@ pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
 
 /// A name can be as long as a request, and can be denied once for each partition.
 const DENIED_NAME_BYTES_MAX: usize = 256;
-
-/// Who may use an API. Every row of the API table has one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rule {
-    /// Every client, even before it has signed in.
-    Public,
-    /// Every client that has signed in.
-    SignedIn,
-    /// The dispatcher checks this operation on the cluster.
-    Cluster(Operation),
-    /// The dispatcher checks this operation on the request's `group_id`.
-    Group(Operation),
-    /// The dispatcher checks this operation on the request's `transactional_id`.
-    TransactionalId(Operation),
-    /// The handler checks, because items of the response are denied or left out one by one.
-    InHandler,
-}
 
 impl Caller {
     /// Checks that the client may use `resource` for `operation`. The message of the refusal contains the resource's

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use daybook_auth::{Access, Identity};
 use daybook_group_coordinator::{Coordinator, GroupError};
@@ -10,7 +10,7 @@ use daybook_listen::UploadBudget;
 use daybook_shards::{ServiceHandle, Shards};
 use daybook_share_coordinator::config::GroupSettings;
 use daybook_share_coordinator::{ShareCoordinator, ShareDelivery, ShareError};
-use daybook_types::{GroupId, TimestampMs};
+use daybook_types::GroupId;
 use daybook_upkeep::RemovalGuard;
 use tokio::sync::watch;
 
@@ -20,7 +20,7 @@ use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::quota::{QuotaClient, Quotas};
-use crate::session::ShardThreadPermits;
+use crate::shard_thread_permits::ShardThreadPermits;
 use crate::telemetry::{Client, Telemetry};
 use crate::wire::messages::{ApiKey, BrokerId};
 use crate::wire::{StrBytes, text};
@@ -165,12 +165,6 @@ fn reads_local_state(api: ApiKey) -> bool {
         || is_of_transaction
         || is_of_leader
         || matches!(api, ApiVersions | FindCoordinator | OffsetFetch | PushTelemetry))
-}
-
-/// The local clock, for checks made before proposing. The log assigns its own timestamps.
-pub(crate) fn now() -> TimestampMs {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Shared by everything that serves connections.

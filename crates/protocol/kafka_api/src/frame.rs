@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::handlers::{Row, find_api};
+use crate::supported_apis::{Row, find_api};
 use crate::wire::{ApiKey, BodyError, LENGTH_BYTES, StrBytes};
 
 /// Key, version, correlation id and an absent client id.

@@ -1,7 +1,8 @@
 //! The table of supported Kafka APIs and versions, and one handler module per API.
 //!
 //! The ApiVersions response, request validation, dispatch, metric labels and the tests of every version are derived from the
-//! table. See "Add a Kafka API" in `CONTRIBUTING.md`. The two APIs that the message library lacks are listed in `dispatch.rs`.
+//! table. See "Add a Kafka API" in `CONTRIBUTING.md`. The two APIs that the message library lacks are listed in
+//! `supported_apis.rs`.
 
 mod acl;
 mod add_offsets_to_txn;
@@ -64,7 +65,6 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 pub(crate) mod produce;
 mod push_telemetry;
-mod refusal;
 pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
 mod share_acknowledge;
@@ -82,9 +82,10 @@ mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
 
-pub(crate) use self::dispatch::{RequestError, answer, decode, layout_of, rows, unsupported_api_versions};
-pub use self::dispatch::{Row, TABLE, decode_request, find_api};
-pub(crate) use self::refusal::{Refusal, code_and_text};
+pub use self::dispatch::decode_request;
+#[cfg(test)]
+pub(crate) use self::dispatch::layout_of;
+pub(crate) use self::dispatch::{answer, decode, unsupported_api_versions};
 
 /// Passes the table of supported APIs, ordered by API key, to the macro `$expand`.
 ///
@@ -98,7 +99,7 @@ pub(crate) use self::refusal::{Refusal, code_and_text};
 ///   library does not support.
 /// - `session`: functions that the session calls directly, to pipeline requests or to change the connection's identity.
 ///
-/// The rule is a variant of `authorization::Rule`. If the dispatcher denies a request, it sets the response's `error_code`,
+/// The rule is a variant of `supported_apis::Rule`. If the dispatcher denies a request, it sets the response's `error_code`,
 /// and the field for a message if the rule names one. Handlers check any further resources, such as the topics of a group.
 #[macro_export]
 macro_rules! kafka_apis {

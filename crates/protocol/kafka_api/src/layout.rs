@@ -6,7 +6,6 @@
 
 use thiserror::Error;
 
-use crate::handlers::layout_of;
 use crate::wire::ApiKey;
 
 pub(crate) use self::Kind::{Blob, Fixed, List, MaybeStruct, Struct, Text};
@@ -78,8 +77,7 @@ pub(crate) const fn tagged(first_version: i16, name: &'static str, tag: u32, kin
 }
 
 /// Checks the body of a request. Returns the number of trailing bytes, which Kafka ignores.
-pub(crate) fn check(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, LayoutError> {
-    let Some(fields) = layout_of(api) else { return Ok(body.len()) };
+pub(crate) fn check(fields: Layout, api: ApiKey, version: i16, body: &[u8]) -> Result<usize, LayoutError> {
     let flexible = api.request_header_version(version) >= 2;
     let mut walk = Walk { left: body, version, flexible, items: 0 };
     walk.fields(fields)?;

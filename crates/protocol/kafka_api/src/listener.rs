@@ -19,7 +19,8 @@ use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::quota::Quotas;
-use crate::session::{End, Session, ShardThreadPermits};
+use crate::session::{End, Session};
+use crate::shard_thread_permits::ShardThreadPermits;
 use crate::telemetry::Telemetry;
 
 /// The maximum number of log lines about misbehaving peers per time window.

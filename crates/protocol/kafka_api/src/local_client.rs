@@ -11,7 +11,8 @@ use thiserror::Error;
 use crate::answer::{Answer, AnswerPiece};
 use crate::broker::{Caller, SharedBroker};
 use crate::frame::Head;
-use crate::handlers::{self, find_api, produce};
+use crate::handlers::{self, produce};
+use crate::supported_apis::find_api;
 use crate::wire::{self, ApiKey, Request, text};
 
 /// Calls the Kafka handlers from within the process, without a connection. Its requests are not throttled. It cannot

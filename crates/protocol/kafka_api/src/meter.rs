@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use crate::handlers::{Row, rows};
+use crate::supported_apis::{Row, rows};
 
 pub(crate) struct Meter {
     apis: Vec<ApiMeter>,

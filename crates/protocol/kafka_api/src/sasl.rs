@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use daybook_auth::{ChannelBinding, Identity, ScramExchange, ScramMechanism, SignInError};
 use thiserror::Error;
 
-use crate::broker::now;
+use crate::clock::now;
 
 /// The mechanisms by their registered names.
 pub const MECHANISMS: [(&str, Mechanism); 4] = [

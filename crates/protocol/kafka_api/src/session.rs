@@ -27,21 +27,21 @@ use tracing::trace;
 
 use crate::answer::{Answer, AnswerPiece};
 use crate::arrival::Arrival;
-use crate::authorization::Rule;
 use crate::broker::{Caller, SharedBroker};
 use crate::delayed_requests::DelayedRequests;
 use crate::frame::{Head, Opened, open};
 use crate::frame_reader::FrameReader;
 use crate::handler_time::{Handled, busy};
+use crate::handlers;
 use crate::handlers::produce::{self, BatchChecker, Produced, Waiting};
-use crate::handlers::{self, RequestError};
 use crate::quota::{Measure, QuotaClient};
+use crate::request_error::RequestError;
 use crate::sasl::Sasl;
+use crate::supported_apis::Rule;
 use crate::wire::ApiKey;
 use crate::write_response::transmit;
 
 pub(crate) use end::End;
-pub(crate) use placement::ShardThreadPermits;
 
 /// How many connections there were.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);

@@ -1,4 +1,4 @@
-//! Kafka's message structs, and the only place that names the library they come from.
+//! Kafka's message structs, and the only file that names the library they come from.
 
 pub(crate) mod reader;
 pub(crate) mod share_v2;
@@ -14,7 +14,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::layout::{self, LayoutError};
+use crate::layout::{self, Layout, LayoutError};
 
 /// Bytes of the length in front of every request and answer.
 pub(crate) const LENGTH_BYTES: usize = 4;
@@ -33,10 +33,10 @@ pub enum BodyError {
 #[error("an answer can't be encoded: {0}")]
 pub struct EncodeError(String);
 
-/// Reads a request's body. Byte strings in it are slices of `body`.
-pub(crate) fn decode<R: Request>(version: i16, body: Bytes) -> Result<R, BodyError> {
+/// Checks a request's body against `layout`, and reads it. Byte strings in it are slices of `body`.
+pub(crate) fn decode<R: Request>(layout: Layout, version: i16, body: Bytes) -> Result<R, BodyError> {
     if let Ok(api) = ApiKey::try_from(R::KEY) {
-        layout::check(api, version, &body)?;
+        layout::check(layout, api, version, &body)?;
     }
     let mut body = body;
     R::decode(&mut body, version).map_err(|error| BodyError::Content(error.to_string()))

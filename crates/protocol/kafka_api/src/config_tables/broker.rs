@@ -8,7 +8,7 @@ use daybook_catalog::{ConfigKind, Definition};
 
 use crate::config_tables::{find, table};
 use crate::error_code::ErrorCode;
-use crate::handlers::Refusal;
+use crate::refusal::Refusal;
 
 const COUNT: Accepts = Accepts::Whole(1, i32::MAX as i64);
 const BYTES: Accepts = Accepts::Whole(0, i64::MAX);

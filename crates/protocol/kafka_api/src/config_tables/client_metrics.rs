@@ -8,7 +8,7 @@ use regex::{Regex, RegexBuilder};
 
 use crate::config_tables::{find, table};
 use crate::error_code::ErrorCode;
-use crate::handlers::Refusal;
+use crate::refusal::Refusal;
 
 pub(crate) const METRICS: &str = "metrics";
 pub(crate) const INTERVAL_MS: &str = "interval.ms";

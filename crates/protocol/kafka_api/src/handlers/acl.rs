@@ -2,9 +2,9 @@
 
 use daybook_auth::{Acl, Operation, PatternType, Permission, ResourceType};
 
-use super::Refusal;
 use crate::broker::Broker;
 use crate::error_code::ErrorCode;
+use crate::refusal::Refusal;
 use crate::wire::StrBytes;
 
 /// In a filter, matches every value of its field.

@@ -9,12 +9,12 @@ use daybook_command::{AlterConfigs, Command, ConfigResource, ResourceKind};
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
-use crate::handlers::refusal::{Refusal, code_and_text};
 use crate::handlers::topic_change;
 use crate::quota::entity::{Entity, Name};
 use crate::quota::{
     CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE,
 };
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::alter_client_quotas_request::{EntityData as AskedPart, EntryData as Asked, OpData};
 use crate::wire::messages::alter_client_quotas_response::{EntityData, EntryData};
 use crate::wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};

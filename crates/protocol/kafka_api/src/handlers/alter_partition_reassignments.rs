@@ -5,7 +5,7 @@ use daybook_catalog::Catalog;
 use crate::broker::{Broker, Caller};
 use crate::cluster::{Cluster, brokers_text};
 use crate::error_code::ErrorCode;
-use crate::handlers::refusal::{Refusal, code_and_text};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::StrBytes;
 use crate::wire::messages::alter_partition_reassignments_request::ReassignablePartition;
 use crate::wire::messages::alter_partition_reassignments_response::{

@@ -6,9 +6,9 @@ use daybook_auth::{
 };
 use indexmap::IndexMap;
 
-use super::refusal::{Refusal, code_and_text};
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use crate::wire::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use crate::wire::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};

@@ -15,8 +15,8 @@ use crate::config_tables::{broker as broker_configs, client_metrics, find};
 use crate::error_code::ErrorCode;
 use crate::handlers::config_resource::{self, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::handlers::group_configs;
-use crate::handlers::refusal::Refusal;
 use crate::handlers::topic_change;
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::StrBytes;
 
 /// Kafka's `AlterConfigOp.OpType`.
@@ -72,7 +72,7 @@ macro_rules! reported {
         $outcomes
             .into_iter()
             .map(|(resource_type, name, outcome)| {
-                let (code, message) = crate::handlers::refusal::code_and_text(&outcome);
+                let (code, message) = code_and_text(&outcome);
                 $response::default()
                     .with_resource_type(resource_type)
                     .with_resource_name(name)

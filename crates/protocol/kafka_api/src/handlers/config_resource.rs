@@ -8,7 +8,7 @@ use daybook_types::TopicName;
 
 use crate::broker::Broker;
 use crate::error_code::ErrorCode;
-use crate::handlers::refusal::Refusal;
+use crate::refusal::Refusal;
 use crate::wire::StrBytes;
 
 /// Kafka's `ConfigResource.Type`.

@@ -7,11 +7,10 @@ use daybook_catalog::Catalog;
 use daybook_group_coordinator::{ConsumerDescription, ConsumerMemberDescription};
 use daybook_types::{PartitionId, TopicId};
 
-use super::Refusal;
 use super::member_ref::{group_id, instance_text, member_text};
-use super::refusal::code_and_text;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
 use crate::wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, TopicName};
 use crate::wire::{text, uuid};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use daybook_group_coordinator::{ConsumerHeartbeat, Generation, GroupError, HeartbeatAnswer};
 use daybook_types::{GroupId, PartitionId, PartitionIndex, TopicId};
 
-use super::Refusal;
 use super::member_ref::{group_id, instance_id, member_id, member_text, word};
 use crate::authorization::DescribableTopics;
 use crate::broker::{Broker, Caller};
 use crate::error_code;
+use crate::refusal::Refusal;
 use crate::wire::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use crate::wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::wire::{text, uuid};

@@ -3,9 +3,9 @@
 use daybook_auth::{Acl, Operation, Resource};
 
 use super::acl;
-use super::refusal::{Refusal, code_and_text};
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::create_acls_request::AclCreation;
 use crate::wire::messages::create_acls_response::AclCreationResult;
 use crate::wire::messages::{CreateAclsRequest, CreateAclsResponse};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use daybook_auth::{Acl, Operation, Resource};
 
 use super::acl;
-use super::refusal::{Refusal, code_and_text};
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use crate::wire::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use crate::wire::text;

@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
-use crate::handlers::refusal::{Refusal, code_and_text};
 use crate::handlers::topic_change;
+use crate::refusal::{Refusal, code_and_text};
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::delete_topics_response::DeletableTopicResult;
 use crate::wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};

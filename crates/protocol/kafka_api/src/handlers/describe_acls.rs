@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::acl;
-use super::refusal::code_and_text;
 use crate::broker::{Broker, Caller};
+use crate::refusal::code_and_text;
 use crate::wire::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use crate::wire::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use crate::wire::text;

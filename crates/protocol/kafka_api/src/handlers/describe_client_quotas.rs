@@ -6,8 +6,8 @@ use daybook_command::ResourceKind;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
-use crate::handlers::refusal::{Refusal, code_and_text};
 use crate::quota::entity::{CLIENT_ID, Entity, IP, Name, USER};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::describe_client_quotas_request::ComponentData;
 use crate::wire::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use crate::wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};

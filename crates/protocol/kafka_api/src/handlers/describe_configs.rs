@@ -16,7 +16,7 @@ use crate::handlers::config_resource::{
     SOURCE_DEFAULT, SOURCE_GROUP, SOURCE_NODE_FILE, SOURCE_TOPIC, TOPIC,
 };
 use crate::handlers::group_configs;
-use crate::handlers::refusal::{Refusal, code_and_text};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
 use crate::wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,

@@ -3,7 +3,8 @@
 use daybook_command::Role;
 use daybook_types::Lsn;
 
-use crate::broker::{Broker, Caller, now};
+use crate::broker::{Broker, Caller};
+use crate::clock::now;
 use crate::cluster::{Cluster, broker_id};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};

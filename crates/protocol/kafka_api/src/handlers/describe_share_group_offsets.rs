@@ -7,13 +7,13 @@ use daybook_share_coordinator::{ShareError, StoredShareOffset};
 use daybook_types::PartitionId;
 use uuid::Uuid;
 
-use super::Refusal;
 use super::member_ref::group_id;
-use super::refusal::code_and_text;
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller};
 use crate::cluster::leader_epoch;
 use crate::error_code::{self, ErrorCode};
+use crate::refusal::{Refusal, code_and_text};
+use crate::request_error::RequestError;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::DescribeShareGroupOffsetsRequest;
 use crate::wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
@@ -43,7 +43,7 @@ pub(super) async fn answer(
     caller: &Caller,
     correlation_id: i32,
     request: DescribeShareGroupOffsetsRequest,
-) -> Result<Answer, super::RequestError> {
+) -> Result<Answer, RequestError> {
     let mut out = ResponseEncoder::new(true);
     out.i32(correlation_id);
     out.no_tags();

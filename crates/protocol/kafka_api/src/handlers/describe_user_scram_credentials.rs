@@ -2,9 +2,9 @@
 
 use indexmap::IndexMap;
 
-use super::refusal::{Refusal, code_and_text};
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };

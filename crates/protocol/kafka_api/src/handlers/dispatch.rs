@@ -1,103 +1,25 @@
-//! Expands the API table into the list of versions and into the code that decodes a request and calls its handler.
+//! Expands the API table into the code that decodes a request and calls its handler.
 
 use bytes::Bytes;
 use daybook_auth::{Operation, Resource};
-use thiserror::Error;
 
 use super::{api_versions, streams_group_describe, streams_group_heartbeat};
 use crate::answer::Answer;
-use crate::authorization::Rule;
 use crate::broker::{Caller, SharedBroker};
 use crate::error_code::ErrorCode;
 use crate::frame::{FrameError, Head, Opened, open};
 use crate::handler_time::busy;
 use crate::layout::Layout;
+use crate::refusal::code_and_text;
+use crate::request_error::RequestError;
+use crate::supported_apis::Api;
 use crate::wire::reader::Reader;
-use crate::wire::{self, ApiKey, BodyError, EncodeError, Request, messages};
-
-/// The APIs that the message library lacks. Their modules decode with a [`Reader`] and respond with a [`wire::Writer`].
-const WITH_OWN_CODEC: &[Row] = &[
-    Row::new(Api::StreamsGroupHeartbeat, "streams_group_heartbeat", 0, 0, Rule::InHandler),
-    Row::new(Api::StreamsGroupDescribe, "streams_group_describe", 0, 0, Rule::InHandler),
-];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Api {
-    Library(ApiKey),
-    StreamsGroupHeartbeat,
-    StreamsGroupDescribe,
-}
-
-impl PartialEq<ApiKey> for Api {
-    fn eq(&self, key: &ApiKey) -> bool {
-        *self == Self::Library(*key)
-    }
-}
-
-/// One API and its supported versions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Row {
-    pub(crate) api: Api,
-    pub(crate) rule: Rule,
-    pub name: &'static str,
-    pub first_version: i16,
-    pub last_version: i16,
-    /// The minimum version that ApiVersions reports, which may be lower than the supported one.
-    pub advertised_first_version: i16,
-}
-
-impl Row {
-    const fn new(api: Api, name: &'static str, first_version: i16, last_version: i16, rule: Rule) -> Self {
-        // librdkafka assumes that a broker without Produce version 0 does not support record batches (KAFKA-18659).
-        let advertised_first_version = if matches!(api, Api::Library(ApiKey::Produce)) { 0 } else { first_version };
-        Self { api, rule, name, first_version, last_version, advertised_first_version }
-    }
-
-    pub fn key(&self) -> i16 {
-        match self.api {
-            Api::Library(key) => key as i16,
-            Api::StreamsGroupHeartbeat => 88,
-            Api::StreamsGroupDescribe => 89,
-        }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn library_key(&self) -> ApiKey {
-        ApiKey::try_from(self.key()).expect("a row of TABLE")
-    }
-
-    pub fn answers(&self, version: i16) -> bool {
-        (self.first_version..=self.last_version).contains(&version)
-    }
-
-    /// From which version on integers are varints and structs end in tagged fields.
-    pub(crate) fn is_flexible(&self, version: i16) -> bool {
-        !matches!(self.api, Api::Library(key) if key.request_header_version(version) < 2)
-    }
-}
-
-/// All supported APIs.
-pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
-    TABLE.iter().chain(WITH_OWN_CODEC)
-}
-
-/// The API with this key, if it is supported.
-pub fn find_api(key: i16) -> Option<&'static Row> {
-    rows().find(|row| row.key() == key)
-}
-
-/// An error that closes the connection without a response.
-#[derive(Debug, Error)]
-pub(crate) enum RequestError {
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    #[error(transparent)]
-    Encode(#[from] EncodeError),
-}
+use crate::wire::{self, ApiKey, BodyError, Request, messages};
 
 /// Reads the body of a request of type `R`.
 pub(crate) fn decode<R: Request>(head: &Head, body: Bytes) -> Result<R, FrameError> {
-    wire::decode(head.version, body).map_err(|source| bad_body(head, source))
+    let layout = ApiKey::try_from(R::KEY).ok().and_then(layout_of).ok_or(FrameError::UnknownApi { key: R::KEY })?;
+    wire::decode(layout, head.version, body).map_err(|source| bad_body(head, source))
 }
 
 fn read<T>(head: &Head, body: &[u8], fields: fn(&mut Reader<'_>) -> Result<T, BodyError>) -> Result<T, FrameError> {
@@ -123,7 +45,7 @@ pub fn decode_request(request: &[u8]) -> Result<(), FrameError> {
 /// Decodes a request body as the style of its row requires.
 macro_rules! decode_body {
     (custom, $module:ident, $request:ident, $head:ident, $body:ident) => {
-        super::$module::decode($head.version, $body).map_err(|source| bad_body($head, source))
+        super::$module::decode(super::$module::LAYOUT, $head.version, $body).map_err(|source| bad_body($head, source))
     };
     ($style:ident, $module:ident, $request:ident, $head:ident, $body:ident) => {
         decode::<messages::$request>($head, $body)
@@ -141,7 +63,7 @@ macro_rules! handle_if_allowed {
             super::$module::handle($broker, $caller, $request).await
         } else {
             let mut response = empty_response(&$request);
-            let denial = super::refusal::code_and_text(&allowed);
+            let denial = code_and_text(&allowed);
             response.error_code = denial.0;
             $(response.$message = denial.1;)?
             response
@@ -203,11 +125,6 @@ macro_rules! call_with_own_codec {
 macro_rules! expand_table {
     ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident,
         $rule:ident $(($operation:ident $(, $message:ident)?))?;)*) => {
-        /// The supported APIs that the message library knows, ordered by API key.
-        pub const TABLE: &[Row] = &[$(
-            Row::new(Api::Library(ApiKey::$api), stringify!($module), $first, $last, Rule::$rule $((Operation::$operation))?)
-        ),*];
-
         /// The layout of a request, or `None` for an unsupported API, whose requests are never decoded.
         pub(crate) fn layout_of(api: ApiKey) -> Option<Layout> {
             match api {

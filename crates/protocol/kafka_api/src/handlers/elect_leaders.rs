@@ -4,7 +4,7 @@ use daybook_auth::{Operation, Resource};
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::refusal::{Refusal, code_and_text};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use crate::wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 

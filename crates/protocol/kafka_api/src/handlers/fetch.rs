@@ -20,7 +20,9 @@ use crate::handlers::fetch::encode::{ReportedPartition, encode, encode_error, en
 use crate::handlers::fetch::read_partitions::{Limits, PartitionReadResult, gather, withhold_revoked};
 use crate::handlers::fetch::route::{Target, targets};
 use crate::isolation;
+use crate::layout::Layout;
 use crate::quota::Measure;
+use crate::request_error::RequestError;
 use crate::topic_ref::{PartitionRef, TopicRef};
 use crate::wire::messages::FetchRequest;
 use crate::wire::{StrBytes, text};
@@ -34,7 +36,7 @@ pub(super) async fn answer(
     caller: &Caller,
     correlation_id: i32,
     request: FetchRequest,
-) -> Result<Answer, super::RequestError> {
+) -> Result<Answer, RequestError> {
     let version = caller.version;
     let window_max = broker.quotas.window_max(&broker.shards.catalog(), Measure::Fetch, caller.quota_client());
     let limits = Limits {
@@ -181,11 +183,11 @@ fn is_enough(targets: &[Target], gathered: &[PartitionReadResult], bytes_min: us
         || gathered.iter().map(|gathered| gathered.bytes).sum::<usize>() >= bytes_min
 }
 
-pub(super) fn decode(version: i16, body: bytes::Bytes) -> Result<FetchRequest, crate::wire::BodyError> {
-    crate::wire::decode(version, body)
+pub(super) fn decode(layout: Layout, version: i16, body: bytes::Bytes) -> Result<FetchRequest, crate::wire::BodyError> {
+    crate::wire::decode(layout, version, body)
 }
 
-pub(super) const LAYOUT: crate::layout::Layout = {
+pub(super) const LAYOUT: Layout = {
     use crate::layout::*;
     &[
         tagged(12, "cluster_id", 0, Text),

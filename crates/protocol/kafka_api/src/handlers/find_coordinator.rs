@@ -5,7 +5,7 @@ use daybook_auth::{Operation, Resource};
 use crate::broker::{Broker, Caller, Endpoint};
 use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
-use crate::handlers::refusal::{Refusal, code_and_text};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::StrBytes;
 use crate::wire::messages::find_coordinator_response::Coordinator;
 use crate::wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};

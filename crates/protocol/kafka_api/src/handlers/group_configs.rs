@@ -10,7 +10,7 @@ use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
-use crate::handlers::refusal::Refusal;
+use crate::refusal::Refusal;
 
 const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.";
 

@@ -5,7 +5,8 @@ use daybook_shards::Transactional;
 use daybook_types::{TimestampMs, TransactionalId};
 use regex::{Regex, RegexBuilder};
 
-use crate::broker::{Broker, Caller, now};
+use crate::broker::{Broker, Caller};
+use crate::clock::now;
 use crate::cluster::empty_list_code;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::list_transactions_response::TransactionState;

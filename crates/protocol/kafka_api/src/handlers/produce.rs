@@ -33,7 +33,8 @@ use crate::handlers::produce::check::{CheckedBatch, Refusal};
 pub(crate) use crate::handlers::produce::checker::BatchChecker;
 pub(crate) use crate::handlers::produce::pipeline::Pipeline;
 use crate::handlers::produce::spread::SpreadWrites;
-use crate::handlers::{RequestError, transactional};
+use crate::handlers::transactional;
+use crate::request_error::RequestError;
 use crate::session::End;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::produce_response::{

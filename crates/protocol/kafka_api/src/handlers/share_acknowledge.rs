@@ -11,7 +11,7 @@ use crate::answer::Answer;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::handler_time::busy;
-use crate::handlers::RequestError;
+use crate::request_error::RequestError;
 use crate::wire::messages::share_acknowledge_response::{PartitionData, ShareAcknowledgeTopicResponse};
 use crate::wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use crate::wire::{self, text};

@@ -16,6 +16,7 @@ use crate::error_code::{self, ErrorCode};
 use crate::handler_time::busy;
 use crate::handlers::share_fetch::encode::{SharePartitionResponse, encode, encode_error};
 use crate::quota::Measure;
+use crate::request_error::RequestError;
 use crate::wire::messages::ShareFetchRequest;
 use crate::wire::share_v2::FetchExtras;
 
@@ -29,7 +30,7 @@ pub(super) async fn answer(
     caller: &Caller,
     correlation_id: i32,
     (extras, request): (FetchExtras, ShareFetchRequest),
-) -> Result<Answer, super::RequestError> {
+) -> Result<Answer, RequestError> {
     let handled = busy(handle(broker, caller, &request, extras)).await;
     let bytes = match &handled.output {
         Ok((_, reported)) => reported.values().map(|reported| reported.bytes).sum(),

@@ -7,11 +7,10 @@ use daybook_catalog::Catalog;
 use daybook_share_coordinator::{Described, MemberInfo};
 use daybook_types::TopicId;
 
-use super::Refusal;
 use super::member_ref::group_id;
-use super::refusal::code_and_text;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::share_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
 use crate::wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse, TopicName};
 use crate::wire::{text, uuid};

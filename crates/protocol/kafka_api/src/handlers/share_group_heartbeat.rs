@@ -10,7 +10,7 @@ use daybook_types::{GroupId, TopicId};
 use super::member_ref::word;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::refusal::Refusal;
+use crate::refusal::Refusal;
 use crate::wire::messages::share_group_heartbeat_response::{self, TopicPartitions};
 use crate::wire::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use crate::wire::{text, uuid};

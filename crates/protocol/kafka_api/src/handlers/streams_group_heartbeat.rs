@@ -5,11 +5,11 @@ use daybook_group_coordinator::GroupError;
 use daybook_group_coordinator::streams::{InternalTopics, NotReady, StreamsAnswer, StreamsConfigs, StreamsHeartbeat};
 use daybook_types::GroupId;
 
-use super::Refusal;
 use super::create_topics;
 use super::member_ref::word;
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
+use crate::refusal::Refusal;
 use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use crate::wire::messages::{CreateTopicsRequest, TopicName};
 use crate::wire::streams::{write_endpoint, write_error, write_tasks};

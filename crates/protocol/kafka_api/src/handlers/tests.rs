@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 
 use kafka_protocol::protocol::Message;
 
-use super::{TABLE, find_api};
+use crate::supported_apis::{Api, TABLE, find_api, rows};
 use crate::wire::{ApiKey, Request, messages};
 
 fn crate_root() -> &'static Path {
@@ -42,9 +42,9 @@ fn the_documentation_lists_the_same_apis_and_versions() {
         let apis = cells[1].split(", ").zip(cells[2].split(", ").cycle());
         documented.extend(apis.map(|(name, versions)| format!("{name} {versions}")));
     }
-    for row in super::rows() {
+    for row in rows() {
         let api = match row.api {
-            super::dispatch::Api::Library(key) => format!("{key:?}"),
+            Api::Library(key) => format!("{key:?}"),
             own => format!("{own:?}"),
         };
         let first = row.first_version;

@@ -13,7 +13,7 @@ use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::config_change;
 use crate::handlers::entry_parts::{ENTRY_WORK_MAX, EntryParts};
-use crate::handlers::refusal::Refusal;
+use crate::refusal::Refusal;
 
 /// Maximum topics that one request may create automatically.
 const TOPICS_PER_REQUEST_MAX: usize = 1_000;

@@ -3,7 +3,7 @@
 use crate::broker::{Broker, Caller};
 use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
-use crate::handlers::refusal::{Refusal, code_and_text};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 pub(super) async fn handle(

@@ -4,7 +4,7 @@
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
 use crate::handlers::api_versions::FEATURES;
-use crate::handlers::refusal::{Refusal, code_and_text};
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::update_features_request::FeatureUpdateKey;
 use crate::wire::messages::update_features_response::UpdatableFeatureResult;
 use crate::wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};

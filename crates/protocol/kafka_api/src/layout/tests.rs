@@ -2,9 +2,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use proptest::prelude::*;
 
 use super::*;
-use crate::handlers::TABLE;
+use crate::handlers::layout_of;
 use crate::sample_requests;
+use crate::supported_apis::TABLE;
 use crate::wire::{Request, messages};
+
+fn check_request(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, LayoutError> {
+    check(layout_of(api).unwrap(), api, version, body)
+}
 
 /// Writes a value of this kind in which every field of the version is present and every list has two items.
 fn generate(kind: &Kind, version: i16, flexible: bool, out: &mut Vec<u8>) {
@@ -67,7 +72,7 @@ fn walks_every_request_to_its_last_byte() {
     for row in TABLE {
         for version in row.first_version..=row.last_version {
             let body = sample_requests::body(row.library_key(), version);
-            assert_eq!(check(row.library_key(), version, &body), Ok(0), "{} {version}", row.name);
+            assert_eq!(check_request(row.library_key(), version, &body), Ok(0), "{} {version}", row.name);
         }
     }
 }
@@ -78,7 +83,7 @@ fn refuses_every_request_cut_short() {
         for version in [row.first_version, row.last_version] {
             let body = sample_requests::body(row.library_key(), version);
             for end in 0..body.len() {
-                let outcome = check(row.library_key(), version, &body[..end]);
+                let outcome = check_request(row.library_key(), version, &body[..end]);
                 assert!(outcome.is_err(), "{} {version} cut at {end} of {}", row.name, body.len());
             }
         }
@@ -89,9 +94,9 @@ fn refuses_every_request_cut_short() {
 fn refuses_a_list_that_only_claims_its_items() {
     // Metadata 0: a list of names, said to have 2^31 - 1.
     let body = [0x7f, 0xff, 0xff, 0xff, 0, 1, b'a'];
-    assert_eq!(check(ApiKey::Metadata, 0, &body), Err(LayoutError::Items { items_max: ITEMS_MAX }));
+    assert_eq!(check_request(ApiKey::Metadata, 0, &body), Err(LayoutError::Items { items_max: ITEMS_MAX }));
     let body = [0, 0, 0, 9, 0, 1, b'a'];
-    assert_eq!(check(ApiKey::Metadata, 0, &body), Err(LayoutError::Short { field: "name" }));
+    assert_eq!(check_request(ApiKey::Metadata, 0, &body), Err(LayoutError::Short { field: "name" }));
 }
 
 #[test]
@@ -106,7 +111,7 @@ fn counts_the_items_of_all_lists_together() {
         body.put_i32(partitions as i32);
         body.put_bytes(0, partitions * 16);
     }
-    assert_eq!(check(ApiKey::Fetch, 4, &body), Err(LayoutError::Items { items_max: ITEMS_MAX }));
+    assert_eq!(check_request(ApiKey::Fetch, 4, &body), Err(LayoutError::Items { items_max: ITEMS_MAX }));
 }
 
 #[test]
@@ -117,14 +122,14 @@ fn holds_known_tagged_fields_to_their_size() {
     assert!(body.ends_with(tagged), "{body:?}");
     let mut longer = body[..body.len() - tagged.len()].to_vec();
     longer.extend_from_slice(b"\x01\x00\x09\x08cluster\x00");
-    assert_eq!(check(ApiKey::Fetch, 12, &longer), Err(LayoutError::TaggedSize { field: "cluster_id" }));
+    assert_eq!(check_request(ApiKey::Fetch, 12, &longer), Err(LayoutError::TaggedSize { field: "cluster_id" }));
 }
 
 proptest! {
     #[test]
     fn arbitrary_bytes_are_an_error_or_a_request(row in 0..TABLE.len(), version in 0i16..20, body: Vec<u8>) {
         let row = &TABLE[row];
-        if let Ok(left) = check(row.library_key(), version.clamp(row.first_version, row.last_version), &body) {
+        if let Ok(left) = check_request(row.library_key(), version.clamp(row.first_version, row.last_version), &body) {
             prop_assert!(left <= body.len());
         }
     }

@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::error_code::ErrorCode;
 use crate::frame::FrameError;
 use crate::frame_reader::ReadFrameError;
-use crate::handlers::RequestError;
+use crate::request_error::RequestError;
 use crate::sasl::SaslError;
 use crate::wire::EncodeError;
 

@@ -13,25 +13,15 @@ use tokio::task::JoinSet;
 use super::{End, Session};
 use crate::frame::{Opened, open};
 use crate::handlers;
+use crate::shard_thread_permits::ShardThreadPermits;
 use crate::wire::ApiKey;
 use crate::wire::messages::ProduceRequest;
 
-/// Connections on the shard's thread. Further ones stay on the other threads, so that they use the other processors.
-const CONNECTIONS_MAX: usize = 256;
-/// Those among them with [`Demand::Heavy`]. With more writers than this, one wake-up already serves many requests.
-const HEAVY_CONNECTIONS_MAX: usize = 2;
 const LIGHT_REQUEST_BYTES_MAX: usize = 4096;
 /// Has room for one batch of the Java client, which has 16 KiB by default.
 const REQUEST_BYTES_MAX: usize = 20 * 1024;
 /// Suitable requests in a row after which a connection moves.
 const RUN_REQUESTS: u32 = 16;
-
-/// Limits the connections that the shard's thread serves.
-#[derive(Debug)]
-pub(crate) struct ShardThreadPermits {
-    all: Arc<Semaphore>,
-    heavy: Arc<Semaphore>,
-}
 
 /// How much of the shard's thread a connection can use with requests like this one.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,12 +44,6 @@ pub(super) struct Placement {
     heavy_permit: Option<OwnedSemaphorePermit>,
     /// The current request, if the decision needed its contents.
     pub decoded: Option<ProduceRequest>,
-}
-
-impl Default for ShardThreadPermits {
-    fn default() -> Self {
-        Self { all: Arc::new(Semaphore::new(CONNECTIONS_MAX)), heavy: Arc::new(Semaphore::new(HEAVY_CONNECTIONS_MAX)) }
-    }
 }
 
 impl Session {

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::messages::{DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest};
 use super::{ApiKey, BodyError, LENGTH_BYTES, decode};
-use crate::layout;
+use crate::layout::{self, Layout};
 
 /// The fields that version 2 adds to ShareFetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,24 +22,33 @@ pub(crate) struct FetchExtras {
 const FETCH_INTEGERS_BYTES: usize = 6 * 4;
 const ACKNOWLEDGE_INTEGERS_BYTES: usize = 4;
 
-pub(crate) fn decode_fetch(version: i16, body: Bytes) -> Result<(FetchExtras, ShareFetchRequest), BodyError> {
-    layout::check(ApiKey::ShareFetch, version, &body)?;
+pub(crate) fn decode_fetch(
+    layout: Layout,
+    version: i16,
+    body: Bytes,
+) -> Result<(FetchExtras, ShareFetchRequest), BodyError> {
+    layout::check(layout, ApiKey::ShareFetch, version, &body)?;
     let (extras, body) = if version >= 2 { fetch_as_v1(body) } else { (FetchExtras::default(), body) };
-    Ok((extras, decode(1, body)?))
+    Ok((extras, decode(layout, 1, body)?))
 }
 
 /// The request, and whether it says that it renews locks.
-pub(crate) fn decode_acknowledge(version: i16, body: Bytes) -> Result<(bool, ShareAcknowledgeRequest), BodyError> {
-    layout::check(ApiKey::ShareAcknowledge, version, &body)?;
+pub(crate) fn decode_acknowledge(
+    layout: Layout,
+    version: i16,
+    body: Bytes,
+) -> Result<(bool, ShareAcknowledgeRequest), BodyError> {
+    layout::check(layout, ApiKey::ShareAcknowledge, version, &body)?;
     let (renews, body) = if version >= 2 { acknowledge_as_v1(body) } else { (false, body) };
-    Ok((renews, decode(1, body)?))
+    Ok((renews, decode(layout, 1, body)?))
 }
 
 pub(crate) fn decode_describe_offsets(
+    layout: Layout,
     _version: i16,
     body: Bytes,
 ) -> Result<DescribeShareGroupOffsetsRequest, BodyError> {
-    decode(0, body)
+    decode(layout, 0, body)
 }
 
 /// Converts ShareFetch version 2 to version 1. A truncated body is returned unchanged, and the decoder reports it.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use daybook_group_coordinator::streams::{Endpoint, Role, Tasks};
 
 use super::{ResponseEncoder, count};
-use crate::handlers::{Refusal, code_and_text};
+use crate::refusal::{Refusal, code_and_text};
 
 /// A whole response: length, header, throttle time, and then `fields`.
 pub(crate) fn response(correlation_id: i32, throttle_ms: u32, fields: &[u8]) -> Bytes {

@@ -2,7 +2,8 @@ use bytes::{Buf, BytesMut};
 use kafka_protocol::messages::{ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use super::{ResponseEncoder, decode, encode};
+use super::{ApiKey, ResponseEncoder, decode, encode};
+use crate::handlers::layout_of;
 
 #[test]
 fn an_answer_starts_with_its_length_and_the_callers_number() {
@@ -26,7 +27,8 @@ fn bytes_after_a_request_are_let_pass() {
     let mut body = BytesMut::new();
     HeartbeatRequest::default().encode(&mut body, 0).expect("it encodes");
     body.extend_from_slice(b"more");
-    assert!(decode::<HeartbeatRequest>(0, body.freeze()).is_ok());
+    let layout = layout_of(ApiKey::Heartbeat).unwrap();
+    assert!(decode::<HeartbeatRequest>(layout, 0, body.freeze()).is_ok());
 }
 
 #[test]

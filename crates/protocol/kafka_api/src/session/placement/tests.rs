@@ -1,4 +1,5 @@
 use super::*;
+use crate::shard_thread_permits::{CONNECTIONS_MAX, HEAVY_CONNECTIONS_MAX};
 
 #[test]
 fn heavy_writers_share_few_permits_and_return_them() {

@@ -1,27 +1,30 @@
 use bytes::Bytes;
 
 use super::{FetchExtras, acknowledged_as_v2, decode_acknowledge, decode_fetch};
+use crate::handlers::layout_of;
 use crate::sample_requests;
 use crate::wire::messages::ShareAcknowledgeResponse;
 use crate::wire::{ApiKey, decode, encode, text};
 
 #[test]
 fn a_fetch_of_version_2_is_one_of_version_1_and_its_extras() {
+    let layout = layout_of(ApiKey::ShareFetch).unwrap();
     let old = sample_requests::body(ApiKey::ShareFetch, 1);
     let new = sample_requests::body(ApiKey::ShareFetch, 2);
     assert_eq!(new.len(), old.len() + 2);
-    let (extras, request) = decode_fetch(2, new).unwrap();
+    let (extras, request) = decode_fetch(layout, 2, new).unwrap();
     assert_eq!(extras, FetchExtras { exact: true, renews: true });
-    assert_eq!(request, decode(1, old.clone()).unwrap());
-    assert_eq!(decode_fetch(1, old).unwrap(), (FetchExtras::default(), request));
+    assert_eq!(request, decode(layout, 1, old.clone()).unwrap());
+    assert_eq!(decode_fetch(layout, 1, old).unwrap(), (FetchExtras::default(), request));
 }
 
 #[test]
 fn an_acknowledgement_of_version_2_is_one_of_version_1_and_whether_it_renews() {
+    let layout = layout_of(ApiKey::ShareAcknowledge).unwrap();
     let old = sample_requests::body(ApiKey::ShareAcknowledge, 1);
-    let (renews, request) = decode_acknowledge(2, sample_requests::body(ApiKey::ShareAcknowledge, 2)).unwrap();
+    let (renews, request) = decode_acknowledge(layout, 2, sample_requests::body(ApiKey::ShareAcknowledge, 2)).unwrap();
     assert!(renews);
-    assert_eq!(decode_acknowledge(1, old).unwrap(), (false, request));
+    assert_eq!(decode_acknowledge(layout, 1, old).unwrap(), (false, request));
 }
 
 #[test]
