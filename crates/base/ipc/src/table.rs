@@ -39,27 +39,12 @@ impl<Request, Answer, Next> Call<Request, Answer, Next> {
 /// | Head | Transport |
 /// |---|---|
 /// | `enum Table; context: Type;` | A [`Link`](crate::Link). Handlers block. |
-/// | `struct Table for Kind except A, B; over Connection, Error; context: Type;` | A member port. Handlers are async. `Kind` is generated from the protocol, and `A` and `B` are its variants without a row. |
 /// | `enum Table, enum Answer; impl Client; context: Type;` | `Client::query`, which can stay within the process. Each row becomes a method of `Client`. |
 #[macro_export]
 macro_rules! requests {
     ($(#[$doc:meta])* $vis:vis enum $table:ident; $context:ident: $context_type:ty; $($rows:tt)*) => {
         $crate::requests!(@enum $(#[$doc])* $vis $table; $($rows)*);
-        $crate::requests!(
-            @table $vis $table, $table [], [] [] $crate::Channel, std::io::Error; $context: $context_type; $($rows)*
-        );
-    };
-
-    (
-        $(#[$doc:meta])* $vis:vis struct $table:ident for $kind:ident except $($other:ident),+;
-        over $connection:ty, $error:ty;
-        $context:ident: $context_type:ty;
-        $($rows:tt)*
-    ) => {
-        $(#[$doc])* $vis struct $table;
-        $crate::requests!(
-            @table $vis $table, $kind [$($other)+], [async] [.await] $connection, $error; $context: $context_type; $($rows)*
-        );
+        $crate::requests!(@table $vis $table; $context: $context_type; $($rows)*);
     };
 
     (
@@ -110,38 +95,37 @@ macro_rules! requests {
     };
 
     (
-        @table $vis:vis $table:ident, $kind:ident [$($other:ident)*], [$($async:tt)?] $wait:tt $connection:ty, $error:ty;
+        @table $vis:vis $table:ident;
         $context:ident: $context_type:ty;
         $($(#[$doc:meta])* $variant:ident fn $name:ident($($argument:ident: $type:ty),*)
             -> $answer:ty $(as $stream:ident receiving $next:ty)? = $handler:expr;)*
     ) => {
         impl $table {
-            $($(#[$doc])* $vis fn $name($($argument: $type),*) -> $crate::Call<$kind, $answer $(, $next)?> {
-                $crate::Call::new($kind::$variant($($argument),*))
+            $($(#[$doc])* $vis fn $name($($argument: $type),*) -> $crate::Call<$table, $answer $(, $next)?> {
+                $crate::Call::new($table::$variant($($argument),*))
             })*
 
             /// Runs the handler of `request`. Returns the connection unless a stream has taken it.
-            $vis $($async)? fn answer(
-                request: $kind,
+            $vis fn answer(
+                request: $table,
                 $context: $context_type,
-                connection: $connection,
-            ) -> Result<Option<$connection>, $error> {
+                connection: $crate::Channel,
+            ) -> std::io::Result<Option<$crate::Channel>> {
                 match request {
-                    $($kind::$variant($($argument),*) => {
-                        $crate::requests!(@reply connection $wait $answer $(as $stream $next)? = $handler)
+                    $($table::$variant($($argument),*) => {
+                        $crate::requests!(@reply connection $answer $(as $stream $next)? = $handler)
                     })*
-                    $($kind::$other(_) => Ok(None),)*
                 }
             }
         }
     };
 
-    (@reply $connection:ident [$($wait:tt)*] $answer:ty = $handler:expr) => {{
+    (@reply $connection:ident $answer:ty = $handler:expr) => {{
         let answer: $answer = $handler;
-        $connection.reply(&answer)$($wait)*.map(Some)
+        $connection.reply(&answer).map(Some)
     }};
 
-    (@reply $connection:ident $wait:tt $answer:ty as $stream:ident $next:ty = $handler:expr) => {{
+    (@reply $connection:ident $answer:ty as $stream:ident $next:ty = $handler:expr) => {{
         let $stream = $connection.into_stream::<$answer, $next>();
         $handler.map(|()| None)
     }};

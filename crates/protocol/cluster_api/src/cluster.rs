@@ -1,88 +1,26 @@
-//! The cluster as one member sees it: answers other members, reaches the leader, and keeps its own registration current.
+//! The cluster as one member sees it: has the leader make changes, and keeps its own registration current.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_command::{MemberId, MemberInfo};
-use daybook_event_store::EventStore;
-use daybook_listen::Task;
-use daybook_membership::{Change, ChangeError, Leader, MemberFile, RETRY_PAUSE, Readiness, Refusal};
+use daybook_membership::{Change, ChangeError, Leader, RETRY_PAUSE, Refusal};
 use daybook_peer::wire::{ChangeAnswer, Changed, Retry, change, change_answer};
-use daybook_peer::{Host, Incoming};
 use daybook_shards::ServiceHandle;
-use daybook_types::{NodeId, NodeRole, ShardId};
-use daybook_view::ViewStates;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use daybook_types::NodeRole;
 use tokio::time::{sleep, timeout};
 
 use crate::change::{decode, registration, send};
-use crate::local_shard::{LocalShard, StoredReplica};
-use crate::requests::{Asked, ToMember};
+use crate::local::Local;
 
 /// How often a member repeats its registration. This is also how it learns of a removal that it has missed.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an operator's change is retried. It covers an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
-const PEERS_INTERVAL: Duration = Duration::from_millis(200);
-
-/// This member: its shards, and what it has only once.
-pub struct Local {
-    /// Shard 0, whose members are those of the cluster.
-    pub main: Arc<LocalShard>,
-    pub replicas: Mutex<BTreeMap<ShardId, StoredReplica>>,
-    pub info: watch::Sender<MemberInfo>,
-    pub file: Arc<MemberFile>,
-    pub readiness: Readiness,
-    pub store: EventStore,
-    /// Set when the views have started.
-    pub views: OnceLock<Arc<dyn ViewStates>>,
-    pub sinks: OnceLock<Arc<dyn crate::SinkVerifier>>,
-    pub sources: OnceLock<Weak<dyn daybook_source::SourceControl>>,
-    pub queries: OnceLock<Arc<dyn crate::QueryServer>>,
-    /// Set only on a server that follows a bucket.
-    pub follower: OnceLock<Arc<dyn crate::BucketFollower>>,
-    pub routes: OnceLock<Weak<crate::SharedRoutes>>,
-}
 
 /// Answers the requests that arrive at the member port.
 pub struct Cluster {
     pub local: Arc<Local>,
     pub leader: ServiceHandle<Arc<Leader>>,
-}
-
-impl Local {
-    pub fn info(&self) -> MemberInfo {
-        self.info.borrow().clone()
-    }
-
-    /// The member port of a node, unless it was removed.
-    pub fn address_of_node(&self, node: NodeId) -> Option<String> {
-        let members = self.main.shard.members();
-        members.iter().find(|member| member.id.node == node).map(|member| self.main.address_of(member))
-    }
-
-    /// Stores the addresses of the other members whenever they change. Never returns.
-    pub async fn remember_peers(&self) {
-        loop {
-            let has_caught_up = self.main.shard.status().borrow().caught_up;
-            if has_caught_up
-                && let peers = self.main.peer_addresses()
-                && let Err(error) = self.file.update(|file| {
-                    file.peers = peers;
-                    self.note_standbys(file);
-                })
-                && daybook_shards::is_new_error(&error)
-            {
-                tracing::warn!(%error, "cannot store the addresses of the other members");
-            }
-
-            let recorded = self.main.shard.members().into_iter().map(|member| (member.id.node, member.address));
-            self.main.network.set_recorded_addresses(recorded.collect());
-            sleep(PEERS_INTERVAL).await;
-        }
-    }
 }
 
 impl Cluster {
@@ -177,7 +115,7 @@ impl Cluster {
             .status()
             .wait_for(|status| !local.main.shard.member_infos().is_empty() || !status.caught_up)
             .await;
-        while !self.is_removed(local.main.member.id) {
+        while !local.main.shard.member_infos().is_removed(local.main.member.id.node) {
             let update = change::Kind::Update(registration(&info.borrow_and_update(), &local.main.member.address));
             failures = match self.try_change(&update, failures).await {
                 Ok(_) => 0,
@@ -211,28 +149,6 @@ impl Cluster {
             Err(error) => change_answer::Kind::Refused(error.to_string()),
         };
         ChangeAnswer { kind: Some(kind) }
-    }
-}
-
-impl Host for Cluster {
-    fn has_users(&self) -> bool {
-        self.local.main.shard.access().has_users()
-    }
-
-    fn is_removed(&self, member: MemberId) -> bool {
-        self.local.main.shard.member_infos().is_removed(member.node)
-    }
-
-    fn recorded_address(&self, id: MemberId) -> Option<Arc<str>> {
-        self.local.main.shard.members().into_iter().find(|member| member.id == id).map(|member| member.address)
-    }
-
-    fn serve(self: Arc<Self>, Incoming { shard, request, stream, has_secret }: Incoming) -> Task {
-        Box::pin(async move {
-            let asked = Asked { cluster: &self, local: &self.local, shard, has_secret };
-            // A caller that receives no answer asks again.
-            let _ = ToMember::answer(request, &asked, stream).await;
-        })
     }
 }
 

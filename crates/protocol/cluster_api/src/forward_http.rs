@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::requests::ToMember;
 
 /// Each request uses one of the connections of the leader's member port, which consensus needs too.

@@ -11,7 +11,7 @@ use daybook_peer::{MemberStream, PeerError};
 use daybook_types::NodeId;
 use tokio::net::UnixStream;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::requests::ToMember;
 
 /// The SQL process of this member.

@@ -8,7 +8,7 @@ use daybook_membership::{ReplicaAction, replica_action};
 use daybook_peer::wire::Report;
 use daybook_types::{NodeId, NodeRole, ShardId};
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::local_shard::LocalShard;
 
 impl Local {

@@ -10,7 +10,7 @@ use daybook_text::{SqlError, sqlstate};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::requests::ToMember;
 
 /// A call of a method of `SourceControl`.

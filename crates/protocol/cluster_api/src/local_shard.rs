@@ -17,7 +17,6 @@ use daybook_types::{NodeId, PartitionId, PartitionIndex, ShardId, TopicId};
 use daybook_wal::Wal;
 use parking_lot::Mutex;
 
-use crate::cluster::Local;
 use crate::repair::Repairs;
 use crate::reports::ReceivedReports;
 use crate::send_rate::SendRate;
@@ -61,16 +60,6 @@ impl StoredReplica {
         match self {
             Self::Open(replica) => replica.problem(),
             Self::Closed(reason) => Some(reason.clone()),
-        }
-    }
-}
-
-impl Local {
-    /// Use the result for one request only.
-    pub(crate) fn open_shard(&self, id: ShardId) -> Option<Arc<LocalShard>> {
-        match id == self.main.shard.id() {
-            true => Some(Arc::clone(&self.main)),
-            false => self.replicas.lock().get(&id)?.open().cloned(),
         }
     }
 }

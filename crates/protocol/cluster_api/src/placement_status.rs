@@ -8,7 +8,7 @@ use daybook_view::PlacedCopy;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::cluster::Local;
+use crate::local::Local;
 
 /// The status must not depend on the SQL process.
 const WAIT_MAX: Duration = Duration::from_secs(1);

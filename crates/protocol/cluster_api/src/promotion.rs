@@ -3,6 +3,7 @@
 //! Nothing changes until the chosen member has written its plan to its member file. It then restarts to carry it out.
 
 mod fence;
+mod messages;
 mod questions;
 
 use std::collections::BTreeSet;
@@ -13,60 +14,14 @@ use daybook_membership::ChangeError::{self, Refused, Retry};
 use daybook_membership::{Prefix, Refusal, is_moving, voters_of};
 use daybook_types::{NodeId, NodeRole};
 use futures::future::join_all;
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 pub use self::fence::{Later, find_later_timeline};
+pub use self::messages::{PromoteRequest, PromotionReport, PromotionState};
 use self::questions::Question;
-use crate::cluster::Local;
+use crate::local::Local;
 
 /// A member that does not answer within this time counts as stopped.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// What the operator confirms.
-#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct PromoteRequest {
-    /// The primary region is stopped. Without this, nothing is changed.
-    pub primary_is_stopped: bool,
-    /// The standbys of this region that are stopped too.
-    pub without: Vec<u32>,
-    /// Continue even if no standby has all data shards at one LSN.
-    pub accept_gaps: bool,
-}
-
-/// From where the cluster continues.
-#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
-pub struct PromotionReport {
-    pub state: PromotionState,
-    pub node: u32,
-    /// The last entry that is kept.
-    pub lsn: u64,
-    /// The time of that entry, in milliseconds since 1970.
-    pub time_ms: i64,
-    /// Set once the new timeline has begun.
-    pub timeline: Option<String>,
-    /// The data shards that do not end at that entry.
-    pub gaps: Vec<u32>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum PromotionState {
-    /// Nothing was changed.
-    Planned,
-    /// Ask again without the confirmation to follow the progress.
-    Started,
-    /// The members of the region have their votes in all shards.
-    Done,
-}
-
-impl PromotionReport {
-    fn new(state: PromotionState, Prefix { node, lsn, time, gaps, .. }: &Prefix) -> Self {
-        let gaps = gaps.iter().map(|shard| shard.0).collect();
-        Self { state, node: node.0, lsn: lsn.0, time_ms: time.0, timeline: None, gaps }
-    }
-}
 
 impl Local {
     /// Makes the region of this member the primary one. If it already is, reports the promotion that has made it so.

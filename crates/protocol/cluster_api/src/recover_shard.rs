@@ -22,7 +22,7 @@ use daybook_world::RealDisk;
 use futures::future::join_all;
 use tokio::task::spawn_blocking;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::local_shard::{LocalShard, partition_of};
 use crate::requests::ToMember;
 

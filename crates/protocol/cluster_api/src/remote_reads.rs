@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::local_shard::partition_of;
 use crate::requests::ToMember;
 use crate::snapshot::{TransferError, receive, to_part};

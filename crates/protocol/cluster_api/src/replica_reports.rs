@@ -7,14 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use daybook_peer::wire::{Report, ReportedReplica};
-use daybook_shards::ReplicaReport;
 use daybook_types::ShardId;
 use daybook_world::{Disk, RealDisk};
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::local_shard::StoredReplica;
 use crate::shard_status::sizes;
 
@@ -72,11 +71,6 @@ impl Local {
         let replicas = self.replicas.lock().clone();
         replicas.iter().map(|(id, replica)| (*id, bytes(replica))).collect()
     }
-}
-
-pub(crate) fn decode_replica(reported: &ReportedReplica) -> (ShardId, ReplicaReport) {
-    let ReportedReplica { shard, record_bytes, disk_bytes, has_leader } = *reported;
-    (ShardId(shard), ReplicaReport { record_bytes, disk_bytes, has_leader })
 }
 
 fn measure(data_dir: &Path, record_bytes: BTreeMap<ShardId, u64>) -> DiskUsage {

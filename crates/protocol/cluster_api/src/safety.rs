@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::shard_status::Descriptions;
 
 /// A replica that is in sync applies a committed entry within this time.

@@ -16,7 +16,7 @@ use daybook_wal::Record;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::local_shard::LocalShard;
 use crate::requests::ToMember;
 use crate::snapshot::{SnapshotStream, TransferError, receive};

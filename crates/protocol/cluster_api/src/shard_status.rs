@@ -11,7 +11,7 @@ use daybook_types::{NodeId, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::local_shard::StoredReplica;
 
 /// One data shard. Members are named by their node ids.

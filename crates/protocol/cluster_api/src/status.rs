@@ -10,9 +10,9 @@ use daybook_world::{Disk, RealDisk};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::cluster::Local;
 use crate::hints::hints;
 use crate::job_status::{JobRow, job_rows};
+use crate::local::Local;
 use crate::local_shard::LocalShard;
 use crate::placement_status::PlacementRow;
 use crate::requests::ToMember;

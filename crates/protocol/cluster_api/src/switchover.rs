@@ -7,7 +7,7 @@ use daybook_membership::{ChangeError, Refusal, Switchover, SwitchoverCheck};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::safety::answer_of;
 
 /// A standby is too far behind if it needs longer than this for the writes from before the request.

@@ -9,7 +9,7 @@ use daybook_sink::Verification;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::NodeId;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::requests::ToMember;
 
 /// The sinks that run on this member.

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::requests::ToMember;
 use crate::snapshot::{TransferError, receive};
 

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use tokio::net::lookup_host;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::Local;
+use crate::local::Local;
 
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 const ADDRESSES_PER_NAME_MAX: usize = 32;

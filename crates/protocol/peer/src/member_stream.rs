@@ -37,13 +37,7 @@ impl MemberStream<(), ()> {
 }
 
 impl PeerStream {
-    /// For [`daybook_ipc::requests!`]. Sends the only answer to a request.
-    pub async fn reply(mut self, answer: &impl Message) -> Result<Self, PeerError> {
-        self.send(answer).await?;
-        Ok(self)
-    }
-
-    /// Gives the connection its message types, for the code that [`daybook_ipc::requests!`] generates.
+    /// Gives the connection the message types that the row of its request declares.
     pub fn into_stream<Sent, Received>(self) -> MemberStream<Sent, Received> {
         MemberStream(self, PhantomData)
     }

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::PROBE_TIMEOUT;
 use super::questions::Question;
 use crate::bootstrap::EmptyNode;
-use crate::cluster::Local;
+use crate::local::Local;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

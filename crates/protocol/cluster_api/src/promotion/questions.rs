@@ -21,7 +21,7 @@ use daybook_world::{Clock, RealClock};
 use tokio::task::spawn_blocking;
 
 use super::refused;
-use crate::cluster::Local;
+use crate::local::Local;
 use crate::local_shard::{LocalShard, StoredReplica};
 use crate::requests::ToMember;
 

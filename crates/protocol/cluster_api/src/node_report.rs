@@ -1,0 +1,39 @@
+//! What a member reports about itself as a whole: views, sources, scavenges and erasures. Shard 0 carries it.
+
+use daybook_peer::wire::Report;
+use parking_lot::Mutex;
+
+use crate::local::Local;
+use crate::replica_reports::DiskUsage;
+use crate::report_encoding::{encode_place, encode_view};
+
+impl Local {
+    /// Measures this member's disk usage and exchanges reports with the other members, until shard 0 stops.
+    pub async fn exchange_reports(&self) {
+        let usage = Mutex::new(DiskUsage::default());
+        let of_node = || {
+            if let Some(views) = self.views.get() {
+                views.holds().set_reports(self.main.stored_offsets.lock().clone());
+            }
+            self.with_replicas(self.node_report(), &usage.lock())
+        };
+        tokio::select! {
+            () = self.main.exchange_reports(&of_node) => {}
+            () = self.measure_disk(&usage) => {}
+        }
+    }
+
+    fn node_report(&self) -> Report {
+        let scavenged = self.store.scavenges_done();
+        Report {
+            scavenge_ended: scavenged.ended.0,
+            scavenge_finished: scavenged.finished.0,
+            views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
+            stored_offsets: self.views.get().map(|views| views.holds().report()).unwrap_or_default(),
+            sources: self.main.shard.own_source_reports().into_iter().collect(),
+            places: self.main.shard.own_locations().into_iter().map(encode_place).collect(),
+            incarnations: self.replicas_to_judge().into_iter().collect(),
+            ..Report::default()
+        }
+    }
+}

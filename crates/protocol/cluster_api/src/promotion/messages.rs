@@ -1,0 +1,50 @@
+//! The operator's request for a promotion, and the report that answers it.
+
+use daybook_membership::Prefix;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// What the operator confirms.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct PromoteRequest {
+    /// The primary region is stopped. Without this, nothing is changed.
+    pub primary_is_stopped: bool,
+    /// The standbys of this region that are stopped too.
+    pub without: Vec<u32>,
+    /// Continue even if no standby has all data shards at one LSN.
+    pub accept_gaps: bool,
+}
+
+/// From where the cluster continues.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+pub struct PromotionReport {
+    pub state: PromotionState,
+    pub node: u32,
+    /// The last entry that is kept.
+    pub lsn: u64,
+    /// The time of that entry, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// Set once the new timeline has begun.
+    pub timeline: Option<String>,
+    /// The data shards that do not end at that entry.
+    pub gaps: Vec<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum PromotionState {
+    /// Nothing was changed.
+    Planned,
+    /// Ask again without the confirmation to follow the progress.
+    Started,
+    /// The members of the region have their votes in all shards.
+    Done,
+}
+
+impl PromotionReport {
+    pub(super) fn new(state: PromotionState, Prefix { node, lsn, time, gaps, .. }: &Prefix) -> Self {
+        let gaps = gaps.iter().map(|shard| shard.0).collect();
+        Self { state, node: node.0, lsn: lsn.0, time_ms: time.0, timeline: None, gaps }
+    }
+}

@@ -1,0 +1,83 @@
+//! Converts the report of a member to and from its Protobuf messages.
+
+use std::time::Duration;
+
+use daybook_peer::wire::{CompactedPartition, Report, ReportedPlace, ReportedReplica, ReportedView};
+use daybook_shards::{LocationReport, MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport};
+use daybook_types::{Lsn, Offset, ShardId, TopicId};
+
+use crate::local_shard::partition_of;
+
+pub(crate) fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
+    ReportedView {
+        name,
+        missed_count: view.missed.count,
+        missed_checksum: view.missed.checksum,
+        presence: view.presence as u32,
+        continues_at: view.continues_at.map(|lsn| lsn.0),
+        fingerprint: view.fingerprint,
+        is_live: view.is_live,
+        is_stalled: view.is_stalled,
+        has_lost_input: view.has_lost_input,
+        has_failing_rows: view.has_failing_rows,
+        lag_records: view.lag_records,
+        lag_ms: view.lag_ms,
+    }
+}
+
+fn decode_view(view: &ReportedView) -> (String, ViewReport) {
+    let report = ViewReport {
+        missed: MissedOffsets { count: view.missed_count, checksum: view.missed_checksum },
+        presence: Presence::from_number(view.presence),
+        continues_at: view.continues_at.map(Lsn),
+        fingerprint: view.fingerprint,
+        is_live: view.is_live,
+        is_stalled: view.is_stalled,
+        has_lost_input: view.has_lost_input,
+        has_failing_rows: view.has_failing_rows,
+        lag_records: view.lag_records,
+        lag_ms: view.lag_ms,
+    };
+    (view.name.clone(), report)
+}
+
+pub(crate) fn encode_place(
+    LocationReport { place, topics, done, reason, is_out_of_reach, rewrites }: LocationReport,
+) -> ReportedPlace {
+    let topic_ids = topics.iter().flat_map(|topic| *topic.as_bytes()).collect();
+    let rewritten_topic_id = rewrites.iter().flat_map(|topic| *topic.as_bytes()).collect();
+    ReportedPlace { place, topic_ids, done: done.0, reason, is_out_of_reach, rewritten_topic_id }
+}
+
+fn decode_place(reported: ReportedPlace) -> LocationReport {
+    let ReportedPlace { place, topic_ids, done, reason, is_out_of_reach, rewritten_topic_id } = reported;
+    let topics = topic_ids.as_chunks().0.iter().copied().map(TopicId::from_bytes).collect();
+    let rewrites = rewritten_topic_id.first_chunk().copied().map(TopicId::from_bytes);
+    LocationReport { place, topics, done: Lsn(done), reason, is_out_of_reach, rewrites }
+}
+
+pub(crate) fn decode(report: &Report) -> MemberReport {
+    let compacted =
+        |entry: &CompactedPartition| Some((partition_of(&entry.topic_id, entry.index)?, Offset(entry.offset)));
+    MemberReport {
+        sources: report.sources.clone().into_iter().collect(),
+        places: report.places.iter().cloned().map(decode_place).collect(),
+        in_sync: report.in_sync,
+        applied: report.applied_lsn.map(Lsn),
+        lag_ms: report.lag_ms,
+        silent_for: Duration::from_millis(report.silent_ms),
+        is_disk_full: report.is_disk_full,
+        obsolete_replicas: report.incarnations.clone().into_iter().collect(),
+        compacted: report.compacted.iter().filter_map(compacted).collect(),
+        scavenged: Scavenged { ended: Lsn(report.scavenge_ended), finished: Lsn(report.scavenge_finished) },
+        views: report.views.iter().map(decode_view).collect(),
+        disk_free_bytes: report.disk_free_bytes,
+        replicas: report.replicas.iter().map(decode_replica).collect(),
+        is_disconnected: report.is_disconnected,
+    }
+}
+
+fn decode_replica(reported: &ReportedReplica) -> (ShardId, ReplicaReport) {
+    let ReportedReplica { shard, record_bytes, disk_bytes, has_leader } = *reported;
+    (ShardId(shard), ReplicaReport { record_bytes, disk_bytes, has_leader })
+}
