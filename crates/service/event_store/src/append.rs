@@ -9,7 +9,7 @@ use daybook_auth::{Denied, Operation};
 use daybook_catalog::Topic;
 use daybook_command::{
     Acknowledged, ActualVersion, AppendCondition, AppendEvents, Applied, EventBatch, EventsAppended, EventsRefusal,
-    ExpectedVersion, Pending, ProposeError, Stage, StreamCheck, StreamSpan, TermQuery,
+    ExpectedVersion, Pending, ProposeError, Stage, StreamCheck, StreamSpan,
 };
 use daybook_event::{IllegalStreamName, NewEvent, StreamName, StreamSettings, header, push, push_tombstone};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
@@ -18,6 +18,8 @@ use thiserror::Error;
 
 use self::check::check;
 use crate::authorize::{EventScope, append_operation};
+use crate::placement::STREAMLESS_TOPIC;
+use crate::query::Query;
 use crate::store::EventStore;
 
 const JSON: &str = "application/json";
@@ -72,19 +74,6 @@ pub struct Append {
 pub struct Condition {
     pub unless: Query,
     pub after: Option<Position>,
-}
-
-/// Matches an event if one of its items does. Without items it matches every event.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Query {
-    pub items: Vec<QueryItem>,
-}
-
-/// Matches an event that has one of `types` (any if empty) and all of `tags`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct QueryItem {
-    pub types: Vec<String>,
-    pub tags: Vec<String>,
 }
 
 /// An append in progress. Dropping it does not cancel the append.
@@ -187,9 +176,6 @@ pub struct Delete {
 pub const APPEND_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Events are gathered into batches of about this size: what Kafka's consumers fetch by default.
 const BATCH_BYTES: usize = 512 * 1024;
-/// The topic for events without a stream.
-pub(crate) const STREAMLESS_TOPIC: &str = "_events";
-
 /// An event to be added to a batch.
 enum Payload<'a> {
     Event(&'a NewEvent),
@@ -525,22 +511,6 @@ impl From<ActualVersion> for StreamState {
 impl Condition {
     fn to_command(&self) -> AppendCondition {
         AppendCondition { items: self.unless.to_terms(), after: self.after }
-    }
-}
-
-impl Query {
-    pub(crate) fn to_terms(&self) -> Vec<TermQuery> {
-        let bytes = |texts: &[String]| texts.iter().map(|text| Bytes::copy_from_slice(text.as_bytes())).collect();
-        self.items.iter().map(|item| TermQuery { types: bytes(&item.types), tags: bytes(&item.tags) }).collect()
-    }
-
-    /// Whether an event of that type and those tags matches.
-    pub fn matches(&self, event_type: &str, tags: &[String]) -> bool {
-        let matches = |item: &QueryItem| {
-            (item.types.is_empty() || item.types.iter().any(|name| name == event_type))
-                && item.tags.iter().all(|tag| tags.contains(tag))
-        };
-        self.items.is_empty() || self.items.iter().any(matches)
     }
 }
 

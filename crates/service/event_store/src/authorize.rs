@@ -6,9 +6,9 @@
 use daybook_auth::{Denied, Identity, Operation};
 use daybook_event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, is_shared_topic};
 
-use crate::append::STREAMLESS_TOPIC;
 use crate::filter::Filter;
-use crate::read::Recorded;
+use crate::placement::STREAMLESS_TOPIC;
+use crate::recorded::Recorded;
 use crate::store::EventStore;
 use crate::subscribe::Target;
 

@@ -14,7 +14,7 @@ use hashbrown::DefaultHashBuilder;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::read::Recorded;
+use crate::recorded::Recorded;
 
 /// For a larger event, finding it costs little compared with sending it.
 const EVENT_BYTES_MAX: usize = 64 * 1024;

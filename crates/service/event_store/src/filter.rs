@@ -3,8 +3,8 @@
 use daybook_event::StreamName;
 use regex::Regex;
 
-use crate::append::Query;
-use crate::read::Recorded;
+use crate::query::Query;
+use crate::recorded::Recorded;
 
 /// Which events of `$all` are wanted: those that pass every part that is set.
 #[derive(Clone, Debug, Default)]

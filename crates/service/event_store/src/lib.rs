@@ -12,16 +12,18 @@ mod condition;
 mod filter;
 mod indexer;
 mod placement;
+mod query;
 mod read;
 mod read_attempt;
 mod read_stream;
+mod recorded;
 mod scavenge;
 mod store;
 mod subscribe;
 
 pub use append::{
     APPEND_BYTES_MAX, Append, AppendError, Appended, Condition, Conflict, Delete, DeleteKind, Expected, PendingAppend,
-    Query, QueryItem, StreamAppend, StreamAppended, StreamState, new_event_id,
+    StreamAppend, StreamAppended, StreamState, new_event_id,
 };
 pub use authorize::EventScope;
 pub use daybook_command::ProposeError;
@@ -29,7 +31,9 @@ pub use daybook_event::{NewEvent, StreamName, StreamSettings};
 pub use daybook_shards::Token;
 pub use filter::Filter;
 pub use indexer::IndexBuilder;
-pub use read::{AllFrom, Direction, Page, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage};
+pub use query::{Query, QueryItem};
+pub use read::{AllFrom, Direction, Page, ReadError, StreamFrom, StreamInfo, StreamPage};
+pub use recorded::Recorded;
 pub use scavenge::{SCAVENGE_BYTES_PER_SECOND_MAX, ScavengeReport, ScavengeService, ScavengeState, StartScavengeError};
 pub use store::{EventStore, Options};
 pub use subscribe::{FollowFrom, Followed, Subscription, Target};

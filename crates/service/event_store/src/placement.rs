@@ -5,6 +5,9 @@ use daybook_types::TopicId;
 
 use crate::store::EventStore;
 
+/// The topic for events without a stream.
+pub(crate) const STREAMLESS_TOPIC: &str = "_events";
+
 impl EventStore {
     /// The existing topics that can have streams of the category.
     pub(crate) fn topics_of_category(&self, category: &str) -> Vec<TopicId> {

@@ -1,12 +1,11 @@
 //! The results of reads, reading `$all`, and listing streams.
 
-use bytes::Bytes;
 use daybook_auth::{Denied, Operation};
 use daybook_event::{Event, StreamName, StreamSettings, is_shared_topic};
 use daybook_kv::KvError;
 use daybook_record::Record;
 use daybook_shards::{Located, Order, PickedRecord, report_invalid};
-use daybook_types::{FaultKind, Lsn, Offset, PartitionId, Position, StreamVersion, TimestampMs};
+use daybook_types::{FaultKind, Lsn, PartitionId, Position, StreamVersion};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -14,6 +13,7 @@ use crate::append::StreamState;
 use crate::authorize::EventScope;
 use crate::filter::Filter;
 use crate::read_attempt::ReadAttempt;
+use crate::recorded::Recorded;
 use crate::store::EventStore;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,29 +36,6 @@ pub enum AllFrom {
     Start,
     End,
     Position(Position),
-}
-
-/// An event with its version, position and offset.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recorded {
-    /// `None` for an event without a stream.
-    pub stream: Option<StreamName>,
-    pub version: Option<StreamVersion>,
-    pub position: Position,
-    pub partition: PartitionId,
-    pub offset: Offset,
-    /// When it was recorded.
-    pub recorded: TimestampMs,
-    /// The id given by the producer, or else a stable id derived from the event's location.
-    pub id: String,
-    pub event_type: String,
-    pub content_type: String,
-    pub data: Bytes,
-    pub metadata: Option<Bytes>,
-    pub tags: Vec<String>,
-    /// When the event occurred, in RFC 3339 format, if the writer specified it.
-    pub time: Option<String>,
-    pub headers: Vec<(String, Option<Bytes>)>,
 }
 
 /// A part of a stream.
@@ -350,20 +327,6 @@ impl EventStore {
         found.sort_by(|a, b| a.name.cmp(&b.name));
         found.truncate(max);
         Ok(found)
-    }
-}
-
-impl Recorded {
-    /// Approximate memory use, in bytes.
-    pub fn bytes(&self) -> usize {
-        const FIXED_BYTES: usize = 200;
-        const PART_BYTES: usize = 64;
-
-        let headers = self.headers.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len));
-        let parts: usize = headers.chain(self.tags.iter().map(String::len)).map(|bytes| PART_BYTES + bytes).sum();
-        let texts: usize =
-            [&self.id, &self.event_type, &self.content_type].into_iter().chain(&self.time).map(String::len).sum();
-        FIXED_BYTES + self.data.len() + self.metadata.as_ref().map_or(0, Bytes::len) + parts + texts
     }
 }
 

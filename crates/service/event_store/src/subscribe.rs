@@ -14,7 +14,8 @@ use tokio::sync::watch;
 use crate::append::StreamState;
 use crate::authorize::EventScope;
 use crate::filter::Filter;
-use crate::read::{AllFrom, Direction, ReadError, Recorded, StreamFrom, StreamInfo};
+use crate::read::{AllFrom, Direction, ReadError, StreamFrom, StreamInfo};
+use crate::recorded::Recorded;
 use crate::store::EventStore;
 
 #[derive(Clone, Debug)]
