@@ -4,6 +4,12 @@
 //! The requests of a [`Bucket`] run on a runtime of their own, so that signing and TLS do not delay clients.
 //!
 //! [`RdsSignIn`] uses the credentials of AWS to sign in to a database, and [`AwsSigner`] for the requests to a catalog.
+//!
+//! Files:
+//! - `client.rs`: the requests.
+//! - `options.rs`, `connect.rs`: the address and the credentials of a bucket, and the client for each cloud.
+//! - `sas_deletes.rs`: deletion in Azure with a shared access signature.
+//! - `aws_signer.rs`, `rds_token.rs`: signatures for Iceberg catalogs and for Amazon RDS.
 
 mod aws_signer;
 mod client;

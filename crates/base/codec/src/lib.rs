@@ -4,6 +4,12 @@
 //!
 //! Integers are big-endian. Text, byte strings and lists are preceded by their length as a `u32`. A stored value begins
 //! with a format version of one byte: see [`encode`] and [`decode`]. No input makes the reader panic.
+//!
+//! Files:
+//! - `codec.rs`: the trait, and the encodings of standard types.
+//! - `layout.rs`: other encodings that a field can choose.
+//! - `reader.rs`, `writer.rs`: fields as bytes.
+//! - `json_string.rs`: the escapes of JSON strings.
 
 // The derived code names this crate.
 #[cfg(test)]

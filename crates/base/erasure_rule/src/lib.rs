@@ -2,6 +2,12 @@
 //!
 //! Reads and rewrites use the same function, [`Erasures::effect`]. It depends only on the record and the rules, and it
 //! keeps its own result. A reader therefore gets the same records before and after a member has rewritten its files.
+//!
+//! Files:
+//! - `erasures.rs`: what the erasures of a log remove from a record.
+//! - `erasure.rs`, `selector.rs`: one erasure, and the hashes by which it selects records.
+//! - `fields.rs`: erasing fields of a JSON value.
+//! - `letters.rs`: the origins of a dead letter.
 
 mod erasure;
 mod erasures;

@@ -4,6 +4,12 @@
 //! [`push`], readers use [`Event::of`], and the stream index needs only [`Facts`].
 //!
 //! Other headers are stored and returned unchanged, so any Kafka record is also an event.
+//!
+//! Files:
+//! - `event.rs`, `header.rs`: an event as a record, and the names of its headers.
+//! - `index_fields.rs`: what the stream index reads.
+//! - `stream_name.rs`: which topic and partition store a stream.
+//! - `max_count_and_age.rs`: `$maxCount`, `$maxAge` and `$tb`.
 
 /// Maximum total bytes of an event's id, type, data and metadata, chosen so that the whole event fits in one append.
 pub const EVENT_BYTES_MAX: usize = 15 * 1024 * 1024;

@@ -3,6 +3,15 @@
 //! A [`Payload`] reads the values of one [`Format`]. It extracts the parts at given paths, replaces one part, or converts a whole value to JSON.
 //! A [`Codec`] reads and writes the values of one registered schema.
 //! `daybook-schema` parses the Avro and Protobuf schemas. This crate does not depend on SQL types, Arrow or the log, and it opens no files.
+//!
+//! Files:
+//! - `payload.rs`, `codec.rs`, `error.rs`: the entry points and their errors.
+//! - `json.rs`, `avro.rs`, `protobuf.rs`: one format each; the logical types of Avro are in `avro/schema.rs`.
+//! - `path.rs`, `extract.rs`, `input.rs`: paths into a value, the output of decoders, and the input of encoders.
+//! - `patch.rs`: which bytes of a record an `UPDATE` changes.
+//! - `shape.rs`, `json_schema.rs`, `derive.rs`: the types that a schema describes, and the schema for a list of
+//!   columns.
+//! - `value.rs`, `text.rs`, `typed.rs`: parsing and printing numbers and times.
 
 mod avro;
 mod codec;

@@ -5,6 +5,11 @@
 //! A [`Link`] connects two processes of the same program. Each concurrent request has its own [`Channel`], so a slow one
 //! never delays another. Nothing has a name in the file system, and everything closes when a process ends. Both sides run
 //! the same executable, so messages have no version.
+//!
+//! Files:
+//! - `table.rs`: the macro that declares requests.
+//! - `link.rs`, `channel.rs`: the socket, and the messages of one request.
+//! - `shared_counters.rs`: counters in shared memory.
 
 mod channel;
 mod link;

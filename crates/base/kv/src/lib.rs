@@ -11,6 +11,13 @@
 //!
 //! The store uses the real file system, not `daybook_world::Disk`, since its engine brings its own files.
 //! Simulations use [`Store::in_memory`].
+//!
+//! Files:
+//! - `store.rs`, `keyspace.rs`: the index store, and the list of its spaces.
+//! - `engine.rs`, `engine_key.rs`, `oversized.rs`, `block_cache.rs`: how entries are kept in fjall.
+//! - `generations.rs`: removing old values from the files.
+//! - `integrity.rs`: finding damage.
+//! - `tables.rs`: the store for the state of views; `tables/reclaim.rs` frees its disk space.
 
 mod block_cache;
 mod engine;

@@ -1,4 +1,9 @@
 //! What all network connections share: streams, certificates, the client side of TLS, and the HTTP client (decision 161).
+//!
+//! Files:
+//! - `stream.rs`: a connection with or without TLS.
+//! - `tls.rs`, `pem.rs`: verifying servers, and reading certificates and keys.
+//! - `http.rs`, `blocking.rs`: the HTTP client, and its use from blocking code.
 
 pub mod blocking;
 pub mod http;

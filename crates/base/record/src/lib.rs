@@ -10,6 +10,15 @@
 //!
 //! Invalid input causes an error, never a panic, and allocations are bounded by [`EXPANDED_BYTES_MAX`]. The format is
 //! described in Kafka's documentation, "Record Batch" under "Message Format".
+//!
+//! Files:
+//! - `header.rs`, `check.rs`: the header of a batch, and validation.
+//! - `record.rs`, `record_reader.rs`, `varint.rs`: reading records.
+//! - `decode.rs`, `expansion.rs`: invalid batches, and the budget of decoding.
+//! - `compression.rs`, `snappy.rs`: the codecs.
+//! - `builder.rs`, `filter.rs`, `timestamp.rs`: making and changing batches.
+//! - `transaction_marker.rs`, `mirror.rs`, `partial.rs`: special batches and records.
+//! - `partitioner.rs`: the partition of a key.
 
 mod builder;
 mod check;

@@ -4,6 +4,10 @@
 //!
 //! This runs in the process that takes writes, on texts from clients. So all recursion and all work that can grow faster than
 //! the input has a limit. No schema causes a file or a URL to be read.
+//!
+//! Files:
+//! - `avro.rs`, `json.rs`, `protobuf.rs`: which schemas of each language are valid, and which are compatible.
+//! - `incompatibility.rs`: the result of a comparison, and the limit on its work.
 
 pub mod avro;
 mod incompatibility;

@@ -15,6 +15,15 @@
 //! Damaged data is never served. Checksums and offset order are verified whenever bytes are copied, and shortly before
 //! sendfile. The index is only a hint: if it is missing or wrong, the segment is scanned from the start. Every reader
 //! reports damage to [`PartitionStore::damage`], and [`PartitionFiles::reconstruct`] repairs it from other copies.
+//!
+//! Files:
+//! - `store.rs`, `files.rs`, `file_names.rs`, `open_file_cache.rs`: the files of a shard and of a partition.
+//! - `append.rs`, `read.rs`, `index.rs`: writing, reading, and the format of the index.
+//! - `checkpointed_ends.rs`: what a checkpoint records.
+//! - `rewrite.rs`: removing records; `rewrite/repair.rs` repairs the files of a stopped node.
+//! - `slice.rs`, `batch_check.rs`, `verify.rs`, `verified_ranges.rs`: finding damage.
+//! - `damage_reports.rs`, `reconstruct.rs`: repairing damage while the shard runs.
+//! - `tiered.rs`: segments in a bucket.
 
 mod append;
 mod batch_check;

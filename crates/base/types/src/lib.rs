@@ -2,6 +2,14 @@
 //!
 //! Each position has its own type, so that an offset cannot be confused with an LSN. Ranges are half-open. Units come
 //! last in names.
+//!
+//! Files:
+//! - `position.rs`, `ident.rs`, `uuid.rs`: offsets, LSNs, terms and ids.
+//! - `time.rs`, `calendar.rs`: timestamps and dates.
+//! - `fault.rs`: the kinds of errors.
+//! - `rules_version.rs`: the version of the rules of apply.
+//! - `timeline.rs`, `node_role.rs`: the histories of a cluster, and the roles of its members.
+//! - `schema.rs`: schemas as the registry stores them.
 
 pub mod calendar;
 mod constant_text;

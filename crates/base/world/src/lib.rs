@@ -3,6 +3,12 @@
 //! priority over scans. All calls that only Linux has are behind [`Platform`].
 //!
 //! Every path is relative to the disk's root, the data directory. Errors carry verb and path.
+//!
+//! Files:
+//! - `disk.rs`, `os_disk.rs`, `durable_file.rs`: the disk, and small files that are replaced atomically.
+//! - `clock.rs`, `backoff.rs`: the time, and the pauses between retries.
+//! - `priority.rs`: how scans yield to the log.
+//! - `platform.rs`, `thread.rs`: system calls and detached threads.
 
 mod backoff;
 mod clock;

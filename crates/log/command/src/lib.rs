@@ -4,6 +4,15 @@
 //! A command's tag and layout are disk format (`docs/formats/entry.md`): tags are never reused, layouts only gain new tags.
 //! The layout is derived from the type, so the order of its fields is disk format too.
 //! Whatever can be refused is refused in apply, so a refusal is part of the answer and not of proposing.
+//!
+//! Files:
+//! - `lib.rs`, `declare.rs`: the table of all commands, and its macro.
+//! - `entry.rs`: the encoding of an entry.
+//! - `proposal.rs`, `stage.rs`: proposing, and the stages of acknowledgement.
+//! - `status.rs`, `member_status.rs`: what a shard reports about itself.
+//! - `apply_gate.rs`: lets one shard wait for another.
+//! - `append.rs`, `topic.rs`, `transaction.rs`: examples of the other files, which each have the commands and refusals
+//!   of one subject.
 
 mod access;
 mod acl;

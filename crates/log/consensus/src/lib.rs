@@ -4,9 +4,19 @@
 //! reported to openraft; the state machine sees every committed entry once, in order; a single node is a group with one
 //! voter and uses the same code.
 //!
-//! `Consensus` is the engine, `ApplyTarget` what the shard brings. Requests to other members pass through `network`,
-//! `peers` and the `Transport`, and arrive in `receive`. `leadership` and `election` add rules to Raft's.
-//! `lost_state` protects the group from this member's disk, and `clock` from its clock.
+//! `Consensus` is the engine, `ApplyTarget` what the shard brings.
+//!
+//! Files:
+//! - `engine.rs`, `start.rs`, `options.rs`: the running group, its start, and its timeouts.
+//! - `log_store.rs`, `entry_cache.rs`, `openraft_state_machine.rs`, `gate.rs`: the paths to the WAL and to apply.
+//! - `message.rs`, `network.rs`, `peers.rs`, `receive.rs`: messages between members.
+//! - `election.rs`, `leadership.rs`: elections, resigning and handing over.
+//! - `probe.rs`, `fitness.rs`, `clock.rs`: members that should not lead, and wrong clocks.
+//! - `forward.rs`: forwarding to the leader.
+//! - `change_members.rs`, `membership.rs`: adding and removing members, and their encoding.
+//! - `lost_state.rs`, `witness.rs`: a lost log or vote.
+//! - `learner_restart.rs`, `follow.rs`: a standby that starts without a leader, and a follower of a bucket.
+//! - `budget_share.rs`: the limits of a replica.
 
 mod budget_share;
 mod change_members;

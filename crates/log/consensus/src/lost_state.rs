@@ -35,6 +35,8 @@ impl<M: ApplyTarget> Consensus<M> {
         }
     }
 
+    /// Whether this member is the only voter.
+    ///
     /// An incomplete log can end at a time when this member had no others yet, so it does not count.
     pub(crate) fn is_only_voter(&self) -> bool {
         !self.is_log_incomplete() && self.metrics(|metrics| metrics.membership_config.voter_ids().eq([metrics.id]))

@@ -6,6 +6,17 @@
 //! - after a failed write or fsync the shard refuses writes until it is restarted; reads continue.
 //!
 //! The shard does not know the derived state: its caller provides a `StateMachine`.
+//!
+//! Files:
+//! - `shard.rs`, `options.rs`, `storage.rs`: starting a shard, and opening its files.
+//! - `proposer.rs`, `queue.rs`, `flight.rs`, `log_time.rs`: batching commands into entries.
+//! - `forward.rs`: forwarding to the leader.
+//! - `apply.rs`, `replay.rs`: the callers of apply, in a running and in a stopped shard.
+//! - `checkpoint_trigger.rs`, `archived_log.rs`: when a checkpoint starts, and how much log is kept.
+//! - `checkpoint.rs`, `flush.rs`: writing state and records to their files.
+//! - `disk_space.rs`: what is refused on a full disk.
+//! - `repair_log.rs`: a damaged WAL.
+//! - `control.rs`, `publish.rs`: operations other than proposals, and the status.
 
 mod apply;
 mod archived_log;

@@ -3,6 +3,13 @@
 //! The sender pins a checkpoint and answers requests ([`Pins`]). The receiver builds a shard directory ([`pull`]) or a
 //! [`Backup`]. Requests and answers are opaque bytes, so any protocol can carry them. They contain no paths: both sides
 //! derive the list of files from the index store. All functions block.
+//!
+//! Files:
+//! - `pin.rs`: the sender.
+//! - `pull.rs`, `import.rs`: the receiver.
+//! - `message.rs`, `file.rs`: what is transferred.
+//! - `old_state.rs`: which files are reused, and whether a snapshot fits on the disk.
+//! - `backup.rs`: a backup directory.
 
 mod backup;
 mod error;

@@ -1,9 +1,7 @@
 //! The write-ahead log of one shard: the Raft log's durable bytes, and the only thing fsynced for a write.
 //!
 //! The log consists of append-only, fixed-length segment files, which are preallocated and recycled;
-//! `docs/formats/wal.md` specifies the format. Start reading at [`Wal`], which combines `writer` (writes records to
-//! segments), `sync` (one fdatasync for all waiting appends), `spare` (prepares the next segment), `index` (locates
-//! entries), `read`, and at startup `walk` and `recovery`.
+//! `docs/formats/wal.md` specifies the format. Start reading at [`Wal`].
 //!
 //! Guarantees:
 //!
@@ -12,6 +10,16 @@
 //! - A torn tail (never durable) is truncated, and this is logged. If damage is found, no record is changed.
 //! - After a failed write or sync nothing more is written; reads continue.
 //! - This crate knows neither Raft nor what an entry means.
+//!
+//! Files:
+//! - `wal.rs`, `options.rs`: the interface.
+//! - `format.rs`, `directory.rs`: the bytes and the names of segments.
+//! - `writer.rs`, `sync.rs`: appending, and one fdatasync for all waiting appends.
+//! - `preallocate_and_recycle.rs`, `provisional.rs`: preparing the next segment.
+//! - `index.rs`, `read_entries.rs`, `segment_reader.rs`: finding and reading entries.
+//! - `find_log_end.rs`, `recovery.rs`: opening the log after a crash.
+//! - `hard_state.rs`, `witness.rs`: the vote, and the record of what the log must contain.
+//! - `inspect.rs`, `salvage.rs`: verifying and repairing the log of a stopped node.
 
 mod background;
 mod directory;

@@ -2,6 +2,14 @@
 //!
 //! A protocol gives a client's credentials to [`Access`] and receives an [`Identity`]. An identity holds no permissions: each
 //! decision reads the current users and rules, so a revocation also applies to open connections.
+//!
+//! Files:
+//! - `access.rs`: the options, and what all methods of signing in share.
+//! - `password.rs`, `scram.rs`, `api_token.rs`, `jwt.rs`: one method each.
+//! - `failure_limit.rs`: the limit on password guessing.
+//! - `identity.rs`, `resource.rs`, `roles.rs`, `rule_names.rs`, `topic_decisions.rs`: whether a request is allowed.
+//! - `change.rs`: who may change users and rules.
+//! - `audit.rs`: the topic `_audit`.
 
 mod access;
 mod api_token;

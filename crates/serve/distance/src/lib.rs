@@ -2,6 +2,11 @@
 //!
 //! This crate has the results, and decides which user may see them. `daybook-sampler` measures them. The types are both the
 //! JSON of the HTTP API and messages to the SQL process, so they must not flatten or skip fields.
+//!
+//! Files:
+//! - `sample.rs`, `reader.rs`: what is measured.
+//! - `contracts.rs`: whether topics keep their contracts.
+//! - `visibility.rs`: what a user may see.
 
 mod contracts;
 mod reader;

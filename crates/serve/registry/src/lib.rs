@@ -2,6 +2,11 @@
 //!
 //! Each change reads its subject, decides, and proposes a command that apply refuses if the subject has changed meanwhile. It then
 //! starts again.
+//!
+//! Files:
+//! - `register.rs`: registration and the check of compatibility.
+//! - `delete.rs`, `retained_records.rs`: deletion, and the search for records that still need a schema.
+//! - `client.rs`, `document.rs`: the client of the REST API, and its form of a schema.
 
 mod client;
 mod delete;

@@ -6,6 +6,19 @@
 //!
 //! The batches of a spread partition are in a data shard. The handle of the main shard reads them from there, and the
 //! [`Relay`] connects the two logs.
+//!
+//! Files:
+//! - `routing.rs`, `handle.rs`: finding a shard, proposing, and the lowest stage of a write.
+//! - `client.rs`: the interface for SQL; a new read is one row in `client/query.rs`.
+//! - `leader_service.rs`, `leases.rs`: work that only one member may do.
+//! - `applied_state.rs`, `statistics.rs`, `replication.rs`, `member_reports.rs`: reads of metadata.
+//! - `records.rs`, `picked.rs`, `watch.rs`, `decoding.rs`: reading records, waiting for them, and where they are
+//!   decoded.
+//! - `aborted_records.rs`, `visible.rs`, `cut.rs`, `past_cuts.rs`: which records are visible, now or at an earlier LSN.
+//! - `token.rs`: reading one's own writes.
+//! - `data_shards.rs`, `partition_leader.rs`, `relay.rs`, `spread_read.rs`: writes and reads of spread partitions.
+//! - `consistent_prefix.rs`: what a standby may apply.
+//! - `erasures.rs`: when an erasure counts as done.
 
 mod aborted_records;
 mod applied_state;

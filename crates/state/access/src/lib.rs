@@ -2,6 +2,11 @@
 //!
 //! Invariants: every token belongs to an existing user; once there is an administrator, there always is one; no name is
 //! both a user and a role; every membership is in an existing role; no role is a member of itself, even indirectly.
+//!
+//! Files:
+//! - `state.rs`, `roles.rs`: deciding the commands.
+//! - `acl_index.rs`: which rules match a request.
+//! - `stored.rs`: the encoding in checkpoints.
 
 mod acl_index;
 mod roles;

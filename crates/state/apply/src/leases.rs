@@ -54,7 +54,7 @@ impl ShardState {
         true
     }
 
-    /// Returns false instead if the lease has ended.
+    /// Renews a lease. Returns false instead if the lease has ended.
     pub(crate) fn renew_lease(&mut self, time: TimestampMs, id: LeaseId) -> bool {
         let holder = self.derived.leases.read().0.get(&id.definition).map(|lease| lease.holder);
         let is_held = self.is_latest(id) && holder.is_none_or(|holder| self.may_hold_leases(holder));

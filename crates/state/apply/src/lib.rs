@@ -4,6 +4,23 @@
 //! disk, no order of a hash map influences it. `digest` is how that is tested.
 //!
 //! `ShardState` is the writer, on the shard's thread. `DerivedState` is what readers share.
+//!
+//! Files:
+//! - `dispatch.rs`: applies an entry, and finds the handler of each command.
+//! - `state.rs`, `derived.rs`, `change_counters.rs`: the state of the writer, and what readers see.
+//! - `topics.rs`, `partitions.rs`, `events.rs`, `transactions.rs`: topics, appends, trims, commits and aborts.
+//! - `definitions.rs`, `writes.rs`, `recent_keys.rs`: SQL definitions, and whether concurrent SQL transactions
+//!   conflict.
+//! - `sources.rs`, `mirrors.rs`: the steps of sources, and who may write to a captured or mirrored topic.
+//! - `sinks.rs`, `leases.rs`: the progress of sinks, and the fencing of members that no longer run them.
+//! - `offsets_topic.rs`, `dead_letters.rs`: `__consumer_offsets`, and the dead letters of share groups.
+//! - `access.rs`, `schemas.rs`, `schema_marks.rs`: users and rules, and the schema registry.
+//! - `time.rs`, `watermarks.rs`, `clock_jumps.rs`: the clock of the log, watermarks, and expiry after a jump of the
+//!   clock.
+//! - `steps.rs`, `history.rs`: which records are visible at an LSN, and how far back `AS OF` reads.
+//! - `data_shards.rs`: spreading topics, ordering and placing their batches, and recovering data shards.
+//! - `timelines.rs`, `promotion.rs`: a new history after entries were lost.
+//! - `kind.rs`, `kinds.rs`, `stored.rs`, `checkpoint.rs`, `digest.rs`: what checkpoints store and what members compare.
 
 mod access;
 mod change_counters;

@@ -20,7 +20,7 @@ pub(crate) struct SchemaMarks {
 }
 
 impl ShardState {
-    /// Must be called before readers can see a schema of this entry.
+    /// Records where each partition ends now. Must be called before readers can see a schema of this entry.
     pub(crate) fn mark_registration(&self, lsn: Lsn) {
         // A table accepts all registrations that are older than itself.
         let has_tables = self.derived.definitions.borrow().of_kind(DefinitionKind::Table).next().is_some();
@@ -44,7 +44,7 @@ impl ShardState {
 }
 
 impl DerivedState {
-    /// The retained records below this offset were written before the schemas of the entry `lsn` were registered.
+    /// Returns the offset below which the retained records were written before the schemas of the entry `lsn` were registered.
     pub fn end_at_registration(&self, partition: PartitionId, lsn: Lsn) -> Offset {
         let all = self.schema_marks.read();
         let mut marks = all.ends.get(&partition).into_iter().flatten();

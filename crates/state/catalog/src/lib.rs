@@ -1,6 +1,14 @@
 //! Topics with their names, ids and configs, and the configs of other resources. Pure; changed only by commands.
 //!
 //! Invariants: a name and an id each belong to at most one topic; a topic's partition count only grows.
+//!
+//! Files:
+//! - `catalog.rs`, `topic.rs`, `internal_topic.rs`: topics, and reserved names.
+//! - `topic_config.rs`, `settings.rs`, `dynamic_configs.rs`: the configs of topics and of other resources.
+//! - `derived_topics.rs`: what a topic is derived from, for erasures.
+//! - `members.rs`, `member_roles.rs`: the members, their roles and their regions.
+//! - `data_shards.rs`: the wanted replicas and the recorded leader of each data shard.
+//! - `jobs.rs`: deadlines and cancellation of moves and removals.
 
 mod catalog;
 mod data_shards;

@@ -3,6 +3,12 @@
 //! Share groups and persistent subscriptions store their progress here as well.
 //!
 //! Invariant: a group exists while it has at least one committed offset; offsets that wait for the end of a transaction don't count.
+//!
+//! Files:
+//! - `groups.rs`, `pending.rs`: committed offsets, and those in open transactions.
+//! - `memberships.rs`, `configs.rs`: the members and the configs of groups.
+//! - `share_groups.rs`, `subscriptions.rs`: the progress of queues.
+//! - `stored.rs`: the encoding in checkpoints.
 
 mod configs;
 mod groups;

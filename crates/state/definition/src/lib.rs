@@ -4,6 +4,13 @@
 //!
 //! Invariants: names and ids are unique, every dependency exists, and dependencies have no cycles. A policy is named after
 //! its table, and is not a dependency of anything.
+//!
+//! Files:
+//! - `definition.rs`, `definitions.rs`, `former_names.rs`: what is stored about a definition, and the operations on all
+//!   of them.
+//! - `source_progress.rs`, `complete_topics.rs`: the progress of sources, and when their tables were complete.
+//! - `sink_progress.rs`, `lease.rs`: the progress of sinks, and the member that runs each.
+//! - `sequences.rs`: the counters of identity columns.
 
 mod complete_topics;
 mod definition;

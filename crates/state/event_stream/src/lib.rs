@@ -7,6 +7,12 @@
 //!
 //! Invariants: versions and positions are assigned without gaps in apply order; an event's location never changes;
 //! every event is in memory or in the store, because a generation is released only after its checkpoint.
+//!
+//! Files:
+//! - `decide.rs`, `condition.rs`: the rules for appends.
+//! - `streams.rs`, `topics.rs`: indexing new events, and the progress in each topic.
+//! - `index.rs`, `lookup.rs`: finding events.
+//! - `generation.rs`, `stored.rs`, `term.rs`: the contents of the index, in memory and in the store.
 
 mod condition;
 mod decide;

@@ -6,6 +6,15 @@
 //!
 //! Invariants: offsets are given without gaps, in the order of apply; the tail begins where the files end; a batch in the
 //! tail never changes; the last stable offset is where the oldest open transaction begins, or the end, and never goes back.
+//!
+//! Files:
+//! - `partition.rs`, `log.rs`: the side of apply, and the side of readers.
+//! - `producer.rs`: idempotent producers.
+//! - `transaction.rs`, `abort_index.rs`, `cut.rs`: open and aborted transactions.
+//! - `tombstone_delete_retention.rs`: `delete.retention.ms`.
+//! - `mirror.rs`: appends at given offsets.
+//! - `spread.rs`, `decision_queue.rs`, `align.rs`: the two copies of a spread partition.
+//! - `stored.rs`: the encoding in checkpoints.
 
 mod abort_index;
 mod align;

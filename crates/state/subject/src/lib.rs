@@ -2,6 +2,11 @@
 //!
 //! Schemas are opaque text here. An id keeps its schema permanently, and references are bound to ids when a schema is first
 //! stored. So a record decodes in the same way on every member and at every later time.
+//!
+//! Files:
+//! - `subjects.rs`: the state and its reads.
+//! - `change.rs`: deciding a change.
+//! - `stored.rs`: the encoding in checkpoints.
 
 mod change;
 mod stored;

@@ -7,6 +7,11 @@
 //! require.
 //!
 //! Invariants: a producer id belongs to one transactional id at most; `open` holds exactly the open transactions.
+//!
+//! Files:
+//! - `decide.rs`: the rules of each step.
+//! - `ending.rs`: the effects of a commit or an abort.
+//! - `transactional.rs`, `transactions.rs`: the state of one id, and of all.
 
 mod decide;
 mod ending;

@@ -119,6 +119,8 @@ impl Kind for PartitionsKind {
     }
 }
 
+/// Returns the tails of at least `bytes_min` bytes, for a flush.
+///
 /// Event topics are left to checkpoints, because only those free the memory of their index.
 pub(crate) fn large_tails(state: &ShardState, bytes_min: usize) -> Vec<PartitionAppend> {
     let catalog = state.derived.catalog();
