@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 
 use crate::local::Local;
 use crate::replica_reports::DiskUsage;
-use crate::report_encoding::{encode_place, encode_view};
+use crate::report_encoding::{encode_location, encode_view};
 
 impl Local {
     /// Measures this member's disk usage and exchanges reports with the other members, until shard 0 stops.
@@ -31,7 +31,7 @@ impl Local {
             views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
             stored_offsets: self.views.get().map(|views| views.holds().report()).unwrap_or_default(),
             sources: self.main.shard.own_source_reports().into_iter().collect(),
-            places: self.main.shard.own_locations().into_iter().map(encode_place).collect(),
+            locations: self.main.shard.own_locations().into_iter().map(encode_location).collect(),
             incarnations: self.replicas_to_judge().into_iter().collect(),
             ..Report::default()
         }

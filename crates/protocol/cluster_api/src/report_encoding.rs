@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use daybook_peer::wire::{CompactedPartition, Report, ReportedPlace, ReportedReplica, ReportedView};
+use daybook_peer::wire::{CompactedPartition, Report, ReportedLocation, ReportedReplica, ReportedView};
 use daybook_shards::{LocationReport, MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport};
 use daybook_types::{Lsn, Offset, ShardId, TopicId};
 
@@ -41,19 +41,19 @@ fn decode_view(view: &ReportedView) -> (String, ViewReport) {
     (view.name.clone(), report)
 }
 
-pub(crate) fn encode_place(
-    LocationReport { place, topics, done, reason, is_out_of_reach, rewrites }: LocationReport,
-) -> ReportedPlace {
+pub(crate) fn encode_location(
+    LocationReport { place: location, topics, done, reason, is_out_of_reach, rewrites }: LocationReport,
+) -> ReportedLocation {
     let topic_ids = topics.iter().flat_map(|topic| *topic.as_bytes()).collect();
     let rewritten_topic_id = rewrites.iter().flat_map(|topic| *topic.as_bytes()).collect();
-    ReportedPlace { place, topic_ids, done: done.0, reason, is_out_of_reach, rewritten_topic_id }
+    ReportedLocation { location, topic_ids, done: done.0, reason, is_out_of_reach, rewritten_topic_id }
 }
 
-fn decode_place(reported: ReportedPlace) -> LocationReport {
-    let ReportedPlace { place, topic_ids, done, reason, is_out_of_reach, rewritten_topic_id } = reported;
+fn decode_location(reported: ReportedLocation) -> LocationReport {
+    let ReportedLocation { location, topic_ids, done, reason, is_out_of_reach, rewritten_topic_id } = reported;
     let topics = topic_ids.as_chunks().0.iter().copied().map(TopicId::from_bytes).collect();
     let rewrites = rewritten_topic_id.first_chunk().copied().map(TopicId::from_bytes);
-    LocationReport { place, topics, done: Lsn(done), reason, is_out_of_reach, rewrites }
+    LocationReport { place: location, topics, done: Lsn(done), reason, is_out_of_reach, rewrites }
 }
 
 pub(crate) fn decode(report: &Report) -> MemberReport {
@@ -61,7 +61,7 @@ pub(crate) fn decode(report: &Report) -> MemberReport {
         |entry: &CompactedPartition| Some((partition_of(&entry.topic_id, entry.index)?, Offset(entry.offset)));
     MemberReport {
         sources: report.sources.clone().into_iter().collect(),
-        places: report.places.iter().cloned().map(decode_place).collect(),
+        locations: report.locations.iter().cloned().map(decode_location).collect(),
         in_sync: report.in_sync,
         applied: report.applied_lsn.map(Lsn),
         lag_ms: report.lag_ms,

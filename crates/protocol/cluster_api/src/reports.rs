@@ -106,7 +106,8 @@ impl LocalShard {
         }
     }
 
-    /// Call before sending a snapshot, whose files can be less compacted than those that its receiver has reported.
+    /// Forgets how far the members have compacted. Call before sending a snapshot, whose files can be less compacted
+    /// than those that its receiver has reported.
     pub(crate) fn forget_compaction_reports(&self) {
         self.reports.lock().by_node.values_mut().for_each(|report| report.compacted.clear());
         self.receive_report(None);

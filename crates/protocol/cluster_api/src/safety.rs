@@ -80,7 +80,8 @@ impl Local {
         }
     }
 
-    /// Fails only if `node` is not a member. Without a leader, the answer is no, except for a serving member.
+    /// Judges whether the cluster keeps working if `node` stops. Fails only if `node` is not a member. Without a
+    /// leader, the answer is no, except for a serving member.
     pub(crate) async fn can_stop(&self, node: NodeId) -> Result<CanStop, ChangeError> {
         if self.main.shard.member_roles().role(node) == NodeRole::Serving {
             return Ok(CanStop { can_stop: true, risks: Vec::new(), blocked_topics: 0 });

@@ -122,13 +122,13 @@ fn skip_tagged_fields(from: &mut Bytes) -> Result<(), FrameError> {
 
 fn varint(from: &mut Bytes) -> Result<u32, FrameError> {
     let mut value = 0;
-    for place in 0..5 {
+    for index in 0..5 {
         let byte = *from.first().ok_or(FrameError::Header)?;
         drop(from.split_to(1));
-        if place == 4 && byte > 0x0f {
+        if index == 4 && byte > 0x0f {
             break;
         }
-        value |= u32::from(byte & 0x7f) << (7 * place);
+        value |= u32::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
             return Ok(value);
         }

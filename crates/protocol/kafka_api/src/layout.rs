@@ -185,13 +185,13 @@ impl Walk<'_> {
 
     fn varint(&mut self, field: &'static str) -> Result<u32, LayoutError> {
         let mut value = 0;
-        for place in 0..5 {
+        for index in 0..5 {
             let (&byte, rest) = self.left.split_first().ok_or(LayoutError::Short { field })?;
             self.left = rest;
-            if place == 4 && byte > 0x0f {
+            if index == 4 && byte > 0x0f {
                 break;
             }
-            value |= u32::from(byte & 0x7f) << (7 * place);
+            value |= u32::from(byte & 0x7f) << (7 * index);
             if byte < 0x80 {
                 return Ok(value);
             }

@@ -20,7 +20,8 @@ pub(crate) struct PendingPermit {
 }
 
 impl PendingCounts {
-    /// `None` if the address already has `count_max` connections. The first connection is always admitted.
+    /// Counts a connection of `address` until the permit is dropped. `None` if the address already has `count_max`
+    /// connections. The first connection is always admitted.
     pub fn acquire(&self, address: IpAddr, count_max: usize) -> Option<PendingPermit> {
         let network = match address.to_canonical() {
             // One IPv6 host can use any address of its /64 network.

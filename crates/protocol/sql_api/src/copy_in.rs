@@ -39,7 +39,7 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    /// After an error, the message loop skips the rest of the data.
+    /// Receives the data of `COPY … FROM STDIN`. After an error, the message loop skips the rest of the data.
     pub(crate) async fn receive_copy(&mut self, copy: &mut CopyIn) -> Result<Answer, Failure> {
         let is_binary = copy.format == CopyFormat::Binary;
         let count = copy.fields.len();

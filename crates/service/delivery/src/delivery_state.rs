@@ -27,7 +27,7 @@ pub struct Run<H> {
     pub affinity: Option<u64>,
     /// How often it was delivered, the present delivery included.
     pub deliveries: u32,
-    pub place: DeliveryStatus<H>,
+    pub status: DeliveryStatus<H>,
 }
 
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl<H: Clone + Eq> DeliveryState<H> {
     pub fn open(&mut self, number: u64, affinity: Option<u64>) -> bool {
         // `u64::MAX` has no successor.
         let Some(next) = number.checked_add(1).filter(|_| number >= self.next) else { return false };
-        self.open.insert(number, Run { last: number, affinity, deliveries: 0, place: DeliveryStatus::Ready });
+        self.open.insert(number, Run { last: number, affinity, deliveries: 0, status: DeliveryStatus::Ready });
         self.next = next;
         true
     }
@@ -72,7 +72,7 @@ impl<H: Clone + Eq> DeliveryState<H> {
     /// Opens all numbers below `end` that can still be opened.
     pub fn open_below(&mut self, end: u64) {
         if end > self.next {
-            let run = Run { last: end - 1, affinity: None, deliveries: 0, place: DeliveryStatus::Ready };
+            let run = Run { last: end - 1, affinity: None, deliveries: 0, status: DeliveryStatus::Ready };
             self.open.insert(self.next, run);
             self.next = end;
         }
@@ -182,6 +182,6 @@ impl<H: Clone + Eq> DeliveryState<H> {
 
 impl<H: Eq> Run<H> {
     fn has_lot_of(&self, other: &Self) -> bool {
-        self.deliveries == other.deliveries && self.place == other.place && self.affinity == other.affinity
+        self.deliveries == other.deliveries && self.status == other.status && self.affinity == other.affinity
     }
 }

@@ -35,7 +35,7 @@ type Plain = Vec<Option<(u32, Option<u8>)>>;
 
 fn lots(delivery_state: &DeliveryState<u8>) -> Plain {
     let lot = |number| {
-        delivery_state.get(number).map(|run| match run.place {
+        delivery_state.get(number).map(|run| match run.status {
             DeliveryStatus::Held { by, .. } => (run.deliveries, Some(by)),
             _ => (run.deliveries, None),
         })
@@ -71,7 +71,7 @@ proptest! {
                 Step::Hold(first, last, by) => {
                     delivery_state.change(first..=last, |_, run| {
                         run.deliveries += 1;
-                        run.place = DeliveryStatus::Held { by, until: Some(MonotonicMs(1)) };
+                        run.status = DeliveryStatus::Held { by, until: Some(MonotonicMs(1)) };
                     });
                     let held = plain.iter_mut().enumerate().filter(|(at, _)| (first..=last).contains(&(*at as u64)));
                     held.flat_map(|(_, lot)| lot).for_each(|lot| *lot = (lot.0 + 1, Some(by)));
@@ -93,7 +93,7 @@ proptest! {
                         let (two, after): &(_, _) = &pair[1];
                         let next_to: &std::ops::RangeInclusive<u64> = two;
                         *one.end() + 1 < *next_to.start()
-                            || (before.deliveries, &before.place) != (after.deliveries, &after.place)
+                            || (before.deliveries, &before.status) != (after.deliveries, &after.status)
                     };
                     prop_assert!(runs.windows(2).all(apart));
                 }

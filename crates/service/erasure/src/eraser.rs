@@ -59,7 +59,7 @@ pub(crate) enum RunError {
 }
 
 impl Eraser {
-    /// `shard` is `main` or a replica of a data shard, and `storage` has its files.
+    /// Creates the eraser of one shard. `shard` is `main` or a replica of a data shard, and `storage` has its files.
     pub fn new(main: ShardHandle, shard: ShardHandle, storage: impl LocalStorage) -> Self {
         Self {
             main,
@@ -254,8 +254,8 @@ impl Eraser {
             reason: reason.to_owned(),
             ..LocationReport::of_shard(self.shard.id())
         };
-        let out_of_reach = |place, topics, reason: &str| LocationReport {
-            place,
+        let out_of_reach = |location, topics, reason: &str| LocationReport {
+            place: location,
             topics,
             done: Lsn(0),
             reason: reason.to_owned(),
@@ -264,15 +264,19 @@ impl Eraser {
         };
 
         let name = own.place.clone();
-        let mut places = vec![own];
+        let mut locations = vec![own];
         for directory in self.storage.left_over() {
-            places.push(out_of_reach(directory, Vec::new(), "has old files; delete it when it is no longer needed"));
+            locations.push(out_of_reach(directory, Vec::new(), "has old files; delete it when it is no longer needed"));
         }
         if !self.with_invalid.is_empty() {
-            let place = format!("invalid batches in {name}");
+            let location = format!("invalid batches in {name}");
             let topics = self.with_invalid.iter().copied().collect();
-            places.push(out_of_reach(place, topics, "they cannot be decoded, and stay until retention removes them"));
+            locations.push(out_of_reach(
+                location,
+                topics,
+                "they cannot be decoded, and stay until retention removes them",
+            ));
         }
-        self.main.report_locations(name, places);
+        self.main.report_locations(name, locations);
     }
 }

@@ -107,8 +107,8 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
     let has_streams = topic.settings.streams && matches.records > 0;
     rule.keeps_keys = rule.fields.is_empty() && (has_streams || matches.has_tombstones || !matches.keys.is_empty());
     if rule.keeps_keys {
-        let ErasureLocation { place, reason, .. } = ErasureLocation::of_keys(topic);
-        plan.warnings.push(format!("{place}: {reason}"));
+        let ErasureLocation { place: location, reason, .. } = ErasureLocation::of_keys(topic);
+        plan.warnings.push(format!("{location}: {reason}"));
     }
     plan.add(shard, topic, rule.clone(), &matches)?;
 

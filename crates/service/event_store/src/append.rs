@@ -272,7 +272,7 @@ impl EventStore {
         };
         // The payloads are in the order of the checks, so each search continues after the previous one.
         let mut remaining = checks.iter().zip(&topics);
-        let place = |stream: Option<&StreamName>| {
+        let partition_of = |stream: Option<&StreamName>| {
             let (topic, key) = match stream {
                 Some(stream) => {
                     (remaining.find(|((name, _), _)| name == stream).map(|(_, topic)| topic), stream.partition_key())
@@ -282,7 +282,7 @@ impl EventStore {
             let topic = topic.expect("every stream of a payload is among the checks");
             PartitionId { topic: topic.id, index: partition_of_key(key, topic.partitions) }
         };
-        let batches = gather(payloads, TimestampMs(self.shard.clock().record_time_ms()), place)?;
+        let batches = gather(payloads, TimestampMs(self.shard.clock().record_time_ms()), partition_of)?;
         let bytes: usize = batches.iter().map(|batch| batch.batch.len()).sum();
         if bytes > APPEND_BYTES_MAX {
             return Err(AppendError::TooLarge { bytes, bytes_max: APPEND_BYTES_MAX });
@@ -445,14 +445,14 @@ fn payloads(append: &Append) -> Result<Vec<(Option<&StreamName>, Payload<'_>)>, 
 fn gather(
     payloads: &[(Option<&StreamName>, Payload<'_>)],
     now: TimestampMs,
-    mut place: impl FnMut(Option<&StreamName>) -> PartitionId,
+    mut partition_of: impl FnMut(Option<&StreamName>) -> PartitionId,
 ) -> Result<Vec<EventBatch>, AppendError> {
     let mut batches: Vec<(PartitionId, BatchBuilder)> = Vec::new();
     let mut last: Option<(Option<&StreamName>, PartitionId)> = None;
     for (stream, payload) in payloads {
         let partition = match last {
             Some((before, partition)) if before == *stream => partition,
-            _ => place(*stream),
+            _ => partition_of(*stream),
         };
         last = Some((*stream, partition));
         let fits = |(before, batch): &(PartitionId, BatchBuilder)| *before == partition && batch.bytes() < BATCH_BYTES;

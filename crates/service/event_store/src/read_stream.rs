@@ -75,7 +75,7 @@ impl EventStore {
         }
 
         let locations = page.locate(self)?;
-        let is_hot = locations.iter().all(|(_, place)| self.shard.is_hot(page.partition(place), place.offset));
+        let is_hot = locations.iter().all(|(_, location)| self.shard.is_hot(page.partition(location), location.offset));
         self.read_records(is_hot, move |store, attempt| page.clone().load_from(store, attempt, &locations)).await
     }
 
@@ -144,8 +144,8 @@ impl EventStore {
             || self.cache.event((stream.id, stream.first()), &self.shard, &mut Removals::default()).is_some()
     }
 
-    fn start_of(&self, topic: TopicId, place: &EventLocation) -> Offset {
-        let partition = self.shard.partition(PartitionId { topic, index: place.partition });
+    fn start_of(&self, topic: TopicId, location: &EventLocation) -> Offset {
+        let partition = self.shard.partition(PartitionId { topic, index: location.partition });
         partition.map_or(Offset(0), |partition| partition.start_offset)
     }
 
@@ -161,14 +161,14 @@ impl EventStore {
             return Ok(first);
         }
         let is_gone = |version: StreamVersion| -> Result<bool, ReadError> {
-            let places = self.shard.streams().locations_of_known(
+            let locations = self.shard.streams().locations_of_known(
                 topic,
                 name.as_str().as_bytes(),
                 stream.id,
                 version,
                 version.next(),
             )?;
-            Ok(places.first().is_some_and(|(_, place)| place.offset < self.start_of(topic, place)))
+            Ok(locations.first().is_some_and(|(_, location)| location.offset < self.start_of(topic, location)))
         };
         if !is_gone(first)? {
             return Ok(first);
@@ -259,12 +259,12 @@ impl PageRead {
         locations: &Locations,
     ) -> Result<StreamPage, ReadError> {
         let EventStore { shard, cache, .. } = store;
-        for &(version, place) in locations {
+        for &(version, location) in locations {
             if self.is_complete() {
                 break;
             }
             let key = (self.id, version);
-            let partition = self.partition(&place);
+            let partition = self.partition(&location);
             if let Some(event) = cache.event(key, shard, &mut self.removals) {
                 cache.hits.increment(1);
                 self.push(version, Some(event));
@@ -272,7 +272,7 @@ impl PageRead {
             }
             cache.misses.increment(1);
             let removals = self.removals.of(shard, partition);
-            let record = match attempt.pick(partition, place.offset)? {
+            let record = match attempt.pick(partition, location.offset)? {
                 Some(PickedRecord::Found(record)) => Some(record),
                 Some(PickedRecord::Removed) => None,
                 // A stream without one of its events would give its reader a wrong state.
@@ -284,7 +284,7 @@ impl PageRead {
                 None => return Ok(self.finish()),
             };
 
-            let event = record.map(|record| recorded(record, Some(version), place.position, partition));
+            let event = record.map(|record| recorded(record, Some(version), location.position, partition));
             self.push(version, event.inspect(|event| cache.add_event(key, removals, event)));
         }
         // Versions have no location if their topic was deleted during the read.
@@ -325,8 +325,8 @@ impl PageRead {
         }
     }
 
-    fn partition(&self, place: &EventLocation) -> PartitionId {
-        PartitionId { topic: self.topic, index: place.partition }
+    fn partition(&self, location: &EventLocation) -> PartitionId {
+        PartitionId { topic: self.topic, index: location.partition }
     }
 }
 
@@ -337,7 +337,7 @@ impl StreamInfo {
             state: stream.map_or(StreamState::None, |stream| stream.actual().into()),
             first_version,
             next_version: stream.map_or(StreamVersion(0), |stream| stream.next),
-            last_position: stream.and_then(|stream| stream.last).map(|place| place.position),
+            last_position: stream.and_then(|stream| stream.last).map(|location| location.position),
             settings: stream.map_or(StreamSettings::default(), |stream| stream.settings),
         }
     }

@@ -52,7 +52,7 @@ pub struct ScavengeReport {
     pub bytes_read: u64,
     /// The reduction in file size.
     pub bytes_freed: u64,
-    /// Where data of deleted events remains, one sentence per place. Empty unless the run has finished.
+    /// Where data of deleted events remains, one sentence per location. Empty unless the run has finished.
     pub still_stored: Vec<String>,
 }
 
@@ -336,9 +336,9 @@ impl Run {
         scavenger.stop.look()?;
 
         let has_skipped = self.store.scavenge_report().is_some_and(|report| report.segments_skipped > 0);
-        let mut places = erasure::still_stored(&self.store.shard, storage, is_indexing || has_skipped);
-        places.extend((!has_new_index).then(|| erasure::IN_INDEX_STORE.to_owned()));
-        self.report(|report| report.still_stored = places);
+        let mut locations = erasure::still_stored(&self.store.shard, storage, is_indexing || has_skipped);
+        locations.extend((!has_new_index).then(|| erasure::IN_INDEX_STORE.to_owned()));
+        self.report(|report| report.still_stored = locations);
         if !is_indexing && !has_skipped && has_new_index {
             scavenger.done.send_modify(|done| done.finished = self.request);
         }

@@ -22,7 +22,7 @@ pub(crate) struct Layout {
     pub shards: Vec<PlacedShard>,
 }
 
-/// A member, as a place for replicas.
+/// A member, as a holder of replicas.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Host {
     pub rack: Option<String>,

@@ -277,7 +277,7 @@ impl Group {
         let found = self.delivery_state_mut(item.lane).get_mut(item.number).expect("every ready item is open");
         let retry = found.deliveries;
         found.deliveries = retry.saturating_add(1);
-        found.place = DeliveryStatus::Held { by: consumer, until };
+        found.status = DeliveryStatus::Held { by: consumer, until };
         self.effects.push(Effect::Deliver { consumer, item, retry });
     }
 
@@ -286,7 +286,7 @@ impl Group {
         self.forget_deadline(item, until);
         let until = now.plus(hold_ms);
         self.deadlines.insert((until, item));
-        self.set_place(item, DeliveryStatus::Held { by, until: Some(until) });
+        self.set_status(item, DeliveryStatus::Held { by, until: Some(until) });
     }
 
     /// Takes an item away from a consumer that stays connected.
@@ -324,17 +324,17 @@ impl Group {
     }
 
     fn held(&self, item: ItemId) -> Option<(ConsumerId, Option<MonotonicMs>)> {
-        match self.delivery_state(item.lane).get(item.number)?.place {
+        match self.delivery_state(item.lane).get(item.number)?.status {
             DeliveryStatus::Held { by, until } => Some((by, until)),
             DeliveryStatus::Ready | DeliveryStatus::Parking => None,
         }
     }
 
-    fn set_place(&mut self, item: ItemId, place: DeliveryStatus) {
+    fn set_status(&mut self, item: ItemId, status: DeliveryStatus) {
         self.delivery_state_mut(item.lane)
             .get_mut(item.number)
             .expect("only an open item has a delivery state")
-            .place = place;
+            .status = status;
     }
 
     fn forget_deadline(&mut self, item: ItemId, until: Option<MonotonicMs>) {

@@ -17,7 +17,8 @@ const PART_BYTES_MAX: usize = 64 * 1024;
 /// If a topic has no writes now, this many of its last records count as recent.
 const IDLE_RECORDS: f64 = 4096.0;
 
-/// `window` is the time over which the rates of `load` were measured.
+/// Finds the most frequent keys among the recent records of a topic. `window` is the time over which the rates of
+/// `load` were measured.
 pub(crate) fn frequent_keys(shard: &ShardHandle, topic: TopicId, load: &TopicLoad, window: f64) -> Vec<FrequentKey> {
     let mut weights = HashMap::<(i32, Vec<u8>), f64>::new();
     let mut total = 0.0;

@@ -3,6 +3,14 @@
 //! `observe` finds the readers and their positions, `partition` and `unread` look at the log, and `measure` passes both to
 //! `model`, which is pure. The sampler only reads, and keeps everything in memory. It therefore needs neither a leader nor
 //! free disk space.
+//!
+//! Where to look:
+//!
+//! - When samples are taken, and their history: `sampler.rs`, `history.rs`.
+//! - The status of a reader, and its time until loss: `model/cursor.rs`, `model/forecast.rs`.
+//! - What is stuck: `stuck.rs`.
+//! - Metrics of readers: `series.rs`.
+//! - The most frequent keys: `frequent_keys.rs`.
 
 mod frequent_keys;
 mod history;
@@ -17,6 +25,6 @@ mod unread;
 
 pub use history::{HistoryOf, Plot};
 pub use model::{Activity, Hold};
-pub use observe::{Counted, Fault, Observation, Place, Progress, SqlReaders};
+pub use observe::{Counted, Fault, Observation, Progress, ReaderPosition, SqlReaders};
 pub use sampler::{NodeFigures, Sampler, SamplerOptions, SamplerParts};
 pub use series::record_series;

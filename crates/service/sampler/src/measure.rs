@@ -11,7 +11,7 @@ use crate::model::{
     Activity, Capacity, Cursor, HoldTrack, Lag, Loss, Rate, Reading, Timeline, Timing, catch_up, seconds,
     until_loss_by_size,
 };
-use crate::observe::{Counted, Fault, Observation, Place, Progress};
+use crate::observe::{Counted, Fault, Observation, Progress, ReaderPosition};
 use crate::partition::{Bounds, Partition, Schedule};
 use crate::stuck::{self, Blocked};
 use crate::unread::{Budget, Unread};
@@ -40,12 +40,12 @@ pub(crate) struct Track {
 #[derive(Debug, Default)]
 struct TopicTrack {
     /// By the number of the partition.
-    places: Vec<(i32, PlaceTrack)>,
+    partitions: Vec<(i32, PartitionTrack)>,
     capacity: Capacity,
 }
 
 #[derive(Debug, Default)]
-struct PlaceTrack {
+struct PartitionTrack {
     cursor: Cursor,
     unread: Unread,
     offset: Option<Offset>,
@@ -78,12 +78,12 @@ impl Measurement<'_> {
         let mut topics = Vec::new();
         let mut blocked = Vec::new();
         let distance = match &seen.progress {
-            Progress::Offsets(places) => {
+            Progress::Offsets(positions) => {
                 let mut known = std::mem::take(&mut track.topics);
-                for places in places.chunk_by(|left, right| left.partition.topic == right.partition.topic) {
-                    let Some(topic) = self.catalog.topic_by_id(places[0].partition.topic) else { continue };
+                for positions in positions.chunk_by(|left, right| left.partition.topic == right.partition.topic) {
+                    let Some(topic) = self.catalog.topic_by_id(positions[0].partition.topic) else { continue };
                     let track = track.topics.entry(topic.id).or_insert(known.remove(&topic.id).unwrap_or_default());
-                    topics.push(self.topic(&seen, topic, places, track, &mut blocked));
+                    topics.push(self.topic(&seen, topic, positions, track, &mut blocked));
                 }
 
                 topics.sort_by(|left, right| left.distance.worst_first(&right.distance));
@@ -108,78 +108,80 @@ impl Measurement<'_> {
         &mut self,
         seen: &Observation,
         topic: &Topic,
-        places: &[Place],
+        positions: &[ReaderPosition],
         track: &mut TopicTrack,
         blocked: &mut Vec<Blocked>,
     ) -> ReaderTopic {
-        let mut known = std::mem::replace(&mut track.places, Vec::with_capacity(places.len())).into_iter().peekable();
-        let mut partitions = Vec::with_capacity(places.len());
-        for place in places {
-            let Some(log) = self.partitions.get(&place.partition) else { continue };
-            let number = place.partition.index.0;
-            let first = if place.is_stored { Some(log.bounds.start) } else { None };
-            let place = &Place { offset: place.offset.max(first), ..*place };
+        let mut known =
+            std::mem::replace(&mut track.partitions, Vec::with_capacity(positions.len())).into_iter().peekable();
+        let mut partitions = Vec::with_capacity(positions.len());
+        for position in positions {
+            let Some(log) = self.partitions.get(&position.partition) else { continue };
+            let number = position.partition.index.0;
+            let first = if position.is_stored { Some(log.bounds.start) } else { None };
+            let position = &ReaderPosition { offset: position.offset.max(first), ..*position };
             while known.next_if(|(other, _)| *other < number).is_some() {}
-            let earlier = known.next_if(|(other, earlier)| *other == number && earlier.offset <= place.offset);
-            let mut current = earlier.map_or_else(|| PlaceTrack::new(place.offset, log.bounds), |(_, earlier)| earlier);
+            let earlier = known.next_if(|(other, earlier)| *other == number && earlier.offset <= position.offset);
+            let mut current =
+                earlier.map_or_else(|| PartitionTrack::new(position.offset, log.bounds), |(_, earlier)| earlier);
 
             partitions.push(ReaderPartition {
                 partition: number,
-                offset: place.offset.map(|offset| offset.0),
+                offset: position.offset.map(|offset| offset.0),
                 end_offset: log.bounds.end.0,
-                committed_at_ms: place.committed_at.map(|time| time.0),
-                distance: self.place(seen, topic, place, log, &mut current),
+                committed_at_ms: position.committed_at.map(|time| time.0),
+                distance: self.partition(seen, topic, position, log, &mut current),
             });
             if current.cursor.is_stalled(self.timing) {
-                let at = Some((place.partition, current.unread.first()));
+                let at = Some((position.partition, current.unread.first()));
                 blocked.push(Blocked { at, seconds: current.cursor.blocked });
             }
-            track.places.push((number, current));
+            track.partitions.push((number, current));
         }
 
         partitions.sort_by(|left, right| left.distance.worst_first(&right.distance));
         let mut distance = Distance::of_all(partitions.iter().map(|partition| partition.distance));
 
         // One consumer serves several partitions in turn, so only their sum shows its capacity.
-        let tracks = || track.places.iter().map(|(_, place)| place);
+        let tracks = || track.partitions.iter().map(|(_, track)| track);
         let is_working = |cursor: &Cursor| cursor.has_backlog && cursor.read_rate(self.timing) != Some(0.0);
-        let is_busy = tracks().any(|place| is_working(&place.cursor)) && distance.status != ReaderStatus::Lost;
-        let moved = tracks().map(|place| place.cursor.moved).fold(0.0, f64::max);
-        let total = tracks().map(|place| place.total).sum();
+        let is_busy = tracks().any(|track| is_working(&track.cursor)) && distance.status != ReaderStatus::Lost;
+        let moved = tracks().map(|track| track.cursor.moved).fold(0.0, f64::max);
+        let total = tracks().map(|track| track.total).sum();
         distance.capacity = track.capacity.note(moved, total, is_busy, self.timing);
         ReaderTopic { topic: topic.name.to_string(), distance, partitions }
     }
 
-    fn place(
+    fn partition(
         &mut self,
         seen: &Observation,
         topic: &Topic,
-        place: &Place,
+        position: &ReaderPosition,
         log: &Partition,
-        track: &mut PlaceTrack,
+        track: &mut PartitionTrack,
     ) -> Distance {
         let timing = self.timing;
         let bounds = log.bounds;
         let now = self.timing.now;
-        if place.is_stored {
+        if position.is_stored {
             track.settled = track.settled.max(bounds.start);
         }
-        track.advance(place.offset, bounds, timing);
+        track.advance(position.offset, bounds, timing);
 
-        let from = place.offset.unwrap_or_default().max(bounds.start);
-        track.unread.count(self.shards.of_topic(topic.id), place.partition, log, from, &mut self.budget);
+        let from = position.offset.unwrap_or_default().max(bounds.start);
+        track.unread.count(self.shards.of_topic(topic.id), position.partition, log, from, &mut self.budget);
         let mut lag = track.unread.lag(log, now);
-        lag.records = lag.records.map(|records| records.saturating_sub(place.finished));
+        lag.records = lag.records.map(|records| records.saturating_sub(position.finished));
 
         let first = track.unread.first();
-        let needed = if place.offset.is_some() { first } else { first.max(track.needed_from) };
+        let needed = if position.offset.is_some() { first } else { first.max(track.needed_from) };
         let age = (lag.records > Some(0) && needed < bounds.stable).then(|| log.written.age_of(needed.0, now));
         track.settled = track.settled.max(needed);
 
-        let position = place.offset.map_or(-1, |offset| offset.0);
-        let reached = place.committed_at.map(|at| seconds(at.0));
-        let activity = if place.is_abandoned { Activity::Absent } else { seen.activity };
-        track.cursor.note(Reading { activity, position, reached, total: track.total, age }, timing);
+        let offset = position.offset.map_or(-1, |offset| offset.0);
+        let reached = position.committed_at.map(|at| seconds(at.0));
+        let activity = if position.is_abandoned { Activity::Absent } else { seen.activity };
+        track.cursor.note(Reading { activity, position: offset, reached, total: track.total, age }, timing);
 
         let mut retention = self.schedule.retention(&topic.settings);
         if seen.kind.holds_retention() {
@@ -189,7 +191,7 @@ impl Measurement<'_> {
         let read_rate = track.cursor.read_rate(timing);
         let write_rate = log.shape.write_rate;
         // Retention and compaction wait for a table without a limit, unless it is stalled.
-        let is_safe = place.is_stored || seen.kind == ReaderKind::Table && seen.activity != Activity::Failed;
+        let is_safe = position.is_stored || seen.kind == ReaderKind::Table && seen.activity != Activity::Failed;
         let loss = |continues: bool| {
             if is_safe {
                 return None;
@@ -283,7 +285,7 @@ impl CountedTrack {
     }
 }
 
-impl PlaceTrack {
+impl PartitionTrack {
     fn new(offset: Option<Offset>, bounds: Bounds) -> Self {
         // Consumers rest before the marker of the last transaction, so a single removed offset is probably not a record.
         let settled = offset.filter(|offset| offset.0 < bounds.start.0 - 1).unwrap_or(bounds.start);

@@ -60,12 +60,13 @@ pub enum Fault {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Progress {
     /// The partitions of a topic are adjacent and ascending.
-    Offsets(Vec<Place>),
+    Offsets(Vec<ReaderPosition>),
     Counted(Counted),
 }
 
+/// How far a reader has read one partition.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Place {
+pub struct ReaderPosition {
     pub partition: PartitionId,
     /// `None` if the reader has not stored an offset yet.
     pub offset: Option<Offset>,
@@ -112,7 +113,7 @@ impl Observation {
     }
 }
 
-impl Place {
+impl ReaderPosition {
     pub fn new(partition: PartitionId, offset: Option<Offset>) -> Self {
         Self { partition, offset, committed_at: None, finished: 0, is_abandoned: false, is_stored: false }
     }

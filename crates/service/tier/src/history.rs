@@ -101,7 +101,7 @@ fn read_entries(from: &mut Reader) -> Result<Vec<Record>, DecodeError> {
     from.list_to_end(Reader::get)
 }
 
-/// `None` for numbers that no log contains.
+/// Converts stored numbers to the term and LSN of an entry. `None` for numbers that no log contains.
 pub(crate) fn entry_id(term: u64, lsn: u64) -> Option<(Term, Lsn)> {
     (term.max(lsn) <= POSITION_MAX).then_some((Term(term), Lsn(lsn)))
 }

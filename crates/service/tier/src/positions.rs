@@ -34,7 +34,8 @@ pub fn positions_of(main: &ShardHandle) -> Positions {
     used.filter_map(|(shard, _)| position(*shard)).filter(|(_, at)| *at > Lsn(0)).collect()
 }
 
-/// Call before the point is written. Its own positions may be later than `positions`.
+/// Stores the positions of the data shards for a restore point. Call before the point is written. Its own positions may
+/// be later than `positions`.
 pub(crate) fn write(main: &Bucket, point: &PointId, positions: &Positions) -> Result<(), BucketError> {
     main.put(&name(point), seal(|out| ToEnd::write(positions, out)))
 }

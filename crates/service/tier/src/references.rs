@@ -24,7 +24,7 @@ pub(crate) struct Listing {
     pub unknown: Vec<String>,
 }
 
-/// Only the last list of a node is valid.
+/// Identifies a reference list. Only the last list of a node is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ListId {
     pub node: u32,

@@ -35,8 +35,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before a failed compaction of a partition is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How long and how often a data leader checks whether its replica has placed the decision.
-const PLACE_WAIT_MAX: Duration = Duration::from_secs(10);
-const PLACE_INTERVAL: Duration = Duration::from_millis(10);
+const BOUNDS_WAIT_MAX: Duration = Duration::from_secs(10);
+const BOUNDS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -285,10 +285,10 @@ impl Worker {
         while placed()
             .is_some_and(|placed| placed.to < decided.to || placed.tombstones_below < decided.tombstones_below)
         {
-            if began.elapsed() > PLACE_WAIT_MAX {
+            if began.elapsed() > BOUNDS_WAIT_MAX {
                 return Err(ReadError::Unavailable { shard: holder.id() }.into());
             }
-            stop.sleep(PLACE_INTERVAL)?;
+            stop.sleep(BOUNDS_POLL_INTERVAL)?;
         }
         Ok(placed())
     }

@@ -31,7 +31,8 @@ impl Holds for HeldRecords {
 }
 
 impl Worker {
-    /// It can be slow if nothing is `known` about the partition.
+    /// Returns the first offset of a partition that tables still need. It can be slow if nothing is `known` about the
+    /// partition.
     pub(crate) fn held_for_tables(
         &self,
         known: Option<&HeldRecords>,

@@ -1,7 +1,7 @@
 //! Reports the positions of stored tables, views and sinks to the sampler of the node.
 
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
-use daybook_sampler::{Activity, Counted, Fault, Hold, Observation, Place, Progress, SqlReaders};
+use daybook_sampler::{Activity, Counted, Fault, Hold, Observation, Progress, ReaderPosition, SqlReaders};
 use daybook_session::Sql;
 use daybook_shards::ShardClient;
 use daybook_sink::{SinkState, SinkStatus, sink_of_view};
@@ -28,9 +28,9 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
     let upstreams = inputs.views.into_iter().map(|name| FlowEnd::Reader(ReaderKind::View, name));
     connect(topics.chain(tables).chain(upstreams), FlowEnd::Reader(kind_of(view), name.clone()), inputs.output, flows);
 
-    let position = |(partition, next): (PartitionId, _)| Place {
+    let position = |(partition, next): (PartitionId, _)| ReaderPosition {
         is_stored: inputs.stored_topics.contains(&partition.topic),
-        ..Place::new(partition, next)
+        ..ReaderPosition::new(partition, next)
     };
     let positions = Vec::from_iter(inputs.offsets.into_iter().map(position));
     let progress =
@@ -85,7 +85,7 @@ fn of_sink(
         let catalog = shard.catalog();
         let mut offsets = needed.from.into_iter();
         let partitions = catalog.topic_by_id(needed.topic)?.partition_ids();
-        Some(Progress::Offsets(partitions.map(|id| Place::new(id, offsets.next())).collect()))
+        Some(Progress::Offsets(partitions.map(|id| ReaderPosition::new(id, offsets.next())).collect()))
     });
     // Upserts combine changes, so the number of rows that are still to be written is not known.
     let position = status.lsn.map_or(0, |lsn| lsn.0);

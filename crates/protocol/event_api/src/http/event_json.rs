@@ -155,10 +155,10 @@ fn decoded(member: &str, text: &str) -> Result<Bytes, String> {
 
 /// Converts a list of events. The error names the first invalid event by its index.
 pub fn new_events(events: Vec<EventIn>) -> Result<Vec<NewEvent>, Problem> {
-    let one = |(place, event): (usize, EventIn)| {
+    let one = |(index, event): (usize, EventIn)| {
         event
             .into_event()
-            .map_err(|fault| Problem::unprocessable(format!("event {place} of the list: {fault}")).with("event", place))
+            .map_err(|fault| Problem::unprocessable(format!("event {index} of the list: {fault}")).with("event", index))
     };
     events.into_iter().enumerate().map(one).collect()
 }

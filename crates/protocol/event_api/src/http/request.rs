@@ -50,7 +50,7 @@ pub struct JsonBody {
 }
 
 impl JsonBody {
-    /// Call this after checking the rights that do not depend on the body.
+    /// Reads the body of a request. Call this after checking the rights that do not depend on the body.
     pub async fn read(request: Request) -> Result<Self, Problem> {
         if !is_json(text(request.headers(), header::CONTENT_TYPE.as_str())?.unwrap_or_default()) {
             let title = "the content type of the body must be application/json";

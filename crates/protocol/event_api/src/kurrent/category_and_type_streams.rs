@@ -37,7 +37,7 @@ impl Virtual {
     /// Presents an event of the category or type as a link of this stream.
     pub(crate) fn show(&self, recorded: Recorded, follow_links: bool) -> ResolvedEvent {
         let position = recorded.position.0;
-        let (stream, revision) = event::place(&recorded);
+        let (stream, revision) = event::stream_and_revision(&recorded);
         let link = ClientEvent {
             id: ids::event_id(&format!("{}/{position}", self.name)),
             stream: self.name.as_str().to_owned(),

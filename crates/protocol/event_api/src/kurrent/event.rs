@@ -49,7 +49,7 @@ pub(crate) struct ResolvedEvent {
 impl ClientEvent {
     pub(crate) fn of(recorded: Recorded) -> Self {
         let content_type = if recorded.content_type == JSON { JSON } else { OCTETS };
-        let (stream, revision) = place(&recorded);
+        let (stream, revision) = stream_and_revision(&recorded);
         Self {
             id: ids::event_id(&recorded.id),
             stream,
@@ -92,7 +92,7 @@ impl ResolvedEvent {
 }
 
 /// The stream name and revision that are reported to clients.
-pub(crate) fn place(recorded: &Recorded) -> (String, u64) {
+pub(crate) fn stream_and_revision(recorded: &Recorded) -> (String, u64) {
     let position = recorded.position.0;
     match &recorded.stream {
         Some(stream) => (stream.as_str().to_owned(), recorded.version.map_or(position, |version| version.0)),

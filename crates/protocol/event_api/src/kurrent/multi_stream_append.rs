@@ -37,10 +37,10 @@ impl Transaction {
             return Err(v2_error::bad_request("records", "Append records request must contain at least one record."));
         }
         let mut transaction = Self { streams: Vec::new(), checks: Vec::new() };
-        let mut places = HashMap::new();
+        let mut indexes = HashMap::new();
         for check in request.checks {
             let (stream, expected) = checked(check)?;
-            if places.insert(stream.clone(), transaction.streams.len()).is_some() {
+            if indexes.insert(stream.clone(), transaction.streams.len()).is_some() {
                 return Err(v2_error::bad_request("checks", "Each stream can only appear once in consistency checks."));
             }
             transaction.add(stream, expected);
@@ -48,12 +48,12 @@ impl Transaction {
         let mut sizes = Sizes::default();
         for record in request.records {
             let stream = stream_name(record.stream.as_deref().unwrap_or_default())?;
-            let place = *places
+            let index = *indexes
                 .entry(stream.clone())
                 .or_insert_with(|| transaction.add(stream.clone(), expected_revision::ANY));
             let event = v2_record::event(record, stream.as_str(), options, &mut sizes)?;
-            transaction.streams[place].events.push(event);
-            transaction.checks[place].is_written = true;
+            transaction.streams[index].events.push(event);
+            transaction.checks[index].is_written = true;
         }
         Ok(transaction)
     }
@@ -86,7 +86,7 @@ impl Transaction {
     /// names it. Such a deletion is final, so it can be checked here and left out of the append.
     async fn leave_out_the_tombstoned(&mut self, store: &EventStore) -> Result<(), Status> {
         let mut left_out = Vec::new();
-        for (place, check) in self.checks.iter().enumerate() {
+        for (index, check) in self.checks.iter().enumerate() {
             if check.expected != expected_revision::TOMBSTONED
                 && (check.is_written || check.expected != expected_revision::NO_STREAM)
             {
@@ -94,13 +94,13 @@ impl Transaction {
             }
             let is_tombstoned = state(store, &check.stream).await? == StreamState::Tombstoned;
             if is_tombstoned && !check.is_written {
-                left_out.push(place);
+                left_out.push(index);
             } else if check.expected == expected_revision::TOMBSTONED {
                 return Err(violations_now(store, &self.checks).await?);
             }
         }
-        for place in left_out.into_iter().rev() {
-            self.streams.remove(place);
+        for index in left_out.into_iter().rev() {
+            self.streams.remove(index);
         }
         Ok(())
     }
@@ -143,9 +143,9 @@ async fn violations_now(store: &EventStore, checks: &[Check]) -> Result<Status, 
 }
 
 fn violations(checks: &[Check], actual: impl Fn(&StreamName) -> Option<StreamState>) -> Vec<Violation> {
-    let violation = |(place, check): (usize, &Check)| {
+    let violation = |(index, check): (usize, &Check)| {
         Some(Violation {
-            check: place,
+            check: index,
             stream: check.stream.as_str().to_owned(),
             expected: check.expected,
             actual: expected_revision::actual_state(actual(&check.stream)?),

@@ -80,12 +80,12 @@ fn entity(asked: &[AskedPart]) -> Result<Entity, Refusal> {
     let mut entity = Entity::default();
     for part in asked {
         let kind = &*part.entity_type;
-        let place =
+        let slot =
             entity.part_mut(kind).ok_or_else(|| invalid(format!("Unhandled client quota entity type: {kind}")))?;
-        if place.is_some() {
+        if slot.is_some() {
             return Err(invalid(format!("Invalid client quota entity, duplicate entity entry {kind}")));
         }
-        *place = Some(match part.entity_name.as_deref() {
+        *slot = Some(match part.entity_name.as_deref() {
             Some("") => return Err(invalid(format!("Empty {kind} not supported"))),
             Some(name) if name.len() > NAME_BYTES_MAX => {
                 return Err(invalid(format!("the name of a {kind} may have at most {NAME_BYTES_MAX} bytes")));

@@ -87,9 +87,9 @@ impl<'a> Reader<'a> {
 
     fn varint(&mut self) -> Read<usize> {
         let mut value = 0;
-        for place in 0..5 {
+        for index in 0..5 {
             let [byte] = self.array()?;
-            value |= usize::from(byte & 0x7f) << (7 * place);
+            value |= usize::from(byte & 0x7f) << (7 * index);
             if byte < 0x80 {
                 return Ok(value);
             }

@@ -96,11 +96,11 @@ fn without(body: &Bytes, integers_bytes: usize, count: usize) -> Option<([u8; 2]
 /// Bytes of a compact text, its length included.
 fn skip_text(from: &[u8]) -> Option<usize> {
     let mut length: usize = 0;
-    for place in 0..5 {
-        let byte = *from.get(place)?;
-        length |= usize::from(byte & 0x7f) << (7 * place);
+    for index in 0..5 {
+        let byte = *from.get(index)?;
+        length |= usize::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
-            return place.checked_add(1)?.checked_add(length.saturating_sub(1));
+            return index.checked_add(1)?.checked_add(length.saturating_sub(1));
         }
     }
     None

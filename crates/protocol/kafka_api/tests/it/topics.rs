@@ -294,9 +294,9 @@ async fn the_cluster_is_this_node() {
     assert_eq!(client.call(1, &DescribeClusterRequest::default().with_endpoint_type(2)).await.error_code, 114);
     let keys = vec![text("g1"), text("g2")];
     let found = client.call(4, &FindCoordinatorRequest::default().with_coordinator_keys(keys.clone())).await;
-    let places: Vec<_> =
+    let coordinators: Vec<_> =
         found.coordinators.iter().map(|found| (&*found.key, found.node_id, found.port, found.error_code)).collect();
-    assert_eq!(places, [("g1", BrokerId(6), 9, 0), ("g2", BrokerId(6), 9, 0)]);
+    assert_eq!(coordinators, [("g1", BrokerId(6), 9, 0), ("g2", BrokerId(6), 9, 0)]);
     // No share-partition has such a name; and there is no coordinator of type 3.
     for key_type in [2, 3] {
         let request = FindCoordinatorRequest::default().with_coordinator_keys(keys.clone()).with_key_type(key_type);

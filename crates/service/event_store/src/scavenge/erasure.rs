@@ -9,7 +9,7 @@ pub(super) const IN_INDEX_STORE: &str =
 /// Where data of deleted events is stored after a finished run. `is_partial`: it skipped segments or topics.
 pub(super) fn still_stored(shard: &ShardHandle, storage: Option<&dyn LocalStorage>, is_partial: bool) -> Vec<String> {
     let has_views = shard.definitions().of_kind(DefinitionKind::MaterializedView).next().is_some();
-    let places = [
+    let locations = [
         (is_partial, "in skipped segments and in topics that are being indexed: all events; run the scavenge again"),
         (storage.is_none(), "in the write-ahead log: recent events"),
         (true, "in the segments: the last event and the metadata of each stream; a tombstone replaces the last event"),
@@ -20,6 +20,6 @@ pub(super) fn still_stored(shard: &ShardHandle, storage: Option<&dyn LocalStorag
         ),
         (true, "outside the data directory: earlier backups, and freed disk blocks until they are overwritten"),
     ];
-    let places = places.into_iter().filter(|(applies, _)| *applies).map(|(_, place)| place.to_owned());
-    places.chain(storage.into_iter().flat_map(LocalStorage::copies)).collect()
+    let locations = locations.into_iter().filter(|(applies, _)| *applies).map(|(_, location)| location.to_owned());
+    locations.chain(storage.into_iter().flat_map(LocalStorage::copies)).collect()
 }

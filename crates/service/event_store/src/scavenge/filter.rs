@@ -74,20 +74,21 @@ impl<'a> ScavengeFilter<'a> {
 
     fn floor_of(&self, name: &[u8], stream: &Stream) -> Result<Floor, ScavengeError> {
         // After partitions are added to a topic, later events of a stream may be in another partition.
-        let last = stream.last.filter(|place| place.partition == self.partition.index).map(|place| place.offset);
+        let last =
+            stream.last.filter(|location| location.partition == self.partition.index).map(|location| location.offset);
         let is_metadata = name.strip_prefix(METADATA_PREFIX.as_bytes()).is_some_and(|described| !described.is_empty());
         let first = stream.first();
         let from = if stream.is_tombstoned || is_metadata || first == stream.next {
             self.end
         } else {
-            self.first_place(name, first, stream.next)?
+            self.first_offset(name, first, stream.next)?
         };
         let recorded = stream.settings.oldest_kept(self.now).map(|cutoff| self.shard.expired_before(cutoff));
         Ok(Floor { from, recorded, last })
     }
 
     /// The offset of the first event in this partition with a version of at least `first`, or the partition's end.
-    fn first_place(&self, name: &[u8], first: StreamVersion, next: StreamVersion) -> Result<Offset, ScavengeError> {
+    fn first_offset(&self, name: &[u8], first: StreamVersion, next: StreamVersion) -> Result<Offset, ScavengeError> {
         if first == StreamVersion(0) {
             return Ok(KEEPS_ALL.from);
         }
@@ -99,13 +100,15 @@ impl<'a> ScavengeFilter<'a> {
                 return Ok(KEEPS_ALL.from);
             }
             let to = StreamVersion(at.0.saturating_add(count)).min(next);
-            let places = self.index.locations(self.partition.topic, name, at, to)?;
-            if places.len() as u64 != to.0 - at.0 {
+            let locations = self.index.locations(self.partition.topic, name, at, to)?;
+            if locations.len() as u64 != to.0 - at.0 {
                 // The index was dropped or rebuilt meanwhile.
                 return Ok(KEEPS_ALL.from);
             }
-            if let Some((_, place)) = places.iter().find(|(_, place)| place.partition == self.partition.index) {
-                return Ok(place.offset);
+            if let Some((_, location)) =
+                locations.iter().find(|(_, location)| location.partition == self.partition.index)
+            {
+                return Ok(location.offset);
             }
             at = to;
             count = MOVED_BLOCK;

@@ -203,8 +203,8 @@ impl World {
         self.records.update(&GroupId::new("g"), &mut self.group);
         for effect in effects {
             let (Effect::AnswerJoin { waiter, .. } | Effect::AnswerSync { waiter, .. }) = &effect;
-            let place = *self.waiting.iter().find(|(id, _)| id == waiter).expect("one answer per request");
-            self.waiting.remove(&place);
+            let answered = *self.waiting.iter().find(|(id, _)| id == waiter).expect("one answer per request");
+            self.waiting.remove(&answered);
             if let Effect::AnswerSync { answer: Ok(synced), .. } = &effect {
                 let stored = self.restored();
                 assert_eq!(stored.generation, self.group.generation);
@@ -216,16 +216,16 @@ impl World {
                     Ok(joined) => {
                         assert!(joined.skip_assignment || joined.members.is_empty() || joined.leader == joined.member);
                         // With a rebalance timeout of zero, the same tick removes the member again.
-                        if let Some(instance) = Self::instance(place.1)
+                        if let Some(instance) = Self::instance(answered.1)
                             && self.group.member_list.contains(&joined.member)
                         {
                             assert_eq!(self.restored().member_list.of_instance(&instance), Some(&joined.member));
                         }
-                        self.members[place.1] = joined.member;
-                        self.generations[place.1] = joined.generation;
+                        self.members[answered.1] = joined.member;
+                        self.generations[answered.1] = joined.generation;
                     }
                     Err(refused) if refused.error == GroupError::MemberIdRequired => {
-                        self.members[place.1] = refused.member;
+                        self.members[answered.1] = refused.member;
                     }
                     Err(_) => {}
                 }

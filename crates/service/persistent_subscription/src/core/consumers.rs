@@ -81,8 +81,8 @@ impl ConsumerList {
 
     /// The first with a free slot in turn; with `moves_on`, the turn passes to the next one.
     pub fn next_with_room(&mut self, moves_on: bool) -> Option<ConsumerId> {
-        let place = (0..self.turn.len()).find(|place| self.has_room(self.turn[*place]))?;
-        self.turn.rotate_left(place);
+        let index = (0..self.turn.len()).find(|index| self.has_room(self.turn[*index]))?;
+        self.turn.rotate_left(index);
         let chosen = self.turn[0];
         if moves_on {
             self.turn.rotate_left(1);

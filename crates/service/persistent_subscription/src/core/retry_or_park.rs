@@ -9,20 +9,21 @@ impl Group {
         if may_park && deliveries > self.policy.retries_max {
             self.park(item, ParkCause::DeliveredTooOften);
         } else {
-            self.set_place(item, DeliveryStatus::Ready);
+            self.set_status(item, DeliveryStatus::Ready);
             self.ready.insert(item);
         }
     }
 
     pub(super) fn park(&mut self, item: ItemId, cause: ParkCause) {
-        self.set_place(item, DeliveryStatus::Parking);
+        self.set_status(item, DeliveryStatus::Parking);
         self.parking += 1;
         self.effects.push(Effect::Park { item, cause });
     }
 
     /// Reports that the item is durably parked.
     pub fn parked(&mut self, item: ItemId, now: MonotonicMs) -> Vec<Effect> {
-        if self.delivery_state(item.lane).get(item.number).is_some_and(|found| found.place == DeliveryStatus::Parking) {
+        if self.delivery_state(item.lane).get(item.number).is_some_and(|found| found.status == DeliveryStatus::Parking)
+        {
             self.parking -= 1;
             self.finish(item);
         }

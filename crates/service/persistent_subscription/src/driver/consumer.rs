@@ -136,7 +136,7 @@ struct ConsumerState {
 }
 
 impl Outbox {
-    /// `departures` is notified when the consumer is dropped.
+    /// Creates the state of a new consumer. `departures` is notified when the consumer is dropped.
     pub fn new(departures: Arc<Notify>) -> Self {
         Self { state: Mutex::default(), arrived: Notify::new(), departed: AtomicBool::new(false), departures }
     }

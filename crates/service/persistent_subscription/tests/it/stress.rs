@@ -24,7 +24,7 @@ impl TestRng {
     }
 }
 
-type Places = Arc<Mutex<BTreeSet<(String, u64)>>>;
+type AcceptedEvents = Arc<Mutex<BTreeSet<(String, u64)>>>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_event_is_accepted_or_parked() {
@@ -52,7 +52,7 @@ async fn stress(strategy: ConsumerStrategy, seed: u64) {
             node.append(&format!("order-{stream}"), &[&format!("{number}")]).await;
         }
     }
-    let accepted = Places::default();
+    let accepted = AcceptedEvents::default();
     let mut reached = None;
     for round in 0..4 {
         let consumers = (0..4).map(|number| {
@@ -100,7 +100,7 @@ async fn stress(strategy: ConsumerStrategy, seed: u64) {
 async fn misbehave(
     subscriptions: &daybook_persistent_subscription::Subscriptions,
     name: &SubscriptionName,
-    accepted: &Places,
+    accepted: &AcceptedEvents,
     mut rng: TestRng,
 ) {
     let join = async |slots| patiently(subscriptions.join(name, slots, Default::default())).await.unwrap();
@@ -121,7 +121,7 @@ async fn misbehave(
     }
 }
 
-async fn accept(consumer: &Consumer, delivery: &Delivery, accepted: &Places) {
+async fn accept(consumer: &Consumer, delivery: &Delivery, accepted: &AcceptedEvents) {
     let event = delivery.item.event.as_ref().unwrap();
     // Record it first: an acknowledgement may take effect even if that is never observed.
     accepted.lock().unwrap().insert((event.stream.as_ref().unwrap().to_string(), event.version.unwrap().0));

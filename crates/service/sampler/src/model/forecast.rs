@@ -59,18 +59,18 @@ pub(crate) struct Segment {
     pub newest: f64,
 }
 
-/// `None` if the reader never catches up.
+/// Estimates the time until a reader has no lag. `None` if the reader never catches up.
 pub(crate) fn catch_up(lag: f64, read_rate: f64, write_rate: f64) -> Option<f64> {
     (read_rate > write_rate).then(|| lag / (read_rate - write_rate))
 }
 
-/// `age` is that of the oldest unread record.
+/// Estimates the time until retention by age removes an unread record. `age` is that of the oldest unread record.
 pub(crate) fn until_loss_by_age(retention: f64, age: f64, read_rate: f64, write_rate: f64) -> Option<f64> {
     let speed = if read_rate > 0.0 { read_rate / write_rate } else { 0.0 };
     (speed < 1.0).then(|| (retention - age).max(0.0) / (1.0 - speed))
 }
 
-/// `spare` is in the unit of the rates.
+/// Estimates the time until retention by size removes an unread record. `spare` is in the unit of the rates.
 pub(crate) fn until_loss_by_size(spare: f64, read_rate: f64, write_rate: f64) -> Option<f64> {
     (read_rate < write_rate).then(|| spare.max(0.0) / (write_rate - read_rate))
 }

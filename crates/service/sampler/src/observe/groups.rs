@@ -8,7 +8,7 @@ use daybook_group_coordinator::subscribed_topics;
 use daybook_shards::{GroupOffsets, ShardHandle};
 use daybook_types::{GroupId, TimestampMs};
 
-use super::{Activity, Observation, Place, Progress};
+use super::{Activity, Observation, Progress, ReaderPosition};
 
 /// The topics of the groups that have members, with the time of the membership from which they were decoded.
 #[derive(Debug, Default)]
@@ -23,41 +23,42 @@ pub(crate) fn groups(shard: &ShardHandle, catalog: &Catalog, subscribed: &mut Su
 
     let observe = |(group, protocol): (GroupId, String)| {
         let topics = subscribed.0.get(&group).map(|(_, topics)| topics.as_slice());
-        let places = places(catalog, shard.group_offsets(&group).unwrap_or_default(), topics.unwrap_or_default());
+        let positions = positions(catalog, shard.group_offsets(&group).unwrap_or_default(), topics.unwrap_or_default());
         let activity = if topics.is_some() { Activity::Consuming } else { Activity::Absent };
-        Observation { protocol: Some(protocol), ..observation(ReaderKind::Group, &group, activity, places) }
+        Observation { protocol: Some(protocol), ..observation(ReaderKind::Group, &group, activity, positions) }
     };
     protocols.into_iter().map(observe).collect()
 }
 
 pub(crate) fn share_groups(shard: &ShardHandle, has_members: &dyn Fn(&GroupId) -> bool) -> Vec<Observation> {
     let observe = |group: GroupId| {
-        let places = shard.share_group(&group).unwrap_or_default().into_iter().map(|(partition, state)| {
+        let positions = shard.share_group(&group).unwrap_or_default().into_iter().map(|(partition, state)| {
             let finished = state.runs.iter().filter(|run| run.is_done).map(|run| run.last.0.abs_diff(run.first.0) + 1);
-            Place { finished: finished.sum(), ..Place::new(partition, Some(state.start)) }
+            ReaderPosition { finished: finished.sum(), ..ReaderPosition::new(partition, Some(state.start)) }
         });
         let activity = if has_members(&group) { Activity::Consuming } else { Activity::Absent };
-        observation(ReaderKind::ShareGroup, &group, activity, places.collect())
+        observation(ReaderKind::ShareGroup, &group, activity, positions.collect())
     };
     shard.share_groups().into_iter().map(observe).collect()
 }
 
-fn observation(kind: ReaderKind, group: &GroupId, activity: Activity, places: Vec<Place>) -> Observation {
+fn observation(kind: ReaderKind, group: &GroupId, activity: Activity, positions: Vec<ReaderPosition>) -> Observation {
     let name = group.as_str().to_owned();
-    Observation::new(kind, name.clone(), Subject::Group(name), activity, Progress::Offsets(places))
+    Observation::new(kind, name.clone(), Subject::Group(name), activity, Progress::Offsets(positions))
 }
 
 /// All partitions of `topics`, and all others that have a commit.
-fn places(catalog: &Catalog, committed: GroupOffsets, topics: &[String]) -> Vec<Place> {
+fn positions(catalog: &Catalog, committed: GroupOffsets, topics: &[String]) -> Vec<ReaderPosition> {
     let subscribed = topics.iter().filter_map(|name| catalog.topic(name)).flat_map(|topic| topic.partition_ids());
-    let mut places = BTreeMap::from_iter(subscribed.map(|id| (id, Place::new(id, None))));
+    let mut positions = BTreeMap::from_iter(subscribed.map(|id| (id, ReaderPosition::new(id, None))));
 
     for (id, commit) in committed.offsets {
-        let place = places.entry(id).or_insert(Place { is_abandoned: true, ..Place::new(id, None) });
-        place.offset = Some(commit.offset).filter(|offset| offset.0 >= 0);
-        place.committed_at = Some(commit.committed_at);
+        let position =
+            positions.entry(id).or_insert(ReaderPosition { is_abandoned: true, ..ReaderPosition::new(id, None) });
+        position.offset = Some(commit.offset).filter(|offset| offset.0 >= 0);
+        position.committed_at = Some(commit.committed_at);
     }
-    places.into_values().collect()
+    positions.into_values().collect()
 }
 
 impl Subscribed {

@@ -60,8 +60,9 @@ fn in_stream(store: &EventStore, topic: &str, stream: &StreamName, backlog: &Bac
         return None;
     }
 
-    let places = index.locations(topic, name, StreamVersion(backlog.next), StreamVersion(backlog.next + 1)).ok()?;
-    let oldest = places.first().map(|(_, place)| (PartitionId { topic, index: place.partition }, place.offset));
+    let locations = index.locations(topic, name, StreamVersion(backlog.next), StreamVersion(backlog.next + 1)).ok()?;
+    let oldest =
+        locations.first().map(|(_, location)| (PartitionId { topic, index: location.partition }, location.offset));
     Some(Counted { lag_records: Some(unread), oldest, ..Counted::default() })
 }
 

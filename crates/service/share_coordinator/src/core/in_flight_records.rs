@@ -135,7 +135,7 @@ impl Window {
                 push(at, range.start() - 1, true, 0);
             }
             at = range.end() + 1;
-            let deliveries = match run.place {
+            let deliveries = match run.status {
                 DeliveryStatus::Held { .. } => run.deliveries.saturating_sub(1),
                 DeliveryStatus::Ready | DeliveryStatus::Parking => run.deliveries,
             };
@@ -191,7 +191,7 @@ impl Window {
             if records >= records_max {
                 return spans;
             }
-            if run.place == DeliveryStatus::Ready {
+            if run.status == DeliveryStatus::Ready {
                 records += length(&range);
                 match spans.last_mut().filter(|span| span.last.is_some_and(|last| last + 1 == *range.start())) {
                     Some(span) => span.last = Some(*range.end()),
@@ -227,8 +227,9 @@ impl Window {
                 let end = if ask.exact { end.min(exact_end) } else { end };
                 self.delivery_state.open_below(end.min(self.delivery_state.floor().saturating_add(SPAN_MAX)));
             }
-            let is_ready =
-                |(_, run): &(RangeInclusive<u64>, &daybook_delivery::Run<MemberId>)| run.place == DeliveryStatus::Ready;
+            let is_ready = |(_, run): &(RangeInclusive<u64>, &daybook_delivery::Run<MemberId>)| {
+                run.status == DeliveryStatus::Ready
+            };
             let parts: Vec<_> =
                 self.delivery_state.within(first..=end - 1).filter(is_ready).map(|(part, _)| part).collect();
             for part in parts {
@@ -240,7 +241,7 @@ impl Window {
                 let taken = *part.start()..=part.start() + (take - 1);
                 self.delivery_state.change(taken, |range, run| {
                     run.deliveries = run.deliveries.saturating_add(1);
-                    run.place = DeliveryStatus::Held { by: by.clone(), until };
+                    run.status = DeliveryStatus::Held { by: by.clone(), until };
                     add(&mut acquired, &range, run.deliveries);
                 });
             }
@@ -283,7 +284,7 @@ impl Window {
 
     /// When the next lock expires.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
-        let until = |(_, run): (_, &daybook_delivery::Run<MemberId>)| match run.place {
+        let until = |(_, run): (_, &daybook_delivery::Run<MemberId>)| match run.status {
             DeliveryStatus::Held { until, .. } => until,
             _ => None,
         };
@@ -307,7 +308,7 @@ impl Window {
     pub fn archive(&mut self, range: RangeInclusive<u64>) {
         self.delivery_state.open_below(range.end().saturating_add(1));
         let ready: Vec<_> =
-            self.delivery_state.within(range).filter(|(_, run)| run.place == DeliveryStatus::Ready).collect();
+            self.delivery_state.within(range).filter(|(_, run)| run.status == DeliveryStatus::Ready).collect();
         let ready: Vec<_> = ready.into_iter().map(|(part, _)| part).collect();
         for part in ready {
             self.delivery_state.finish_all(part);
@@ -337,7 +338,7 @@ impl Window {
             if last >= self.delivery_state.next() {
                 return Err(AckError::PastTheEnd);
             }
-            let is_theirs = |run: &daybook_delivery::Run<MemberId>| matches!(&run.place, DeliveryStatus::Held { by: holder, .. } if holder == by);
+            let is_theirs = |run: &daybook_delivery::Run<MemberId>| matches!(&run.status, DeliveryStatus::Held { by: holder, .. } if holder == by);
             let held: u64 = self
                 .delivery_state
                 .within(first..=last)
@@ -365,7 +366,7 @@ impl Window {
             AcknowledgeType::Renew => {
                 let until = Some(now.plus(rules.lock_ms));
                 self.delivery_state.change(range, |_, run| {
-                    if let DeliveryStatus::Held { until: lock, .. } = &mut run.place {
+                    if let DeliveryStatus::Held { until: lock, .. } = &mut run.status {
                         *lock = until;
                     }
                 });
@@ -374,7 +375,7 @@ impl Window {
     }
 
     fn give_back(&mut self, goes: impl Fn(&MemberId, Option<MonotonicMs>) -> bool, rules: &Rules) -> bool {
-        let is_back = |(_, run): &(RangeInclusive<u64>, &daybook_delivery::Run<MemberId>)| match &run.place {
+        let is_back = |(_, run): &(RangeInclusive<u64>, &daybook_delivery::Run<MemberId>)| match &run.status {
             DeliveryStatus::Held { by, until } => goes(by, *until),
             _ => false,
         };
@@ -396,7 +397,7 @@ impl Window {
             if run.deliveries >= rules.delivery_count_limit {
                 archived.push(part)
             } else {
-                run.place = DeliveryStatus::Ready
+                run.status = DeliveryStatus::Ready
             }
         });
         for part in archived {
@@ -412,7 +413,7 @@ impl Window {
         }
 
         self.delivery_state.change(range, |part, run| {
-            run.place = DeliveryStatus::Parking;
+            run.status = DeliveryStatus::Parking;
             let record = |at| Undeliverable { offset: offset(at), deliveries: run.deliveries, is_rejected };
             self.undeliverable.extend(part.map(|at| (at, record(at))));
         });

@@ -20,7 +20,7 @@ use crate::local_files::POINT_FILE;
 use crate::positions::{MAIN, positions_of};
 use crate::references::{Listing, PointId};
 
-const PLACE: &str = "bucket";
+const LOCATION: &str = "bucket";
 const NOT_CLEANED: &str = "all members must first clean their files and views";
 
 /// What this process knows. Each value is the LSN of an erasure.
@@ -60,10 +60,11 @@ impl Worker {
     /// `reason` applies to the erasures that are not done.
     pub(crate) fn report_erasures(&self, reason: &str) {
         if self.tier.shard == MAIN {
-            let place = PLACE.to_owned();
+            let location = LOCATION.to_owned();
             let reason = reason.to_owned();
-            let report = LocationReport { place, done: self.erased.done, reason, ..LocationReport::default() };
-            self.main.report_locations(PLACE.to_owned(), vec![report]);
+            let report =
+                LocationReport { place: location, done: self.erased.done, reason, ..LocationReport::default() };
+            self.main.report_locations(LOCATION.to_owned(), vec![report]);
         }
     }
 
@@ -97,9 +98,10 @@ impl Worker {
     /// The last erasure up to which no member can put erased data into a restore point of this shard.
     fn cleaned_by_members(&self, erasures: &Erasures, marks: &Marks) -> Lsn {
         let own = format!("shard {}", self.tier.shard);
-        let is_relation =
-            |place: &str| place == "views" || place.starts_with("view ") || place.starts_with("rows of table ");
-        let is_stored = |place: &str| place == own || (self.tier.shard == MAIN && is_relation(place));
+        let is_relation = |location: &str| {
+            location == "views" || location.starts_with("view ") || location.starts_with("rows of table ")
+        };
+        let is_stored = |location: &str| location == own || (self.tier.shard == MAIN && is_relation(location));
 
         let marked = marks.last_clean(|_| true);
         let later = erasures.iter().map(|erasure| erasure.lsn).filter(|lsn| *lsn > marked);
@@ -186,7 +188,7 @@ impl Worker {
 fn waits_for(main: &ShardHandle, erasure: Lsn, is_relevant: &dyn Fn(&str) -> bool) -> bool {
     main.erasure_locations_of_entry(erasure)
         .iter()
-        .any(|place| place.state == LocationState::Waiting && is_relevant(&place.place))
+        .any(|location| location.state == LocationState::Waiting && is_relevant(&location.place))
 }
 
 /// The last erasure up to `last` that was given `--now`, or 0.

@@ -55,7 +55,7 @@ async fn an_event_comes_back_as_it_was_sent() {
     assert!(event["recorded"].as_str().expect("text").ends_with('Z'));
     let event = &page["events"][1];
     assert_eq!((&event["data_base64"], &event["metadata_base64"]), (&"iVBORw==".into(), &"AP8=".into()));
-    let has = |place: usize, member: &str| page["events"][place].get(member).is_some();
+    let has = |index: usize, member: &str| page["events"][index].get(member).is_some();
     assert!(!has(1, "data") && !has(1, "metadata") && !has(1, "time") && !has(1, "headers"));
     assert!(!has(2, "data") && !has(2, "data_base64") && !has(2, "metadata"));
     assert!(has(3, "data") && page["events"][3]["data"].is_null());

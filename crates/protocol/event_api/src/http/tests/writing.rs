@@ -27,7 +27,7 @@ async fn an_append_answers_where_its_events_are() {
 }
 
 #[tokio::test]
-async fn a_version_can_be_expected_in_each_place() {
+async fn a_version_can_be_expected_in_each_part_of_a_request() {
     let node = Node::start().await;
     let event = json!([{"type": "t"}]);
     node.post("/streams/s-1?expected=none", &event).await.json(StatusCode::CREATED);
@@ -74,7 +74,7 @@ async fn a_repeated_append_gets_the_first_answer() {
 }
 
 #[tokio::test]
-async fn events_that_cant_be_are_named_by_their_place() {
+async fn events_that_cant_be_are_named_by_their_index() {
     let node = Node::start().await;
     let good = json!({"type": "t"});
     for (event, cause) in [

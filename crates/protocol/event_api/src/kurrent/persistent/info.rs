@@ -11,8 +11,9 @@ pub(super) fn message(info: Info) -> SubscriptionInfo {
     let settings = &info.definition.settings;
     let is_all = counts_in_all(&info.definition.source);
     let for_client = |number| if is_all { commit_position::of(number) } else { number };
-    let place =
-        |number: Option<u64>| number.map_or_else(String::new, |number| place(&for_client(number).to_string(), is_all));
+    let position = |number: Option<u64>| {
+        number.map_or_else(String::new, |number| position_text(&for_client(number).to_string(), is_all))
+    };
     let start_from = match settings.start_from {
         StartFrom::Start => "0".to_owned(),
         StartFrom::End => "-1".to_owned(),
@@ -25,10 +26,10 @@ pub(super) fn message(info: Info) -> SubscriptionInfo {
         average_per_second: small(info.rate.per_second),
         total_items: large(info.rate.total),
         count_since_last_measurement: large(info.rate.recent),
-        last_checkpointed_event_position: place(info.last_checkpointed),
-        last_known_event_position: place(info.last_known),
+        last_checkpointed_event_position: position(info.last_checkpointed),
+        last_known_event_position: position(info.last_known),
         resolve_link_tos: settings.resolve_links,
-        start_from: self::place(&start_from, is_all),
+        start_from: position_text(&start_from, is_all),
         message_timeout_milliseconds: small(settings.message_timeout_ms),
         extra_statistics: settings.extra_statistics,
         max_retry_count: small(settings.max_retry_count),
@@ -76,7 +77,7 @@ fn status(info: &Info) -> String {
     }
 }
 
-fn place(number: &str, is_all: bool) -> String {
+fn position_text(number: &str, is_all: bool) -> String {
     if is_all { format!("C:{number}/P:{number}") } else { number.to_owned() }
 }
 

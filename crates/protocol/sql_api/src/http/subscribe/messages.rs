@@ -57,7 +57,8 @@ impl Messages {
         Ok(chunk)
     }
 
-    /// For a single subscription, the position is the id of the event, which `EventSource` sends when it reconnects.
+    /// Builds the message that reports the progress of a subscription. For a single subscription, the position is the
+    /// id of the event, which `EventSource` sends when it reconnects.
     pub fn progress(&self, lsn: Lsn, position: &str) -> String {
         match &self.id {
             Some(id) => format!("event: progress\ndata: {{\"id\":{id},\"lsn\":{lsn},\"position\":\"{position}\"}}\n\n"),

@@ -29,9 +29,9 @@ pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
     for (index, member) in members.iter().enumerate() {
         for partition in member.target.iter() {
             let wants = member.topics.binary_search_by_key(&partition.topic, |(id, _)| *id).is_ok();
-            let place = topics.get_mut(&partition.topic).filter(|_| wants).and_then(|topic| topic.place(*partition));
-            if let Some(place @ None) = place {
-                *place = Some(index);
+            let slot = topics.get_mut(&partition.topic).filter(|_| wants).and_then(|topic| topic.slot(*partition));
+            if let Some(slot @ None) = slot {
+                *slot = Some(index);
                 loads[index] += 1;
             }
         }
@@ -70,7 +70,7 @@ struct Topic {
 }
 
 impl Topic {
-    fn place(&mut self, partition: PartitionId) -> Option<&mut Option<usize>> {
+    fn slot(&mut self, partition: PartitionId) -> Option<&mut Option<usize>> {
         self.owners.get_mut(usize::try_from(partition.index.0).ok()?)
     }
 

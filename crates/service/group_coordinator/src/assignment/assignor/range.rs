@@ -28,8 +28,8 @@ pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
         let quota = partitions / count;
         let extra = partitions % count;
         let mut next = 0;
-        for (place, index) in (0_i32..).zip(subscribers) {
-            let end = next + quota + i32::from(place < extra);
+        for (rank, index) in (0_i32..).zip(subscribers) {
+            let end = next + quota + i32::from(rank < extra);
             targets[index].extend((next..end).map(|index| PartitionId { topic, index: PartitionIndex(index) }));
             next = end;
         }
