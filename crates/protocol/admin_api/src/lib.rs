@@ -1,8 +1,18 @@
 //! The HTTP port: its listener, signing in, the endpoints for operators, and the responses for unknown paths.
 //!
 //! `/healthz` reports that no shard has crashed; `/readyz` reports whether it accepts writes, and if not, why; `/metrics`
-//! uses Prometheus' text format. The node merges the routes of other APIs with [`routes`] and passes them to
+//! uses Prometheus' text format. The node merges the routes of other APIs with `routes` and passes them to
 //! [`HttpPort::run`], so that HTTP/1.1, HTTP/2 and gRPC share one port.
+//!
+//! Where to look:
+//!
+//! - Connections: `listener.rs`, `paced_stream.rs`, `unread_body.rs`.
+//! - Signing in, and the permission of each route: `admission.rs`, `session.rs`, `refusal.rs`.
+//! - Pages of other origins: `allowed_origins.rs`, `origin_and_host.rs`.
+//! - Users, roles, tokens and access rules: `access.rs`.
+//! - Health and metrics: `health_and_metrics.rs`, `metric_help.rs`.
+//! - The tools for AI agents: `mcp.rs`, `mcp/tools.rs`.
+//! - Unknown paths: `not_found.rs`.
 
 pub mod access;
 mod admission;

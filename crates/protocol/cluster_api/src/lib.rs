@@ -1,7 +1,22 @@
 //! The requests between members, on both sides: joining, changes, reports, digests, snapshots, reads of data shards and
 //! copies of views. Also the operator's routes below `/cluster`.
 //!
-//! `requests.rs` lists the requests. `daybook-peer` provides the connections, and `daybook-membership` decides about changes.
+//! `daybook-peer` provides the connections, and `daybook-membership` decides about changes.
+//!
+//! Where to look:
+//!
+//! - The requests, and which handler answers each: `requests.rs`, `dispatch.rs`.
+//! - This member and its shards: `local.rs`, `local_shard.rs`.
+//! - Forming a cluster, joining it, and finding it at new addresses: `bootstrap.rs`, `join.rs`, `without_leader.rs`.
+//! - Changes of the members: `cluster.rs`, `change.rs`, `safety.rs`.
+//! - What members report to each other: `reports.rs`, `node_report.rs`, `replica_reports.rs`, `report_encoding.rs`.
+//! - Members with a full disk: `full_members.rs`.
+//! - Copying state: `snapshot.rs`, `view_copies.rs`, `send_rate.rs`.
+//! - Finding and repairing damage: `digests.rs`, `repair.rs`, `recover_shard.rs`.
+//! - Work for other members: `remote_reads.rs`, `forward_http.rs`, `forward_queries.rs`, `leader_sources.rs`,
+//!   `verify_sink.rs`.
+//! - Regions and standbys: `switchover.rs`, `promotion.rs`, `following.rs`.
+//! - The operator's routes: `routes.rs`, `status.rs`, `shard_status.rs`, `placement_status.rs`, `job_status.rs`.
 
 mod bootstrap;
 mod change;

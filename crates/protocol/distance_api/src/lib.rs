@@ -1,4 +1,12 @@
 //! The HTTP routes below `/distances`. Every member answers them from its own samples, with or without a leader.
+//!
+//! Where to look:
+//!
+//! - Readers, and what is stuck: `readers.rs`.
+//! - Rates of topics, partitions and keys: `topics.rs`.
+//! - The recent past: `history.rs`.
+//! - The flow of data: `graph.rs`.
+//! - The checks of contracts: `contracts.rs`.
 
 mod contracts;
 mod graph;

@@ -2,6 +2,14 @@
 //!
 //! Each protocol is a thin translation to `daybook_event_store`. This crate makes no decisions and has no persistent
 //! state.
+//!
+//! Where to look:
+//!
+//! - The protocols: `kurrent/`, `umadb/`, `http/`.
+//! - The `$ce-` and `$et-` streams: `kurrent/category_and_type_streams.rs`.
+//! - Who may call what: `grpc_methods.rs`, `caller.rs`.
+//! - The memory of requests: `uploads.rs`, `grpc_codec.rs`.
+//! - Generated messages: `proto.rs`.
 
 mod caller;
 mod grpc_codec;

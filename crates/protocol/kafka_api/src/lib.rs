@@ -1,13 +1,25 @@
 //! The Kafka API: accepts connections, implements the wire protocol of Apache Kafka 4.x, and turns requests into
 //! commands and reads.
 //!
-//! The path of a request: [`listener`] accepts a connection and [`session`] answers its frames in order. [`frame`]
-//! parses a frame, [`TABLE`] lists the supported APIs, [`layout`] validates lengths, [`handlers`] builds the response,
-//! and [`write_response`] sends it. [`error_code`] maps errors to wire codes. Only [`wire`] imports the library of
-//! message structs. [`sasl`] establishes who the client is, and [`authorization`] checks what it may do.
+//! The path of a request: `listener` accepts a connection and `session` answers its frames in order. `frame`
+//! parses a frame, [`TABLE`] lists the supported APIs, `layout` validates lengths, `handlers` builds the response,
+//! and `write_response` sends it. `error_code` maps errors to wire codes. Only `wire` imports the library of
+//! message structs. `sasl` establishes who the client is, and `authorization` checks what it may do.
 //!
 //! This crate assigns no offsets, decodes records only if the settings of a topic require it, and reads and writes only
 //! through the shard handle. Group membership belongs to the coordinator.
+//!
+//! Where to look:
+//!
+//! - The table of APIs, with their versions and access rules: `handlers.rs`, `supported_apis.rs`.
+//! - The request layout and the response of an API: its file in `handlers/`.
+//! - Which addresses a client is given, and the leaders of partitions: `arrival.rs`, `cluster.rs`.
+//! - Produce and Fetch with data shards: `handlers/produce/spread.rs`, `handlers/fetch/route.rs`.
+//! - Validating schema ids: `handlers/produce/schema_ids.rs`.
+//! - Limits and quotas: `options.rs`, `quota/`, `session/sign_in.rs`.
+//! - Which thread serves a producer: `session/placement.rs`.
+//! - Delayed requests of transactional producers: `delayed_requests.rs`.
+//! - Configs of brokers and of client metrics: `config_tables/`.
 
 mod answer;
 mod arrival;

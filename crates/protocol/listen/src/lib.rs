@@ -5,6 +5,13 @@
 //!
 //! [`Connection::open`] performs the TLS handshake and returns a [`Stream`] and a description of the client. This crate reads a
 //! user name from a client certificate, but does not decide what that user may do.
+//!
+//! Where to look:
+//!
+//! - Accepting connections: `accept_loop.rs`, `connection.rs`, `protocol.rs`.
+//! - TLS, and reloading certificates: `tls.rs`, `tls/server.rs`.
+//! - Limits for clients that have not signed in or misbehave: `pending.rs`, `logging_rate_limit.rs`.
+//! - The memory and the threads of large requests: `upload_budget.rs`, `counted_message.rs`, `long_work.rs`.
 
 mod accept_loop;
 mod connection;

@@ -5,6 +5,13 @@
 //! ids and proves that both sides have the cluster's secret. With TLS, both sides also verify certificates.
 //!
 //! This crate does not interpret consensus messages, and passes all other requests to a [`Host`].
+//!
+//! Where to look:
+//!
+//! - The member port: `listener.rs`, `handshake.rs`.
+//! - Refusing a copy of a member: `identity.rs`.
+//! - The queues of consensus messages: `network.rs`.
+//! - Framing and typed messages: `stream.rs`, `member_stream.rs`.
 
 mod error;
 mod handshake;

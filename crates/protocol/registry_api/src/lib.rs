@@ -2,6 +2,12 @@
 //!
 //! Every member serves it. A read sees all confirmed changes. A known id is answered without a leader, because its schema never
 //! changes.
+//!
+//! Where to look:
+//!
+//! - The routes, and what their handlers share: `routes.rs`, `call.rs`.
+//! - The handlers: `schemas.rs`, `subjects.rs`, `settings.rs`.
+//! - JSON documents and error codes: `documents.rs`, `error_code.rs`.
 
 mod call;
 mod documents;

@@ -2,6 +2,14 @@
 //!
 //! The router, the permission checks, the accepted query parameters, the metrics and the OpenAPI document are all derived
 //! from these declarations. The types come from the signature of the handler. See "Add an HTTP route" in `CONTRIBUTING.md`.
+//!
+//! Where to look:
+//!
+//! - Declaring and finding routes: `route.rs`, `routes.rs`.
+//! - Arguments, results and errors of handlers: `extract.rs`, `page.rs`, `problem.rs`.
+//! - The OpenAPI document: `openapi.rs`, `signature.rs`.
+//! - Requests for the leader or the SQL process: `forward.rs`.
+//! - Metrics and limits: `meter.rs`, `user_limit.rs`.
 
 mod extract;
 mod forward;

@@ -2,6 +2,11 @@
 //!
 //! Changes are requests to the handlers of the Kafka protocol, which authorize, validate and audit them. Lists read the state
 //! directly, and describe only the items of the requested page.
+//!
+//! Where to look:
+//!
+//! - The routes: `topics.rs`, `records.rs`, `groups.rs`.
+//! - Calling the Kafka handlers: `kafka.rs`.
 
 mod groups;
 mod kafka;

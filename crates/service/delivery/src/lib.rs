@@ -5,6 +5,11 @@
 //! slots. Kafka's share groups (`daybook_share_coordinator`) use whole ranges and let members fetch. Those crates
 //! decide what a number means, which consumer may receive it and what survives a restart. This crate tracks the open
 //! numbers, their holders, deadlines and delivery counts, and the number below which all are finished.
+//!
+//! Where to look:
+//!
+//! - The open numbers: `delivery_state.rs`.
+//! - The time of deadlines: `clock.rs`.
 
 mod clock;
 mod delivery_state;

@@ -4,6 +4,18 @@
 //! and records back into events.
 //!
 //! A stream `order-10491` is the records of key `order-10491` in topic `order`; see `daybook_event::StreamName`.
+//!
+//! Where to look:
+//!
+//! - The handle: `store.rs`.
+//! - Appending and deleting: `append.rs`, `condition.rs`.
+//! - Reading: `read_stream.rs`, `read.rs`, `recorded.rs`, `cache.rs`.
+//! - Selecting events: `filter.rs`, `query.rs`.
+//! - Subscriptions: `subscribe.rs`.
+//! - Which topic stores a stream: `placement.rs`.
+//! - Who may read or write which events: `authorize.rs`.
+//! - Indexing existing records: `indexer.rs`.
+//! - Scavenging, and which events it keeps: `scavenge.rs`, `scavenge/filter.rs`.
 
 mod append;
 mod authorize;

@@ -1,13 +1,22 @@
 //! Kafka's classic, consumer and streams groups: membership, generations and epochs, leaders, and permission to commit.
 //!
-//! [`classic`] is the classic protocol as a pure state machine, one [`Group`] a group: events and a time go in, effects and a next
-//! deadline come out. [`consumer`] is the same for the new protocol (KIP-848), one [`ConsumerGroup`] a group. [`streams`] is
+//! `classic` is the classic protocol as a pure state machine, one [`Group`] a group: events and a time go in, effects and a next
+//! deadline come out. `consumer` is the same for the new protocol (KIP-848), one [`ConsumerGroup`] a group. `streams` is
 //! the protocol of Kafka Streams (KIP-1071). `kind.rs` joins them and lets a group change its protocol.
 //! [`Coordinator`] drives them: it holds all groups of a node, keeps the waiting requests and runs the one timer.
 //!
 //! Membership and offsets go through the log in the order in which the coordinator decided them. A member learns an
 //! assignment only after it is stored. Each term starts from the stored groups, with fresh timeouts. Kafka message types are
 //! not in this crate.
+//!
+//! Where to look:
+//!
+//! - Classic groups: `classic/rebalance.rs`, `classic/session_timeout.rs`; tests in `tests/scripts`.
+//! - Consumer groups: `consumer/`; tests in `tests/consumer_scripts`.
+//! - Streams groups: `streams/`.
+//! - Partition assignment by the server: `assignment/assignor/`.
+//! - Storing membership (`docs/formats/groups.md`): `stored.rs`, `driver/write_queue.rs`.
+//! - Offsets and their expiry: `driver/offsets.rs`, `driver/offsets_retention.rs`.
 //!
 //! The rules are Apache Kafka 4.x's (KIP-62 rebalance timeout, KIP-134 initial delay, KIP-345 static members, KIP-394
 //! member id first, KIP-389 largest group, KIP-559 protocol in sync, KIP-814 skip assignment). Where this crate goes further:

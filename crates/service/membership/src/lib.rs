@@ -3,6 +3,18 @@
 //!
 //! This crate opens no connection. `daybook-cluster-api` carries the requests between members.
 //! `docs/decisions/0028-joining-and-snapshots.md` explains the design.
+//!
+//! Where to look:
+//!
+//! - Admission and removal: `leader.rs`, `change.rs`.
+//! - Which members vote, and which one leads: `plan.rs`, `preferred_leader.rs`.
+//! - Which members hold a data shard, and how it moves: `placement.rs`, `balance.rs`, `replicas.rs`.
+//! - Whether a replica fits, and which data shards are down: `placement/room.rs`, `health.rs`.
+//! - Deadlines and cancellation of moves and removals: `jobs.rs`.
+//! - Whether a member is ready, and whether the cluster can do without it: `readiness.rs`, `safety.rs`.
+//! - Regions: `switchover.rs`, `promotion.rs`, `placement/region.rs`.
+//! - Comparing members: `compare_states.rs`, `lag.rs`.
+//! - What a member stores outside the log: `member_file.rs`.
 
 mod balance;
 mod change;

@@ -1,9 +1,16 @@
 //! Competing consumers: a group consumes a sequence together, and each item is held by one consumer at a time.
 //!
-//! [`core`] is a pure state machine with one `Group` per group: it takes inputs and a time, and returns effects and the
+//! `core` is a pure state machine with one `Group` per group: it takes inputs and a time, and returns effects and the
 //! next deadline. It does not know about streams. [`Subscriptions`] drives it over the event store, providing
 //! KurrentDB's persistent subscriptions on streams, categories and `$all`. Definitions and checkpoints are stored in
 //! the log. Deliveries are not: after a restart all events from the checkpoint on are delivered again.
+//!
+//! Where to look:
+//!
+//! - Delivery, and parking after too many retries: `core.rs`, `core/retry_or_park.rs`.
+//! - The task of a subscription, its consumers and its parked stream: `driver/`.
+//! - Settings and their stored form: `definition.rs`, `stored_format.rs`.
+//! - Statistics: `info.rs`.
 //!
 //! Differences from KurrentDB:
 //!

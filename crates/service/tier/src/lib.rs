@@ -8,6 +8,18 @@
 //! - a local file is removed only after its chunks were read back from the bucket and verified;
 //! - a chunk is deleted only if no member and no restore point refers to it, and it is never referred to again;
 //! - a cluster writes only below its own id.
+//!
+//! Where to look:
+//!
+//! - Starting, and the periodic work: `tier.rs`, `worker.rs`.
+//! - Uploading segments and the log: `split.rs`, `chunk.rs`, `upload.rs`, `archive.rs`.
+//! - Reading from the bucket: `disk.rs`, `cache.rs`.
+//! - Which segments leave the disk, and which objects leave the bucket: `worker/evict.rs`, `collect.rs`,
+//!   `references.rs`.
+//! - Restore points, also of data shards: `worker/restore_point.rs`, `positions.rs`.
+//! - Restoring and following: `restore.rs`, `history.rs`, `log_reader.rs`.
+//! - Erasures: `worker/erase.rs`, `erasures.rs`.
+//! - Copies of a data directory: `ownership.rs`, `term.rs`, `new_cluster.rs`.
 
 mod archive;
 mod cache;

@@ -7,8 +7,17 @@
 //! the contents of the files; apply decides. Disk space is freed afterwards: whole files by the checkpoint that
 //! includes the new start, and superseded records by rewriting their segments.
 //!
-//! The rules are those of Apache Kafka's `UnifiedLog` and `LogCleaner`. [`retention`], [`plan`] and [`KeyMap`] do no
+//! The rules are those of Apache Kafka's `UnifiedLog` and `LogCleaner`. `retention`, `plan` and [`KeyMap`] do no
 //! I/O. [`Cleaner`] drives them on its own thread, one partition at a time.
+//!
+//! Where to look:
+//!
+//! - The thread: `cleaner.rs`.
+//! - Retention: `retention.rs`, `propose_trims.rs`.
+//! - Compaction: `compaction_plan.rs`, `compaction_filter.rs`, `compact.rs`.
+//! - Records that tables and views still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
+//! - Rewriting segments, also for scavenges and erasures: `rewrite/`.
+//! - Transaction timeouts: `transaction_timeout.rs`.
 
 mod cleaner;
 mod compact;
