@@ -1,11 +1,14 @@
 //! The results of statements.
 
 use std::fmt;
+use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::SendableRecordBatchStream;
-use datafusion::parquet::basic::Compression;
-pub use daybook_value::{CopyLines, CsvQuoting};
+
+use crate::backend::Backend;
+use crate::copy_format::CopyFormat;
+use crate::running_statement::RunningStatement;
 
 /// The result of one statement.
 pub enum Answer {
@@ -37,6 +40,14 @@ pub enum RowsTag {
     Delete,
 }
 
+/// The description of a statement, available before execution.
+#[derive(Clone, Debug)]
+pub struct Described {
+    pub parameters: Vec<FieldRef>,
+    /// `None`: the statement returns no rows.
+    pub schema: Option<SchemaRef>,
+}
+
 impl RowsTag {
     /// The completion tag after `rows` rows.
     pub fn complete(self, rows: usize) -> String {
@@ -52,32 +63,21 @@ impl RowsTag {
     }
 }
 
-/// How COPY represents rows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CopyFormat {
-    Lines(CopyLines),
-    /// A signature, and then each value with its length, in the binary format of its type.
-    Binary,
-    /// Only for output.
-    Parquet(Compression),
-}
-
-/// The description of a statement, available before execution.
-#[derive(Clone, Debug)]
-pub struct Described {
-    pub parameters: Vec<FieldRef>,
-    /// `None`: the statement returns no rows.
-    pub schema: Option<SchemaRef>,
-}
-
-/// The transaction status of a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransactionState {
-    Idle,
-    /// Every statement reads at the same LSN.
-    Open,
-    /// A statement failed. Only statements that end or roll back the transaction are accepted.
-    Failed,
+impl Answer {
+    /// Continues `statement` until the rows end. `backend` shows it whenever they are read.
+    pub(crate) fn continuing(self, statement: Arc<RunningStatement>, backend: Option<Arc<Backend>>) -> Self {
+        match self {
+            Self::Rows { schema, rows, tag } => Self::Rows { schema, rows: statement.rows(rows, backend), tag },
+            Self::CopyOut { schema, rows, format } => {
+                Self::CopyOut { schema, rows: statement.rows(rows, backend), format }
+            }
+            Self::Changes { schema, rows } => {
+                statement.account.set_timeout(None);
+                Self::Changes { schema, rows: statement.rows(rows, backend) }
+            }
+            Self::CopyIn(_) | Self::Done { .. } | Self::Empty => self,
+        }
+    }
 }
 
 impl fmt::Debug for Answer {
@@ -93,4 +93,8 @@ impl fmt::Debug for Answer {
             Self::Empty => f.write_str("Empty"),
         }
     }
+}
+
+pub(crate) fn done(tag: &str) -> Answer {
+    Answer::Done { tag: tag.to_owned(), notice: None }
 }

@@ -10,7 +10,6 @@ use daybook_text::sqlstate;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::engine::EngineContext;
 use crate::running_statement::RunningStatement;
 use crate::{SqlError, SqlOptions, TransactionState};
 
@@ -22,12 +21,6 @@ const APPLICATION_BYTES_MAX: usize = 63;
 pub(crate) struct Backends {
     pub by_pid: Mutex<BTreeMap<i32, Arc<Backend>>>,
     quotas: Mutex<HashMap<(String, QuotaKind), Weak<Semaphore>>>,
-}
-
-/// Removes a backend from the open sessions when it is dropped. A subscription can keep it after its session has ended.
-pub(crate) struct Listing {
-    pub shared: Arc<EngineContext>,
-    pub pid: i32,
 }
 
 /// Cancels or terminates a session from another task.
@@ -100,12 +93,6 @@ impl Backends {
             free
         });
         Quota { kind, max, free }
-    }
-}
-
-impl Drop for Listing {
-    fn drop(&mut self) {
-        self.shared.backends.by_pid.lock().remove(&self.pid);
     }
 }
 

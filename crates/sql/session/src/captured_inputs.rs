@@ -13,7 +13,7 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 
 /// How long the status of a streaming source is used again. It lists all tables, and so costs more than a lookup by key.
 const STATUS_AGE_MAX: Duration = Duration::from_millis(100);

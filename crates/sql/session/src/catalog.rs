@@ -10,7 +10,7 @@ mod grants;
 mod information_schema;
 pub(crate) mod pg;
 mod placements;
-mod relations;
+pub(crate) mod relations;
 pub(crate) mod sinks;
 pub(crate) mod sources;
 mod streams;
@@ -26,9 +26,8 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use daybook_query::{Named, SqlError};
 
-pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, relations, schemas};
-
 use crate::names::SessionNames;
+pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, relations, schemas};
 
 /// The relations of the schema `daybook`.
 pub(crate) const DAYBOOK: [&str; 26] = [

@@ -1,21 +1,22 @@
 //! Cursors, which fetch rows incrementally from a query or an unbounded subscription.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_text::sqlstate;
 use futures::{FutureExt, StreamExt};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::execute::done;
-use crate::session::Session;
-use crate::statement::{Count, CursorStatement, Kind};
+use crate::answer::done;
+use crate::read_at::Declaration;
+use crate::statement::{Count, Kind};
 use crate::{Answer, RowsTag, Statement, TransactionState};
 
 /// Maximum cursors per session.
@@ -23,6 +24,14 @@ const CURSORS_MAX: usize = 1000;
 
 /// Maximum rows that FETCH ALL returns from a subscription cursor.
 const CHANGES_MAX: usize = 100_000;
+
+/// The open cursors of a session.
+#[derive(Default)]
+pub(crate) struct Cursors {
+    open: BTreeMap<String, Cursor>,
+    /// Changes with each FETCH, which asks subscriptions for their progress.
+    pub fetches: watch::Sender<()>,
+}
 
 /// An open cursor.
 pub(crate) struct Cursor {
@@ -35,27 +44,9 @@ pub(crate) struct Cursor {
     is_endless: bool,
 }
 
-/// A row of `pg_cursors`.
-#[derive(Debug)]
-pub(crate) struct Declaration {
-    pub name: String,
-    pub text: String,
-    pub hold: bool,
-    pub created_ms: i64,
-}
-
 impl Cursor {
-    pub fn declaration(&self) -> Arc<Declaration> {
-        Arc::clone(&self.declaration)
-    }
-
     pub fn schema(&self) -> SchemaRef {
         SchemaRef::clone(&self.schema)
-    }
-
-    /// Whether it outlives its transaction.
-    pub fn is_held(&self) -> bool {
-        self.declaration.hold
     }
 
     /// Passes at most `max` rows to `keep`, and returns their number. For a subscription, returns as soon as any rows are
@@ -99,82 +90,78 @@ impl std::fmt::Debug for Cursor {
     }
 }
 
-impl Session {
-    /// The schema of an open cursor.
-    pub fn cursor_schema(&self, name: &str) -> Option<SchemaRef> {
-        self.cursors.get(name).map(Cursor::schema)
+impl Cursors {
+    pub fn get(&self, name: &str) -> Result<&Cursor, SqlError> {
+        self.open.get(name).ok_or_else(|| unknown(name))
     }
 
-    pub(crate) fn cursor(&self, name: &str) -> Result<&Cursor, SqlError> {
-        self.cursors.get(name).ok_or_else(|| unknown(name))
+    /// The rows of `pg_cursors`.
+    pub fn declarations(&self) -> Vec<Arc<Declaration>> {
+        self.open.values().map(|cursor| Arc::clone(&cursor.declaration)).collect()
     }
 
-    pub(crate) async fn cursor_statement(
-        &mut self,
-        text: &str,
-        statement: &CursorStatement,
-        parameters: &[ScalarValue],
-    ) -> Result<Answer, SqlError> {
-        match statement {
-            CursorStatement::Declare { name, hold, statement } => {
-                self.declare(text, name, *hold, statement, parameters).await
-            }
-            CursorStatement::Fetch { name, count, moves_only } => self.fetch(name, *count, *moves_only).await,
-            CursorStatement::Close(None) => {
-                self.cursors.clear();
-                Ok(done("CLOSE CURSOR ALL"))
-            }
-            CursorStatement::Close(Some(name)) => match self.cursors.remove(name) {
-                Some(_) => Ok(done("CLOSE CURSOR")),
-                None => Err(unknown(name)),
-            },
-        }
-    }
-
-    async fn declare(
-        &mut self,
-        text: &str,
+    /// Fails if the cursor cannot be declared. Call it before `statement` runs.
+    pub fn check_new(
+        &self,
         name: &str,
         hold: bool,
         statement: &Statement,
-        parameters: &[ScalarValue],
-    ) -> Result<Answer, SqlError> {
+        transaction: TransactionState,
+    ) -> Result<(), SqlError> {
         let is_endless = matches!(&*statement.kind, Kind::Subscribe(_));
-        if !hold && !is_endless && self.transaction.state != TransactionState::Open {
+        if !hold && !is_endless && transaction != TransactionState::Open {
             return Err(SqlError::new(
                 sqlstate::NO_ACTIVE_SQL_TRANSACTION,
                 "DECLARE CURSOR can only be used in transaction blocks",
             )
             .with_hint("BEGIN first, or DECLARE … CURSOR WITH HOLD"));
         }
-        if self.cursors.contains_key(name) {
+        if self.open.contains_key(name) {
             return Err(SqlError::new(sqlstate::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        if self.cursors.len() >= CURSORS_MAX {
+        if self.open.len() >= CURSORS_MAX {
             return Err(SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 format!("the limit of {CURSORS_MAX} cursors has been reached"),
             )
             .with_hint("CLOSE unused cursors"));
         }
-        let answer = Box::pin(self.execute_kind(statement, parameters)).await?;
-        let answer = self.running_statement()?.continue_in(answer, None);
+        Ok(())
+    }
+
+    /// Opens a cursor over the rows of `answer`. `text` is the DECLARE statement.
+    pub fn declare(
+        &mut self,
+        text: &str,
+        name: &str,
+        hold: bool,
+        answer: Answer,
+        transaction: TransactionState,
+    ) -> Result<Answer, SqlError> {
+        let is_endless = matches!(answer, Answer::Changes { .. });
         let (Answer::Rows { schema, rows, .. } | Answer::Changes { schema, rows }) = answer else {
             return Err(SqlError::syntax("a cursor requires a SELECT or a SUBSCRIBE"));
         };
         let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
         // A subscription may be declared outside a transaction.
-        let hold = hold || self.transaction.state != TransactionState::Open;
+        let hold = hold || transaction != TransactionState::Open;
         let declaration = Declaration { name: name.to_owned(), text: text.to_owned(), hold, created_ms };
         let cursor = Cursor { schema, rows: Some(rows), rest: None, declaration: Arc::new(declaration), is_endless };
-        self.cursors.insert(name.to_owned(), cursor);
+        self.open.insert(name.to_owned(), cursor);
         Ok(done("DECLARE CURSOR"))
     }
 
-    async fn fetch(&mut self, name: &str, count: Count, moves_only: bool) -> Result<Answer, SqlError> {
-        let deadline = Instant::now() + self.settings.wait();
+    /// Runs FETCH or MOVE. For a subscription, it waits at most `wait` for rows.
+    pub async fn fetch(
+        &mut self,
+        name: &str,
+        count: Count,
+        moves_only: bool,
+        wait: Duration,
+    ) -> Result<Answer, SqlError> {
+        let deadline = Instant::now() + wait;
         self.fetches.send_replace(());
-        let cursor = self.cursors.get_mut(name).ok_or_else(|| unknown(name))?;
+        let cursor = self.open.get_mut(name).ok_or_else(|| unknown(name))?;
         let schema = cursor.schema();
         if count == Count::All && !cursor.is_endless && !moves_only {
             // Stream the remaining rows and leave the cursor at its end.
@@ -199,6 +186,24 @@ impl Session {
         let rows = futures::stream::iter(batches.into_iter().map(Ok));
         let rows = Box::pin(RecordBatchStreamAdapter::new(cursor.schema(), rows));
         Ok(Answer::Rows { schema, rows, tag: RowsTag::Fetch })
+    }
+
+    /// Runs CLOSE. Without a name, it closes all cursors.
+    pub fn close(&mut self, name: Option<&str>) -> Result<Answer, SqlError> {
+        let Some(name) = name else {
+            self.clear();
+            return Ok(done("CLOSE CURSOR ALL"));
+        };
+        self.open.remove(name).map(|_| done("CLOSE CURSOR")).ok_or_else(|| unknown(name))
+    }
+
+    /// Closes the cursors that do not outlive their transaction.
+    pub fn end_transaction(&mut self) {
+        self.open.retain(|_, cursor| cursor.declaration.hold);
+    }
+
+    pub fn clear(&mut self) {
+        self.open.clear();
     }
 }
 

@@ -1,9 +1,11 @@
 //! Converts definition errors to SQL errors.
 
+use daybook_auth::{AccessRefusal, ChangeError};
 use daybook_command::{DefinitionKind, DefinitionRefusal, ProposeError};
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
+use crate::privileges::permission_denied;
 use crate::search_path::unknown_schema;
 
 pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
@@ -63,4 +65,23 @@ pub(crate) fn propose(error: &ProposeError) -> SqlError {
         }
         ProposeError::Unknown => SqlError::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, error.to_string()),
     }
+}
+
+pub(crate) fn change_error(error: &ChangeError) -> SqlError {
+    let code = match error {
+        ChangeError::Denied(denied) => return permission_denied(denied),
+        ChangeError::Propose(error) => return propose(error),
+        ChangeError::FirstUser => sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        ChangeError::Refused(refused) => match refused {
+            AccessRefusal::TooMany { .. } => sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            AccessRefusal::UnknownUser { .. } | AccessRefusal::UnknownRole { .. } => sqlstate::UNDEFINED_OBJECT,
+            AccessRefusal::UserExists { .. } | AccessRefusal::RoleExists { .. } => sqlstate::DUPLICATE_OBJECT,
+            AccessRefusal::Owns { .. } => sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+            AccessRefusal::NeedsUpgrade | AccessRefusal::LastAdministrator { .. } => {
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE
+            }
+            _ => sqlstate::INVALID_GRANT_OPERATION,
+        },
+    };
+    SqlError::new(code, error.to_string())
 }

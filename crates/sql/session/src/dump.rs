@@ -19,9 +19,10 @@ use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
 use crate::define_error::propose;
+use crate::engine_context::EngineContext;
 use crate::internal_relations::is_internal;
 use crate::privileges::permission_denied;
-use crate::session::Session;
+use crate::session_state::SessionState;
 
 /// How often the definitions and the users are read again, because one of them has changed meanwhile.
 const READS_MAX: usize = 100;
@@ -37,7 +38,7 @@ const WITH_SECRETS: &str = "-- This file has secrets and password verifiers. Pro
 
 /// A script that is being written.
 struct Dump<'a> {
-    session: &'a Session,
+    session: &'a SessionState,
     definitions: &'a SqlCatalog,
     access: &'a AccessState,
     with_secrets: bool,
@@ -45,32 +46,30 @@ struct Dump<'a> {
     lines: Vec<String>,
 }
 
-impl Session {
-    /// Returns the statements and comments in order. Changes of an open transaction are not included.
-    pub(crate) async fn dump(&mut self, with_secrets: bool) -> Result<Vec<String>, SqlError> {
-        self.privileges.identity.authorize_administrator("a dump").map_err(|denied| permission_denied(&denied))?;
-        self.shared.shard.catch_up_for_read().await.map_err(|error| propose(&error))?;
-        let action = if with_secrets { "dump_with_secrets" } else { "dump" };
-        self.privileges.identity.audit_change(action, Resource::CLUSTER, None);
+/// Returns the statements and comments in order. Changes of an open transaction are not included.
+pub(crate) async fn dump(session: &mut SessionState, with_secrets: bool) -> Result<Vec<String>, SqlError> {
+    session.privileges.identity.authorize_administrator("a dump").map_err(|denied| permission_denied(&denied))?;
+    session.shared.shard.catch_up_for_read().await.map_err(|error| propose(&error))?;
+    let action = if with_secrets { "dump_with_secrets" } else { "dump" };
+    session.privileges.identity.audit_change(action, Resource::CLUSTER, None);
 
-        let (definitions, access) = self.definitions_and_access()?;
-        let lines = Vec::from([HEADER, if with_secrets { WITH_SECRETS } else { WITHOUT_SECRETS }].map(str::to_owned));
-        let mut dump = Dump { session: self, definitions: &definitions, access: &access, with_secrets, lines };
-        dump.write()?;
-        Ok(dump.lines)
-    }
+    let (definitions, access) = definitions_and_access(&session.shared)?;
+    let lines = Vec::from([HEADER, if with_secrets { WITH_SECRETS } else { WITHOUT_SECRETS }].map(str::to_owned));
+    let mut dump = Dump { session, definitions: &definitions, access: &access, with_secrets, lines };
+    dump.write()?;
+    Ok(dump.lines)
+}
 
-    /// Both at the same moment.
-    fn definitions_and_access(&self) -> Result<(Arc<SqlCatalog>, Arc<AccessState>), SqlError> {
-        for _ in 0..READS_MAX {
-            let definitions = self.shared.definitions();
-            let access = self.shared.access.state();
-            if Arc::ptr_eq(definitions.stored(), self.shared.definitions().stored()) {
-                return Ok((definitions, access));
-            }
+/// Both at the same moment.
+fn definitions_and_access(shared: &EngineContext) -> Result<(Arc<SqlCatalog>, Arc<AccessState>), SqlError> {
+    for _ in 0..READS_MAX {
+        let definitions = shared.definitions();
+        let access = shared.access.state();
+        if Arc::ptr_eq(definitions.stored(), shared.definitions().stored()) {
+            return Ok((definitions, access));
         }
-        Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, "the definitions are changing").with_hint("try again"))
     }
+    Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, "the definitions are changing").with_hint("try again"))
 }
 
 impl Dump<'_> {
@@ -136,9 +135,9 @@ enum Rank {
 /// The definitions that users have created, in the order of the dump.
 fn ordered(definitions: &SqlCatalog) -> Vec<(Rank, Arc<CatalogItem>)> {
     // For each name, its rank and the length of its longest chain of inputs.
-    let mut places: BTreeMap<String, (Rank, usize)> = BTreeMap::new();
+    let mut sort_keys: BTreeMap<String, (Rank, usize)> = BTreeMap::new();
     for item in definitions.inputs_first() {
-        let inputs = Vec::from_iter(item.uses.iter().filter_map(|used| places.get(used).copied()));
+        let inputs = Vec::from_iter(item.uses.iter().filter_map(|used| sort_keys.get(used).copied()));
         let rank = match item.kind {
             DefinitionKind::Schema => Rank::Schema,
             DefinitionKind::Connection => Rank::Connection,
@@ -152,12 +151,12 @@ fn ordered(definitions: &SqlCatalog) -> Vec<(Rank, Arc<CatalogItem>)> {
             DefinitionKind::Sink => Rank::Sink,
         };
         let depth = inputs.iter().filter(|(own, _)| *own == rank).map(|(_, depth)| depth + 1).max().unwrap_or(0);
-        places.insert(item.name.clone(), (rank, depth));
+        sort_keys.insert(item.name.clone(), (rank, depth));
     }
 
     let mut all = Vec::from_iter(definitions.all().filter(|item| !is_internal(item)));
-    all.sort_by_key(|item| places[&item.name]);
-    all.into_iter().map(|item| (places[&item.name].0, Arc::clone(item))).collect()
+    all.sort_by_key(|item| sort_keys[&item.name]);
+    all.into_iter().map(|item| (sort_keys[&item.name].0, Arc::clone(item))).collect()
 }
 
 fn literal(text: &str) -> String {

@@ -5,10 +5,11 @@
 //!
 //! A forwarded statement only reads, so it can be sent again until its first rows have arrived. It is never forwarded twice.
 
-mod connection;
-mod feed;
-mod members;
-mod message;
+pub(crate) mod connection;
+mod dispatch;
+pub(crate) mod feed;
+pub(crate) mod members;
+pub(crate) mod message;
 mod serve;
 
 use std::sync::Arc;
@@ -28,20 +29,23 @@ use daybook_view::ViewHandle;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use self::connection::Call;
-pub(crate) use self::connection::MEMBER_LOST;
-pub(crate) use self::feed::ForwardedFeed;
+use self::dispatch::{Dispatch, describe_locations, names};
 pub use self::members::ConnectMember;
-pub(crate) use self::members::Members;
-use self::members::{Dispatch, describe_locations, names};
-pub(crate) use self::message::Purpose;
-use self::message::{Client, DECLINED, Forwarded, Message, Reply, Request, unexpected};
-use crate::execute::Rows;
-use crate::names::Uses;
+use self::message::{Client, DECLINED, Forwarded, Message, Purpose, Reply, Request, unexpected};
+use crate::engine_context::EngineContext;
+use crate::execute::own_changes::has_written;
+use crate::output::{self, Rows};
 use crate::plan::Planned;
-use crate::position::{RequestedPosition, WaitLimit, reach, without_offsets};
+use crate::plan_inputs::Uses;
+use crate::position::{WaitLimit, reach, without_offsets};
+use crate::read_at::ReadAt;
+use crate::requested_position::RequestedPosition;
+use crate::session_state::SessionState;
+use crate::settings::Settings;
 use crate::statement::QueryStatement;
 use crate::statement_timeout::limit_planning;
-use crate::{Answer, RowsTag, Session, output};
+use crate::transaction::Transaction;
+use crate::{Answer, RowsTag};
 
 /// These functions use or change state that only the member of the client has.
 const SESSION_FUNCTIONS: &[&str] = &[
@@ -81,198 +85,208 @@ impl Planned {
     }
 }
 
-impl Session {
-    /// Decides where a query runs. Returns the inputs that another member must have, or `None` if it runs here.
-    pub(crate) fn remote_inputs(
-        &self,
-        planned: &Planned,
-        query: &QueryStatement,
-    ) -> Result<Option<Vec<Arc<CatalogItem>>>, SqlError> {
-        if planned.handles().all(ViewHandle::is_settled) {
-            return Ok(None);
-        }
-        if self.forwarded_position.is_some() {
-            return if planned.reads_elsewhere() { Err(declined()) } else { Ok(None) };
-        }
-        let absent = Vec::from_iter(planned.stored_inputs().filter(|input| !self.shared.views.is_here(input)).cloned());
-        if absent.is_empty() && !planned.reads_elsewhere() {
-            return Ok(None);
-        }
-        let Some(obstacle) = self.obstacle(planned, query) else {
-            return Ok(Some(planned.stored_inputs().cloned().collect()));
-        };
-        // During a move, both the old and the new members maintain the relation.
-        if !planned.reads_elsewhere() {
-            return Ok(None);
-        }
-
-        let message = format!(
-            "this member does not have {}, and cannot forward a statement that {obstacle}",
-            names(&self.privileges, &absent)
-        );
-        let error = SqlError::unsupported(message)
-            .with_detail(describe_locations(&self.privileges, &absent))
-            .with_hint("connect to such a member, or copy the rows first with CREATE TEMPORARY TABLE … AS SELECT");
-        if absent.iter().any(|input| input.kind != DefinitionKind::Table) {
-            return Err(error);
-        }
-
-        // The scan of a table replays its topic, and fails if records are missing from it.
-        let message = format!("{}, so it reads the topic instead", error.message);
-        self.at.notices.push(SqlError { sqlstate: sqlstate::WARNING, message, ..error });
-        Ok(None)
+/// Decides where a query runs. Returns the inputs that another member must have, or `None` if it runs here.
+pub(crate) fn remote_inputs(
+    session: &SessionState,
+    planned: &Planned,
+    query: &QueryStatement,
+) -> Result<Option<Vec<Arc<CatalogItem>>>, SqlError> {
+    if planned.handles().all(ViewHandle::is_settled) {
+        return Ok(None);
+    }
+    if session.request.forwarded_position.is_some() {
+        return if planned.reads_elsewhere() { Err(declined()) } else { Ok(None) };
+    }
+    let absent = Vec::from_iter(planned.stored_inputs().filter(|input| !session.shared.views.is_here(input)).cloned());
+    if absent.is_empty() && !planned.reads_elsewhere() {
+        return Ok(None);
+    }
+    let Some(obstacle) = obstacle(&session.shared, &session.transaction, &session.at, planned, query) else {
+        return Ok(Some(planned.stored_inputs().cloned().collect()));
+    };
+    // During a move, both the old and the new members maintain the relation.
+    if !planned.reads_elsewhere() {
+        return Ok(None);
     }
 
-    /// Says why another member would not give the same result.
-    fn obstacle(&self, planned: &Planned, query: &QueryStatement) -> Option<String> {
-        let uses = &planned.uses;
-        let committed = self.shared.definitions();
-        let is_changed = |used: &Arc<CatalogItem>| {
-            used.altered == UNCOMMITTED || committed.get(&used.name).is_none_or(|known| known.id != used.id)
-        };
-        let mut used = uses.definitions.iter().filter_map(|name| planned.definitions.get(name));
-
-        let obstacle = if query.text.is_empty() {
-            "is a write other than a plain INSERT … SELECT"
-        } else if uses.definitions.iter().any(|name| is_temporary(name)) {
-            "reads a temporary table or view"
-        } else if uses.files {
-            "reads files"
-        } else if !uses.daybook_relations.is_empty() {
-            "reads the schema daybook"
-        } else if query.as_of.is_none() && (self.has_written(&uses.reads) || self.has_written(&uses.view_inputs)) {
-            "reads a table that its transaction has written to"
-        } else if !self.transaction.pending.is_empty()
-            && (uses.system || !uses.restricted.is_empty() || used.any(is_changed))
-        {
-            "depends on definitions that its transaction has changed"
-        } else {
-            return session_function(&query.query).map(|name| format!("calls {name}()"));
-        };
-        Some(obstacle.to_owned())
+    let message = format!(
+        "this member does not have {}, and cannot forward a statement that {obstacle}",
+        names(&session.privileges, &absent)
+    );
+    let error = SqlError::unsupported(message)
+        .with_detail(describe_locations(&session.privileges, &absent))
+        .with_hint("connect to such a member, or copy the rows first with CREATE TEMPORARY TABLE … AS SELECT");
+    if absent.iter().any(|input| input.kind != DefinitionKind::Table) {
+        return Err(error);
     }
 
-    /// Runs a query on another member, and returns its rows with the columns of `planned`.
-    pub(crate) async fn forward_query(
-        &mut self,
-        planned: &Planned,
-        statement: RemoteStatement<'_>,
-        purpose: Purpose,
-    ) -> Result<Rows, SqlError> {
-        let (_, (schema, rows)) = self.forward_rows(statement, purpose).await?;
-        let columns = |schema: &Schema| {
-            Vec::from_iter(schema.fields().iter().map(|field| (field.name().clone(), field.data_type().clone())))
-        };
-        if columns(&schema) != columns(&planned.schema) {
-            let message = "the columns of the query have changed while it was forwarded";
-            return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the statement again"));
+    // The scan of a table replays its topic, and fails if records are missing from it.
+    let message = format!("{}, so it reads the topic instead", error.message);
+    session.at.notices.push(SqlError { sqlstate: sqlstate::WARNING, message, ..error });
+    Ok(None)
+}
+
+/// Says why another member would not give the same result.
+fn obstacle(
+    shared: &EngineContext,
+    transaction: &Transaction,
+    at: &ReadAt,
+    planned: &Planned,
+    query: &QueryStatement,
+) -> Option<String> {
+    let uses = &planned.uses;
+    let committed = shared.definitions();
+    let is_changed = |used: &Arc<CatalogItem>| {
+        used.altered == UNCOMMITTED || committed.get(&used.name).is_none_or(|known| known.id != used.id)
+    };
+    let mut used = uses.definitions.iter().filter_map(|name| planned.definitions.get(name));
+
+    let obstacle = if query.text.is_empty() {
+        "is a write other than a plain INSERT … SELECT"
+    } else if uses.definitions.iter().any(|name| is_temporary(name)) {
+        "reads a temporary table or view"
+    } else if uses.files {
+        "reads files"
+    } else if !uses.daybook_relations.is_empty() {
+        "reads the schema daybook"
+    } else if query.as_of.is_none() && (has_written(at, &uses.reads) || has_written(at, &uses.view_inputs)) {
+        "reads a table that its transaction has written to"
+    } else if !transaction.pending.is_empty() && (uses.system || !uses.restricted.is_empty() || used.any(is_changed)) {
+        "depends on definitions that its transaction has changed"
+    } else {
+        return session_function(&query.query).map(|name| format!("calls {name}()"));
+    };
+    Some(obstacle.to_owned())
+}
+
+/// Runs a query on another member, and returns its rows with the columns of `planned`.
+pub(crate) async fn forward_query(
+    session: &mut SessionState,
+    planned: &Planned,
+    statement: RemoteStatement<'_>,
+    purpose: Purpose,
+) -> Result<Rows, SqlError> {
+    let (_, (schema, rows)) = forward_rows(session, statement, purpose).await?;
+    let columns = |schema: &Schema| {
+        Vec::from_iter(schema.fields().iter().map(|field| (field.name().clone(), field.data_type().clone())))
+    };
+    if columns(&schema) != columns(&planned.schema) {
+        let message = "the columns of the query have changed while it was forwarded";
+        return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the statement again"));
+    }
+    Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, session.settings.statement_timeout())))
+}
+
+/// Runs an EXPLAIN on another member, and adds a line that names the member.
+pub(crate) async fn forward_explain(
+    session: &mut SessionState,
+    statement: RemoteStatement<'_>,
+) -> Result<Answer, SqlError> {
+    if session.request.forwarded_position.is_some() {
+        return Err(declined());
+    }
+
+    let (node, (schema, rows)) = forward_rows(session, statement, Purpose::Read).await?;
+    let (_, last) = output::one(output::texts(&[("QUERY PLAN", vec![Some(format!("forwarded to node {node}"))])]));
+    let rows = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows.chain(last)));
+    Ok(Answer::Rows { schema, rows, tag: RowsTag::Explain })
+}
+
+async fn forward_rows(
+    session: &mut SessionState,
+    statement: RemoteStatement<'_>,
+    purpose: Purpose,
+) -> Result<(NodeId, Rows), SqlError> {
+    let is_as_of = statement.wanted.is_as_of();
+    let timeout = session.settings.statement_timeout();
+    let started = limit_planning(forward(session, statement, purpose), timeout).await?;
+    let (call, Reply::Started { lsn, reads }, message) = started else {
+        return Err(unexpected());
+    };
+    session.transaction.reads.forwarded = Some(reads);
+
+    if let Some(lsn) = lsn {
+        // The other member can be ahead, and the next statements of the transaction read here at the same LSN.
+        if session.transaction.keeps_snapshot() {
+            reach_log(&session.shared, &session.settings, &session.at, lsn).await?;
         }
-        Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, self.settings.statement_timeout())))
+        session.has_read(&without_offsets(lsn), is_as_of);
     }
 
-    /// Runs an EXPLAIN on another member, and adds a line that names the member.
-    pub(crate) async fn forward_explain(&mut self, statement: RemoteStatement<'_>) -> Result<Answer, SqlError> {
-        if self.forwarded_position.is_some() {
-            return Err(declined());
-        }
+    let node = call.node();
+    let (schema, first) = output::one(message.rows()?);
+    let rest = stream::try_unfold(call, next_rows).map_err(|error| DataFusionError::External(Box::new(error)));
+    Ok((node, (Arc::clone(&schema), Box::pin(RecordBatchStreamAdapter::new(schema, first.chain(rest))))))
+}
 
-        let (node, (schema, rows)) = self.forward_rows(statement, Purpose::Read).await?;
-        let (_, last) = output::one(output::texts(&[("QUERY PLAN", vec![Some(format!("forwarded to node {node}"))])]));
-        let rows = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows.chain(last)));
-        Ok(Answer::Rows { schema, rows, tag: RowsTag::Explain })
+/// Starts a statement on another member. Returns the call and its first reply.
+async fn forward(
+    session: &mut SessionState,
+    statement: RemoteStatement<'_>,
+    purpose: Purpose,
+) -> Result<(Call, Reply, Message), SqlError> {
+    let RemoteStatement { inputs, text, parameters, wanted } = statement;
+    let snapshot = session.transaction.snapshot.as_ref().map(|cut| cut.lsn);
+    let window_bytes = purpose.window_bytes();
+    let (wanted, needed) = match purpose {
+        Purpose::Write => (wanted, session.shared.shard.applied()),
+        _ => position_for_read(&session.shared, &session.settings, &session.transaction, wanted),
+    };
+
+    let client = Client {
+        identity: session.privileges.identity.export(),
+        user: session.client.user.clone(),
+        database: session.client.database.clone(),
+        settings: session.settings.changed().without_token(),
+    };
+    let start = Request::Start(Box::new(Forwarded {
+        client,
+        text,
+        purpose,
+        token: session.shared.shard.token(needed).to_string(),
+        wanted,
+        snapshot,
+        reads_history: session.transaction.reads_history,
+        now_ms: session.transaction.now_ms,
+    }));
+
+    let dispatch = Dispatch {
+        privileges: session.privileges.clone(),
+        inputs,
+        start: Message::new(&start).with_parameters(parameters)?,
+        window_bytes,
+        notices: session.at.notices.clone(),
+        wait: session.settings.wait(),
+    };
+    dispatch.run().await
+}
+
+/// The position at which another member reads, and the entry that it must have applied before it plans the query.
+///
+/// Members that have lost their leader can have stopped at different entries. A stale read must then still work, so it
+/// waits only for the definitions, which include the row policies.
+fn position_for_read(
+    shared: &EngineContext,
+    settings: &Settings,
+    transaction: &Transaction,
+    wanted: RequestedPosition,
+) -> (RequestedPosition, Lsn) {
+    let shard = &shared.shard;
+    let is_cut_off = || settings.token().is_empty() && shard.serves_without_leader();
+    let is_stale = transaction.snapshot.is_none()
+        && !wanted.is_as_of()
+        && (wanted == RequestedPosition::Available || is_cut_off());
+    if !is_stale {
+        return (wanted, shard.applied());
     }
 
-    async fn forward_rows(
-        &mut self,
-        statement: RemoteStatement<'_>,
-        purpose: Purpose,
-    ) -> Result<(NodeId, Rows), SqlError> {
-        let is_as_of = statement.wanted.is_as_of();
-        let timeout = self.settings.statement_timeout();
-        let started = limit_planning(self.forward(statement, purpose), timeout).await?;
-        let (call, Reply::Started { lsn, reads }, message) = started else {
-            return Err(unexpected());
-        };
-        self.transaction.reads.forwarded = Some(reads);
+    let last_definition = shared.definitions().all().map(|item| item.altered).max();
+    (RequestedPosition::Available, last_definition.unwrap_or_default())
+}
 
-        if let Some(lsn) = lsn {
-            // The other member can be ahead, and the next statements of the transaction read here at the same LSN.
-            if self.keeps_snapshot() {
-                self.reach_log(lsn).await?;
-            }
-            self.has_read(&without_offsets(lsn), is_as_of);
-        }
-
-        let node = call.node();
-        let (schema, first) = output::one(message.rows()?);
-        let rest = stream::try_unfold(call, next_rows).map_err(|error| DataFusionError::External(Box::new(error)));
-        Ok((node, (Arc::clone(&schema), Box::pin(RecordBatchStreamAdapter::new(schema, first.chain(rest))))))
-    }
-
-    /// Starts a statement on another member. Returns the call and its first reply.
-    async fn forward(
-        &mut self,
-        statement: RemoteStatement<'_>,
-        purpose: Purpose,
-    ) -> Result<(Call, Reply, Message), SqlError> {
-        let RemoteStatement { inputs, text, parameters, wanted } = statement;
-        let snapshot = self.transaction.snapshot.as_ref().map(|cut| cut.lsn);
-        let window_bytes = purpose.window_bytes();
-        let (wanted, needed) = match purpose {
-            Purpose::Write => (wanted, self.shared.shard.applied()),
-            _ => self.position_for_read(wanted),
-        };
-
-        let client = Client {
-            identity: self.privileges.identity.export(),
-            user: self.user.clone(),
-            database: self.database.clone(),
-            settings: self.settings.changed().without_token(),
-        };
-        let start = Request::Start(Box::new(Forwarded {
-            client,
-            text,
-            purpose,
-            token: self.shared.shard.token(needed).to_string(),
-            wanted,
-            snapshot,
-            reads_history: self.transaction.reads_history,
-            now_ms: self.transaction.now_ms,
-        }));
-
-        let dispatch = Dispatch {
-            privileges: self.privileges.clone(),
-            inputs,
-            start: Message::new(&start).with_parameters(parameters)?,
-            window_bytes,
-            notices: self.notices(),
-            wait: self.settings.wait(),
-        };
-        dispatch.run().await
-    }
-
-    /// The position at which another member reads, and the entry that it must have applied before it plans the query.
-    ///
-    /// Members that have lost their leader can have stopped at different entries. A stale read must then still work, so it
-    /// waits only for the definitions, which include the row policies.
-    fn position_for_read(&self, wanted: RequestedPosition) -> (RequestedPosition, Lsn) {
-        let shard = &self.shared.shard;
-        let is_cut_off = || self.settings.token().is_empty() && shard.serves_without_leader();
-        let is_stale = self.transaction.snapshot.is_none()
-            && !wanted.is_as_of()
-            && (wanted == RequestedPosition::Available || is_cut_off());
-        if !is_stale {
-            return (wanted, shard.applied());
-        }
-
-        let last_definition = self.shared.definitions().all().map(|item| item.altered).max();
-        (RequestedPosition::Available, last_definition.unwrap_or_default())
-    }
-
-    async fn reach_log(&mut self, lsn: Lsn) -> Result<(), SqlError> {
-        let notices = self.notices();
-        reach(&self.shared.shard, &Uses::default(), lsn, WaitLimit::new(self.settings.wait(), &notices)).await
-    }
+async fn reach_log(shared: &EngineContext, settings: &Settings, at: &ReadAt, lsn: Lsn) -> Result<(), SqlError> {
+    let notices = at.notices.clone();
+    reach(&shared.shard, &Uses::default(), lsn, WaitLimit::new(settings.wait(), &notices)).await
 }
 
 async fn next_rows(mut call: Call) -> Result<Option<(RecordBatch, Call)>, SqlError> {

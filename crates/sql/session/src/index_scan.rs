@@ -169,13 +169,13 @@ impl RangeScan {
         let is_next = |value: &Expr| next.as_ref().is_some_and(|next| is_part(value, next));
         let mut scan = Self { key, equal, from: None, to: None, pattern: None, is_ordered: order.is_some_and(is_next) };
         for (_, test) in tests.iter().filter(|(value, _)| is_next(value)) {
-            let (place, value) = match test {
+            let (slot, value) = match test {
                 Test::From(value) => (&mut scan.from, value),
                 Test::To(value) => (&mut scan.to, value),
                 Test::Like(value) => (&mut scan.pattern, value),
                 Test::Equal(_) => continue,
             };
-            place.get_or_insert_with(|| value.clone());
+            slot.get_or_insert_with(|| value.clone());
         }
         scan
     }

@@ -3,15 +3,11 @@
 //! They have names only so that they can be stored as definitions. The rules for those names say nothing about their rows,
 //! so no statement of any user finds them by name. The one exception is `DROP` of a replacement that a crash has left.
 
-use std::sync::Arc;
-
 use daybook_sink::sink_of_view;
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::sqlstate;
 
 use crate::SqlError;
-use crate::session::Session;
-use crate::statement::Kind;
 
 /// Whether the definition belongs to a sink or to another view.
 pub(crate) fn is_internal(definition: &CatalogItem) -> bool {
@@ -36,24 +32,4 @@ pub(crate) fn refuse_view_of_sink(name: &str) -> Result<(), SqlError> {
     }
     let message = format!("the name \"{name}\" is reserved for the view of a sink");
     Err(SqlError::new(sqlstate::RESERVED_NAME, message).with_hint("use the statements for sinks, such as DROP SINK"))
-}
-
-impl Session {
-    /// The definition that a statement means by this stored name.
-    pub(crate) fn named_definition(&self, name: &str) -> Option<Arc<CatalogItem>> {
-        self.definitions().get(name).filter(|found| !is_internal(found)).cloned()
-    }
-
-    /// Fails if the statement would change or drop the view of a sink.
-    pub(crate) fn refuse_internal_target(&self, kind: &Kind) -> Result<(), SqlError> {
-        match kind {
-            Kind::Alter(alter) => refuse_view_of_sink(&alter.name),
-            Kind::Drop(drop) => {
-                let definitions = self.definitions();
-                let is_left = |name: &str| definitions.get(name).is_some_and(|found| is_replacement(found));
-                drop.names.iter().filter(|name| !is_left(name)).try_for_each(|name| refuse_view_of_sink(name))
-            }
-            _ => Ok(()),
-        }
-    }
 }

@@ -14,7 +14,7 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Pla
 use daybook_query::{SqlError, to_sql_error};
 use futures::StreamExt;
 
-use crate::running_statement::check_interruption;
+use crate::interruption::check_interruption;
 
 const NAME: &str = "InterruptibleExec";
 

@@ -19,9 +19,11 @@ use daybook_view::{TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
 use crate::catalog;
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 use crate::internal_relations::is_internal;
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, Readable};
+use crate::plan_inputs::Uses;
+use crate::privileges::readable::Readable;
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges};
 use crate::read_at::ReadAt;
 use crate::relations::{TopicScan, ViewScan};
 use crate::row_security::{PolicyContext, RowAccess};
@@ -47,42 +49,6 @@ pub(crate) struct SessionNames {
     /// Set for a subscription, in whose whole query the parameters, the user and the settings are constants.
     pub bound_parameters: Option<Arc<[(FieldRef, ScalarValue)]>>,
     uses: Arc<Mutex<Uses>>,
-}
-
-/// The inputs of a plan.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Uses {
-    /// The definitions that the plan refers to directly.
-    pub definitions: Vec<String>,
-    pub views: Vec<(String, ViewHandle)>,
-    /// The tables with keys whose rows are stored.
-    pub tables: Vec<TableHandle>,
-    pub topics: bool,
-    /// Whether it reads records that are not those of `tables`.
-    pub replays: bool,
-    /// Whether it calls `row_versions`.
-    pub row_versions: bool,
-    /// Whether the plan reads system relations, which show current state and cannot be maintained.
-    pub system: bool,
-    /// Whether it reads files. The next plan can find other files, and other columns.
-    pub files: bool,
-    /// The names of the system relations in the schema `daybook`.
-    pub daybook_relations: Vec<String>,
-    /// What the query names. The user must be allowed to read it.
-    pub reads: Vec<Readable>,
-    /// What the views in the query read.
-    pub view_inputs: Vec<Readable>,
-    /// The relations whose policies apply to the plan.
-    pub restricted: Vec<String>,
-    last_denied: Option<Readable>,
-}
-
-impl Uses {
-    pub fn add_definition(&mut self, name: &str) {
-        if !self.definitions.iter().any(|known| known == name) {
-            self.definitions.push(name.to_owned());
-        }
-    }
 }
 
 impl SessionNames {
@@ -232,7 +198,7 @@ impl SessionNames {
     /// Resolves a table or a view for a query, and checks the right to read it. It does not apply row policies.
     pub fn defined(&self, definition: &CatalogItem) -> Result<Named, SqlError> {
         let readable = self.privileges.readable(definition);
-        if crate::execute::write::is_blind_target(&self.at, &definition.name) {
+        if crate::written_rows::is_blind_target(&self.at, &definition.name) {
             Self { is_inside_view: true, ..self.clone() }.read(readable.clone())?;
         } else {
             self.read(readable.clone())?;
@@ -285,7 +251,7 @@ impl SessionNames {
                     && let daybook_view::ViewState::Stalled { reason } = view.status().state
                 {
                     let stalled = daybook_view::SnapshotError::Stalled { view: definition.name.clone(), reason };
-                    return Err(self.privileges.redact(crate::relations::snapshot_error(&stalled), &[]));
+                    return Err(self.privileges.redact(crate::scan_error::snapshot_error(&stalled), &[]));
                 }
 
                 if !uses.views.iter().any(|(name, _)| *name == definition.name) {
@@ -353,7 +319,7 @@ impl SessionNames {
 
 impl Names for SessionNames {
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
-        if let Some(rows) = crate::execute::write::written_relation(&self.at, schema, name) {
+        if let Some(rows) = crate::written_rows::written_relation(&self.at, schema, name) {
             return Ok(Some(Named::Table(rows)));
         }
 

@@ -14,6 +14,9 @@ use futures::StreamExt;
 
 use crate::statement_timeout;
 
+/// A schema and a stream of rows.
+pub(crate) type Rows = (SchemaRef, SendableRecordBatchStream);
+
 /// Converts a plan's schema to the schema that clients see.
 pub(crate) fn schema(planned: &Schema) -> SchemaRef {
     let field = |field: &Arc<Field>| {

@@ -18,7 +18,7 @@ use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_view::{OwnerCheck, OwnerVerdict};
 use parking_lot::Mutex;
 
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 use crate::privileges::{Basis, INSUFFICIENT_PRIVILEGE, Privileges};
 
 const REMEDY: &str = "grant that right, or choose another owner with ALTER … OWNER TO";

@@ -3,14 +3,12 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
-use daybook_query::{
-    AsOf, QueryContext, SqlError, cast_parameters, to_sql_error, transform_plan, visit_plan_expressions,
-};
+use daybook_query::{QueryContext, SqlError, cast_parameters, to_sql_error, transform_plan, visit_plan_expressions};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 
@@ -19,13 +17,12 @@ use crate::catalog::pg::{fill, nothing};
 use crate::functions::set_config::{SET_CONFIG, check_calls};
 use crate::functions::signal_backend::refuse_misplaced_calls;
 use crate::key_lookup::KeyLookup;
-use crate::names::{SessionNames, Uses};
+use crate::names::SessionNames;
 use crate::output;
-use crate::row_security::AppliedPolicies;
+use crate::plan_inputs::Uses;
+use crate::row_security::applied::AppliedPolicies;
+use crate::statement::query::{PARAMETERS_MAX, give_position};
 use crate::statement::{Kind, QueryStatement};
-
-/// The protocol's limit on the number of parameters.
-const PARAMETERS_MAX: usize = 65_535;
 
 /// Maximum cached plans per session.
 const PLANS_MAX: usize = 256;
@@ -55,6 +52,8 @@ pub(crate) struct Planned {
 /// Plans by statement.
 #[derive(Debug, Default)]
 pub(crate) struct Plans {
+    /// The planning context for the current settings, with the value of `transaction_read_only` that its functions report.
+    pub context: Option<(QueryContext, bool)>,
     kept: HashMap<usize, CachedPlan>,
     clock: u64,
 }
@@ -217,22 +216,6 @@ fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> V
         }
     }
     known
-}
-
-/// Assigns the required type to a parameter that is the entire AS OF value.
-pub(crate) fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
-    let Some(as_of) = as_of else { return };
-    let Some(number) = as_of.expression().strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) else {
-        return;
-    };
-    let kind = match as_of {
-        AsOf::Lsn(_) => DataType::Int64,
-        AsOf::Timestamp(_) => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
-    };
-    if (1..=PARAMETERS_MAX).contains(&number) {
-        given.resize(given.len().max(number), None);
-        given[number - 1].get_or_insert(kind);
-    }
 }
 
 /// The types of all parameters, and whether each was given or inferred.

@@ -7,34 +7,15 @@ use daybook_shards::{Cut, NearestCut, PastPosition, ShardClient, Token};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::SnapshotError;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::names::Uses;
-use crate::relations::snapshot_error;
+use crate::plan_inputs::Uses;
+use crate::requested_position::RequestedPosition;
+use crate::scan_error::snapshot_error;
 use crate::{Notices, view_progress};
 
 /// The token for everything that the databases of sources have committed when a statement begins.
 pub(crate) const SOURCES_TOKEN: &str = "sources";
-
-/// The position that a statement requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum RequestedPosition {
-    /// This LSN or a later one.
-    AtLeast(Lsn),
-    /// The position that views can serve without waiting.
-    Available,
-    Exactly(Lsn),
-    /// The state at this time.
-    Time(TimestampMs),
-}
-
-impl RequestedPosition {
-    /// Whether the statement has AS OF.
-    pub fn is_as_of(self) -> bool {
-        matches!(self, Self::Exactly(_) | Self::Time(_))
-    }
-}
 
 /// A statement's deadline for waiting, and the queue for notices about the wait.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,9 @@
 //! A query needs READ on what it names, but not on the inputs of its views. Errors and notices can quote records, so they
 //! lose their details if the user may not read those inputs.
 
+pub(crate) mod default_grants;
 mod definitions;
+pub(crate) mod readable;
 
 use std::sync::Arc;
 
@@ -12,18 +14,18 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_auth::{Denied, Identity, Operation, Resource};
 use daybook_query::{SqlError, to_sql_error};
-use daybook_relation::{TableDefinition, schema_type_of_option};
+use daybook_relation::schema_type_of_option;
 use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_sql_catalog::CatalogItem;
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::PartitionId;
 use futures::TryStreamExt;
 use parking_lot::Mutex;
 
 pub(crate) use self::definitions::{Basis, OWN_TOPIC_KEY};
-use crate::engine::EngineContext;
+use self::readable::{Readable, is_restricted};
+use crate::engine_context::EngineContext;
 use crate::internal_relations::final_name;
-use crate::row_security::is_restricted;
 
 pub(crate) const INSUFFICIENT_PRIVILEGE: &str = sqlstate::INSUFFICIENT_PRIVILEGE;
 /// The message contains the error that stopped a view.
@@ -36,45 +38,6 @@ pub(crate) struct Privileges {
     pub shared: Arc<EngineContext>,
     /// The clones for one session share it.
     pub basis: Arc<Mutex<Basis>>,
-}
-
-/// Data that a statement reads.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Readable {
-    /// Rules for its name and for its topic apply, and so do denials for the subjects whose schemas it decodes.
-    Table {
-        name: String,
-        topic: String,
-        subjects: Vec<String>,
-    },
-    /// Also a name that does not exist, so that a denial does not reveal whether it does.
-    View(String),
-    Topic(String),
-    AllEvents,
-    /// The rows of a relation with row security, including those that its policies hide. Errors and statistics can reveal them.
-    AllRows {
-        name: String,
-        /// Whether the query applies the user's own policies, and these depend only on the row and the session.
-        allows_history: bool,
-    },
-}
-
-impl Readable {
-    /// The rows of `table`, which the rules know as `name`.
-    pub fn table(name: String, table: &TableDefinition) -> Self {
-        Self::Table { name, topic: table.topic.clone(), subjects: table.subjects() }
-    }
-
-    /// The same data, with the name that it has in `current`.
-    pub fn renamed(&self, earlier: &SqlCatalog, current: &SqlCatalog) -> Self {
-        let mut readable = self.clone();
-        if let Self::Table { name, .. } | Self::View(name) | Self::AllRows { name, .. } = &mut readable
-            && let Some(found) = earlier.get(name).and_then(|found| current.by_id(found.id))
-        {
-            name.clone_from(&found.name);
-        }
-        readable
-    }
 }
 
 impl Privileges {

@@ -22,7 +22,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::Sql;
 use crate::checks::Checks;
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 use crate::running_statement::RunningStatement;
 
 /// The records that are decoded at once.

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use daybook_relation::{Relation, ScanReport};
-use daybook_shards::Cut;
+use daybook_relation::{Relation, ScanReport, TableDefinition};
+use daybook_shards::{Cut, ShardClient};
 use daybook_sql_catalog::SqlCatalog;
+use daybook_text::is_temporary;
 use daybook_types::Lsn;
 use daybook_view::{IndexKey, ViewHandle};
 use daybook_write::Writes;
 use parking_lot::Mutex;
 
-use crate::cursor::Declaration;
-use crate::engine::EngineContext;
-use crate::execute::write::WrittenRows;
-use crate::functions::set_config::SettingChange;
+use crate::SqlError;
+use crate::engine_context::EngineContext;
 use crate::notices::Notices;
 use crate::omitted_records::Reports;
 use crate::temporary::Temporary;
+use crate::written_rows::WrittenRows;
 
 /// Set before a statement's scans are planned; a session runs one statement at a time.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub(crate) struct ReadAt {
     pub indexes: Mutex<Vec<String>>,
     /// The rows that the open transaction has written.
     pub writes: Mutex<Option<Writes>>,
-    pub temporary: Temporary,
+    pub temporary: Arc<Temporary>,
     pub sequences: Mutex<crate::sequences::SessionSequences>,
     /// Set during a statement that writes.
     pub written: Mutex<Option<WrittenRows>>,
@@ -49,6 +49,24 @@ pub(crate) struct ReadAt {
     pub setting_changes: Mutex<Option<Vec<SettingChange>>>,
     pub cursors: Mutex<Vec<Arc<Declaration>>>,
     pub files: crate::files::StatementFiles,
+}
+
+/// A row of `pg_cursors`.
+#[derive(Debug)]
+pub(crate) struct Declaration {
+    pub name: String,
+    pub text: String,
+    pub hold: bool,
+    pub created_ms: i64,
+}
+
+/// The arguments of one call.
+#[derive(Debug)]
+pub(crate) struct SettingChange {
+    pub name: String,
+    /// `None` restores the initial value.
+    pub value: Option<String>,
+    pub is_local: bool,
 }
 
 impl ReadAt {
@@ -105,5 +123,23 @@ impl ReadAt {
 
     pub fn lsn(&self) -> Lsn {
         self.cut.lock().as_ref().map_or(Lsn(0), |cut| cut.lsn)
+    }
+}
+
+impl ReadAt {
+    /// Reads the records of `table` that are not in the log.
+    pub fn read_writes<T>(
+        &self,
+        shard: &ShardClient,
+        table: &TableDefinition,
+        read: impl FnOnce(&Writes) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        if is_temporary(&table.name) {
+            return read(self.temporary.rows.lock().get(&table.topic, &shard.erasures())?);
+        }
+        match &*self.writes.lock() {
+            Some(writes) => read(writes),
+            None => read(&Writes::new(Default::default())),
+        }
     }
 }

@@ -9,27 +9,24 @@ use daybook_text::sqlstate;
 
 use crate::read_at::ReadAt;
 use crate::statement::{Kind, SettingStatement, Show};
-use crate::{Session, SqlError, Statement};
+use crate::{SqlError, Statement};
 
-impl Session {
-    /// Checks that `statements` is one statement that only reads, and disables the functions that have effects outside this
-    /// session. No statement can enable them again. Fails with SQLSTATE 25006.
-    pub fn restrict_to_reading(&mut self, statements: &[Statement]) -> Result<(), SqlError> {
-        self.at.only_reads.store(true, Ordering::Relaxed);
-        match statements {
-            [] => Ok(()),
-            [only] => match &*only.kind {
-                Kind::Show(Show::Dump { with_secrets: true }) => Err(refused("a dump with secrets")),
-                kind if only_reads(kind) => Ok(()),
-                _ => Err(refused(&format!("this {} statement", only.verb()))),
-            },
-            _ => Err(refused("several statements")),
-        }
+/// Does the work of [`crate::Session::restrict_to_reading`].
+pub(crate) fn allow_only_reads(at: &ReadAt, statements: &[Statement]) -> Result<(), SqlError> {
+    at.only_reads.store(true, Ordering::Relaxed);
+    match statements {
+        [] => Ok(()),
+        [only] => match &*only.kind {
+            Kind::Show(Show::Dump { with_secrets: true }) => Err(refused("a dump with secrets")),
+            kind if only_reads(kind) => Ok(()),
+            _ => Err(refused(&format!("this {} statement", only.verb()))),
+        },
+        _ => Err(refused("several statements")),
     }
 }
 
 impl ReadAt {
-    /// Checks that `function` may have an effect. Fails after [`Session::restrict_to_reading`]. A function calls this
+    /// Checks that `function` may have an effect. Fails after [`crate::Session::restrict_to_reading`]. A function calls this
     /// before it changes anything outside its session.
     pub fn permit_effect(&self, function: &str) -> Result<(), SqlError> {
         if self.only_reads.load(Ordering::Relaxed) { Err(refused(&format!("{function}()"))) } else { Ok(()) }

@@ -23,6 +23,7 @@ use crate::forward_scan::forward_scan;
 use crate::index_scan::read_range;
 use crate::read_at::ReadAt;
 use crate::row_steps::RowSteps;
+use crate::scan_error::snapshot_error;
 use crate::stored_scan::StoredScan;
 use crate::table_lookup::TableLookup;
 
@@ -269,29 +270,5 @@ impl ViewScan {
         let explain = |_: &str, error: SnapshotError| snapshot_error(&error);
         let scan = StoredScan { relation: &self.view, schema, reports_size: self.reports_size, explain };
         scan.plan(state, parts, projection, filters)
-    }
-}
-
-/// Internal SQLSTATE codes (class DB) that make the engine try another position.
-pub(crate) const NOT_YET: &str = "DB001";
-pub(crate) const PASSED: &str = "DB002";
-
-pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
-    let message = error.to_string();
-    match error {
-        SnapshotError::NotYet { .. } => SqlError::new(NOT_YET, message),
-        SnapshotError::TooOld { .. } => SqlError::new(PASSED, message)
-            .with_hint("SET daybook.rebuild = on computes it from the log; WITH (retain = '…') keeps more"),
-        SnapshotError::Skipped { .. } => SqlError::new(PASSED, message)
-            .with_hint("read it as of one of these LSNs, or SET daybook.rebuild = on to compute it from the log"),
-        SnapshotError::Stalled { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
-            "daybook.views shows its state; a view that is created again has only the records that still exist",
-        ),
-        SnapshotError::Failing { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
-            "daybook.errors lists them; correct them, or omit them with ALTER MATERIALIZED VIEW … SET (on_error = 'skip')",
-        ),
-        SnapshotError::Replaced { .. } => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("run the statement again"),
-        SnapshotError::Dropped { .. } => SqlError::new(sqlstate::UNDEFINED_TABLE, message),
-        SnapshotError::Unreadable { .. } => SqlError::new(sqlstate::IO_ERROR, message),
     }
 }

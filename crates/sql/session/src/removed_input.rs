@@ -13,7 +13,7 @@ use daybook_types::{Lsn, Offset, TopicId};
 use futures::StreamExt;
 
 use crate::Notices;
-use crate::running_statement::check_interruption;
+use crate::interruption::check_interruption;
 
 /// A statement that reads topics at an earlier position.
 pub(crate) struct PastRead {

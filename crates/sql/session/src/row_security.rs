@@ -3,22 +3,23 @@
 //! A relation with row security is never resolved without a decision about its policies. The decision does not depend on
 //! the rule or grant that allows reading it. A plan is not used again, and a subscription ends, once the decision changes.
 
+pub(crate) mod applied;
 mod maintained;
 mod planning;
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value};
-use daybook_auth::{AccessState, Identity};
+use daybook_auth::Identity;
 use daybook_command::Privilege;
 use daybook_query::{PolicyCommand, SqlError};
-use daybook_shards::{Definition, DefinitionKind};
-use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_forced_row_security, has_row_security};
+use daybook_shards::Definition;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
 pub(crate) use self::maintained::MaintainedNames;
 pub(crate) use self::planning::PolicyContext;
-use crate::names::SessionNames;
+use crate::privileges::readable::is_restricted;
 
 /// What a statement does with rows. It decides which conditions of which policies they must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,24 +37,6 @@ pub(crate) enum AccessedRows {
     Existing,
     /// The rows that are being written.
     Proposed,
-}
-
-/// The policies that apply to the relations of one query: for its user, and for the owners of its views.
-#[derive(Clone, Debug)]
-pub(crate) struct AppliedPolicies {
-    /// The relations and views of the query, as they were when it was planned.
-    used: Vec<Arc<CatalogItem>>,
-    /// By the name of a user and that of a relation.
-    applied: Vec<(String, String, Vec<Arc<CatalogItem>>)>,
-    /// Whether roles can have changed during the planning, so that the plan can have other policies than `applied`.
-    is_uncertain: bool,
-}
-
-/// Whether the policies of `relation` decide which rows `identity` gets.
-pub(crate) fn is_restricted(identity: &Identity, relation: &Definition) -> bool {
-    has_row_security(relation)
-        && !identity.is_administrator()
-        && (has_forced_row_security(relation) || !identity.owns(relation))
 }
 
 /// The error for a materialized view or a sink whose query has a relation in `restricted`.
@@ -140,52 +123,4 @@ fn combined(mut terms: Vec<Expr>, op: &BinaryOperator) -> Expr {
     }
     let right = Box::new(combined(terms.split_off(terms.len() / 2), op));
     Expr::Nested(Box::new(Expr::BinaryOp { left: Box::new(combined(terms, op)), op: op.clone(), right }))
-}
-
-impl AppliedPolicies {
-    /// Records which policies apply to the query that was planned with `names`. `roles` is the state from before the
-    /// planning.
-    pub fn of(names: &SessionNames, roles: &Arc<AccessState>) -> Self {
-        let user = &names.privileges.identity;
-        let definitions = &names.definitions;
-        let used: Vec<_> = names.uses().definitions.iter().filter_map(|name| definitions.get(name)).cloned().collect();
-        let applied = applied(user, definitions, &used);
-
-        let is_uncertain =
-            !Arc::ptr_eq(roles, &user.access().state()) && used.iter().any(|each| has_row_security(each));
-        Self { used, applied, is_uncertain }
-    }
-
-    /// Whether the same policies apply with the current roles of `user`, and with these `definitions`.
-    pub fn are_current(&self, user: &Identity, definitions: &SqlCatalog) -> bool {
-        !self.is_uncertain && applied(user, definitions, &self.used) == self.applied
-    }
-}
-
-fn applied(
-    user: &Identity,
-    definitions: &SqlCatalog,
-    used: &[Arc<CatalogItem>],
-) -> Vec<(String, String, Vec<Arc<CatalogItem>>)> {
-    // After a rename, a query can continue with the definition or with the next holder of its name.
-    let current = || {
-        used.iter().flat_map(|old| {
-            let named = definitions.get(&old.name).map(|named| named.stored());
-            let moved = definitions.by_id(old.id).map(|same| &**same).filter(|same| same.name != old.name);
-            named.into_iter().chain(moved)
-        })
-    };
-    if !current().any(has_row_security) {
-        return Vec::new();
-    }
-
-    let owners = current().filter(|view| view.kind == DefinitionKind::View).filter_map(|view| owner_of(view, user));
-    let mut applied = Vec::new();
-    for owner in owners.map(Some).chain([None]) {
-        let name = owner.as_ref().unwrap_or(user).current_user();
-        applied.extend(current().filter_map(|relation| {
-            Some((name.to_owned(), relation.name.clone(), policies_for(user, owner.as_ref(), definitions, relation)?))
-        }));
-    }
-    applied
 }

@@ -25,9 +25,9 @@ use parking_lot::Mutex;
 
 use crate::forward_scan::forward_scan;
 use crate::read_at::ReadAt;
-use crate::relations::{PASSED, TopicScan};
+use crate::relations::TopicScan;
+use crate::scan_error::{PASSED, table_error};
 use crate::table_lookup::key_values;
-use crate::table_scan::table_error;
 
 #[derive(Debug)]
 pub(crate) struct VersionScan {

@@ -10,14 +10,13 @@ use datafusion::common::DataFusionError;
 use datafusion::common::runtime::JoinSetTracer;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use daybook_account::{Account, Interruption, Owner};
-use daybook_text::sqlstate;
+use daybook_account::{Account, Interruption};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 
-use crate::backend::{Backend, Quota};
-use crate::statement::{CursorStatement, Kind};
-use crate::{Answer, Session, SqlError, Statement};
+use crate::SqlError;
+use crate::backend::Backend;
+use crate::interruption::interrupted;
 
 /// Dropping it interrupts the tasks that still work for the statement.
 #[derive(Debug)]
@@ -29,61 +28,6 @@ pub(crate) struct RunningStatement {
 
 /// Passes the account to the tasks that DataFusion starts.
 pub(crate) struct InheritAccount;
-
-impl Session {
-    pub(crate) fn start_statement(&self, statement: &Statement) -> Result<Arc<RunningStatement>, SqlError> {
-        let running = self.start_work(match &*statement.kind {
-            Kind::Sink(sink) if sink.has_options() => "<a statement about a sink, which can contain a password>".into(),
-            Kind::Connection(_) => "<a statement about a connection, which can contain a password>".into(),
-            Kind::Role(role) if role.has_password() => "<a statement about a user, which contains a password>".into(),
-            Kind::Source(_) => "<a statement about a source, which can contain a password>".into(),
-            _ => Arc::clone(&statement.text),
-        });
-
-        match &*statement.kind {
-            // A user at the limit must be able to connect, and to finish what counts against it.
-            Kind::Cursor(CursorStatement::Fetch { .. } | CursorStatement::Close(_)) => {}
-            Kind::Transaction(_) | Kind::Setting(_) => {}
-            _ => self.count_against(&self.backend.statements).and_then(|()| self.check_held_memory())?,
-        }
-        Ok(running)
-    }
-
-    /// An idle cursor frees no memory when it is interrupted, so its user must not open more and more of them.
-    fn check_held_memory(&self) -> Result<(), SqlError> {
-        let identity = &self.backend.identity;
-        if !daybook_account::holds_too_much(identity.name()) || identity.is_administrator() {
-            return Ok(());
-        }
-
-        let message = format!("the open statements of user \"{}\" hold too much memory", identity.name());
-        Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message)
-            .with_hint("close unused cursors, wait until a statement has ended, or raise sql.memory_bytes_max"))
-    }
-
-    pub(crate) fn start_work(&self, text: Arc<str>) -> Arc<RunningStatement> {
-        let user = self.backend.identity.name().into();
-        let account = Account::open(Owner::Statement { pid: self.backend.pid, user, socket: self.socket });
-        account.set_timeout(self.settings.statement_timeout());
-
-        let running = Arc::new(RunningStatement { account, text });
-        self.backend.set_active(&running);
-        running
-    }
-
-    pub(crate) fn running_statement(&self) -> Result<Arc<RunningStatement>, SqlError> {
-        self.backend.activity.lock().statement.upgrade().ok_or_else(|| SqlError::internal("no statement is running"))
-    }
-
-    /// Counts the running statement against only this quota, until all its threads have stopped.
-    pub(crate) fn count_against(&self, quota: &Quota) -> Result<(), SqlError> {
-        let identity = &self.backend.identity;
-        if !identity.is_administrator() {
-            self.running_statement()?.account.hold(quota.take(identity.name())?);
-        }
-        Ok(())
-    }
-}
 
 impl RunningStatement {
     /// Runs `work` as a part of the statement. Work that succeeds is reported as such even after an interruption,
@@ -97,22 +41,8 @@ impl RunningStatement {
         self.account.interruption().map_or(Ok(()), |reason| Err(interrupted(reason)))
     }
 
-    /// Continues the statement until the rows of `answer` end. `backend` shows it whenever they are read.
-    pub fn continue_in(self: Arc<Self>, answer: Answer, backend: Option<Arc<Backend>>) -> Answer {
-        match answer {
-            Answer::Rows { schema, rows, tag } => Answer::Rows { schema, rows: self.rows(rows, backend), tag },
-            Answer::CopyOut { schema, rows, format } => {
-                Answer::CopyOut { schema, rows: self.rows(rows, backend), format }
-            }
-            Answer::Changes { schema, rows } => {
-                self.account.set_timeout(None);
-                Answer::Changes { schema, rows: self.rows(rows, backend) }
-            }
-            Answer::CopyIn(_) | Answer::Done { .. } | Answer::Empty => answer,
-        }
-    }
-
-    fn rows(
+    /// Continues the statement until `rows` end. `backend` shows it whenever they are read.
+    pub fn rows(
         self: Arc<Self>,
         rows: SendableRecordBatchStream,
         backend: Option<Arc<Backend>>,
@@ -156,31 +86,6 @@ impl RunningStatement {
 impl Drop for RunningStatement {
     fn drop(&mut self) {
         self.account.interrupt(Interruption::Ended);
-    }
-}
-
-/// Fails if the work of this thread was interrupted. For loops that do not return to the runtime.
-pub(crate) fn check_interruption() -> Result<(), SqlError> {
-    daybook_account::current_interruption().map_or(Ok(()), |reason| Err(interrupted(reason)))
-}
-
-/// The error that a client receives.
-pub fn interrupted(reason: Interruption) -> SqlError {
-    let out_of_memory = |detail: &str| {
-        SqlError::new(sqlstate::OUT_OF_MEMORY, "the query exceeds its memory limit")
-            .with_detail(detail)
-            .with_hint("read fewer or smaller rows, or ask an administrator to raise the limit")
-    };
-    match reason {
-        Interruption::Cancelled | Interruption::Ended => {
-            SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement due to user request")
-        }
-        Interruption::Terminated => {
-            SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
-        }
-        Interruption::Timeout => SqlError::statement_timeout(),
-        Interruption::StatementMemory => out_of_memory("it needs more memory than sql.memory_bytes_max allows"),
-        Interruption::ProcessMemory => out_of_memory("all queries and views are close to sql.process_memory_bytes_max"),
     }
 }
 

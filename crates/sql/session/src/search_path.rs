@@ -2,7 +2,7 @@
 //!
 //! Only the text that a client sends depends on `search_path`. A stored statement has a scope instead (decision 165).
 
-mod resolve;
+pub(crate) mod resolve;
 
 use std::sync::Arc;
 
@@ -10,7 +10,6 @@ use daybook_query::{CreateFunction, SchemaSearch, SqlError};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, TEMPORARY_PREFIX, sqlstate, stored_name};
 
-use crate::session::Session;
 use crate::settings::Settings;
 
 /// The schemas of the setting that exist, in order.
@@ -20,12 +19,6 @@ pub(crate) struct SearchPath {
     /// Whether `pg_temp` is searched before them. That is so unless the setting lists it.
     begins_with_temporary: bool,
     definitions: Arc<SqlCatalog>,
-}
-
-impl Session {
-    pub(crate) fn search_path(&self) -> SearchPath {
-        SearchPath::new(&self.settings, self.definitions())
-    }
 }
 
 impl SearchPath {

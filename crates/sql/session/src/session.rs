@@ -1,188 +1,50 @@
-//! One connection's session.
+//! The interface of one connection's session. It starts and ends statements, and leaves their work to `execute/`.
 
-use std::collections::BTreeMap;
+mod dispatch;
+mod live_query;
+mod request;
+
 use std::os::fd::RawFd;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::array::ArrayRef;
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
-use daybook_auth::{Identity, Operation, Privilege};
-use daybook_query::{Extras, QueryContext};
-use daybook_shards::Cut;
-use daybook_source::CaughtUp;
-use daybook_sql_catalog::SqlCatalog;
+use daybook_account::{Account, Owner};
+use daybook_sink::SinkDefinition;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Timelines};
-use tokio::sync::watch;
 
-use crate::backend::{Backend, Listing};
+use crate::backend::Backend;
+use crate::copy_in::CopyIn;
 use crate::cursor::Cursor;
-use crate::engine::EngineContext;
-use crate::execute::AccessChange;
-use crate::execute::pending::Pending;
-use crate::execute::setting::SettingsAtEnd;
-use crate::names::SessionNames;
-use crate::plan::Plans;
-use crate::position::RequestedPosition;
-use crate::privileges::{Privileges, Readable};
-use crate::read_at::ReadAt;
-use crate::settings::Settings;
-use crate::statement::{Kind, Modes};
+use crate::execute::setting::end_settings;
+use crate::execute::sink::declare_configured_sink;
+use crate::execute::transaction::roll_back;
+use crate::execute::write::copy_in::{add_copied_rows, complete_copy};
+use crate::prepared_statements::PreparedStatements;
+use crate::read_only_request::allow_only_reads;
+use crate::replica::{catch_up, note_role};
+use crate::running_statement::RunningStatement;
+use crate::session_state::SessionState;
+use crate::statement::{CursorStatement, Kind};
 use crate::{Answer, Described, Notices, SqlError, Statement, TransactionState};
 
-/// The settings, prepared statements and cursors of one connection.
+/// Runs the statements of one connection, by passing each one to the handler of its kind.
 pub struct Session {
-    pub(crate) shared: Arc<EngineContext>,
-    pub(crate) privileges: Privileges,
-    /// The identity for each value that the setting `role` has had.
-    pub(crate) roles: BTreeMap<String, Identity>,
-    pub(crate) user: String,
-    pub(crate) database: String,
-    pub(crate) backend: Arc<Backend>,
-    pub(crate) listing: Arc<Listing>,
-    pub(crate) socket: Option<RawFd>,
-    pub(crate) settings: Settings,
-    /// Set if the open transaction has changed a setting.
-    pub(crate) settings_at_end: Option<Box<SettingsAtEnd>>,
-    pub(crate) at: Arc<ReadAt>,
-    /// With the value of `transaction_read_only` that its functions report.
-    context: Option<(QueryContext, bool)>,
-    pub(crate) plans: Plans,
-    pub(crate) prepared: BTreeMap<String, Statement>,
-    pub(crate) cursors: BTreeMap<String, Cursor>,
-    /// Changes with each FETCH, which asks subscriptions for their progress.
-    pub(crate) fetches: watch::Sender<()>,
-    pub(crate) transaction: Transaction,
-    /// The definitions when the running statement began.
-    pub(crate) resolved_with: Weak<SqlCatalog>,
-    /// The LSN of the last result.
-    pub(crate) last_lsn: Option<Lsn>,
-    /// Set if another member has forwarded the statement, and has chosen this position for it.
-    pub(crate) forwarded_position: Option<RequestedPosition>,
-    /// See [`Self::set_pipelined`].
-    pub(crate) is_pipelined: bool,
-    /// Remains set if a statement is interrupted while it commits rows.
-    pub(crate) is_committing: bool,
-    /// Whether the running request has had effects that its failure does not undo.
-    pub(crate) is_partly_committed: bool,
-}
-
-/// An open transaction.
-#[derive(Debug)]
-pub(crate) struct Transaction {
-    pub state: TransactionState,
-    /// The cut that all statements read, fixed by the first read.
-    pub snapshot: Option<Cut>,
-    /// Whether AS OF chose the snapshot.
-    pub reads_history: bool,
-    /// The sources for which it has waited before the snapshot, by name.
-    pub sources: BTreeMap<String, CaughtUp>,
-    pub savepoints: Vec<Savepoint>,
-    pub modes: Modes,
-    /// Whether a write or a request with several statements began it, instead of BEGIN.
-    pub is_implicit: bool,
-    /// If so, it can no longer leave the mode READ ONLY.
-    pub has_run_query: bool,
-    /// Whether an implicit transaction has had a statement with the effect `Adds`, or `Changes`.
-    pub has_added: bool,
-    pub has_changed: bool,
-    /// The changes of rules, users and roles in an implicit transaction, which run after its commit.
-    pub grants: Vec<AccessChange>,
-    /// The value of `now()` from the first write on.
-    pub now_ms: Option<i64>,
-    /// The rights on topics that its writes need, which COMMIT checks again.
-    pub rights: Vec<(Operation, String)>,
-    /// The same for the privileges on tables.
-    pub table_rights: Vec<(Privilege, String)>,
-    /// The tables of the log that it has written, as they were when their constraints were checked.
-    pub written_tables: Vec<crate::execute::write::WrittenTable>,
-    pub pending: Vec<Pending>,
-    /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
-    pub inputs: Vec<Readable>,
-    pub reads: crate::execute::write::StatementReads,
-}
-
-/// How much of each part of a transaction a rollback keeps.
-#[derive(Debug)]
-pub(crate) struct Savepoint {
-    pub name: String,
-    pub pending: usize,
-    pub inputs: usize,
-    pub writes: daybook_write::Savepoint,
-    pub temporary: daybook_write::TemporarySavepoint,
-    /// `None` if the transaction had not changed any setting.
-    pub settings: Option<(Settings, Box<SettingsAtEnd>)>,
-}
-
-impl Transaction {
-    pub fn idle() -> Self {
-        Self {
-            state: TransactionState::Idle,
-            snapshot: None,
-            reads_history: false,
-            sources: BTreeMap::new(),
-            savepoints: vec![],
-            modes: Modes::default(),
-            is_implicit: false,
-            has_run_query: false,
-            has_added: false,
-            has_changed: false,
-            grants: vec![],
-            now_ms: None,
-            rights: vec![],
-            table_rights: vec![],
-            written_tables: vec![],
-            pending: vec![],
-            inputs: vec![],
-            reads: Default::default(),
-        }
-    }
+    pub(crate) state: SessionState,
+    prepared: PreparedStatements,
 }
 
 impl Session {
-    pub(crate) fn new(
-        shared: Arc<EngineContext>,
-        identity: Identity,
-        user: &str,
-        database: &str,
-        application: &str,
-        process: i32,
-    ) -> Self {
-        let settings = Settings::new(user, application, shared.options.wait_max).with_claims(identity.claims());
-        let backend = shared.backends.open(process, identity.clone(), user, database, &shared.options);
-        backend.set_application(application);
-
-        Self {
-            privileges: Privileges::new(identity, Arc::clone(&shared)),
-            roles: BTreeMap::new(),
-            listing: Arc::new(Listing { shared: Arc::clone(&shared), pid: process }),
-            shared,
-            user: user.to_owned(),
-            database: database.to_owned(),
-            backend,
-            socket: None,
-            settings,
-            settings_at_end: None,
-            at: Arc::default(),
-            context: None,
-            plans: Plans::default(),
-            prepared: BTreeMap::new(),
-            cursors: BTreeMap::new(),
-            fetches: watch::Sender::new(()),
-            transaction: Transaction::idle(),
-            resolved_with: Default::default(),
-            last_lsn: None,
-            forwarded_position: None,
-            is_pipelined: false,
-            is_committing: false,
-            is_partly_committed: false,
-        }
+    pub(crate) fn new(state: SessionState) -> Self {
+        Self { state, prepared: PreparedStatements::default() }
     }
 
     /// Splits a text into its statements.
     pub fn parse(&self, text: &str) -> Result<Vec<Statement>, SqlError> {
-        let max = self.shared.options.statement_bytes_max;
+        let max = self.state.shared.options.statement_bytes_max;
         if text.len() > max {
             let error = SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
@@ -193,15 +55,15 @@ impl Session {
 
         // The text is not shown yet, because it can contain a password.
         let running = self.start_work(Arc::default());
-        let statements = running.account.poll(|| Statement::split(text, &self.shared.options.source_kinds));
+        let statements = running.account.poll(|| Statement::split(text, &self.state.shared.options.source_kinds));
         running.check().and(statements)
     }
 
     /// Returns a statement's parameter types, from `given` or inferred, and its result schema.
     pub async fn describe(&mut self, statement: &Statement, given: &[Option<DataType>]) -> Result<Described, SqlError> {
-        self.catch_up(statement).await?;
+        catch_up(&mut self.state, &self.prepared, statement).await?;
         self.admit()?;
-        self.at.files.clear();
+        self.state.at.files.clear();
 
         let running = self.start_statement(statement)?;
         let described = running.run(pin!(self.describe_kind(&statement.kind, given))).await;
@@ -211,7 +73,7 @@ impl Session {
     /// Runs a statement. An error inside a transaction marks the transaction as failed.
     pub async fn execute(&mut self, statement: &Statement, parameters: Vec<ScalarValue>) -> Result<Answer, SqlError> {
         let ends = matches!(&*statement.kind, Kind::Transaction(end) if end.ends()) || statement.is_empty();
-        if self.transaction.state == TransactionState::Failed && !ends {
+        if self.state.transaction.state == TransactionState::Failed && !ends {
             return Err(SqlError::new(
                 sqlstate::IN_FAILED_SQL_TRANSACTION,
                 "current transaction is aborted, commands ignored until end of transaction block",
@@ -220,130 +82,176 @@ impl Session {
         }
 
         // A statement that has failed can have left them.
-        *self.at.setting_changes.lock() = None;
-        self.at.files.clear();
-        self.at.notices.set_level(self.settings.client_min_messages());
+        *self.state.at.setting_changes.lock() = None;
+        self.state.at.files.clear();
+        self.state.at.notices.set_level(self.state.settings.client_min_messages());
         let running = self.start_statement(statement).inspect_err(|_| self.fail())?;
         if !statement.is_empty() {
-            self.privileges.identity.audit_statement(&running.text);
+            self.state.privileges.identity.audit_statement(&running.text);
         }
-        self.catch_up(statement).await.inspect_err(|_| self.fail())?;
+        catch_up(&mut self.state, &self.prepared, statement).await.inspect_err(|_| self.fail())?;
 
         let answer = running.run(pin!(self.execute_in_request(statement, &parameters))).await;
-        let answer = answer.map(|answer| running.continue_in(answer, Some(self.backend())));
+        let answer = answer.map(|answer| answer.continuing(running, Some(self.backend())));
         answer.map_err(|error| {
             let error = self.fail_with(error);
-            self.privileges.redact(error, &[]).moved_by(statement.offset)
+            self.state.privileges.redact(error, &[]).moved_by(statement.offset)
         })
     }
 
     /// Fails with SQLSTATE 28000 if the user is no longer signed in.
     pub fn admit(&self) -> Result<(), SqlError> {
-        self.privileges.admit()
+        self.state.privileges.admit()
     }
 
     /// The queue of notices, which the caller sends to the client while it waits for statements and rows.
     pub fn notices(&self) -> Notices {
-        self.at.notices.clone()
+        self.state.at.notices.clone()
     }
 
     /// Notifies the session that a row stream failed after it was returned.
     pub fn fail(&mut self) {
-        self.is_partly_committed = false;
-        match self.transaction.state {
+        self.state.request.is_partly_committed = false;
+        match self.state.transaction.state {
             // A commit that fails has already ended its transaction.
-            TransactionState::Idle => self.end_settings(false),
-            _ if self.transaction.is_implicit => self.roll_back(),
-            _ => self.transaction.state = TransactionState::Failed,
+            TransactionState::Idle => end_settings(&mut self.state, false),
+            _ if self.state.transaction.is_implicit => roll_back(&mut self.state),
+            _ => self.state.transaction.state = TransactionState::Failed,
         }
     }
 
     /// Returns the names and values of changed settings to report to the client, each change once. The first call
     /// returns all reported settings.
     pub fn parameter_status(&mut self) -> Vec<(String, String)> {
-        self.note_role();
-        self.settings.take_changes()
+        note_role(&mut self.state);
+        self.state.settings.take_changes()
     }
 
     /// Makes the current settings those that RESET and DISCARD ALL restore. Call it after the settings of a connection.
     pub fn keep_settings(&mut self) {
-        self.settings.keep_as_initial();
+        self.state.settings.keep_as_initial();
     }
 
     pub fn transaction_state(&self) -> TransactionState {
-        self.transaction.state
+        self.state.transaction.state
     }
 
     /// The session time zone, used to format `timestamptz` values as text.
     pub fn time_zone(&self) -> &str {
-        self.settings.time_zone()
+        self.state.settings.time_zone()
     }
 
     /// The history of the cluster, for positions that a client keeps.
     pub fn timelines(&self) -> Arc<Timelines> {
-        self.shared.shard.timelines()
+        self.state.shared.shard.timelines()
     }
 
     /// The process id reported to clients.
     pub fn process(&self) -> i32 {
-        self.backend.pid
+        self.state.client.backend.pid
     }
 
     pub fn backend(&self) -> Arc<Backend> {
-        Arc::clone(&self.backend)
+        Arc::clone(&self.state.client.backend)
     }
 
     /// Ends a statement that computes without waiting if the client closes `socket`. It must stay open during the session.
     pub fn watch_socket(&mut self, socket: Option<RawFd>) {
-        self.socket = socket;
+        self.state.client.socket = socket;
     }
 
     /// Notifies the session that it waits for the client's next statement.
     pub fn set_idle(&self) {
-        self.backend.set_idle(self.transaction.state);
+        self.state.client.backend.set_idle(self.state.transaction.state);
     }
 
-    /// The planning context for the current settings.
-    pub(crate) fn context(&mut self) -> QueryContext {
-        let is_read_only = self.is_read_only();
-        if let Some((context, _)) = self.context.as_ref().filter(|(_, was_read_only)| *was_read_only == is_read_only) {
-            return context.clone();
+    /// The schema of an open cursor.
+    pub fn cursor_schema(&self, name: &str) -> Option<SchemaRef> {
+        self.state.cursors.get(name).ok().map(Cursor::schema)
+    }
+
+    /// Creates a sink of the configuration file, or gives the existing one its options. A paused sink stays paused.
+    /// Fails if the sink has changed after `since`. Returns warnings.
+    pub async fn declare_sink(&mut self, sink: &SinkDefinition, since: Lsn) -> Result<Vec<String>, SqlError> {
+        declare_configured_sink(&mut self.state, sink, since).await
+    }
+
+    /// Like [`Self::fail`], and returns the error for the client. A commit continues after an interruption.
+    pub fn fail_with(&mut self, mut error: SqlError) -> SqlError {
+        if self.state.request.is_partly_committed {
+            let remaining =
+                "this request could not be one transaction, so some of its earlier statements have taken effect";
+            error.detail = Some(error.detail.map_or(remaining.to_owned(), |detail| format!("{detail}; {remaining}")));
         }
-        let mut settings = self.settings.query(self.settings.current_user(), &self.database);
-        settings.partitions = self.shared.options.query_threads;
-        let names = Arc::new(self.names());
-        let extras = Extras { functions: crate::functions::of_session(self.process(), &names), types: None };
-        let runtime = self.shared.runtime_of(&self.privileges.identity);
-        let context = QueryContext::with_settings(names, settings, runtime, extras);
-        self.context.insert((context, is_read_only)).0.clone()
+
+        self.fail();
+        if !std::mem::take(&mut self.state.request.is_committing) {
+            return error;
+        }
+
+        SqlError::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, "the commit was interrupted, and can still succeed")
+            .with_detail(error.message)
+            .with_hint("read the rows before you run the transaction again")
     }
 
-    /// The definitions, including those of the open transaction.
-    pub(crate) fn definitions(&self) -> Arc<SqlCatalog> {
-        self.at.definitions(&self.shared)
+    /// Adds rows. `values` has an array of texts or of typed values for each field. An error can concern earlier rows.
+    pub async fn copy_rows(&mut self, copy: &mut CopyIn, values: &[ArrayRef]) -> Result<(), SqlError> {
+        add_copied_rows(&mut self.state, copy, values).await
     }
 
-    /// Creates the name resolver for one plan.
-    pub(crate) fn names(&self) -> SessionNames {
-        let definitions = self.definitions();
-        *self.at.cursors.lock() = self.cursors.values().map(Cursor::declaration).collect();
-        let settings = Arc::new(self.shown_settings());
-        let mut names = SessionNames::new(self.privileges.clone(), definitions, Arc::clone(&self.at), settings);
-        names.is_implicit = self.transaction.is_implicit;
-        names
+    /// Inserts the remaining rows of a COPY, and commits them unless the transaction continues.
+    pub async fn finish_copy(&mut self, copy: &mut CopyIn) -> Result<Answer, SqlError> {
+        complete_copy(&mut self.state, copy).await
     }
 
-    /// To be called when a setting has changed.
-    pub(crate) fn settings_changed(&mut self) {
-        self.follow_role();
-        self.context = None;
-        self.plans.clear();
-        self.backend.set_application(self.settings.get("application_name").unwrap_or_default());
+    /// Checks that `statements` is one statement that only reads, and disables the functions that have effects outside this
+    /// session. No statement can enable them again. Fails with SQLSTATE 25006.
+    pub fn restrict_to_reading(&mut self, statements: &[Statement]) -> Result<(), SqlError> {
+        allow_only_reads(&self.state.at, statements)
+    }
+
+    pub(crate) fn start_statement(&self, statement: &Statement) -> Result<Arc<RunningStatement>, SqlError> {
+        let running = self.start_work(match &*statement.kind {
+            Kind::Sink(sink) if sink.has_options() => "<a statement about a sink, which can contain a password>".into(),
+            Kind::Connection(_) => "<a statement about a connection, which can contain a password>".into(),
+            Kind::Role(role) if role.has_password() => "<a statement about a user, which contains a password>".into(),
+            Kind::Source(_) => "<a statement about a source, which can contain a password>".into(),
+            _ => Arc::clone(&statement.text),
+        });
+
+        match &*statement.kind {
+            // A user at the limit must be able to connect, and to finish what counts against it.
+            Kind::Cursor(CursorStatement::Fetch { .. } | CursorStatement::Close(_)) => {}
+            Kind::Transaction(_) | Kind::Setting(_) => {}
+            _ => self
+                .state
+                .client
+                .count_against(&self.state.client.backend.statements)
+                .and_then(|()| self.state.client.check_held_memory())?,
+        }
+        Ok(running)
+    }
+
+    pub(crate) fn start_work(&self, text: Arc<str>) -> Arc<RunningStatement> {
+        let user = self.state.client.backend.identity.name().into();
+        let account = Account::open(Owner::Statement {
+            pid: self.state.client.backend.pid,
+            user,
+            socket: self.state.client.socket,
+        });
+        account.set_timeout(self.state.settings.statement_timeout());
+
+        let running = Arc::new(RunningStatement { account, text });
+        self.state.client.backend.set_active(&running);
+        running
     }
 }
 
 impl std::fmt::Debug for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Session").field("process", &self.process()).field("user", &self.user).finish_non_exhaustive()
+        f.debug_struct("Session")
+            .field("process", &self.process())
+            .field("user", &self.state.client.user)
+            .finish_non_exhaustive()
     }
 }

@@ -10,10 +10,11 @@ mod define;
 mod effect;
 mod grant;
 mod index;
+mod index_parts;
 mod merge;
 mod owner;
 mod policy;
-mod query;
+pub(crate) mod query;
 mod rename;
 mod role;
 mod setting;
@@ -21,12 +22,11 @@ mod show;
 mod source;
 mod subscribe;
 mod table;
+#[cfg(test)]
+mod tests;
 mod topic;
 mod transaction;
 pub(crate) mod write;
-
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 

@@ -7,81 +7,50 @@
 
 mod barriers;
 mod computation;
+pub(crate) mod event;
 mod feed;
 mod guard;
 mod inputs;
 mod keys;
 mod plan;
 
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
 use daybook_text::sqlstate;
-use daybook_types::Lsn;
 use daybook_world::Backoff;
-use futures::stream::{BoxStream, unfold};
+use futures::stream::unfold;
 use futures::{Stream, StreamExt};
-use tokio::sync::watch;
 
+use self::event::{Events, LiveEvent, Reporting};
 use self::feed::Feed;
-use crate::backend::Listing;
-use crate::forward::{ForwardedFeed, MEMBER_LOST, RemoteStatement};
-use crate::position::RequestedPosition;
+use self::plan::plan_subscription;
+use crate::client_connection::Listing;
+use crate::execute::query::{plan_query, requested_position, wait_for_query};
+use crate::forward::connection::MEMBER_LOST;
+use crate::forward::feed::{ForwardedFeed, forward_subscription};
+use crate::forward::{RemoteStatement, remote_inputs};
 use crate::privileges::Privileges;
+use crate::requested_position::RequestedPosition;
 use crate::running_statement::RunningStatement;
+use crate::session_state::SessionState;
 use crate::settings::ChangedSettings;
 use crate::statement::{Kind, Subscribe};
-use crate::{Notices, Session, Sql, SqlError, Statement};
+use crate::{SqlError, Statement};
 
-/// The subscriptions that are planned again at the same time. One changed policy can affect thousands.
-pub(crate) const CONCURRENT_RESTARTS_MAX: usize = 4;
 /// How often a subscription starts again without reaching a complete result.
 const RESTARTS_MAX: usize = 3;
 const RESTART_PAUSE_MIN: Duration = Duration::from_millis(10);
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// What a subscriber receives.
-#[derive(Debug)]
-pub enum LiveEvent {
-    /// The subscriber must discard its rows and its position. The current rows follow, possibly with other columns.
-    Reset,
-    /// Each row is added as often as its diff says, or removed if that is negative.
-    Changes {
-        lsn: Lsn,
-        rows: RecordBatch,
-        diffs: Vec<i64>,
-    },
-    /// The changes so far make the result at `lsn`. A later subscription can continue from `position`.
-    Progress {
-        lsn: Lsn,
-        position: String,
-    },
-    Notice(SqlError),
-}
-
-pub(crate) type Events = BoxStream<'static, Result<LiveEvent, SqlError>>;
-
 /// A subscription without a session. It computes only while it is polled, and ends after an error.
 pub struct LiveQuery {
     running: Option<(Events, Arc<RunningStatement>)>,
     _listing: Arc<Listing>,
-}
-
-/// How a subscription reports to its client.
-#[derive(Clone)]
-pub(crate) struct Reporting {
-    pub notices: Notices,
-    /// Each change asks for progress up to the LSN that is applied then.
-    pub progress_requests: watch::Receiver<()>,
-    /// Whether it also reports progress once a second.
-    pub has_periodic_progress: bool,
-    /// Whether the client understands [`LiveEvent::Reset`].
-    pub is_resumable: bool,
 }
 
 /// Where the events of a subscription are computed.
@@ -104,117 +73,68 @@ struct Restart {
     attempts: usize,
 }
 
-impl Session {
-    /// Runs a SUBSCRIBE, and frees the session except for its [`crate::Backend`].
-    ///
-    /// With the `position` of an earlier subscription, it continues from there, or begins with [`LiveEvent::Reset`].
-    /// Progress follows the first rows and each change. Whenever `progress_requests` changes, the subscription also reports
-    /// progress up to the LSN that this member has applied.
-    pub async fn follow(
-        mut self,
-        statement: &Statement,
-        parameters: Vec<ScalarValue>,
-        position: Option<&str>,
-        progress_requests: watch::Receiver<()>,
-    ) -> Result<LiveQuery, SqlError> {
-        let running = self.start_statement(statement)?;
-        self.privileges.identity.audit_statement(&running.text);
-        self.catch_up(statement).await?;
-        self.admit()?;
-
-        let notices = self.notices();
-        let reporting = Reporting { notices, progress_requests, has_periodic_progress: false, is_resumable: true };
-        let (_, live) = self.into_live_query(running, statement, parameters, position, reporting).await?;
-        Ok(live)
+/// Starts the subscription of the running statement. Returns the columns of its query, and its events without notices.
+pub(crate) async fn open_subscription(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    parameters: &[ScalarValue],
+    position: Option<&str>,
+    reporting: Reporting,
+) -> Result<(SchemaRef, Events), SqlError> {
+    let subscribe = subscribe_of(kind)?;
+    session.client.count_against(&session.client.backend.subscriptions)?;
+    let as_of = subscribe.as_of.as_ref().filter(|_| position.is_none());
+    if as_of.is_none() {
+        wait_for_query(session, kind, &subscribe.query, &subscribe.types_of(parameters)).await?;
     }
 
-    /// Starts the subscription of `running`. Returns the columns of its query, and its events with its notices.
-    pub(crate) async fn into_live_query(
-        mut self,
-        running: Arc<RunningStatement>,
-        statement: &Statement,
-        parameters: Vec<ScalarValue>,
-        position: Option<&str>,
-        reporting: Reporting,
-    ) -> Result<(SchemaRef, LiveQuery), SqlError> {
-        let opened = running.run(pin!(self.open_subscription(&statement.kind, &parameters, position, reporting))).await;
-        let (schema, events) = opened.map_err(|error| self.privileges.redact(error, &[]).moved_by(statement.offset))?;
-        running.account.set_timeout(None);
-
-        let events = unfold((events, self.notices()), |(mut events, notices)| async move {
-            let event = tokio::select! {
-                biased;
-                notice = notices.wait() => Ok(LiveEvent::Notice(notice)),
-                event = events.next() => event?,
-            };
-            Some((event, (events, notices)))
-        });
-        Ok((schema, LiveQuery { running: Some((events.boxed(), running)), _listing: Arc::clone(&self.listing) }))
-    }
-
-    /// Starts the subscription of the running statement. Returns the columns of its query, and its events without notices.
-    pub(crate) async fn open_subscription(
-        &mut self,
-        kind: &Arc<Kind>,
-        parameters: &[ScalarValue],
-        position: Option<&str>,
-        reporting: Reporting,
-    ) -> Result<(SchemaRef, Events), SqlError> {
-        let subscribe = subscribe_of(kind)?;
-        self.count_against(&self.backend.subscriptions)?;
-        let as_of = subscribe.as_of.as_ref().filter(|_| position.is_none());
-        if as_of.is_none() {
-            self.wait_for_query(kind, &subscribe.query, &subscribe.types_of(parameters)).await?;
+    let wanted = requested_position(session, as_of, parameters).await?;
+    let (schema, feed) = match remote_subscription(session, kind, parameters, wanted)? {
+        Some(statement) => {
+            let feed = Box::pin(forward_subscription(session, statement, position, reporting.clone())).await?;
+            (Arc::clone(&feed.schema), AnyFeed::Forwarded(feed))
         }
+        None => {
+            let plan = plan_subscription(session, kind, subscribe, parameters, reporting.is_resumable)?;
+            let start = plan.start(wanted, position, session.settings.wait(), &reporting.notices).await?;
+            (Arc::clone(&plan.schema), AnyFeed::Local(Box::new(Feed::new(plan, start, reporting.clone()))))
+        }
+    };
 
-        let wanted = self.wanted(as_of, parameters).await?;
-        let (schema, feed) = match self.remote_subscription(kind, parameters, wanted)? {
-            Some(statement) => {
-                let feed = Box::pin(self.forward_subscription(statement, position, reporting.clone())).await?;
-                (Arc::clone(&feed.schema), AnyFeed::Forwarded(feed))
-            }
-            None => {
-                let plan = self.plan_subscription(kind, subscribe, parameters, reporting.is_resumable)?;
-                let start = plan.start(wanted, position, self.settings.wait(), &reporting.notices).await?;
-                (Arc::clone(&plan.schema), AnyFeed::Local(Box::new(Feed::new(plan, start, reporting.clone()))))
-            }
-        };
+    // The member of the client starts a forwarded subscription again, because it can choose another member.
+    let restart = session.request.forwarded_position.is_none().then(|| Restart {
+        privileges: session.privileges.committed(),
+        database: session.client.database.clone(),
+        settings: session.settings.changed(),
+        text: text_of(subscribe),
+        parameters: parameters.to_vec(),
+        reporting,
+        position: None,
+        attempts: 0,
+    });
 
-        // The member of the client starts a forwarded subscription again, because it can choose another member.
-        let restart = self.forwarded_position.is_none().then(|| Restart {
-            privileges: self.privileges.committed(),
-            database: self.database.clone(),
-            settings: self.settings.changed(),
-            text: text_of(subscribe),
-            parameters: parameters.to_vec(),
-            reporting,
-            position: None,
-            attempts: 0,
-        });
+    let events = unfold(Some(Box::new((feed, restart))), |state| async move {
+        let mut state = state?;
+        let (feed, restart) = &mut *state;
+        // A step of the dataflow polls its plans until they finish, so they must not wait for a new task budget.
+        let event = tokio::task::unconstrained(next_event(feed, restart)).await;
+        let state = event.is_ok().then_some(state);
+        Some((event, state))
+    });
+    Ok((schema, events.boxed()))
+}
 
-        let events = unfold(Some(Box::new((feed, restart))), |state| async move {
-            let mut state = state?;
-            let (feed, restart) = &mut *state;
-            // A step of the dataflow polls its plans until they finish, so they must not wait for a new task budget.
-            let event = tokio::task::unconstrained(next_event(feed, restart)).await;
-            let state = event.is_ok().then_some(state);
-            Some((event, state))
-        });
-        Ok((schema, events.boxed()))
-    }
-
-    /// The subscription as a statement for another member. `None` if it runs here.
-    fn remote_subscription<'a>(
-        &mut self,
-        kind: &Arc<Kind>,
-        parameters: &'a [ScalarValue],
-        wanted: RequestedPosition,
-    ) -> Result<Option<RemoteStatement<'a>>, SqlError> {
-        let subscribe = subscribe_of(kind)?;
-        let planned = self.planned(kind, &subscribe.query, &subscribe.types_of(parameters))?;
-        let inputs = self.remote_inputs(&planned, &subscribe.query)?;
-        Ok(inputs.map(|inputs| RemoteStatement { inputs, text: text_of(subscribe), parameters, wanted }))
-    }
+/// The subscription as a statement for another member. `None` if it runs here.
+fn remote_subscription<'a>(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    parameters: &'a [ScalarValue],
+    wanted: RequestedPosition,
+) -> Result<Option<RemoteStatement<'a>>, SqlError> {
+    let subscribe = subscribe_of(kind)?;
+    let planned = plan_query(session, kind, &subscribe.query, &subscribe.types_of(parameters))?;
+    let inputs = remote_inputs(session, &planned, &subscribe.query)?;
+    Ok(inputs.map(|inputs| RemoteStatement { inputs, text: text_of(subscribe), parameters, wanted }))
 }
 
 async fn next_event(feed: &mut AnyFeed, restart: &mut Option<Restart>) -> Result<LiveEvent, SqlError> {
@@ -287,8 +207,7 @@ impl Restart {
         };
 
         self.privileges.admit()?;
-        let mut session =
-            Sql { shared: Arc::clone(shared) }.session(identity.clone(), identity.name(), &self.database, "");
+        let mut session = SessionState::new(Arc::clone(shared), identity.clone(), identity.name(), &self.database, "");
         session.settings.restore(&self.settings);
         let statement = Statement::split(&self.text, &[])?.pop();
         let kind = statement.ok_or_else(|| SqlError::internal("a subscription has no statement"))?.kind;
@@ -297,14 +216,15 @@ impl Restart {
         let least = shared.shard.applied();
         let wanted = RequestedPosition::AtLeast(least);
         let redact = |error| SqlError { position: None, ..self.privileges.redact(error, &[]) };
-        if let Some(statement) = session.remote_subscription(&kind, &self.parameters, wanted).map_err(redact)? {
+        if let Some(statement) = remote_subscription(&mut session, &kind, &self.parameters, wanted).map_err(redact)? {
             drop(permit);
             // A position that is not valid causes a reset.
             let position = Some(self.position.as_deref().unwrap_or_default());
-            return session.forward_subscription(statement, position, reporting).await.map(AnyFeed::Forwarded);
+            return forward_subscription(&mut session, statement, position, reporting).await.map(AnyFeed::Forwarded);
         }
 
-        let plan = session.plan_subscription(&kind, subscribe_of(&kind)?, &self.parameters, reporting.is_resumable);
+        let plan =
+            plan_subscription(&mut session, &kind, subscribe_of(&kind)?, &self.parameters, reporting.is_resumable);
         let plan = plan.map_err(redact)?;
         drop(permit);
         let start = match self.position.as_deref() {
@@ -333,6 +253,12 @@ fn subscribe_of(kind: &Kind) -> Result<&Subscribe, SqlError> {
     match kind {
         Kind::Subscribe(subscribe) => Ok(subscribe),
         _ => Err(SqlError::syntax("the query must be a SUBSCRIBE or a SELECT")),
+    }
+}
+
+impl LiveQuery {
+    pub(crate) fn new(events: Events, statement: Arc<RunningStatement>, listing: Arc<Listing>) -> Self {
+        Self { running: Some((events, statement)), _listing: listing }
     }
 }
 

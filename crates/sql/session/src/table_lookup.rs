@@ -19,10 +19,10 @@ use daybook_write::{
     Destination, FindStored, Found, StoredKeys, TABLE_IS_BEHIND, Table, Writes, assign, in_background,
 };
 
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 use crate::index_scan::combinations;
 use crate::read_at::ReadAt;
-use crate::table_scan::table_error;
+use crate::scan_error::table_error;
 
 /// A query that names more keys scans the table.
 const KEYS_MAX: usize = 65_536;

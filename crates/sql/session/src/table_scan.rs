@@ -26,8 +26,9 @@ use futures::{StreamExt, TryStreamExt};
 
 use crate::index_scan::read_range;
 use crate::position::lacks_offsets;
-use crate::relations::{PASSED, TopicScan};
+use crate::relations::TopicScan;
 use crate::removed_input::last_loss;
+use crate::scan_error::PASSED;
 use crate::stored_scan::StoredScan;
 use crate::table_lookup::key_values;
 
@@ -246,15 +247,6 @@ impl std::fmt::Debug for WithOwnRows {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("WithOwnRows").field("stored", &self.stored).finish_non_exhaustive()
     }
-}
-
-/// The messages of `error` speak of a view.
-pub(crate) fn table_error(table: &str, error: SnapshotError) -> SqlError {
-    let cause = match error {
-        SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. } => cause,
-        _ => "it has changed meanwhile; try again".to_owned(),
-    };
-    SqlError::new(sqlstate::IO_ERROR, format!("cannot read table \"{table}\": {cause}"))
 }
 
 fn external(error: SqlError) -> DataFusionError {

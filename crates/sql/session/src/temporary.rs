@@ -9,25 +9,17 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
-use daybook_catalog::Topic;
+use datafusion::execution::memory_pool::MemoryReservation;
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition};
-use daybook_query::to_sql_error;
 use daybook_relation::{Format, OnCommit, TableDefinition};
-use daybook_shards::{Definition, Erasures, ShardClient};
+use daybook_shards::Erasures;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
-use daybook_text::{TEMPORARY_PREFIX, is_temporary, sqlstate};
-use daybook_types::{TimestampMs, TopicId, TopicName};
-use daybook_write::{ROW_BYTES_MAX, TemporaryRows, TemporarySavepoint, Writes, in_background};
+use daybook_text::{TEMPORARY_PREFIX, sqlstate};
+use daybook_types::{TimestampMs, TopicName};
+use daybook_write::{TemporaryRows, TemporarySavepoint};
 use parking_lot::Mutex;
 
-use crate::define_error::refusal;
-use crate::execute::done;
-use crate::execute::pending::Change;
-use crate::read_at::ReadAt;
-use crate::session::Session;
-use crate::statement::Kind;
-use crate::{Answer, SqlError, Statement, TransactionState};
+use crate::SqlError;
 
 /// Estimates the memory of a parsed definition.
 const DEFINITION_BYTES: usize = 16 * 1024;
@@ -37,38 +29,38 @@ const BYTES_PER_TEXT_BYTE: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct Temporary {
     pub rows: Mutex<TemporaryRows>,
-    committed: Mutex<Committed>,
+    pub committed: Mutex<Committed>,
     /// Set when the session first creates a temporary object.
-    usage: OnceLock<Usage>,
+    pub usage: OnceLock<Usage>,
     is_committing: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Committed {
+pub(crate) struct Committed {
     /// Including the schema.
-    own: Vec<Arc<CatalogItem>>,
+    pub own: Vec<Arc<CatalogItem>>,
     /// A catalog of the log, and the same with `own`.
-    merged: Option<(Arc<SqlCatalog>, Arc<SqlCatalog>)>,
+    pub merged: Option<(Arc<SqlCatalog>, Arc<SqlCatalog>)>,
 }
 
 /// What counts against the limits of the user.
 #[derive(Debug)]
-struct Usage {
+pub(crate) struct Usage {
     /// The records in all sessions of the user.
-    record_bytes: Arc<AtomicUsize>,
-    row_memory: MemoryReservation,
-    definition_memory: MemoryReservation,
+    pub record_bytes: Arc<AtomicUsize>,
+    pub row_memory: MemoryReservation,
+    pub definition_memory: MemoryReservation,
 }
 
 /// The temporary tables of all sessions on this member.
 #[derive(Debug, Default)]
 pub(crate) struct TemporaryTables {
     bytes_by_user: Mutex<HashMap<String, Weak<AtomicUsize>>>,
-    sessions: Mutex<Vec<Weak<ReadAt>>>,
+    sessions: Mutex<Vec<Weak<Temporary>>>,
 }
 
 /// Keeps the rows of a transaction that has ended while its commit runs. Dropping it removes them unless they were committed.
-pub(crate) struct Committing(Arc<ReadAt>);
+pub(crate) struct Committing(Arc<Temporary>);
 
 impl Temporary {
     /// The definitions of the log with the committed temporary ones. The same value is returned until one changes.
@@ -123,46 +115,17 @@ impl Temporary {
     }
 }
 
-impl ReadAt {
-    /// Reads the records of `table` that are not in the log.
-    pub fn read_writes<T>(
-        &self,
-        shard: &ShardClient,
-        table: &TableDefinition,
-        read: impl FnOnce(&Writes) -> Result<T, SqlError>,
-    ) -> Result<T, SqlError> {
-        if is_temporary(&table.name) {
-            return read(self.temporary.rows.lock().get(&table.topic, &shard.erasures())?);
-        }
-        match &*self.writes.lock() {
-            Some(writes) => read(writes),
-            None => read(&Writes::new(Default::default())),
-        }
-    }
-}
-
-impl Statement {
-    /// The statement must be resolved.
-    pub(crate) fn creates_temporary(&self) -> bool {
-        match &*self.kind {
-            Kind::CreateTable(table) => is_temporary(&table.name),
-            Kind::CreateView(view) => is_temporary(&view.name),
-            _ => false,
-        }
-    }
-}
-
 impl Committing {
-    pub fn begin(at: &Arc<ReadAt>) -> Self {
-        at.temporary.is_committing.store(true, Ordering::Relaxed);
-        Self(Arc::clone(at))
+    pub fn begin(temporary: &Arc<Temporary>) -> Self {
+        temporary.is_committing.store(true, Ordering::Relaxed);
+        Self(Arc::clone(temporary))
     }
 }
 
 impl Drop for Committing {
     fn drop(&mut self) {
-        self.0.temporary.is_committing.store(false, Ordering::Relaxed);
-        self.0.temporary.roll_back();
+        self.0.is_committing.store(false, Ordering::Relaxed);
+        self.0.roll_back();
     }
 }
 
@@ -170,131 +133,20 @@ impl TemporaryTables {
     /// Discards the temporary rows that can have erased data, in all sessions including idle ones. Blocks.
     pub fn discard_erased(&self, erasures: &Erasures) {
         let sessions = Vec::from_iter(self.sessions.lock().iter().filter_map(Weak::upgrade));
-        sessions.iter().for_each(|at| at.temporary.rows.lock().discard_erased(erasures));
+        sessions.iter().for_each(|temporary| temporary.rows.lock().discard_erased(erasures));
     }
 
     /// Returns the bytes of the records of `user`.
-    fn add_session(&self, at: &Arc<ReadAt>, user: &str) -> Arc<AtomicUsize> {
+    pub fn add_session(&self, temporary: &Arc<Temporary>, user: &str) -> Arc<AtomicUsize> {
         let mut sessions = self.sessions.lock();
         sessions.retain(|session| session.strong_count() > 0);
-        sessions.push(Arc::downgrade(at));
+        sessions.push(Arc::downgrade(temporary));
 
         let mut by_user = self.bytes_by_user.lock();
         by_user.retain(|_, bytes| bytes.strong_count() > 0);
         let bytes = by_user.get(user).and_then(Weak::upgrade).unwrap_or_default();
         by_user.insert(user.to_owned(), Arc::downgrade(&bytes));
         bytes
-    }
-}
-
-impl Session {
-    pub(crate) fn has_temporary_schema(&self) -> bool {
-        self.definitions().get(TEMPORARY_PREFIX).is_some()
-    }
-
-    /// The schema `pg_temp` remains until the session ends, even after a rollback.
-    pub(crate) async fn create_temporary_schema(&mut self) -> Result<(), SqlError> {
-        let CreateDefinition { kind, name, text, .. } = schema();
-        let item = CatalogItem::new(Definition::new(kind, name, text, UNCOMMITTED));
-        *self.at.temporary.committed.lock() = Committed { own: vec![Arc::new(item)], merged: None };
-        self.temporary_usage();
-
-        // The draft of the open transaction began without the schema.
-        if !self.transaction.pending.is_empty() {
-            self.change(Change::Create(schema())).await?.map_err(|error| refusal(&error))?;
-        }
-        Ok(())
-    }
-
-    /// Changes the records of `table` that are not in the log.
-    pub(crate) fn change_writes<T>(
-        &self,
-        table: &TableDefinition,
-        change: impl FnOnce(&mut Writes) -> T,
-    ) -> Result<T, SqlError> {
-        if !is_temporary(&table.name) {
-            return Ok(self.with_writes(change));
-        }
-        let changed = change(self.at.temporary.rows.lock().get_mut(&table.topic)?);
-        self.check_temporary_rows().map(|()| changed)
-    }
-
-    /// Gives a new temporary table its empty list of rows.
-    pub(crate) fn create_temporary_rows(&self, table: &TableDefinition, topic: TopicName) {
-        let configs = [("max.message.bytes".to_owned(), ROW_BYTES_MAX.to_string())].into();
-        let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, 1, configs);
-
-        let directory = self.shared.options.temporary_directory.clone();
-        let record_bytes = Arc::clone(&self.temporary_usage().record_bytes);
-        self.at.temporary.rows.lock().create(topic, table.replaces_by_key(), directory, record_bytes);
-    }
-
-    /// Call it before a statement writes to the temporary `table`.
-    pub(crate) async fn prepare_temporary_write(&mut self, table: &TableDefinition) -> Result<(), SqlError> {
-        self.at.read_writes(&self.shared.shard, table, |_| Ok(()))?;
-
-        let at = Arc::clone(&self.at);
-        let is_full = self.exceeds_temporary_bytes();
-        let has_garbage = at.temporary.rows.lock().has_garbage(is_full);
-        if has_garbage {
-            in_background(move || at.temporary.rows.lock().remove_garbage(is_full)).await?;
-        }
-        Ok(())
-    }
-
-    fn check_temporary_rows(&self) -> Result<(), SqlError> {
-        if self.exceeds_temporary_bytes() {
-            let user = self.privileges.identity.name();
-            let max = self.shared.options.temporary_bytes_per_user_max;
-            let message = format!("the temporary tables of user \"{user}\" would have more than {max} bytes");
-            return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message).with_hint(
-                "drop temporary tables, or ask an administrator to raise sql.temporary_bytes_per_user_max",
-            ));
-        }
-
-        let bytes = self.at.temporary.rows.lock().memory_bytes();
-        self.temporary_usage().row_memory.try_resize(bytes).map_err(to_sql_error)
-    }
-
-    /// Call it before `definitions` become those of the transaction.
-    pub(crate) fn check_temporary_definitions(&self, definitions: &SqlCatalog) -> Result<(), SqlError> {
-        let Some(usage) = self.at.temporary.usage.get() else { return Ok(()) };
-        usage.definition_memory.try_resize(memory_of(definitions.temporary())).map_err(to_sql_error)
-    }
-
-    /// `DISCARD TEMP`. Inside a transaction, a rollback undoes it.
-    pub(crate) async fn discard_temporary(&mut self) -> Result<Answer, SqlError> {
-        if self.transaction.state == TransactionState::Idle {
-            self.remove_temporary();
-        } else if self.definitions().temporary().nth(1).is_some() {
-            let drop =
-                DropDefinition { kind: DefinitionKind::Schema, name: TEMPORARY_PREFIX.to_owned(), cascade: true };
-            for change in [Change::Drop(drop), Change::Create(schema())] {
-                self.change(change).await?.map_err(|error| refusal(&error))?;
-            }
-        }
-        Ok(done("DISCARD TEMP"))
-    }
-
-    /// The session must not be in a transaction.
-    pub(crate) fn remove_temporary(&self) {
-        let mut own = self.at.temporary.committed.lock().own.clone();
-        own.retain(|each| each.kind == DefinitionKind::Schema);
-        self.at.temporary.commit(Some(own));
-    }
-
-    fn exceeds_temporary_bytes(&self) -> bool {
-        self.temporary_usage().record_bytes.load(Ordering::Relaxed) > self.shared.options.temporary_bytes_per_user_max
-            && !self.privileges.identity.is_administrator()
-    }
-
-    fn temporary_usage(&self) -> &Usage {
-        self.at.temporary.usage.get_or_init(|| {
-            let runtime = self.shared.runtime_of(&self.privileges.identity);
-            let reservation = || MemoryConsumer::new("a temporary table").register(&runtime.memory_pool);
-            let record_bytes = self.shared.temporary_tables.add_session(&self.at, self.privileges.identity.name());
-            Usage { record_bytes, row_memory: reservation(), definition_memory: reservation() }
-        })
     }
 }
 
@@ -328,7 +180,7 @@ pub(crate) fn without_topic() -> SqlError {
         .with_hint("omit FROM, WITH, FORMAT and WATERMARK, or create a permanent table")
 }
 
-fn schema() -> CreateDefinition {
+pub(crate) fn schema() -> CreateDefinition {
     CreateDefinition {
         kind: DefinitionKind::Schema,
         name: TEMPORARY_PREFIX.to_owned(),
@@ -341,7 +193,7 @@ fn on_commit(item: &CatalogItem) -> Option<OnCommit> {
     (item.kind == DefinitionKind::Table).then(|| item.create_table())?.ok()?.on_commit()
 }
 
-fn memory_of<'a>(definitions: impl Iterator<Item = &'a Arc<CatalogItem>>) -> usize {
+pub(crate) fn memory_of<'a>(definitions: impl Iterator<Item = &'a Arc<CatalogItem>>) -> usize {
     let of_one = |item: &Arc<CatalogItem>| {
         let properties: usize = item.properties.iter().map(|(key, value)| key.len() + value.len()).sum();
         DEFINITION_BYTES + item.text.len() * BYTES_PER_TEXT_BYTE + properties

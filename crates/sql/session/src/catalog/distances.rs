@@ -9,7 +9,7 @@ use daybook_distance::{Distance, LossCause, Reader, ReaderKind, ReaderPartition,
 use daybook_query::SqlError;
 
 use super::system_table::{Row, SystemTable, bigint, float, integer, moment, number, text, texts, time};
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 use crate::privileges::Privileges;
 
 /// Finding keys reads records, so only the busiest topics are examined.

@@ -5,9 +5,9 @@ use daybook_shards::Definition;
 
 use super::pg::Roles;
 use super::system_table::{Row, SystemTable, text, texts};
-use crate::execute::default_grants;
 use crate::internal_relations::is_internal;
 use crate::names::SessionNames;
+use crate::privileges::default_grants::default_grants;
 use crate::statement::ObjectClass;
 
 /// Without DESCRIBE on the cluster, a user sees what it owns, what it has granted, and what it was granted.

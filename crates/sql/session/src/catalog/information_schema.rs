@@ -200,7 +200,7 @@ fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
         ("text", _) => (None, Some(TEXT_BYTES_MAX)),
         _ => (None, None),
     };
-    let places = match field.data_type() {
+    let decimal_places = match field.data_type() {
         DataType::Date32 => Some(0),
         DataType::Timestamp(..) | DataType::Time64(_) | DataType::Interval(_) => {
             Some(modifier_of(field).unwrap_or(6).min(6))
@@ -222,7 +222,7 @@ fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
         number(precision),
         number(radix),
         number(scale),
-        number(places),
+        number(decimal_places),
         none(),
         texts(DATABASE),
         texts("pg_catalog"),

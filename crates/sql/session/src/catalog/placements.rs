@@ -6,7 +6,7 @@ use daybook_view::PlacedCopy;
 use super::distances::{count, rounded};
 use super::system_table::{SystemTable, bigint, float, number, text, texts};
 use crate::names::SessionNames;
-use crate::row_security::is_restricted;
+use crate::privileges::readable::is_restricted;
 
 pub(super) fn placements(names: &SessionNames) -> SystemTable {
     let mut fields = vec![text("name"), text("kind"), text("members"), bigint("node"), text("role"), text("region")];

@@ -12,9 +12,9 @@ use daybook_source::{CaughtUp, CopyingRows, InquiryAction, Promotion, SourceStat
 
 use super::sinks::result;
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 use crate::privileges::Privileges;
-use crate::table_scan::table_error;
+use crate::scan_error::table_error;
 use crate::{Answer, Described};
 
 /// How often a count that waits for a table checks whether its statement was cancelled.

@@ -21,7 +21,7 @@ use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
 use super::system_table::{batch, bigint, boolean, number, text, texts};
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 use crate::forward_scan::forward_scan;
 use crate::privileges::Privileges;
 

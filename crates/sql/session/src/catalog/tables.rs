@@ -23,7 +23,7 @@ use super::distances::{count, rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
 use super::views::{error_row, shown_state};
 use crate::names::SessionNames;
-use crate::row_security::is_restricted;
+use crate::privileges::readable::is_restricted;
 
 /// The columns before these follow from the definition.
 const STATUS_COLUMNS: Range<usize> = 7..23;

@@ -14,10 +14,10 @@ use daybook_view::{FailingRow, RejectedRecord, ViewHandle, ViewState, ViewStatus
 
 use super::distances::{count, rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
-use crate::engine::EngineContext;
+use crate::engine_context::EngineContext;
 use crate::names::SessionNames;
-use crate::relations::snapshot_error;
-use crate::row_security::is_restricted;
+use crate::privileges::readable::is_restricted;
+use crate::scan_error::snapshot_error;
 
 const LAG_COLUMNS: Range<usize> = 5..7;
 /// From `rows` to `failing_rows`.

@@ -6,7 +6,7 @@ use daybook_shards::DefinitionKind;
 
 use super::system_table::{SystemTable, text, texts, time};
 use crate::privileges::Privileges;
-use crate::row_security::is_restricted;
+use crate::privileges::readable::is_restricted;
 
 pub(super) fn watermarks(privileges: &Privileges) -> SystemTable {
     let privileges = privileges.committed();

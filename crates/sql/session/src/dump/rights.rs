@@ -11,7 +11,7 @@ use daybook_text::quote_identifier;
 
 use super::{Dump, literal};
 use crate::catalog::pg::OWNER_NAME;
-use crate::execute::default_grants;
+use crate::privileges::default_grants::default_grants;
 use crate::statement::ObjectClass;
 
 impl Dump<'_> {

@@ -5,99 +5,108 @@ use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
-use super::define::refuse_relation_name;
-use super::done;
-use super::pending::Change;
-use super::write::Work;
+use super::define::refuse_new_option;
+use super::index::create_index;
+use super::new_name::refuse_relation_name;
+use super::pending::change_definition;
+use super::write::{Work, execute_write};
 use crate::Answer;
+use crate::answer::done;
 use crate::define_error::refusal;
-use crate::session::Session;
+use crate::execute::authorize::inputs::{authorize_inputs, authorize_inputs_and_changelog};
+use crate::execute::rename::rights::authorize_rename;
+use crate::session_state::SessionState;
 use crate::statement::{Alter, AlterAction, TableAction};
+use crate::transaction::definition_change::Change;
 
 const APPEND_ONLY: &str = "append_only";
 
-impl Session {
-    pub(super) async fn alter_relation(&mut self, alter: &Alter) -> Result<Answer, SqlError> {
-        let Alter { tag, name, .. } = alter;
-        let Some(found) = self.named_definition(name) else {
-            return skip_if(alter.if_exists, tag, SqlError::unknown_relation(name));
-        };
-        let is_relation =
-            matches!(found.kind, DefinitionKind::Table | DefinitionKind::View | DefinitionKind::MaterializedView);
-        if !is_relation || alter.kind.is_some_and(|kind| kind != found.kind) {
-            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind)));
-        }
-
-        refuse_relation_name(name)?;
-        let name = name.clone();
-        let change = match alter.action.clone() {
-            AlterAction::Rename { to } if to == name && alter.new_schema.is_some() => return Ok(done(tag)),
-            AlterAction::Rename { to } => refuse_relation_name(&to).map(|()| Change::Rename { name, to })?,
-            AlterAction::SetOptions(options) if found.kind == DefinitionKind::View => {
-                let view = found.view()?.with_options(&options)?;
-                self.refuse_new_option(&view)?;
-                let kind = found.kind;
-                let text = found.text_with(view.text(), found.scope());
-                let uses = found.uses.clone();
-                Change::Alter(daybook_command::AlterDefinition { kind, name, text, uses })
-            }
-            AlterAction::SetOptions(options)
-                if found.kind == DefinitionKind::Table && options.contains_key(APPEND_ONLY) =>
-            {
-                let is_false = |value: &str| ["false", "off"].contains(&value.to_ascii_lowercase().as_str());
-                if options.len() > 1 || !options[APPEND_ONLY].as_deref().is_some_and(is_false) {
-                    return Err(SqlError::invalid_parameter(
-                        "append_only can only be set to false, and without other options",
-                    )
-                    .with_hint("to keep a new table append-only, create it with ENVELOPE APPEND"));
-                }
-                return Box::pin(self.write(Work::AlterTable(&name, &[TableAction::AllowRemovals]))).await;
-            }
-            AlterAction::SetOptions(options) => Change::SetOptions { name, options },
-            AlterAction::Table(actions) => return Box::pin(self.write(Work::AlterTable(&name, &actions))).await,
-            AlterAction::CreateIndex { if_not_exists, index, definition } => {
-                return self.create_index(&found, index, definition, if_not_exists).await;
-            }
-        };
-
-        self.change(change).await?.map_err(|error| refusal(&error))?;
-        Ok(done(tag))
+pub(crate) async fn alter_relation(session: &mut SessionState, alter: &Alter) -> Result<Answer, SqlError> {
+    let Alter { tag, name, .. } = alter;
+    let Some(found) = session.named_definition(name) else {
+        return skip_if(alter.if_exists, tag, SqlError::unknown_relation(name));
+    };
+    let is_relation =
+        matches!(found.kind, DefinitionKind::Table | DefinitionKind::View | DefinitionKind::MaterializedView);
+    if !is_relation || alter.kind.is_some_and(|kind| kind != found.kind) {
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind)));
     }
 
-    pub(super) fn authorize_alter(&mut self, Alter { name, action, .. }: &Alter) -> Result<(), SqlError> {
-        if daybook_text::is_temporary(name) {
-            return Ok(());
+    refuse_relation_name(name)?;
+    let name = name.clone();
+    let change = match alter.action.clone() {
+        AlterAction::Rename { to } if to == name && alter.new_schema.is_some() => return Ok(done(tag)),
+        AlterAction::Rename { to } => refuse_relation_name(&to).map(|()| Change::Rename { name, to })?,
+        AlterAction::SetOptions(options) if found.kind == DefinitionKind::View => {
+            let view = found.view()?.with_options(&options)?;
+            refuse_new_option(&session.shared, &view)?;
+            let kind = found.kind;
+            let text = found.text_with(view.text(), found.scope());
+            let uses = found.uses.clone();
+            Change::Alter(daybook_command::AlterDefinition { kind, name, text, uses })
         }
+        AlterAction::SetOptions(options)
+            if found.kind == DefinitionKind::Table && options.contains_key(APPEND_ONLY) =>
+        {
+            let is_false = |value: &str| ["false", "off"].contains(&value.to_ascii_lowercase().as_str());
+            if options.len() > 1 || !options[APPEND_ONLY].as_deref().is_some_and(is_false) {
+                return Err(SqlError::invalid_parameter(
+                    "append_only can only be set to false, and without other options",
+                )
+                .with_hint("to keep a new table append-only, create it with ENVELOPE APPEND"));
+            }
+            return Box::pin(execute_write(session, Work::AlterTable(&name, &[TableAction::AllowRemovals]))).await;
+        }
+        AlterAction::SetOptions(options) => Change::SetOptions { name, options },
+        AlterAction::Table(actions) => {
+            return Box::pin(execute_write(session, Work::AlterTable(&name, &actions))).await;
+        }
+        AlterAction::CreateIndex { if_not_exists, index, definition } => {
+            return create_index(session, &found, index, definition, if_not_exists).await;
+        }
+    };
 
-        if let AlterAction::Rename { to } = action {
-            return self.authorize_rename(DefinitionKind::View, name, to);
-        }
+    change_definition(session, change).await?.map_err(|error| refusal(&error))?;
+    Ok(done(tag))
+}
 
-        self.privileges.authorize(Operation::Alter, Resource::view(name))?;
-        let Some(found) = self.named_definition(name) else { return Ok(()) };
-        match action {
-            // A new column shows more of the topic and of its schemas, and a changelog topic shows the view.
-            AlterAction::Table(_) if found.kind == DefinitionKind::Table => {
-                let table = found.table()?;
-                table.subjects().iter().try_for_each(|subject| self.privileges.authorize_schemas(subject))?;
-                if self.shared.has_own_topic(&found) && self.privileges.identity.owns(&found) {
-                    return Ok(());
-                }
-                self.authorize_inputs(vec![crate::privileges::Readable::Topic(table.topic.clone())])
+pub(super) fn authorize_alter(session: &mut SessionState, Alter { name, action, .. }: &Alter) -> Result<(), SqlError> {
+    if daybook_text::is_temporary(name) {
+        return Ok(());
+    }
+
+    if let AlterAction::Rename { to } = action {
+        return authorize_rename(session, DefinitionKind::View, name, to);
+    }
+
+    session.privileges.authorize(Operation::Alter, Resource::view(name))?;
+    let Some(found) = session.named_definition(name) else { return Ok(()) };
+    match action {
+        // A new column shows more of the topic and of its schemas, and a changelog topic shows the view.
+        AlterAction::Table(_) if found.kind == DefinitionKind::Table => {
+            let table = found.table()?;
+            table.subjects().iter().try_for_each(|subject| session.privileges.authorize_schemas(subject))?;
+            if session.shared.has_own_topic(&found) && session.privileges.identity.owns(&found) {
+                return Ok(());
             }
-            AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {
-                let mut view = found.view()?.clone();
-                view.options.extend(options.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))));
-                self.authorize_inputs_and_changelog(&view)
-            }
-            // The options of a plain view decide which rows its readers get, so they need the rights for its query.
-            AlterAction::SetOptions(_) if found.kind == DefinitionKind::View => {
-                let mut view = found.view()?.clone();
-                view.or_replace = true;
-                self.authorize_inputs_and_changelog(&view)
-            }
-            _ => Ok(()),
+            authorize_inputs(
+                &session.privileges,
+                &mut session.transaction,
+                vec![crate::privileges::readable::Readable::Topic(table.topic.clone())],
+            )
         }
+        AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {
+            let mut view = found.view()?.clone();
+            view.options.extend(options.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))));
+            authorize_inputs_and_changelog(session, &view)
+        }
+        // The options of a plain view decide which rows its readers get, so they need the rights for its query.
+        AlterAction::SetOptions(_) if found.kind == DefinitionKind::View => {
+            let mut view = found.view()?.clone();
+            view.or_replace = true;
+            authorize_inputs_and_changelog(session, &view)
+        }
+        _ => Ok(()),
     }
 }
 

@@ -8,8 +8,9 @@ use daybook_shards::Definition;
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::Lsn;
 
+use crate::engine_context::EngineContext;
 use crate::privileges::OWN_TOPIC_KEY;
-use crate::session::Session;
+use crate::session_state::SessionState;
 
 /// One record, which is written when the outcome of the change is known.
 pub(super) struct AuditedChange {
@@ -19,65 +20,65 @@ pub(super) struct AuditedChange {
     text: Option<String>,
 }
 
-impl Session {
-    pub(super) fn audited_changes(&self, command: Command) -> Vec<AuditedChange> {
-        let mut changes = match command {
-            Command::CreateDefinition(create) => vec![DefinitionChange::Create(create)],
-            Command::AlterDefinition(alter) => vec![DefinitionChange::Alter(alter)],
-            Command::DropDefinition(drop) => vec![DefinitionChange::Drop(drop)],
-            Command::ChangeDefinitions(all) => all.changes,
-            other => return vec![AuditedChange::new(other.name(), String::new())],
-        };
+pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<AuditedChange> {
+    let mut changes = match command {
+        Command::CreateDefinition(create) => vec![DefinitionChange::Create(create)],
+        Command::AlterDefinition(alter) => vec![DefinitionChange::Alter(alter)],
+        Command::DropDefinition(drop) => vec![DefinitionChange::Drop(drop)],
+        Command::ChangeDefinitions(all) => all.changes,
+        other => return vec![AuditedChange::new(other.name(), String::new())],
+    };
 
-        // The record of a creation already names its user.
-        changes.dedup_by(|next, first| match (next, first) {
-            (DefinitionChange::SetOwner { name, owner, .. }, DefinitionChange::Create(create)) => {
-                *name == create.name && owner.as_deref() == Some(self.privileges.identity.current_user())
-            }
-            _ => false,
-        });
+    // The record of a creation already names its user.
+    changes.dedup_by(|next, first| match (next, first) {
+        (DefinitionChange::SetOwner { name, owner, .. }, DefinitionChange::Create(create)) => {
+            *name == create.name && owner.as_deref() == Some(session.privileges.identity.current_user())
+        }
+        _ => false,
+    });
 
-        let records = changes.into_iter().flat_map(|change| match change {
-            DefinitionChange::Create(create) => vec![self.with_text("create", create.kind, create.name, create.text)],
-            DefinitionChange::Alter(alter) => vec![self.with_text("alter", alter.kind, alter.name, alter.text)],
-            DefinitionChange::Drop(drop) => {
-                let cascade = if drop.cascade { " cascade" } else { "" };
-                vec![AuditedChange::new(&format!("drop {}{cascade}", drop.kind), drop.name)]
-            }
-            DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => {
-                vec![AuditedChange::new("rename_from", name), AuditedChange::new("rename_to", to)]
-            }
-            DefinitionChange::SetOwner { name, owner, .. } => {
-                vec![AuditedChange::with_detail("set_owner", name, owner.unwrap_or_default())]
-            }
-            DefinitionChange::Grant { name, grantee, privileges, .. } => {
-                vec![AuditedChange::with_detail("grant", name, format!("{} TO {grantee}", listed(&privileges)))]
-            }
-            DefinitionChange::Revoke { name, grantee, privileges } => {
-                vec![AuditedChange::with_detail("revoke", name, format!("{} FROM {grantee}", listed(&privileges)))]
-            }
-            DefinitionChange::SetProperty { key, .. }
-                if key == OWN_TOPIC_KEY || key == daybook_shards::SQL_ONLY_TOPIC_KEY =>
-            {
-                vec![]
-            }
-            DefinitionChange::SetProperty { name, key, value, .. } => {
-                let text = format!("{key} = {}", value.as_deref().unwrap_or("NULL"));
-                vec![AuditedChange::with_detail("set_property", name, text)]
-            }
-            DefinitionChange::SetSequence { name, column, .. } => {
-                vec![AuditedChange::with_detail("set_sequence", name, column)]
-            }
-            DefinitionChange::ExpectId { .. } | DefinitionChange::ExpectUnchanged { .. } => vec![],
-        });
-        records.collect()
-    }
+    let records = changes.into_iter().flat_map(|change| match change {
+        DefinitionChange::Create(create) => {
+            vec![with_text(&session.shared, "create", create.kind, create.name, create.text)]
+        }
+        DefinitionChange::Alter(alter) => vec![with_text(&session.shared, "alter", alter.kind, alter.name, alter.text)],
+        DefinitionChange::Drop(drop) => {
+            let cascade = if drop.cascade { " cascade" } else { "" };
+            vec![AuditedChange::new(&format!("drop {}{cascade}", drop.kind), drop.name)]
+        }
+        DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => {
+            vec![AuditedChange::new("rename_from", name), AuditedChange::new("rename_to", to)]
+        }
+        DefinitionChange::SetOwner { name, owner, .. } => {
+            vec![AuditedChange::with_detail("set_owner", name, owner.unwrap_or_default())]
+        }
+        DefinitionChange::Grant { name, grantee, privileges, .. } => {
+            vec![AuditedChange::with_detail("grant", name, format!("{} TO {grantee}", listed(&privileges)))]
+        }
+        DefinitionChange::Revoke { name, grantee, privileges } => {
+            vec![AuditedChange::with_detail("revoke", name, format!("{} FROM {grantee}", listed(&privileges)))]
+        }
+        DefinitionChange::SetProperty { key, .. }
+            if key == OWN_TOPIC_KEY || key == daybook_shards::SQL_ONLY_TOPIC_KEY =>
+        {
+            vec![]
+        }
+        DefinitionChange::SetProperty { name, key, value, .. } => {
+            let text = format!("{key} = {}", value.as_deref().unwrap_or("NULL"));
+            vec![AuditedChange::with_detail("set_property", name, text)]
+        }
+        DefinitionChange::SetSequence { name, column, .. } => {
+            vec![AuditedChange::with_detail("set_sequence", name, column)]
+        }
+        DefinitionChange::ExpectId { .. } | DefinitionChange::ExpectUnchanged { .. } => vec![],
+    });
+    records.collect()
+}
 
-    fn with_text(&self, verb: &str, kind: DefinitionKind, name: String, text: String) -> AuditedChange {
-        let definition = CatalogItem::new(Definition::new(kind, name, text, Lsn(0)));
-        let text = Some(definition.shown(&self.shared.options.source_kinds));
-        AuditedChange { text, ..AuditedChange::new(&format!("{verb} {kind}"), definition.name.clone()) }
-    }
+fn with_text(shared: &EngineContext, verb: &str, kind: DefinitionKind, name: String, text: String) -> AuditedChange {
+    let definition = CatalogItem::new(Definition::new(kind, name, text, Lsn(0)));
+    let text = Some(definition.shown(&shared.options.source_kinds));
+    AuditedChange { text, ..AuditedChange::new(&format!("{verb} {kind}"), definition.name.clone()) }
 }
 
 impl AuditedChange {

@@ -18,141 +18,157 @@ use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
-use super::source::STORED_SECRET;
+use super::owner::with_owners;
+use super::proposal::propose_changes;
+use super::replace::refuse_dropped_loss;
+use super::source::{STORED_SECRET, drop_source, refuse_sink_of_source};
 use crate::Answer;
 use crate::define_error::refusal;
+use crate::engine_context::EngineContext;
 use crate::privileges::{Privileges, permission_denied};
-use crate::session::Session;
+use crate::session_state::SessionState;
 
 /// The notice of a statement, if it has one.
 type Outcome = Result<Option<String>, SqlError>;
 
-impl Session {
-    pub(super) async fn connection(&mut self, statement: &ConnectionStatement) -> Result<Answer, SqlError> {
-        let ConnectionStatement { name, action } = statement;
-        let tag = match action {
-            ConnectionAction::Create { .. } => "CREATE CONNECTION",
-            ConnectionAction::Alter { .. } | ConnectionAction::Rename { .. } => "ALTER CONNECTION",
-            ConnectionAction::Drop { .. } => "DROP CONNECTION",
-        };
-        self.refuse_in_transaction(tag)?;
+pub(crate) async fn execute_connection(
+    session: &mut SessionState,
+    statement: &ConnectionStatement,
+) -> Result<Answer, SqlError> {
+    let ConnectionStatement { name, action } = statement;
+    let tag = match action {
+        ConnectionAction::Create { .. } => "CREATE CONNECTION",
+        ConnectionAction::Alter { .. } | ConnectionAction::Rename { .. } => "ALTER CONNECTION",
+        ConnectionAction::Drop { .. } => "DROP CONNECTION",
+    };
+    session.transaction.refuse_in_transaction(tag)?;
 
-        let found = self.definitions().connection(name).cloned();
-        let notice = match (action, found) {
-            (ConnectionAction::Create { definition, .. }, Err(_)) => self.create_connection(definition).await?,
-            (ConnectionAction::Create { if_not_exists: true, .. }, Ok(_)) => {
-                Some(format!("connection \"{name}\" already exists, skipping"))
-            }
-            (ConnectionAction::Create { .. }, Ok(_)) => return Err(existing_connection(name)),
-            (ConnectionAction::Drop { if_exists: true, .. }, Err(_)) => {
-                Some(format!("connection \"{name}\" does not exist, skipping"))
-            }
-            (_, Err(unknown)) => return Err(unknown),
-            (ConnectionAction::Alter { set, reset }, Ok(stored)) => {
-                let altered = stored.connection()?.altered(set, reset)?;
-                self.alter_connection(&stored, &altered).await?
-            }
-            (ConnectionAction::Rename { to }, Ok(stored)) => self.rename_connection(&stored, to).await?,
-            (ConnectionAction::Drop { cascade, .. }, Ok(stored)) => self.drop_connection(&stored, *cascade).await?,
-        };
-        Ok(Answer::Done { tag: tag.to_owned(), notice })
-    }
-
-    /// Checks that the user may send rows to the system of the sink. Returns the definition of its connection.
-    pub(super) fn authorize_address(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError> {
-        let identity = &self.privileges.identity;
-        let Some(name) = &sink.connection else {
-            if sink.written_topic().is_none() && self.shared.options.sinks_require_connection {
-                let hint = "name a connection that SHOW CONNECTIONS lists, as in INTO POSTGRES CONNECTION name (…)";
-                let allowed = identity.authorize_administrator("a sink without a connection");
-                allowed.map_err(|denied| permission_denied(&denied).with_hint(hint))?;
-            }
-            return Ok(None);
-        };
-
-        Ok(Some(self.privileges.usable_connection(&self.definitions(), name)?.name.clone()))
-    }
-
-    /// The options that a connection sets for sources or sinks of the kind `name`.
-    pub(super) fn connection_kinds<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ConnectionKind> {
-        self.shared.options.connection_kinds.iter().filter(move |kind| kind.names.contains(&name))
-    }
-
-    async fn create_connection(&mut self, connection: &ConnectionDefinition) -> Outcome {
-        if !self.shared.views.stores_attributes() {
-            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+    let found = session.definitions().connection(name).cloned();
+    let notice = match (action, found) {
+        (ConnectionAction::Create { definition, .. }, Err(_)) => create_connection(session, definition).await?,
+        (ConnectionAction::Create { if_not_exists: true, .. }, Ok(_)) => {
+            Some(format!("connection \"{name}\" already exists, skipping"))
         }
-        let connection = connection.checked(&self.shared.options.connection_kinds)?;
-
-        let name = connection_name(&connection.name);
-        let create = CreateDefinition { kind: DefinitionKind::Connection, name, text: connection.text(), uses: vec![] };
-        self.change_connection(vec![], vec![DefinitionChange::Create(create)]).await?;
-        Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))
-    }
-
-    /// The sources and sinks that use it connect again, and continue at their positions.
-    async fn alter_connection(&mut self, stored: &CatalogItem, connection: &ConnectionDefinition) -> Outcome {
-        let text = connection.checked(&self.shared.options.connection_kinds)?.text();
-        let alter = AlterDefinition { kind: stored.kind, name: stored.name.clone(), text, uses: vec![] };
-        self.change_connection(vec![version_of(stored)], vec![DefinitionChange::Alter(alter)]).await?;
-        Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))
-    }
-
-    async fn rename_connection(&mut self, stored: &CatalogItem, to: &str) -> Outcome {
-        ConnectionDefinition { name: to.to_owned(), ..stored.connection()?.clone() }
-            .checked(&self.shared.options.connection_kinds)?;
-        if self.definitions().connection(to).is_ok() {
-            return Err(existing_connection(to));
+        (ConnectionAction::Create { .. }, Ok(_)) => return Err(existing_connection(name)),
+        (ConnectionAction::Drop { if_exists: true, .. }, Err(_)) => {
+            Some(format!("connection \"{name}\" does not exist, skipping"))
         }
+        (_, Err(unknown)) => return Err(unknown),
+        (ConnectionAction::Alter { set, reset }, Ok(stored)) => {
+            let altered = stored.connection()?.altered(set, reset)?;
+            alter_connection(session, &stored, &altered).await?
+        }
+        (ConnectionAction::Rename { to }, Ok(stored)) => rename_connection(session, &stored, to).await?,
+        (ConnectionAction::Drop { cascade, .. }, Ok(stored)) => drop_connection(session, &stored, *cascade).await?,
+    };
+    Ok(Answer::Done { tag: tag.to_owned(), notice })
+}
 
-        let rename = DefinitionChange::Move { name: stored.name.clone(), to: connection_name(to) };
-        self.change_connection(vec![version_of(stored)], vec![rename]).await.map(|()| None)
+/// Checks that the user may send rows to the system of the sink. Returns the definition of its connection.
+pub(super) fn authorize_address(
+    privileges: &Privileges,
+    definitions: &SqlCatalog,
+    sink: &SinkDefinition,
+) -> Result<Option<String>, SqlError> {
+    let identity = &privileges.identity;
+    let Some(name) = &sink.connection else {
+        if sink.written_topic().is_none() && privileges.shared.options.sinks_require_connection {
+            let hint = "name a connection that SHOW CONNECTIONS lists, as in INTO POSTGRES CONNECTION name (…)";
+            let allowed = identity.authorize_administrator("a sink without a connection");
+            allowed.map_err(|denied| permission_denied(&denied).with_hint(hint))?;
+        }
+        return Ok(None);
+    };
+
+    Ok(Some(privileges.usable_connection(definitions, name)?.name.clone()))
+}
+
+/// The options that a connection sets for sources or sinks of the kind `name`.
+pub(super) fn connection_kinds<'a>(
+    shared: &'a EngineContext,
+    name: &'a str,
+) -> impl Iterator<Item = &'a ConnectionKind> {
+    shared.options.connection_kinds.iter().filter(move |kind| kind.names.contains(&name))
+}
+
+async fn create_connection(session: &mut SessionState, connection: &ConnectionDefinition) -> Outcome {
+    if !session.shared.views.stores_attributes() {
+        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+    }
+    let connection = connection.checked(&session.shared.options.connection_kinds)?;
+
+    let name = connection_name(&connection.name);
+    let create = CreateDefinition { kind: DefinitionKind::Connection, name, text: connection.text(), uses: vec![] };
+    change_connection(session, vec![], vec![DefinitionChange::Create(create)]).await?;
+    Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))
+}
+
+/// The sources and sinks that use it connect again, and continue at their positions.
+async fn alter_connection(
+    session: &mut SessionState,
+    stored: &CatalogItem,
+    connection: &ConnectionDefinition,
+) -> Outcome {
+    let text = connection.checked(&session.shared.options.connection_kinds)?.text();
+    let alter = AlterDefinition { kind: stored.kind, name: stored.name.clone(), text, uses: vec![] };
+    change_connection(session, vec![version_of(stored)], vec![DefinitionChange::Alter(alter)]).await?;
+    Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))
+}
+
+async fn rename_connection(session: &mut SessionState, stored: &CatalogItem, to: &str) -> Outcome {
+    ConnectionDefinition { name: to.to_owned(), ..stored.connection()?.clone() }
+        .checked(&session.shared.options.connection_kinds)?;
+    if session.definitions().connection(to).is_ok() {
+        return Err(existing_connection(to));
     }
 
-    /// Each source is dropped in an entry of its own, because it needs the connection to remove its upstream objects.
-    async fn drop_connection(&mut self, stored: &CatalogItem, cascade: bool) -> Outcome {
-        let definitions = self.definitions();
-        let users: Vec<Arc<CatalogItem>> = definitions.users(&stored.name).cloned().collect();
-        let listed = Vec::from_iter(users.iter().map(|user| format!("{} {}", user.kind, user.name))).join(", ");
-        if !cascade && !users.is_empty() {
-            let message = format!("connection \"{}\" is used by {listed}", stored.shown_name());
-            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_hint("drop them first, or use CASCADE"));
-        }
+    let rename = DefinitionChange::Move { name: stored.name.clone(), to: connection_name(to) };
+    change_connection(session, vec![version_of(stored)], vec![rename]).await.map(|()| None)
+}
 
-        users.iter().try_for_each(|user| self.refuse_sink_of_source(&user.name))?;
-
-        let dropped = |found: &CatalogItem| {
-            DefinitionChange::Drop(DropDefinition { kind: found.kind, name: found.name.clone(), cascade: false })
-        };
-        let mut expected = vec![version_of(stored)];
-        let mut changes = Vec::new();
-        for sink in users.iter().filter(|user| user.kind == DefinitionKind::Sink) {
-            expected.push(version_of(sink));
-            changes.push(dropped(sink));
-            changes.extend(definitions.get(&sink.sink()?.view_name()).map(|view| dropped(view)));
-        }
-        self.refuse_dropped_loss(&changes).await?;
-        changes.push(dropped(stored));
-
-        let mut notices = Vec::from_iter((!users.is_empty()).then(|| format!("drop cascades to {listed}")));
-        for source in users.iter().filter(|user| user.kind == DefinitionKind::Source) {
-            notices.extend(self.drop_source(&source.name).await?);
-        }
-        self.change_connection(expected, changes).await?;
-        Ok((!notices.is_empty()).then(|| notices.join("; ")))
+/// Each source is dropped in an entry of its own, because it needs the connection to remove its upstream objects.
+async fn drop_connection(session: &mut SessionState, stored: &CatalogItem, cascade: bool) -> Outcome {
+    let definitions = session.definitions();
+    let users: Vec<Arc<CatalogItem>> = definitions.users(&stored.name).cloned().collect();
+    let listed = Vec::from_iter(users.iter().map(|user| format!("{} {}", user.kind, user.name))).join(", ");
+    if !cascade && !users.is_empty() {
+        let message = format!("connection \"{}\" is used by {listed}", stored.shown_name());
+        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+            .with_hint("drop them first, or use CASCADE"));
     }
 
-    async fn change_connection(
-        &mut self,
-        expected: Vec<(String, Lsn)>,
-        changes: Vec<DefinitionChange>,
-    ) -> Result<(), SqlError> {
-        let changes = self.with_owners(changes);
-        let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
-        self.saw(lsn).await;
-        outcome.map(drop).map_err(|error| refusal(&error))
+    users.iter().try_for_each(|user| refuse_sink_of_source(&session.definitions(), &user.name))?;
+
+    let dropped = |found: &CatalogItem| {
+        DefinitionChange::Drop(DropDefinition { kind: found.kind, name: found.name.clone(), cascade: false })
+    };
+    let mut expected = vec![version_of(stored)];
+    let mut changes = Vec::new();
+    for sink in users.iter().filter(|user| user.kind == DefinitionKind::Sink) {
+        expected.push(version_of(sink));
+        changes.push(dropped(sink));
+        changes.extend(definitions.get(&sink.sink()?.view_name()).map(|view| dropped(view)));
     }
+    refuse_dropped_loss(session, &changes).await?;
+    changes.push(dropped(stored));
+
+    let mut notices = Vec::from_iter((!users.is_empty()).then(|| format!("drop cascades to {listed}")));
+    for source in users.iter().filter(|user| user.kind == DefinitionKind::Source) {
+        notices.extend(drop_source(session, &source.name).await?);
+    }
+    change_connection(session, expected, changes).await?;
+    Ok((!notices.is_empty()).then(|| notices.join("; ")))
+}
+
+async fn change_connection(
+    session: &mut SessionState,
+    expected: Vec<(String, Lsn)>,
+    changes: Vec<DefinitionChange>,
+) -> Result<(), SqlError> {
+    let changes = with_owners(&session.privileges, changes);
+    let (lsn, outcome) = propose_changes(session, ChangeDefinitions { expected, changes }).await?;
+    session.saw(lsn).await;
+    outcome.map(drop).map_err(|error| refusal(&error))
 }
 
 impl Privileges {

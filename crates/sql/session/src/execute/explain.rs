@@ -10,128 +10,128 @@ use daybook_query::{SqlError, to_sql_error, without_marks};
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
-use super::query::Positioned;
-use crate::forward::RemoteStatement;
+use super::define::in_time_zone;
+use super::query::{Positioned, position_query, requested_position};
+use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
+use crate::forward::{RemoteStatement, forward_explain, remote_inputs};
 use crate::internal_relations::is_internal;
 use crate::interruptible_plan::{interruptible, without_checks};
 use crate::plan::plan;
-use crate::position::RequestedPosition;
-use crate::session::Session;
+use crate::requested_position::RequestedPosition;
+use crate::session_state::SessionState;
 use crate::statement::{Kind, QueryStatement};
 use crate::{Answer, RowsTag, output};
 
-impl Session {
-    pub(super) async fn explain(
-        &mut self,
-        analyze: bool,
-        verbose: bool,
-        statement: &Kind,
-        parameters: &[ScalarValue],
-    ) -> Result<Answer, SqlError> {
-        match statement {
-            Kind::Query(query) => self.explain_query(analyze, verbose, query, parameters).await,
-            Kind::Subscribe(subscribe) => self.explain_query(false, verbose, &subscribe.query, parameters).await,
-            Kind::CreateView(view) if view.materialized => {
-                let checked = self.shared.views.check_with(&self.in_time_zone(view)?, self.definitions());
-                let moved = |error: SqlError| error.moved_by(view.select_offset.unwrap_or_default());
-                let checked = checked.map_err(moved)?;
+pub(crate) async fn explain(
+    session: &mut SessionState,
+    analyze: bool,
+    verbose: bool,
+    statement: &Kind,
+    parameters: &[ScalarValue],
+) -> Result<Answer, SqlError> {
+    match statement {
+        Kind::Query(query) => explain_query(session, analyze, verbose, query, parameters).await,
+        Kind::Subscribe(subscribe) => explain_query(session, false, verbose, &subscribe.query, parameters).await,
+        Kind::CreateView(view) if view.materialized => {
+            let checked =
+                session.shared.views.check_with(&in_time_zone(&session.settings, view)?, session.definitions());
+            let moved = |error: SqlError| error.moved_by(view.select_offset.unwrap_or_default());
+            let checked = checked.map_err(moved)?;
 
-                // Only the session's resolver refuses internal relations.
-                let context = self.context();
-                context.with_names(Arc::new(self.names())).plan_stored(&view.select).map_err(moved)?;
-                Ok(lines(checked.operators.iter().map(operator_line)))
-            }
-            Kind::CreateView(view) => {
-                let query = QueryStatement::stored(&view.select)?;
-                self.explain_query(false, verbose, &query, parameters).await
-            }
-            _ => Err(SqlError::unsupported("EXPLAIN does not support this statement")),
+            // Only the session's resolver refuses internal relations.
+            let context = session.context();
+            context.with_names(Arc::new(session.names())).plan_stored(&view.select).map_err(moved)?;
+            Ok(lines(checked.operators.iter().map(operator_line)))
         }
+        Kind::CreateView(view) => {
+            let query = QueryStatement::stored(&view.select)?;
+            explain_query(session, false, verbose, &query, parameters).await
+        }
+        _ => Err(SqlError::unsupported("EXPLAIN does not support this statement")),
+    }
+}
+
+async fn explain_query(
+    session: &mut SessionState,
+    analyze: bool,
+    verbose: bool,
+    query: &QueryStatement,
+    parameters: &[ScalarValue],
+) -> Result<Answer, SqlError> {
+    let context = session.context();
+    let names = Arc::new(session.names());
+    let planned = plan(&context, &names, query, &[])?;
+    // A plan shows the sizes of its inputs.
+    session.privileges.authorize_reads(&planned.uses.view_inputs)?;
+    if analyze && has_sources_token(&session.settings) && query.as_of.is_none() {
+        wait_for_inputs(session, &planned.uses).await?;
+    }
+    let wanted = requested_position(session, query.as_of.as_ref(), parameters).await?;
+    if let Some(inputs) = remote_inputs(session, &planned, query)? {
+        let text = format!("EXPLAIN (ANALYZE {analyze}, VERBOSE {verbose}) {}", query.text);
+        return forward_explain(session, RemoteStatement { inputs, text, parameters, wanted }).await;
     }
 
-    async fn explain_query(
-        &mut self,
-        analyze: bool,
-        verbose: bool,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-    ) -> Result<Answer, SqlError> {
-        let context = self.context();
-        let names = Arc::new(self.names());
-        let planned = plan(&context, &names, query, &[])?;
-        // A plan shows the sizes of its inputs.
-        self.privileges.authorize_reads(&planned.uses.view_inputs)?;
-        if analyze && self.has_sources_token() && query.as_of.is_none() {
-            self.wait_for_inputs(&planned.uses).await?;
+    let mut text = Vec::new();
+    if verbose {
+        text.extend(planned.plan.display_indent_schema().to_string().lines().map(str::to_owned));
+    }
+    let started = std::time::Instant::now();
+    let (rows, shown) = match position_query(session, &context, &planned, parameters, wanted).await? {
+        Positioned::Found(rows) => (rows.num_rows(), "KeyLookup".to_owned()),
+        Positioned::Plan(physical) if analyze => {
+            let physical = interruptible(physical)?;
+            let rows = execute_stream(Arc::clone(&physical), context.task())
+                .map_err(to_sql_error)?
+                .try_fold(0, |rows, batch| async move { Ok(rows + batch.num_rows()) })
+                .await
+                .map_err(to_sql_error)?;
+            (rows, without_checks(&DisplayableExecutionPlan::with_metrics(&*physical).indent(verbose).to_string()))
         }
-        let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
-        if let Some(inputs) = self.remote_inputs(&planned, query)? {
-            let text = format!("EXPLAIN (ANALYZE {analyze}, VERBOSE {verbose}) {}", query.text);
-            return self.forward_explain(RemoteStatement { inputs, text, parameters, wanted }).await;
-        }
+        Positioned::Plan(physical) => (0, DisplayableExecutionPlan::new(&*physical).indent(verbose).to_string()),
+    };
+    text.extend(shown.lines().map(str::to_owned));
+    text.append(&mut session.at.indexes.lock());
+    if analyze {
+        text.push(format!("{rows} rows in {:.3} ms", started.elapsed().as_secs_f64() * 1000.0));
+    }
+    let lsn = session.last_lsn.map_or_else(String::new, |lsn| lsn.to_string());
+    text.push(format!("as of LSN {lsn}"));
+    Ok(lines(text.into_iter()))
+}
 
-        let mut text = Vec::new();
-        if verbose {
-            text.extend(planned.plan.display_indent_schema().to_string().lines().map(str::to_owned));
-        }
-        let started = std::time::Instant::now();
-        let (rows, shown) = match self.position(&context, &planned, parameters, wanted).await? {
-            Positioned::Found(rows) => (rows.num_rows(), "KeyLookup".to_owned()),
-            Positioned::Plan(physical) if analyze => {
-                let physical = interruptible(physical)?;
-                let rows = execute_stream(Arc::clone(&physical), context.task())
-                    .map_err(to_sql_error)?
-                    .try_fold(0, |rows, batch| async move { Ok(rows + batch.num_rows()) })
-                    .await
-                    .map_err(to_sql_error)?;
-                (rows, without_checks(&DisplayableExecutionPlan::with_metrics(&*physical).indent(verbose).to_string()))
-            }
-            Positioned::Plan(physical) => (0, DisplayableExecutionPlan::new(&*physical).indent(verbose).to_string()),
+pub(crate) async fn explain_view(session: &mut SessionState, text: &str, name: &str) -> Result<Answer, SqlError> {
+    let found = session.shared.definitions().get(name).filter(|found| !is_internal(found)).cloned();
+    let Some(view) = found.as_ref().and_then(|_| session.shared.views.view(name)) else {
+        let error = match found {
+            Some(found) => SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind))
+                .with_hint("only a materialized view has a dataflow; EXPLAIN SELECT shows how a query is run"),
+            None => SqlError::unknown_relation(name),
         };
-        text.extend(shown.lines().map(str::to_owned));
-        text.append(&mut self.at.indexes.lock());
-        if analyze {
-            text.push(format!("{rows} rows in {:.3} ms", started.elapsed().as_secs_f64() * 1000.0));
-        }
-        let lsn = self.last_lsn.map_or_else(String::new, |lsn| lsn.to_string());
-        text.push(format!("as of LSN {lsn}"));
-        Ok(lines(text.into_iter()))
+        return Err(error);
+    };
+
+    session.privileges.committed().refuse_stopped(&[name.to_owned()], &session.shared.definitions())?;
+
+    if view.is_elsewhere() {
+        let inputs = Vec::from_iter(found);
+        let wanted = RequestedPosition::Available;
+        return forward_explain(session, RemoteStatement { inputs, text: text.to_owned(), parameters: &[], wanted })
+            .await;
     }
 
-    pub(super) async fn explain_view(&mut self, text: &str, name: &str) -> Result<Answer, SqlError> {
-        let found = self.shared.definitions().get(name).filter(|found| !is_internal(found)).cloned();
-        let Some(view) = found.as_ref().and_then(|_| self.shared.views.view(name)) else {
-            let error = match found {
-                Some(found) => SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind))
-                    .with_hint("only a materialized view has a dataflow; EXPLAIN SELECT shows how a query is run"),
-                None => SqlError::unknown_relation(name),
-            };
-            return Err(error);
-        };
+    let status = view.status();
+    let state = match &status.state {
+        daybook_view::ViewState::Stalled { .. } if !session.names().sees_stall_reason(&view) => "stalled".to_owned(),
+        state => state.to_string(),
+    };
 
-        self.privileges.committed().refuse_stopped(&[name.to_owned()], &self.shared.definitions())?;
-
-        if view.is_elsewhere() {
-            let inputs = Vec::from_iter(found);
-            let wanted = RequestedPosition::Available;
-            return self
-                .forward_explain(RemoteStatement { inputs, text: text.to_owned(), parameters: &[], wanted })
-                .await;
-        }
-
-        let status = view.status();
-        let state = match &status.state {
-            daybook_view::ViewState::Stalled { .. } if !self.names().sees_stall_reason(&view) => "stalled".to_owned(),
-            state => state.to_string(),
-        };
-
-        let mut text = vec![format!(
-            "{name}: {state}, LSN {}, {} rows, {} bytes of state, {} records behind",
-            status.lsn, status.rows, status.state_bytes, status.lag_records
-        )];
-        text.extend(status.operators.iter().map(operator_line));
-        Ok(lines(text.into_iter()))
-    }
+    let mut text = vec![format!(
+        "{name}: {state}, LSN {}, {} rows, {} bytes of state, {} records behind",
+        status.lsn, status.rows, status.state_bytes, status.lag_records
+    )];
+    text.extend(status.operators.iter().map(operator_line));
+    Ok(lines(text.into_iter()))
 }
 
 fn operator_line(operator: &daybook_dataflow::OperatorStatus) -> String {

@@ -10,68 +10,68 @@ use daybook_text::sqlstate;
 use daybook_view::ViewHandle;
 
 use crate::plan::{Planned, plan};
-use crate::privileges::Readable;
-use crate::session::Session;
+use crate::privileges::readable::Readable;
+use crate::read_at::ReadAt;
+use crate::session_state::SessionState;
 use crate::statement::QueryStatement;
 
 const HINT: &str = "put COMMIT before the query, or send it separately";
 
-impl Session {
-    /// Returns `planned`, or another plan of `query` if that one would miss rows of the implicit transaction.
-    pub(super) fn with_own_changes(
-        &mut self,
-        planned: Arc<Planned>,
-        query: &QueryStatement,
-        given: &[Option<DataType>],
-    ) -> Result<Arc<Planned>, SqlError> {
-        if planned.uses.system && !self.transaction.grants.is_empty() {
-            let message = "the catalogs show the GRANT and REVOKE statements of this request only after its commit";
-            self.at.notices.push(SqlError::new(sqlstate::WARNING, message).with_hint(HINT));
-        }
-
-        let views = &planned.uses.views;
-        let Some((name, _)) = views.iter().find(|(_, view)| self.has_written_input_of(view)) else {
-            return Ok(planned);
-        };
-        let message = format!("view \"{name}\" does not have the rows that this request has written");
-
-        let context = self.statement_context();
-        let computed = plan(&context, &Arc::new(self.names().rebuilt()), query, given)?;
-        let has_all_input = views.iter().all(|(_, view)| self.shared.views.is_rebuildable(&view.name()) == Some(true));
-        if !has_all_input || self.privileges.first_denied(&computed.uses.view_inputs).is_some() {
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_detail("it can be computed only if all its input still exists, and the user may read that input")
-                .with_hint(HINT));
-        }
-
-        for name in &computed.uses.definitions {
-            self.shared
-                .views
-                .check_time_zone(name, self.settings.time_zone())
-                .map_err(|error| error.with_hint(HINT))?;
-        }
-
-        let notice = format!("{message}, so it is computed from its tables");
-        self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice).with_hint(HINT));
-        Ok(Arc::new(computed))
+/// Returns `planned`, or another plan of `query` if that one would miss rows of the implicit transaction.
+pub(super) fn with_own_changes(
+    session: &mut SessionState,
+    planned: Arc<Planned>,
+    query: &QueryStatement,
+    given: &[Option<DataType>],
+) -> Result<Arc<Planned>, SqlError> {
+    if planned.uses.system && !session.transaction.grants.is_empty() {
+        let message = "the catalogs show the GRANT and REVOKE statements of this request only after its commit";
+        session.at.notices.push(SqlError::new(sqlstate::WARNING, message).with_hint(HINT));
     }
 
-    fn has_written_input_of(&self, view: &ViewHandle) -> bool {
-        if self.at.writes.lock().is_none() {
-            return false;
-        }
-        let Ok(inputs) = self.names().inputs_of(&view.name()) else { return true };
-        self.has_written(&inputs)
+    let views = &planned.uses.views;
+    let Some((name, _)) = views.iter().find(|(_, view)| has_written_input_of(session, view)) else {
+        return Ok(planned);
+    };
+    let message = format!("view \"{name}\" does not have the rows that this request has written");
+
+    let context = session.statement_context();
+    let computed = plan(&context, &Arc::new(session.names().rebuilt()), query, given)?;
+    let has_all_input = views.iter().all(|(_, view)| session.shared.views.is_rebuildable(&view.name()) == Some(true));
+    if !has_all_input || session.privileges.first_denied(&computed.uses.view_inputs).is_some() {
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail("it can be computed only if all its input still exists, and the user may read that input")
+            .with_hint(HINT));
     }
 
-    /// Whether the open transaction has written to one of `inputs`.
-    pub(crate) fn has_written(&self, inputs: &[Readable]) -> bool {
-        let writes = self.at.writes.lock();
-        inputs.iter().any(|input| match input {
-            Readable::Table { topic, .. } | Readable::Topic(topic) => {
-                writes.as_ref().is_some_and(|writes| writes.uncommitted(topic).is_some())
-            }
-            Readable::View(_) | Readable::AllEvents | Readable::AllRows { .. } => false,
-        })
+    for name in &computed.uses.definitions {
+        session
+            .shared
+            .views
+            .check_time_zone(name, session.settings.time_zone())
+            .map_err(|error| error.with_hint(HINT))?;
     }
+
+    let notice = format!("{message}, so it is computed from its tables");
+    session.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice).with_hint(HINT));
+    Ok(Arc::new(computed))
+}
+
+fn has_written_input_of(session: &SessionState, view: &ViewHandle) -> bool {
+    if session.at.writes.lock().is_none() {
+        return false;
+    }
+    let Ok(inputs) = session.names().inputs_of(&view.name()) else { return true };
+    has_written(&session.at, &inputs)
+}
+
+/// Whether the open transaction has written to one of `inputs`.
+pub(crate) fn has_written(at: &ReadAt, inputs: &[Readable]) -> bool {
+    let writes = at.writes.lock();
+    inputs.iter().any(|input| match input {
+        Readable::Table { topic, .. } | Readable::Topic(topic) => {
+            writes.as_ref().is_some_and(|writes| writes.uncommitted(topic).is_some())
+        }
+        Readable::View(_) | Readable::AllEvents | Readable::AllRows { .. } => false,
+    })
 }

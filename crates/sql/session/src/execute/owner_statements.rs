@@ -12,250 +12,249 @@ use daybook_shards::{Definition, connection_name};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::{is_temporary, quoted, sqlstate};
 
-use super::done;
-use super::pending::Change;
+use super::owner::{authorize_owner, must_be_owner, set_owner, transfer_ownership};
+use super::pending::change_together;
 use crate::Answer;
+use crate::answer::done;
 use crate::catalog::pg::OWNER_NAME;
+use crate::client_connection::ClientConnection;
 use crate::define_error::refusal;
+use crate::execute::pending::draft::{current_draft, draft_error};
+use crate::execute::role::lookup::role_named;
 use crate::internal_relations::is_internal;
 use crate::owner_rights::{described, missing_right, own_loss};
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, permission_denied, resource_of};
-use crate::session::Session;
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, permission_denied, resource_of};
+use crate::session_state::SessionState;
 use crate::statement::{AlterOwner, OwnerStatement};
+use crate::transaction::definition_change::Change;
 
-impl Session {
-    pub(super) async fn change_owners(&mut self, statement: &OwnerStatement) -> Result<Answer, SqlError> {
-        match statement {
-            OwnerStatement::Alter(alter) => self.alter_owner(alter).await,
-            OwnerStatement::Reassign { owners, to } => {
-                let owners = self.authorized_owners(owners)?;
-                let to = self.authorized_owner(to)?;
-                self.give(self.owned_by(&owners), to).await.map(|()| done("REASSIGN OWNED"))
-            }
-            OwnerStatement::Drop { owners, cascade } => {
-                let owners = self.authorized_owners(owners)?;
-                self.drop_owned(&owners, *cascade).await.map(|()| done("DROP OWNED"))
-            }
+pub(crate) async fn change_owners(session: &mut SessionState, statement: &OwnerStatement) -> Result<Answer, SqlError> {
+    match statement {
+        OwnerStatement::Alter(alter) => alter_owner(session, alter).await,
+        OwnerStatement::Reassign { owners, to } => {
+            let owners = authorized_owners(&session.privileges, &session.client, &session.definitions(), owners)?;
+            let to = authorized_owner(&session.privileges, &session.client, &session.definitions(), to)?;
+            give(session, owned_by(&session.definitions(), &owners), to).await.map(|()| done("REASSIGN OWNED"))
+        }
+        OwnerStatement::Drop { owners, cascade } => {
+            let owners = authorized_owners(&session.privileges, &session.client, &session.definitions(), owners)?;
+            drop_owned(session, &owners, *cascade).await.map(|()| done("DROP OWNED"))
+        }
+    }
+}
+
+async fn alter_owner(session: &mut SessionState, alter: &AlterOwner) -> Result<Answer, SqlError> {
+    let found = match definition_to_give(session, alter) {
+        Err(error) if alter.if_exists && error.sqlstate != INSUFFICIENT_PRIVILEGE => {
+            let notice = Some(format!("{}, skipping", error.message));
+            return Ok(Answer::Done { tag: alter.tag.to_owned(), notice });
+        }
+        found => found?,
+    };
+    if found.kind != alter.kind && !(alter.kind == DefinitionKind::Table && found.kind.is_relation()) {
+        let message = format!("\"{}\" is a {}, not a {}", found.shown_name(), found.kind, alter.kind);
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+    }
+    if !session.privileges.identity.owns(&found) {
+        return Err(must_be_owner(&session.privileges, &found));
+    }
+
+    let to = authorized_owner(&session.privileges, &session.client, &session.definitions(), &alter.to)?;
+    if is_temporary(&found.name) && found.owner != to {
+        return Err(SqlError::unsupported("a temporary object belongs to its session, so its owner cannot change"));
+    }
+    if let Some(to) = to.as_deref().filter(|_| found.owner != to && !session.privileges.identity.is_administrator()) {
+        authorize_new_owner(&session.privileges, &found, to)?;
+    }
+    give(session, vec![found], to).await.map(|()| done(alter.tag))
+}
+
+/// Only a user who could see the definition learns that it does not exist.
+fn definition_to_give(session: &SessionState, alter: &AlterOwner) -> Result<Arc<CatalogItem>, SqlError> {
+    let definitions = session.definitions();
+    let schema = alter.name.schema.as_deref();
+    let written = &alter.name.name;
+    let name = match alter.kind {
+        DefinitionKind::Schema => format!("{}.", alter.name.stored()),
+        DefinitionKind::Connection => connection_name(&alter.name.stored()),
+        DefinitionKind::Source | DefinitionKind::Sink => alter.name.stored(),
+        DefinitionKind::Function => session.search_path().resolve_function(schema, written.trim_end_matches("()")),
+        _ => session.search_path().resolve(schema, written),
+    };
+
+    let public = definitions.public_schema();
+    if alter.kind == DefinitionKind::Schema && name == public.name {
+        return Ok(definitions.item_of(public));
+    }
+    let is_visible =
+        |found: &Arc<CatalogItem>| session.privileges.identity.owns(found) || session.privileges.sees(found);
+    if let Some(found) = session.named_definition(&name).filter(is_visible) {
+        return Ok(found);
+    }
+
+    let resource = if alter.kind == DefinitionKind::Sink { Resource::sink(&name) } else { Resource::view(&name) };
+    session.privileges.authorize(Operation::Describe, resource)?;
+    Err(match alter.kind {
+        DefinitionKind::Connection | DefinitionKind::Source | DefinitionKind::Sink => {
+            let message = format!("{} \"{}\" does not exist", alter.kind, alter.name.stored());
+            SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+        }
+        _ => refusal(&daybook_command::DefinitionRefusal::Unknown { name }),
+    })
+}
+
+/// The new owner must be able to create the definition. For a schema, PostgreSQL asks that of the current user.
+fn authorize_new_owner(privileges: &Privileges, definition: &CatalogItem, owner: &str) -> Result<(), SqlError> {
+    let identity = match definition.kind {
+        DefinitionKind::Schema => privileges.identity.clone(),
+        _ => privileges.identity.acting_as(owner).map_err(|denied| permission_denied(&denied))?,
+    };
+    privileges.of(identity).authorize(Operation::Create, resource_of(definition))
+}
+
+/// Warns of each definition that stops, because its new owner lacks a right.
+async fn give(
+    session: &mut SessionState,
+    definitions: Vec<Arc<CatalogItem>>,
+    to: Option<String>,
+) -> Result<(), SqlError> {
+    let given = Vec::from_iter(definitions.into_iter().filter(|each| each.owner != to));
+    let changes =
+        Vec::from_iter(given.iter().flat_map(|each| transfer_ownership(&session.shared, each, to.as_deref())));
+    if changes.is_empty() {
+        return Ok(());
+    }
+
+    let mut draft = current_draft(session);
+    for change in &changes {
+        draft
+            .annotate(change.clone())
+            .map_err(|error| draft_error(&session.privileges, &session.definitions(), error))?;
+    }
+
+    let all = Arc::clone(draft.definitions());
+    let mut warnings = Vec::new();
+    for new in given.iter().filter_map(|each| all.get(&each.name)).filter(|new| !is_internal(new)) {
+        if let Some(loss) = own_loss(&session.shared, new, &all) {
+            let message = format!("{} has stopped: {}", described(new), loss.reason(new, false));
+            warnings.push(SqlError::new(sqlstate::WARNING, message).with_hint("it continues when that is granted"));
+            continue;
+        }
+
+        // A denial for the user does not apply to its role, so it must not be avoided in this way.
+        let as_owner = to.as_deref().and_then(|to| session.privileges.identity.acting_as(to).ok());
+        if let Some(right) = as_owner.and_then(|identity| missing_right(&session.shared, identity, new, &all)) {
+            let message = format!("permission denied: {} needs {right}, which a rule denies", described(new));
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message));
         }
     }
 
-    async fn alter_owner(&mut self, alter: &AlterOwner) -> Result<Answer, SqlError> {
-        let found = match self.definition_to_give(alter) {
-            Err(error) if alter.if_exists && error.sqlstate != INSUFFICIENT_PRIVILEGE => {
-                let notice = Some(format!("{}, skipping", error.message));
-                return Ok(Answer::Done { tag: alter.tag.to_owned(), notice });
-            }
-            found => found?,
-        };
-        if found.kind != alter.kind && !(alter.kind == DefinitionKind::Table && found.kind.is_relation()) {
-            let message = format!("\"{}\" is a {}, not a {}", found.shown_name(), found.kind, alter.kind);
-            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
-        }
-        if !self.privileges.identity.owns(&found) {
-            return Err(self.must_be_owner(&found));
-        }
+    change_together(session, vec![Change::Annotate(changes)]).await?;
+    warnings.into_iter().for_each(|warning| session.at.notices.push(warning));
+    Ok(())
+}
 
-        let to = self.authorized_owner(&alter.to)?;
-        if is_temporary(&found.name) && found.owner != to {
-            return Err(SqlError::unsupported("a temporary object belongs to its session, so its owner cannot change"));
-        }
-        if let Some(to) = to.as_deref().filter(|_| found.owner != to && !self.privileges.identity.is_administrator()) {
-            self.authorize_new_owner(&found, to)?;
-        }
-        self.give(vec![found], to).await.map(|()| done(alter.tag))
+async fn drop_owned(
+    session: &mut SessionState,
+    owners: &BTreeSet<Option<String>>,
+    cascade: bool,
+) -> Result<(), SqlError> {
+    if owners.contains(&None) {
+        let message = format!("cannot drop the objects of {OWNER_NAME}, which stands for the server");
+        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint("drop them by name"));
     }
 
-    /// Only a user who could see the definition learns that it does not exist.
-    fn definition_to_give(&self, alter: &AlterOwner) -> Result<Arc<CatalogItem>, SqlError> {
-        let definitions = self.definitions();
-        let schema = alter.name.schema.as_deref();
-        let written = &alter.name.name;
-        let name = match alter.kind {
-            DefinitionKind::Schema => format!("{}.", alter.name.stored()),
-            DefinitionKind::Connection => connection_name(&alter.name.stored()),
-            DefinitionKind::Source | DefinitionKind::Sink => alter.name.stored(),
-            DefinitionKind::Function => self.search_path().resolve_function(schema, written.trim_end_matches("()")),
-            _ => self.search_path().resolve(schema, written),
-        };
+    let mut remaining = SqlCatalog::clone(&session.definitions());
+    let mut owned = remaining.inputs_first();
+    // The session keeps its schema for temporary objects.
+    let is_kept = |each: &CatalogItem| each.kind == DefinitionKind::Schema && is_temporary(&each.name);
+    owned.retain(|each| owners.contains(&each.owner) && !is_kept(each));
+    owned.reverse();
+    // A policy can call a function, and is dropped only with its table.
+    owned.sort_by_key(|each| (each.kind == DefinitionKind::Schema, each.kind == DefinitionKind::Function));
 
-        let public = definitions.public_schema();
-        if alter.kind == DefinitionKind::Schema && name == public.name {
-            return Ok(definitions.item_of(public));
-        }
-        let is_visible = |found: &Arc<CatalogItem>| self.privileges.identity.owns(found) || self.privileges.sees(found);
-        if let Some(found) = self.named_definition(&name).filter(is_visible) {
-            return Ok(found);
-        }
-
-        let resource = if alter.kind == DefinitionKind::Sink { Resource::sink(&name) } else { Resource::view(&name) };
-        self.privileges.authorize(Operation::Describe, resource)?;
-        Err(match alter.kind {
-            DefinitionKind::Connection | DefinitionKind::Source | DefinitionKind::Sink => {
-                let message = format!("{} \"{}\" does not exist", alter.kind, alter.name.stored());
-                SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
-            }
-            _ => refusal(&daybook_command::DefinitionRefusal::Unknown { name }),
-        })
-    }
-
-    /// The new owner must be able to create the definition. For a schema, PostgreSQL asks that of the current user.
-    fn authorize_new_owner(&self, definition: &CatalogItem, owner: &str) -> Result<(), SqlError> {
-        let identity = match definition.kind {
-            DefinitionKind::Schema => self.privileges.identity.clone(),
-            _ => self.privileges.identity.acting_as(owner).map_err(|denied| permission_denied(&denied))?,
-        };
-        self.privileges.of(identity).authorize(Operation::Create, resource_of(definition))
-    }
-
-    /// Warns of each definition that stops, because its new owner lacks a right.
-    async fn give(&mut self, definitions: Vec<Arc<CatalogItem>>, to: Option<String>) -> Result<(), SqlError> {
-        let given = Vec::from_iter(definitions.into_iter().filter(|each| each.owner != to));
-        let changes = Vec::from_iter(given.iter().flat_map(|each| self.transfer(each, to.as_deref())));
-        if changes.is_empty() {
-            return Ok(());
-        }
-
-        let mut draft = self.draft();
-        for change in &changes {
-            draft.annotate(change.clone()).map_err(|error| self.draft_error(error))?;
-        }
-
-        let all = Arc::clone(draft.definitions());
-        let mut warnings = Vec::new();
-        for new in given.iter().filter_map(|each| all.get(&each.name)).filter(|new| !is_internal(new)) {
-            if let Some(loss) = own_loss(&self.shared, new, &all) {
-                let message = format!("{} has stopped: {}", described(new), loss.reason(new, false));
-                warnings.push(SqlError::new(sqlstate::WARNING, message).with_hint("it continues when that is granted"));
-                continue;
-            }
-
-            // A denial for the user does not apply to its role, so it must not be avoided in this way.
-            let as_owner = to.as_deref().and_then(|to| self.privileges.identity.acting_as(to).ok());
-            if let Some(right) = as_owner.and_then(|identity| missing_right(&self.shared, identity, new, &all)) {
-                let message = format!("permission denied: {} needs {right}, which a rule denies", described(new));
-                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message));
-            }
-        }
-
-        self.change_together(vec![Change::Annotate(changes)]).await?;
-        warnings.into_iter().for_each(|warning| self.at.notices.push(warning));
-        Ok(())
-    }
-
-    async fn drop_owned(&mut self, owners: &BTreeSet<Option<String>>, cascade: bool) -> Result<(), SqlError> {
-        if owners.contains(&None) {
-            let message = format!("cannot drop the objects of {OWNER_NAME}, which stands for the server");
-            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint("drop them by name"));
-        }
-
-        let mut remaining = SqlCatalog::clone(&self.definitions());
-        let mut owned = remaining.inputs_first();
-        // The session keeps its schema for temporary objects.
-        let is_kept = |each: &CatalogItem| each.kind == DefinitionKind::Schema && is_temporary(&each.name);
-        owned.retain(|each| owners.contains(&each.owner) && !is_kept(each));
-        owned.reverse();
-        // A policy can call a function, and is dropped only with its table.
-        owned.sort_by_key(|each| (each.kind == DefinitionKind::Schema, each.kind == DefinitionKind::Function));
-
-        let mut drops = Vec::new();
-        for definition in owned {
-            refuse_source(&definition)?;
-            if remaining.get(&definition.name).is_some() {
-                self.privileges.authorize_drop(&remaining, &definition.name, cascade)?;
-                let drop = DropDefinition { kind: definition.kind, name: definition.name.clone(), cascade };
-                let change = DefinitionChange::Drop(drop.clone());
-                remaining.change(&change, UNCOMMITTED, Default::default()).map_err(|error| refusal(&error))?;
-                drops.push(drop);
-            }
-        }
-
-        let others = remaining.all_with_public_schema().filter(|each| self.privileges.identity.owns(each));
-        let mut revoked = Vec::from_iter(others.flat_map(|each| revocations(each, owners)));
-        let public = remaining.public_schema();
-        if owners.contains(&public.owner) && self.privileges.identity.is_administrator() {
-            revoked.push(self.set_owner(public.name.clone(), None));
-        }
-
-        if drops.is_empty() && revoked.is_empty() {
-            return Ok(());
-        }
-        self.change_together(vec![Change::DropAll(drops), Change::Annotate(revoked)]).await
-    }
-
-    fn owned_by(&self, owners: &BTreeSet<Option<String>>) -> Vec<Arc<CatalogItem>> {
-        let definitions = self.definitions();
-        let owned = definitions.all_with_public_schema().filter(|each| owners.contains(&each.owner));
-        owned
-            .filter(|each| each.kind != DefinitionKind::Policy && !is_temporary(&each.name))
-            .map(|each| definitions.item_of(each))
-            .collect()
-    }
-
-    /// The changes that give a definition to `owner`. The view of a sink goes with its sink.
-    pub(super) fn transfer(&self, definition: &CatalogItem, owner: Option<&str>) -> Vec<DefinitionChange> {
-        let view = definition.uses.iter().filter(|used| daybook_sink::sink_of_view(used) == Some(&definition.name[..]));
-        view.chain([&definition.name]).map(|name| self.set_owner(name.clone(), owner.map(str::to_owned))).collect()
-    }
-
-    pub(super) fn set_owner(&self, name: String, owner: Option<String>) -> DefinitionChange {
-        let must_exist = owner.as_deref().is_some_and(|owner| self.shared.access.state().knows(owner));
-        DefinitionChange::SetOwner { name, owner, must_exist }
-    }
-
-    fn authorized_owners(&self, owners: &[RoleName]) -> Result<BTreeSet<Option<String>>, SqlError> {
-        owners.iter().map(|owner| self.authorized_owner(owner)).collect()
-    }
-
-    /// The name of an owner as which the user may act. `None` is the server.
-    pub(super) fn authorized_owner(&self, owner: &RoleName) -> Result<Option<String>, SqlError> {
-        let name = self.role_named(owner);
-        let access = &self.shared.access;
-        if name == "*" {
-            let error = SqlError::new(sqlstate::UNDEFINED_OBJECT, "PUBLIC cannot own an object");
-            return Err(error.with_hint("name a user or a role"));
-        }
-
-        // On an open node, a client can send any name, and the server owns what it creates.
-        let is_unchecked = name == self.user && (access.is_open() || self.privileges.identity.name() != name);
-        let is_server = name == OWNER_NAME || name.is_empty() || is_unchecked && !access.state().knows(&name);
-        let owner = (!is_server).then_some(name);
-        self.authorize_owner(owner.as_deref())?;
-
-        match owner {
-            Some(name) if !self.is_known(&name) => {
-                Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist")).with_hint(
-                    "create it first; a name that only a certificate or a token has needs a rule or a grant",
-                ))
-            }
-            owner => Ok(owner),
+    let mut drops = Vec::new();
+    for definition in owned {
+        refuse_source(&definition)?;
+        if remaining.get(&definition.name).is_some() {
+            session.privileges.authorize_drop(&remaining, &definition.name, cascade)?;
+            let drop = DropDefinition { kind: definition.kind, name: definition.name.clone(), cascade };
+            let change = DefinitionChange::Drop(drop.clone());
+            remaining.change(&change, UNCOMMITTED, Default::default()).map_err(|error| refusal(&error))?;
+            drops.push(drop);
         }
     }
 
-    /// COMMIT checks this again. It asks about the user who has signed in, as `SET ROLE` does.
-    pub(super) fn authorize_owner(&self, owner: Option<&str>) -> Result<(), SqlError> {
-        let identity = self.privileges.identity.as_session_user();
-        let allowed = match owner {
-            // The owner can be a name that only a certificate or a token has.
-            _ if identity.is_administrator() => Ok(()),
-            Some(owner) => identity.acting_as(owner).map(drop),
-            None => identity.authorize_administrator("acting as the server"),
-        };
-        allowed.map_err(|denied| permission_denied(&denied))
+    let others = remaining.all_with_public_schema().filter(|each| session.privileges.identity.owns(each));
+    let mut revoked = Vec::from_iter(others.flat_map(|each| revocations(each, owners)));
+    let public = remaining.public_schema();
+    if owners.contains(&public.owner) && session.privileges.identity.is_administrator() {
+        revoked.push(set_owner(&session.shared, public.name.clone(), None));
     }
 
-    /// The name in a certificate or a token need not be stored. A misspelled name must not become an owner.
-    fn is_known(&self, name: &str) -> bool {
-        let state = self.shared.access.state();
-        let definitions = self.definitions();
-        let principal = Acl::principal_of(name);
-        let grantee = Grantee::Named(name.to_owned());
-        let mut all = definitions.all_with_public_schema();
-
-        state.knows(name)
-            || name == self.privileges.identity.name()
-            || all.any(|each| each.owner.as_deref() == Some(name) || each.grants.contains_key(&grantee))
-            || state.acls().any(|acl| acl.principal == principal)
+    if drops.is_empty() && revoked.is_empty() {
+        return Ok(());
     }
+    change_together(session, vec![Change::DropAll(drops), Change::Annotate(revoked)]).await
+}
+
+fn owned_by(definitions: &SqlCatalog, owners: &BTreeSet<Option<String>>) -> Vec<Arc<CatalogItem>> {
+    let owned = definitions.all_with_public_schema().filter(|each| owners.contains(&each.owner));
+    owned
+        .filter(|each| each.kind != DefinitionKind::Policy && !is_temporary(&each.name))
+        .map(|each| definitions.item_of(each))
+        .collect()
+}
+
+fn authorized_owners(
+    privileges: &Privileges,
+    client: &ClientConnection,
+    definitions: &SqlCatalog,
+    owners: &[RoleName],
+) -> Result<BTreeSet<Option<String>>, SqlError> {
+    owners.iter().map(|owner| authorized_owner(privileges, client, definitions, owner)).collect()
+}
+
+/// The name of an owner as which the user may act. `None` is the server.
+pub(super) fn authorized_owner(
+    privileges: &Privileges,
+    client: &ClientConnection,
+    definitions: &SqlCatalog,
+    owner: &RoleName,
+) -> Result<Option<String>, SqlError> {
+    let name = role_named(privileges, client, owner);
+    let access = &privileges.shared.access;
+    if name == "*" {
+        let error = SqlError::new(sqlstate::UNDEFINED_OBJECT, "PUBLIC cannot own an object");
+        return Err(error.with_hint("name a user or a role"));
+    }
+
+    // On an open node, a client can send any name, and the server owns what it creates.
+    let is_unchecked = name == client.user && (access.is_open() || privileges.identity.name() != name);
+    let is_server = name == OWNER_NAME || name.is_empty() || is_unchecked && !access.state().knows(&name);
+    let owner = (!is_server).then_some(name);
+    authorize_owner(privileges, owner.as_deref())?;
+
+    match owner {
+        Some(name) if !is_known(privileges, definitions, &name) => {
+            Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+                .with_hint("create it first; a name that only a certificate or a token has needs a rule or a grant"))
+        }
+        owner => Ok(owner),
+    }
+}
+
+/// The name in a certificate or a token need not be stored. A misspelled name must not become an owner.
+fn is_known(privileges: &Privileges, definitions: &SqlCatalog, name: &str) -> bool {
+    let state = privileges.shared.access.state();
+    let principal = Acl::principal_of(name);
+    let grantee = Grantee::Named(name.to_owned());
+    let mut all = definitions.all_with_public_schema();
+
+    state.knows(name)
+        || name == privileges.identity.name()
+        || all.any(|each| each.owner.as_deref() == Some(name) || each.grants.contains_key(&grantee))
+        || state.acls().any(|acl| acl.principal == principal)
 }
 
 /// Dropping a source also changes its database, where ROLLBACK would have no effect.

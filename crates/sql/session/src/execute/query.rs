@@ -5,34 +5,45 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
-use datafusion::execution::SendableRecordBatchStream;
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, TimezoneInfo};
 use daybook_query::{AsOf, QueryContext, SqlError, build, parse_expression, to_sql_error};
-use daybook_shards::{Cut, PastPosition};
+use daybook_shards::PastPosition;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
+use super::own_changes::with_own_changes;
+use super::placement::has_moved_input;
+use super::setting::{change_setting, end_settings};
+use crate::engine_context::EngineContext;
+use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
+use crate::execute::transaction::lifecycle::{begin_implicit, discard_work};
 use crate::files::FileExport;
-use crate::forward::{Purpose, RemoteStatement};
-use crate::functions::set_config::SettingChange;
+use crate::forward::message::Purpose;
+use crate::forward::{RemoteStatement, forward_query, remote_inputs};
 use crate::index_join::with_index_joins;
 use crate::index_scan::with_ordered_limits;
 use crate::interruptible_plan::interruptible;
 use crate::key_lookup::KeyLookup;
+use crate::output::{self, Rows};
 use crate::plan::{Planned, bind, plan};
-use crate::position::{RequestedPosition, WaitLimit, at, find, nearest, reach, token_lsn};
-use crate::relations::{NOT_YET, PASSED};
+use crate::position::{WaitLimit, at, find, nearest, reach, token_lsn};
+use crate::privileges::Privileges;
+use crate::read_at::{ReadAt, SettingChange};
 use crate::removed_input::PastRead;
+use crate::requested_position::RequestedPosition;
+use crate::scan_error::{NOT_YET, PASSED};
 use crate::scan_order::with_ordered_scans;
-use crate::session::Session;
+use crate::session_state::SessionState;
+use crate::settings::Settings;
+use crate::statement::query::types_of;
 use crate::statement::{CopyOut, Kind, Modes, QueryStatement};
 use crate::statement_timeout::limit_planning;
-use crate::{Answer, Notices, RowsTag, TransactionState, omitted_records, output, skip_errors};
+use crate::{Answer, Notices, RowsTag, TransactionState, omitted_records, skip_errors};
 
 /// The pause between attempts to find a position at which all views are readable.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -45,9 +56,6 @@ const TABLE_ATTEMPTS_MAX: usize = 5;
 /// SQLSTATE for a position that is no longer available.
 const GONE: &str = sqlstate::INVALID_PARAMETER_VALUE;
 
-/// A schema and a stream of rows.
-pub(crate) type Rows = (SchemaRef, SendableRecordBatchStream);
-
 /// A query whose position is chosen.
 pub(super) enum Positioned {
     /// The result of a lookup by key.
@@ -55,460 +63,439 @@ pub(super) enum Positioned {
     Plan(Arc<dyn ExecutionPlan>),
 }
 
-impl Session {
-    pub(super) async fn select(
-        &mut self,
-        kind: &Arc<Kind>,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-    ) -> Result<Answer, SqlError> {
-        if !query.query.locks.is_empty() {
-            let warning = SqlError::new(sqlstate::WARNING, "FOR UPDATE and FOR SHARE do not lock rows");
-            self.at
-                .notices
-                .push(warning.with_hint("update the rows, so that a concurrent change of them is a conflict"));
-        }
-
-        let planned = self.planned_for_client(kind, query, parameters).await?;
-        if !planned.sets_config {
-            let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters, Purpose::Read).await?;
-            return Ok(Answer::Rows { schema, rows, tag: RowsTag::Select });
-        }
-
-        // The query runs to its end now, so that the settings do not depend on how many rows the client fetches.
-        *self.at.setting_changes.lock() = Some(Vec::new());
-        let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters, Purpose::Read).await?;
-        let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
-        self.apply_setting_changes()?;
-
-        let rows =
-            RecordBatchStreamAdapter::new(Arc::clone(&schema), futures::stream::iter(batches.into_iter().map(Ok)));
-        Ok(Answer::Rows { schema, rows: Box::pin(rows), tag: RowsTag::Select })
+pub(crate) async fn select(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    parameters: &[ScalarValue],
+) -> Result<Answer, SqlError> {
+    if !query.query.locks.is_empty() {
+        let warning = SqlError::new(sqlstate::WARNING, "FOR UPDATE and FOR SHARE do not lock rows");
+        session
+            .at
+            .notices
+            .push(warning.with_hint("update the rows, so that a concurrent change of them is a conflict"));
     }
 
-    /// Applies the changes that the calls of `set_config` have recorded: all of them, or none.
-    fn apply_setting_changes(&mut self) -> Result<(), SqlError> {
-        let changes = self.at.setting_changes.lock().take().unwrap_or_default();
-        let is_own_transaction = self.transaction.state == TransactionState::Idle;
-        if is_own_transaction {
-            self.begin_implicit(Modes::default());
-            self.transaction.has_run_query = true;
-        }
-
-        for SettingChange { name, value, is_local } in changes {
-            self.change_setting(&name, value.as_deref(), is_local)?;
-        }
-
-        if is_own_transaction {
-            self.discard_work();
-            self.end_settings(true);
-        }
-        Ok(())
+    let planned = planned_for_client(session, kind, query, parameters).await?;
+    if !planned.sets_config {
+        let (_, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
+        return Ok(Answer::Rows { schema, rows, tag: RowsTag::Select });
     }
 
-    pub(super) async fn copy(
-        &mut self,
-        kind: &Arc<Kind>,
-        copy: &CopyOut,
-        parameters: &[ScalarValue],
-    ) -> Result<Answer, SqlError> {
-        let file = copy.file.as_ref().map(|file| FileExport::authorize(&self.privileges, file)).transpose()?;
-        let planned = self.planned_for_client(kind, &copy.query, parameters).await?;
-        let (_, (schema, rows)) = self.rows_of_plan(planned, kind, &copy.query, parameters, Purpose::Read).await?;
+    // The query runs to its end now, so that the settings do not depend on how many rows the client fetches.
+    *session.at.setting_changes.lock() = Some(Vec::new());
+    let (_, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
+    let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
+    apply_setting_changes(session)?;
 
-        match file {
-            Some(file) => {
-                let zone = daybook_value::Zone::named(self.settings.time_zone());
-                Ok(super::done(&format!("COPY {}", Box::pin(file.write(rows, &copy.format, zone)).await?)))
-            }
-            None => Ok(Answer::CopyOut { schema, rows, format: copy.format.clone() }),
-        }
+    let rows = RecordBatchStreamAdapter::new(Arc::clone(&schema), futures::stream::iter(batches.into_iter().map(Ok)));
+    Ok(Answer::Rows { schema, rows: Box::pin(rows), tag: RowsTag::Select })
+}
+
+/// Applies the changes that the calls of `set_config` have recorded: all of them, or none.
+fn apply_setting_changes(session: &mut SessionState) -> Result<(), SqlError> {
+    let changes = session.at.setting_changes.lock().take().unwrap_or_default();
+    let is_own_transaction = session.transaction.state == TransactionState::Idle;
+    if is_own_transaction {
+        begin_implicit(&session.settings, &mut session.transaction, Modes::default());
+        session.transaction.has_run_query = true;
     }
 
-    /// The plan of `query`, which is (a part of) the statement `kind`.
-    pub(crate) fn planned(
-        &mut self,
-        kind: &Arc<Kind>,
-        query: &QueryStatement,
-        given: &[Option<DataType>],
-    ) -> Result<Arc<Planned>, SqlError> {
-        let definitions = self.definitions();
-        if let Some(planned) = self.plans.get(kind, given, &definitions)
-            && planned.policies.are_current(&self.privileges.identity, &definitions)
-            && !self.has_moved_input(&planned.uses)
-        {
-            self.privileges.authorize_reads(&planned.uses.reads)?;
-            return Ok(planned);
-        }
-        let context = self.statement_context();
-        let names = Arc::new(self.names());
-        let planned = Arc::new(plan(&context, &names, query, given)?);
-        if planned.keep {
-            self.plans.put(kind, given, &names.definitions, &planned);
-        }
-        Ok(planned)
+    for SettingChange { name, value, is_local } in changes {
+        change_setting(session, &name, value.as_deref(), is_local)?;
     }
 
-    /// Waits for the sources behind `query`, if the token says so. Call it before [`Self::planned`], because a source
-    /// can alter its tables meanwhile.
-    pub(crate) async fn wait_for_query(
-        &mut self,
-        kind: &Arc<Kind>,
-        query: &QueryStatement,
-        given: &[Option<DataType>],
-    ) -> Result<(), SqlError> {
-        if !self.has_sources_token() || query.as_of.is_some() {
-            return Ok(());
-        }
-        let planned = self.planned(kind, query, given)?;
-        Box::pin(self.wait_for_inputs(&planned.uses)).await
+    if is_own_transaction {
+        discard_work(session);
+        end_settings(session, true);
     }
+    Ok(())
+}
 
-    /// The plan of a query whose rows go to the client.
-    async fn planned_for_client(
-        &mut self,
-        kind: &Arc<Kind>,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-    ) -> Result<Arc<Planned>, SqlError> {
-        let given = types_of(parameters);
-        self.wait_for_query(kind, query, &given).await?;
-        let planned = self.planned(kind, query, &given)?;
-        if !self.transaction.is_implicit || query.as_of.is_some() {
-            return Ok(planned);
+pub(crate) async fn copy(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    copy: &CopyOut,
+    parameters: &[ScalarValue],
+) -> Result<Answer, SqlError> {
+    let file = copy.file.as_ref().map(|file| FileExport::authorize(&session.privileges, file)).transpose()?;
+    let planned = planned_for_client(session, kind, &copy.query, parameters).await?;
+    let (_, (schema, rows)) = rows_of_plan(session, planned, kind, &copy.query, parameters, Purpose::Read).await?;
+
+    match file {
+        Some(file) => {
+            let zone = daybook_value::Zone::named(session.settings.time_zone());
+            Ok(crate::answer::done(&format!("COPY {}", Box::pin(file.write(rows, &copy.format, zone)).await?)))
         }
-        self.with_own_changes(planned, query, &given)
-    }
-
-    pub(super) fn statement_context(&mut self) -> QueryContext {
-        let context = self.context().with_timeout(self.settings.statement_timeout());
-        self.transaction.now_ms.map(|now_ms| context.with_now(now_ms)).unwrap_or(context)
-    }
-
-    /// Runs `query`. Returns the plan that was used, and the rows as clients see them.
-    pub(crate) async fn planned_rows(
-        &mut self,
-        kind: &Arc<Kind>,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-    ) -> Result<(Arc<Planned>, Rows), SqlError> {
-        let given = types_of(parameters);
-        self.wait_for_query(kind, query, &given).await?;
-        let planned = self.planned(kind, query, &given)?;
-        self.rows_of_plan(planned, kind, query, parameters, Purpose::Write).await
-    }
-
-    async fn rows_of_plan(
-        &mut self,
-        planned: Arc<Planned>,
-        kind: &Arc<Kind>,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-        purpose: Purpose,
-    ) -> Result<(Arc<Planned>, Rows), SqlError> {
-        let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
-        let inputs = match self.remote_inputs(&planned, query)? {
-            Some(inputs) => inputs,
-            None => {
-                if let Some(rows) = self.look_up_now(&planned, parameters, wanted) {
-                    self.report_rejected(&planned);
-                    return Ok((planned, output::one(rows)));
-                }
-                match Box::pin(self.rows_at(wanted, Arc::clone(&planned), kind, query, parameters)).await {
-                    // An input can have moved while the query waited for its position.
-                    Err(error) => self.remote_inputs(&planned, query)?.ok_or(error)?,
-                    rows => return rows,
-                }
-            }
-        };
-
-        let statement = RemoteStatement { inputs, text: query.text.clone(), parameters, wanted };
-        let rows = Box::pin(self.forward_query(&planned, statement, purpose)).await?;
-        Ok((planned, rows))
-    }
-
-    /// Waits for the `wanted` position, and runs the plan there.
-    async fn rows_at(
-        &mut self,
-        wanted: RequestedPosition,
-        mut planned: Arc<Planned>,
-        kind: &Arc<Kind>,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-    ) -> Result<(Arc<Planned>, Rows), SqlError> {
-        let given = types_of(parameters);
-        let context = self.context();
-        let timeout = self.settings.statement_timeout();
-        let mut query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
-        for _ in 0..REPLANS_MAX {
-            let mut views = planned.uses.views.iter();
-            if query_at.is_ok()
-                || views.all(|(name, view)| self.shared.views.view(name).is_none_or(|now| now.is_same(view)))
-            {
-                break;
-            }
-            planned = self.planned(kind, query, &given)?;
-            query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
-        }
-
-        let is_rebuild = query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && self.settings.rebuild();
-        if is_rebuild {
-            let names = Arc::new(self.names().rebuilt());
-            planned = Arc::new(plan(&context.with_timeout(timeout), &names, query, &given)?);
-            self.privileges.authorize_history(&planned.uses.view_inputs)?;
-            for name in &planned.uses.definitions {
-                self.shared.views.check_time_zone(name, self.settings.time_zone())?;
-            }
-            query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
-        }
-
-        // `now()` is a constant in the plan, and its value is known only with the position.
-        if query_at.is_ok() && (wanted.is_as_of() || self.transaction.reads_history) && planned.reads_clock {
-            let cut = nearest(&self.shared.shard, PastPosition::Lsn(self.at.lsn()), &self.at.notices)?;
-            let names = Arc::new(if is_rebuild { self.names().rebuilt() } else { self.names() });
-            planned = Arc::new(plan(&context.with_timeout(timeout).with_now(cut.time.0), &names, query, &given)?);
-
-            let exactly = RequestedPosition::Exactly(cut.lsn);
-            query_at = limit_planning(self.position(&context, &planned, parameters, exactly), timeout).await;
-        }
-
-        let rows = match query_at? {
-            Positioned::Found(rows) => output::one(rows).1,
-            Positioned::Plan(physical) => {
-                execute_stream(interruptible(physical)?, context.task()).map_err(to_sql_error)?
-            }
-        };
-        let is_past = is_rebuild || wanted.is_as_of() || self.transaction.reads_history;
-        let rows = if is_past { self.past_read(is_rebuild).guard(rows)? } else { rows };
-
-        let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
-        self.report_rejected(&planned);
-        let reports = self.at.take_reports();
-        let shows_counts = planned.uses.restricted.is_empty();
-        let rows = omitted_records::after_rows(rows, reports, shows_counts, &self.at.notices, &self.privileges);
-        let rows = (Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout));
-        Ok((planned, rows))
-    }
-
-    fn past_read(&self, is_rebuild: bool) -> PastRead {
-        let shard = self.shared.shard.clone();
-        let relations = self.at.scanned.lock().clone();
-        let notices = self.settings.partial_history().then(|| self.notices());
-        PastRead { shard, cut: self.at.cut(), relations, is_rebuild, notices }
-    }
-
-    /// The result of a lookup by key that neither has to wait nor needs a cut of the log.
-    fn look_up_now(
-        &mut self,
-        planned: &Planned,
-        parameters: &[ScalarValue],
-        wanted: RequestedPosition,
-    ) -> Option<RecordBatch> {
-        let lookup = planned.lookup.as_ref().filter(|_| !self.keeps_snapshot())?;
-        let lsn = lookup.view.latest();
-        match wanted {
-            RequestedPosition::AtLeast(min) if (min..=self.shared.shard.applied()).contains(&lsn) => {}
-            RequestedPosition::Available => {}
-            _ => return None,
-        }
-        self.refuse_stopped(planned).ok()?;
-        let rows = output::convert(&planned.schema, &lookup.rows(lsn, parameters)?).ok()?;
-        self.last_lsn = Some(lsn);
-        Some(rows)
-    }
-
-    fn report_rejected(&self, planned: &Planned) {
-        for (name, view) in &planned.uses.views {
-            if view.has_erased_rows() {
-                self.at.notices.push(omitted_records::of_erased_rows(name));
-            }
-            if view.failing_count() > 0 {
-                self.at.notices.push(omitted_records::of_failing_rows(name));
-            }
-            if let Some(summary) = view.rejected_summary() {
-                self.at.notices.push(omitted_records::of_view(Some(name), &summary, &self.privileges));
-            }
-        }
-        for notice in planned.captured.notices(&self.shared, self.last_lsn.unwrap_or_default()) {
-            self.at.notices.push(notice);
-        }
-    }
-
-    /// Prepares the query for a position where everything it reads can be read.
-    pub(super) async fn position(
-        &mut self,
-        context: &QueryContext,
-        planned: &Planned,
-        parameters: &[ScalarValue],
-        wanted: RequestedPosition,
-    ) -> Result<Positioned, SqlError> {
-        let is_as_of = wanted.is_as_of();
-        if is_as_of || self.transaction.reads_history {
-            self.privileges.authorize_history(&planned.uses.view_inputs)?;
-        } else if planned.uses.row_versions {
-            self.privileges.authorize_past_policies(&planned.uses.view_inputs)?;
-        }
-
-        let notices = self.notices();
-        let wait_limit = WaitLimit::new(self.settings.wait(), &notices);
-        let snapshot = self.transaction.snapshot.clone().filter(|_| !is_as_of);
-        let is_fixed = snapshot.is_some() || is_as_of;
-
-        for attempt in 0.. {
-            let cut = match &snapshot {
-                // The transaction began with a view, at an LSN for which the offsets of topics may be unknown.
-                Some(cut) if planned.uses.topics && cut.partitions().next().is_none() => {
-                    reach(&self.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
-                    at(&self.shared.shard, &planned.uses, cut.lsn)?
-                }
-                Some(cut) => {
-                    reach(&self.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
-                    cut.clone()
-                }
-                None => find(&self.shared.shard, &planned.uses, wanted, wait_limit, attempt).await?,
-            };
-            self.refuse_stopped(planned)?;
-            self.at.set(cut.clone());
-            self.at.is_as_of.store(is_as_of, Ordering::Relaxed);
-            let may_choose_again = !is_fixed && attempt < TABLE_ATTEMPTS_MAX && !planned.uses.tables.is_empty();
-            self.at.may_choose_again.store(may_choose_again, Ordering::Relaxed);
-            self.at.is_past.store(is_as_of || self.transaction.reads_history, Ordering::Relaxed);
-            self.prepare_tables(planned, cut.lsn).await;
-
-            let skipped = self.settings.skips_errors().then(|| notices.clone());
-            match positioned(context, skipped, planned, parameters, &self.at).await {
-                Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
-                    if is_fixed || wait_limit.is_over() && !may_choose_again {
-                        return Err(final_error(error));
-                    }
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-                result => {
-                    self.has_read(&cut, is_as_of);
-                    return result;
-                }
-            }
-        }
-        unreachable!("attempts end by returning")
-    }
-
-    /// The scans wait for their tables one after another, so a later table must not skip `lsn` meanwhile.
-    async fn prepare_tables(&mut self, planned: &Planned, lsn: Lsn) {
-        if planned.uses.tables.len() > 1 {
-            planned.uses.tables.iter().for_each(|table| table.stop_at(lsn));
-        }
-        // If the lookup fails, the scan reports the reason.
-        if let Some(table) = planned.lookup.as_ref().and_then(KeyLookup::table) {
-            let _ = table.reach(lsn).await;
-        }
-    }
-
-    fn refuse_stopped(&self, planned: &Planned) -> Result<(), SqlError> {
-        self.privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)
-    }
-
-    pub(crate) fn has_read(&mut self, cut: &Cut, is_as_of: bool) {
-        self.last_lsn = Some(cut.lsn);
-        // In a request without BEGIN, AS OF concerns only its own statement.
-        if self.keeps_snapshot() && self.transaction.snapshot.is_none() && (self.is_in_block() || !is_as_of) {
-            // The cut of a statement that reads no topic has no offsets, but later statements can need them.
-            self.transaction.snapshot = self.shared.shard.cut_at(cut.lsn).or_else(|| Some(cut.clone()));
-            self.transaction.reads_history = is_as_of;
-        }
-    }
-
-    /// The position that a statement requests.
-    pub(crate) async fn wanted(
-        &mut self,
-        as_of: Option<&AsOf>,
-        parameters: &[ScalarValue],
-    ) -> Result<RequestedPosition, SqlError> {
-        if let Some(position) = self.forwarded_position {
-            return Ok(position);
-        }
-
-        match as_of {
-            Some(AsOf::Lsn(text)) => match Box::pin(self.evaluate(text, DataType::Int64, parameters)).await? {
-                ScalarValue::Int64(Some(lsn @ 0..)) => Ok(RequestedPosition::Exactly(Lsn(lsn.unsigned_abs()))),
-                _ => Err(SqlError::invalid_parameter("AS OF LSN requires a non-negative integer")),
-            },
-            Some(AsOf::Timestamp(text)) => {
-                let kind = DataType::Timestamp(TimeUnit::Microsecond, Some(self.time_zone().into()));
-                match Box::pin(self.evaluate(text, kind, parameters)).await? {
-                    ScalarValue::TimestampMicrosecond(Some(micros), _) => {
-                        Ok(RequestedPosition::Time(TimestampMs(micros.div_euclid(1000))))
-                    }
-                    _ => Err(SqlError::invalid_parameter("AS OF TIMESTAMP requires a timestamp")),
-                }
-            }
-            // This member has applied what the statement has waited for.
-            None if self.has_sources_token() => Ok(RequestedPosition::AtLeast(self.shared.shard.applied())),
-            None => {
-                let token = Some(self.settings.token())
-                    .filter(|token| !token.is_empty())
-                    .map(|token| token_lsn(&self.shared.shard, token))
-                    .transpose()?;
-                match token {
-                    None if self.settings.stale_reads() => Ok(RequestedPosition::Available),
-                    Some(token) if self.settings.stale_reads() => Ok(RequestedPosition::AtLeast(token)),
-                    token => Ok(RequestedPosition::AtLeast(token.unwrap_or(Lsn(0)).max(self.shared.shard.applied()))),
-                }
-            }
-        }
-    }
-
-    /// Evaluates an expression without inputs to an integer or a time.
-    async fn evaluate(
-        &mut self,
-        text: &str,
-        kind: DataType,
-        parameters: &[ScalarValue],
-    ) -> Result<ScalarValue, SqlError> {
-        if let Some(number) = text.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
-            let value = parameters.get(number.wrapping_sub(1));
-            let value = value.ok_or_else(|| {
-                SqlError::new(sqlstate::UNDEFINED_PARAMETER, format!("there is no parameter ${number}"))
-            })?;
-            return value.cast_to(&kind).map_err(to_sql_error);
-        }
-        let sql_type =
-            if kind == DataType::Int64 { SqlType::BigInt(None) } else { SqlType::Timestamp(None, TimezoneInfo::Tz) };
-        let value =
-            build::cast(parse_expression(text).map_err(|error| SqlError { position: None, ..error })?, sql_type);
-        let query = QueryStatement::of(build::select(vec![build::item(value, "value")], Vec::new(), None));
-        let row = self.row_of(&query).await?;
-        let value = row.into_iter().next().unwrap_or(ScalarValue::Null);
-        value.cast_to(&kind).map_err(to_sql_error)
-    }
-
-    /// The first row of a query that reads nothing.
-    pub(super) async fn row_of(&mut self, query: &QueryStatement) -> Result<Vec<ScalarValue>, SqlError> {
-        let context = self.context().with_timeout(self.settings.statement_timeout());
-        let names = Arc::new(self.names());
-        let planned = plan(&context, &names, query, &[])?;
-        if planned.uses.topics {
-            // A subquery must not read at the position of the previous statement.
-            self.position(&context, &planned, &[], RequestedPosition::AtLeast(self.shared.shard.applied())).await?;
-        }
-
-        let physical = interruptible(context.physical(&planned.plan).await?)?;
-        let rows = output::rows(&planned.schema, execute_stream(physical, context.task()).map_err(to_sql_error)?, None);
-        let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
-        let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
-        let first = batches.iter().find(|batch| batch.num_rows() > 0);
-        let Some(first) = first else { return Ok(vec![]) };
-        first
-            .columns()
-            .iter()
-            .map(|column| ScalarValue::try_from_array(column, 0))
-            .collect::<Result<_, _>>()
-            .map_err(to_sql_error)
+        None => Ok(Answer::CopyOut { schema, rows, format: copy.format.clone() }),
     }
 }
 
-/// A decimal may have more digits than the parameter was described with; the plan is then made for its own type.
-pub(crate) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
-    parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect()
+/// The plan of `query`, which is (a part of) the statement `kind`.
+pub(crate) fn plan_query(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    given: &[Option<DataType>],
+) -> Result<Arc<Planned>, SqlError> {
+    let definitions = session.definitions();
+    if let Some(planned) = session.plans.get(kind, given, &definitions)
+        && planned.policies.are_current(&session.privileges.identity, &definitions)
+        && !has_moved_input(&session.shared, &planned.uses)
+    {
+        session.privileges.authorize_reads(&planned.uses.reads)?;
+        return Ok(planned);
+    }
+    let context = session.statement_context();
+    let names = Arc::new(session.names());
+    let planned = Arc::new(plan(&context, &names, query, given)?);
+    if planned.keep {
+        session.plans.put(kind, given, &names.definitions, &planned);
+    }
+    Ok(planned)
+}
+
+/// Waits for the sources behind `query`, if the token says so. Call it before `plan_query`, because a source
+/// can alter its tables meanwhile.
+pub(crate) async fn wait_for_query(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    given: &[Option<DataType>],
+) -> Result<(), SqlError> {
+    if !has_sources_token(&session.settings) || query.as_of.is_some() {
+        return Ok(());
+    }
+    let planned = plan_query(session, kind, query, given)?;
+    Box::pin(wait_for_inputs(session, &planned.uses)).await
+}
+
+/// The plan of a query whose rows go to the client.
+async fn planned_for_client(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    parameters: &[ScalarValue],
+) -> Result<Arc<Planned>, SqlError> {
+    let given = types_of(parameters);
+    wait_for_query(session, kind, query, &given).await?;
+    let planned = plan_query(session, kind, query, &given)?;
+    if !session.transaction.is_implicit || query.as_of.is_some() {
+        return Ok(planned);
+    }
+    with_own_changes(session, planned, query, &given)
+}
+
+/// Runs `query`. Returns the plan that was used, and the rows as clients see them.
+pub(crate) async fn planned_rows(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    parameters: &[ScalarValue],
+) -> Result<(Arc<Planned>, Rows), SqlError> {
+    let given = types_of(parameters);
+    wait_for_query(session, kind, query, &given).await?;
+    let planned = plan_query(session, kind, query, &given)?;
+    rows_of_plan(session, planned, kind, query, parameters, Purpose::Write).await
+}
+
+async fn rows_of_plan(
+    session: &mut SessionState,
+    planned: Arc<Planned>,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    parameters: &[ScalarValue],
+    purpose: Purpose,
+) -> Result<(Arc<Planned>, Rows), SqlError> {
+    let wanted = requested_position(session, query.as_of.as_ref(), parameters).await?;
+    let inputs = match remote_inputs(session, &planned, query)? {
+        Some(inputs) => inputs,
+        None => {
+            if let Some(rows) = look_up_now(session, &planned, parameters, wanted) {
+                report_rejected(session, &planned);
+                return Ok((planned, output::one(rows)));
+            }
+            match Box::pin(rows_at(session, wanted, Arc::clone(&planned), kind, query, parameters)).await {
+                // An input can have moved while the query waited for its position.
+                Err(error) => remote_inputs(session, &planned, query)?.ok_or(error)?,
+                rows => return rows,
+            }
+        }
+    };
+
+    let statement = RemoteStatement { inputs, text: query.text.clone(), parameters, wanted };
+    let rows = Box::pin(forward_query(session, &planned, statement, purpose)).await?;
+    Ok((planned, rows))
+}
+
+/// Waits for the `wanted` position, and runs the plan there.
+async fn rows_at(
+    session: &mut SessionState,
+    wanted: RequestedPosition,
+    mut planned: Arc<Planned>,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    parameters: &[ScalarValue],
+) -> Result<(Arc<Planned>, Rows), SqlError> {
+    let given = types_of(parameters);
+    let context = session.context();
+    let timeout = session.settings.statement_timeout();
+    let mut query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
+    for _ in 0..REPLANS_MAX {
+        let mut views = planned.uses.views.iter();
+        if query_at.is_ok()
+            || views.all(|(name, view)| session.shared.views.view(name).is_none_or(|now| now.is_same(view)))
+        {
+            break;
+        }
+        planned = plan_query(session, kind, query, &given)?;
+        query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
+    }
+
+    let is_rebuild = query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && session.settings.rebuild();
+    if is_rebuild {
+        let names = Arc::new(session.names().rebuilt());
+        planned = Arc::new(plan(&context.with_timeout(timeout), &names, query, &given)?);
+        session.privileges.authorize_history(&planned.uses.view_inputs)?;
+        for name in &planned.uses.definitions {
+            session.shared.views.check_time_zone(name, session.settings.time_zone())?;
+        }
+        query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
+    }
+
+    // `now()` is a constant in the plan, and its value is known only with the position.
+    if query_at.is_ok() && (wanted.is_as_of() || session.transaction.reads_history) && planned.reads_clock {
+        let cut = nearest(&session.shared.shard, PastPosition::Lsn(session.at.lsn()), &session.at.notices)?;
+        let names = Arc::new(if is_rebuild { session.names().rebuilt() } else { session.names() });
+        planned = Arc::new(plan(&context.with_timeout(timeout).with_now(cut.time.0), &names, query, &given)?);
+
+        let exactly = RequestedPosition::Exactly(cut.lsn);
+        query_at = limit_planning(position_query(session, &context, &planned, parameters, exactly), timeout).await;
+    }
+
+    let rows = match query_at? {
+        Positioned::Found(rows) => output::one(rows).1,
+        Positioned::Plan(physical) => execute_stream(interruptible(physical)?, context.task()).map_err(to_sql_error)?,
+    };
+    let is_past = is_rebuild || wanted.is_as_of() || session.transaction.reads_history;
+    let rows = if is_past {
+        past_read(&session.shared, &session.settings, &session.at, is_rebuild).guard(rows)?
+    } else {
+        rows
+    };
+
+    let rows = session.privileges.redact_rows(rows, &planned.uses.view_inputs);
+    report_rejected(session, &planned);
+    let reports = session.at.take_reports();
+    let shows_counts = planned.uses.restricted.is_empty();
+    let rows = omitted_records::after_rows(rows, reports, shows_counts, &session.at.notices, &session.privileges);
+    let rows = (Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout));
+    Ok((planned, rows))
+}
+
+fn past_read(shared: &EngineContext, settings: &Settings, at: &ReadAt, is_rebuild: bool) -> PastRead {
+    let shard = shared.shard.clone();
+    let relations = at.scanned.lock().clone();
+    let notices = settings.partial_history().then(|| at.notices.clone());
+    PastRead { shard, cut: at.cut(), relations, is_rebuild, notices }
+}
+
+/// The result of a lookup by key that neither has to wait nor needs a cut of the log.
+fn look_up_now(
+    session: &mut SessionState,
+    planned: &Planned,
+    parameters: &[ScalarValue],
+    wanted: RequestedPosition,
+) -> Option<RecordBatch> {
+    let lookup = planned.lookup.as_ref().filter(|_| !session.transaction.keeps_snapshot())?;
+    let lsn = lookup.view.latest();
+    match wanted {
+        RequestedPosition::AtLeast(min) if (min..=session.shared.shard.applied()).contains(&lsn) => {}
+        RequestedPosition::Available => {}
+        _ => return None,
+    }
+    refuse_stopped(&session.privileges, planned).ok()?;
+    let rows = output::convert(&planned.schema, &lookup.rows(lsn, parameters)?).ok()?;
+    session.last_lsn = Some(lsn);
+    Some(rows)
+}
+
+fn report_rejected(session: &SessionState, planned: &Planned) {
+    for (name, view) in &planned.uses.views {
+        if view.has_erased_rows() {
+            session.at.notices.push(omitted_records::of_erased_rows(name));
+        }
+        if view.failing_count() > 0 {
+            session.at.notices.push(omitted_records::of_failing_rows(name));
+        }
+        if let Some(summary) = view.rejected_summary() {
+            session.at.notices.push(omitted_records::of_view(Some(name), &summary, &session.privileges));
+        }
+    }
+    for notice in planned.captured.notices(&session.shared, session.last_lsn.unwrap_or_default()) {
+        session.at.notices.push(notice);
+    }
+}
+
+/// Prepares the query for a position where everything it reads can be read.
+pub(super) async fn position_query(
+    session: &mut SessionState,
+    context: &QueryContext,
+    planned: &Planned,
+    parameters: &[ScalarValue],
+    wanted: RequestedPosition,
+) -> Result<Positioned, SqlError> {
+    let is_as_of = wanted.is_as_of();
+    if is_as_of || session.transaction.reads_history {
+        session.privileges.authorize_history(&planned.uses.view_inputs)?;
+    } else if planned.uses.row_versions {
+        session.privileges.authorize_past_policies(&planned.uses.view_inputs)?;
+    }
+
+    let notices = session.at.notices.clone();
+    let wait_limit = WaitLimit::new(session.settings.wait(), &notices);
+    let snapshot = session.transaction.snapshot.clone().filter(|_| !is_as_of);
+    let is_fixed = snapshot.is_some() || is_as_of;
+
+    for attempt in 0.. {
+        let cut = match &snapshot {
+            // The transaction began with a view, at an LSN for which the offsets of topics may be unknown.
+            Some(cut) if planned.uses.topics && cut.partitions().next().is_none() => {
+                reach(&session.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
+                at(&session.shared.shard, &planned.uses, cut.lsn)?
+            }
+            Some(cut) => {
+                reach(&session.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
+                cut.clone()
+            }
+            None => find(&session.shared.shard, &planned.uses, wanted, wait_limit, attempt).await?,
+        };
+        refuse_stopped(&session.privileges, planned)?;
+        session.at.set(cut.clone());
+        session.at.is_as_of.store(is_as_of, Ordering::Relaxed);
+        let may_choose_again = !is_fixed && attempt < TABLE_ATTEMPTS_MAX && !planned.uses.tables.is_empty();
+        session.at.may_choose_again.store(may_choose_again, Ordering::Relaxed);
+        session.at.is_past.store(is_as_of || session.transaction.reads_history, Ordering::Relaxed);
+        prepare_tables(planned, cut.lsn).await;
+
+        let skipped = session.settings.skips_errors().then(|| notices.clone());
+        match positioned(context, skipped, planned, parameters, &session.at).await {
+            Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
+                if is_fixed || wait_limit.is_over() && !may_choose_again {
+                    return Err(final_error(error));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            result => {
+                session.has_read(&cut, is_as_of);
+                return result;
+            }
+        }
+    }
+    unreachable!("attempts end by returning")
+}
+
+/// The scans wait for their tables one after another, so a later table must not skip `lsn` meanwhile.
+async fn prepare_tables(planned: &Planned, lsn: Lsn) {
+    if planned.uses.tables.len() > 1 {
+        planned.uses.tables.iter().for_each(|table| table.stop_at(lsn));
+    }
+    // If the lookup fails, the scan reports the reason.
+    if let Some(table) = planned.lookup.as_ref().and_then(KeyLookup::table) {
+        let _ = table.reach(lsn).await;
+    }
+}
+
+fn refuse_stopped(privileges: &Privileges, planned: &Planned) -> Result<(), SqlError> {
+    privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)
+}
+
+/// The position that a statement requests.
+pub(crate) async fn requested_position(
+    session: &mut SessionState,
+    as_of: Option<&AsOf>,
+    parameters: &[ScalarValue],
+) -> Result<RequestedPosition, SqlError> {
+    if let Some(position) = session.request.forwarded_position {
+        return Ok(position);
+    }
+
+    match as_of {
+        Some(AsOf::Lsn(text)) => match Box::pin(evaluate(session, text, DataType::Int64, parameters)).await? {
+            ScalarValue::Int64(Some(lsn @ 0..)) => Ok(RequestedPosition::Exactly(Lsn(lsn.unsigned_abs()))),
+            _ => Err(SqlError::invalid_parameter("AS OF LSN requires a non-negative integer")),
+        },
+        Some(AsOf::Timestamp(text)) => {
+            let kind = DataType::Timestamp(TimeUnit::Microsecond, Some(session.settings.time_zone().into()));
+            match Box::pin(evaluate(session, text, kind, parameters)).await? {
+                ScalarValue::TimestampMicrosecond(Some(micros), _) => {
+                    Ok(RequestedPosition::Time(TimestampMs(micros.div_euclid(1000))))
+                }
+                _ => Err(SqlError::invalid_parameter("AS OF TIMESTAMP requires a timestamp")),
+            }
+        }
+        // This member has applied what the statement has waited for.
+        None if has_sources_token(&session.settings) => Ok(RequestedPosition::AtLeast(session.shared.shard.applied())),
+        None => {
+            let token = Some(session.settings.token())
+                .filter(|token| !token.is_empty())
+                .map(|token| token_lsn(&session.shared.shard, token))
+                .transpose()?;
+            match token {
+                None if session.settings.stale_reads() => Ok(RequestedPosition::Available),
+                Some(token) if session.settings.stale_reads() => Ok(RequestedPosition::AtLeast(token)),
+                token => Ok(RequestedPosition::AtLeast(token.unwrap_or(Lsn(0)).max(session.shared.shard.applied()))),
+            }
+        }
+    }
+}
+
+/// Evaluates an expression without inputs to an integer or a time.
+async fn evaluate(
+    session: &mut SessionState,
+    text: &str,
+    kind: DataType,
+    parameters: &[ScalarValue],
+) -> Result<ScalarValue, SqlError> {
+    if let Some(number) = text.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
+        let value = parameters.get(number.wrapping_sub(1));
+        let value = value
+            .ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_PARAMETER, format!("there is no parameter ${number}")))?;
+        return value.cast_to(&kind).map_err(to_sql_error);
+    }
+    let sql_type =
+        if kind == DataType::Int64 { SqlType::BigInt(None) } else { SqlType::Timestamp(None, TimezoneInfo::Tz) };
+    let value = build::cast(parse_expression(text).map_err(|error| SqlError { position: None, ..error })?, sql_type);
+    let query = QueryStatement::of(build::select(vec![build::item(value, "value")], Vec::new(), None));
+    let row = row_of(session, &query).await?;
+    let value = row.into_iter().next().unwrap_or(ScalarValue::Null);
+    value.cast_to(&kind).map_err(to_sql_error)
+}
+
+/// The first row of a query that reads nothing.
+pub(crate) async fn row_of(session: &mut SessionState, query: &QueryStatement) -> Result<Vec<ScalarValue>, SqlError> {
+    let context = session.context().with_timeout(session.settings.statement_timeout());
+    let names = Arc::new(session.names());
+    let planned = plan(&context, &names, query, &[])?;
+    if planned.uses.topics {
+        // A subquery must not read at the position of the previous statement.
+        position_query(session, &context, &planned, &[], RequestedPosition::AtLeast(session.shared.shard.applied()))
+            .await?;
+    }
+
+    let physical = interruptible(context.physical(&planned.plan).await?)?;
+    let rows = output::rows(&planned.schema, execute_stream(physical, context.task()).map_err(to_sql_error)?, None);
+    let rows = session.privileges.redact_rows(rows, &planned.uses.view_inputs);
+    let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
+    let first = batches.iter().find(|batch| batch.num_rows() > 0);
+    let Some(first) = first else { return Ok(vec![]) };
+    first
+        .columns()
+        .iter()
+        .map(|column| ScalarValue::try_from_array(column, 0))
+        .collect::<Result<_, _>>()
+        .map_err(to_sql_error)
 }
 
 /// `at` has the position of the session's scans. With `skipped`, failing rows are omitted and reported there.

@@ -9,16 +9,19 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DefinitionChange};
 use daybook_query::SqlError;
 use daybook_shards::{DefinitionKind, ShardClient};
+use daybook_sink::{SinkDefinition, SinkInput};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{Replacement, SnapshotError, ViewState};
 
 use crate::define_error::{propose, refusal};
+use crate::engine_context::EngineContext;
+use crate::execute::pending::draft::{sees_view, view_in_message};
+use crate::interruption::check_interruption;
 use crate::privileges::INSUFFICIENT_PRIVILEGE;
-use crate::relations::snapshot_error;
-use crate::running_statement::check_interruption;
-use crate::session::Session;
+use crate::scan_error::snapshot_error;
+use crate::session_state::SessionState;
 use crate::view_progress;
 
 /// How often the reports of the other members are checked.
@@ -34,185 +37,188 @@ pub(super) struct Building {
     pub created: Lsn,
 }
 
-impl Session {
-    /// Returns when all members that are in sync can switch without a delay.
-    pub(super) async fn build(&mut self, replacements: Vec<Replacement>) -> Result<Building, SqlError> {
-        self.refuse_loss(&replacements).await?;
-        let started =
-            tokio::spawn(Building::start(self.shared.shard.clone(), self.shared.definitions(), replacements)).await;
-        let building = started.map_err(|error| SqlError::internal(error.to_string()))??;
+/// Returns when all members that are in sync can switch without a delay.
+pub(super) async fn build_replacements(
+    session: &mut SessionState,
+    replacements: Vec<Replacement>,
+) -> Result<Building, SqlError> {
+    refuse_loss(session, &replacements).await?;
+    let started =
+        tokio::spawn(Building::start(session.shared.shard.clone(), session.shared.definitions(), replacements)).await;
+    let building = started.map_err(|error| SqlError::internal(error.to_string()))??;
 
-        for replacement in &building.replacements {
-            self.wait_until_built(replacement).await?;
+    for replacement in &building.replacements {
+        wait_until_built(session, replacement).await?;
+    }
+
+    // Retention can have removed records before the replacement read them.
+    let has_missed = |new: &Replacement| {
+        session.shared.views.view(&new.create.name).is_some_and(|view| view.has_missed_input() || view.is_elsewhere())
+    };
+    if building.replacements.iter().any(has_missed) {
+        refuse_loss(session, &building.replacements).await?;
+    }
+    Ok(building)
+}
+
+pub(super) async fn refuse_loss(session: &mut SessionState, replacements: &[Replacement]) -> Result<(), SqlError> {
+    for name in replacements.iter().filter_map(|replacement| replacement.discards.as_ref()) {
+        let is_allowed = session.settings.allows_data_loss();
+        if is_allowed && session.privileges.permits(Operation::Delete, Resource::view(name)) {
+            continue;
         }
 
-        // Retention can have removed records before the replacement read them.
-        let has_missed = |new: &Replacement| {
-            self.shared.views.view(&new.create.name).is_some_and(|view| view.has_missed_input() || view.is_elsewhere())
+        let Some(cause) = rebuild_loss(&session.shared, name).await? else { continue };
+
+        let message = format!(
+            "the change would rebuild {}, which would lose a part of its result",
+            view_in_message(&session.privileges, &session.definitions(), name)
+        );
+        if is_allowed {
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied: {message}"))
+                .with_hint("this requires the right to drop that view"));
+        }
+
+        let other_way = match session.shared.views.view(name).map(|view| view.status().state) {
+            Some(ViewState::Stalled { .. }) => "",
+            _ => "create a new view that reads this one, or ",
         };
-        if building.replacements.iter().any(has_missed) {
-            self.refuse_loss(&building.replacements).await?;
-        }
-        Ok(building)
+        let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint(format!("{other_way}SET daybook.allow_data_loss = on to use only the remaining records"));
+        return Err(if sees_inputs_of(session, name) { error.with_detail(cause) } else { error });
+    }
+    Ok(())
+}
+
+/// Fails if `changes` drop a materialized view that the log cannot produce again, directly or by a cascade.
+///
+/// The view of a sink counts only if it combines rows. A new sink would then write wrong totals over the right ones.
+pub(super) async fn refuse_dropped_loss(
+    session: &mut SessionState,
+    changes: &[DefinitionChange],
+) -> Result<(), SqlError> {
+    if session.settings.allows_data_loss() {
+        return Ok(());
     }
 
-    pub(super) async fn refuse_loss(&mut self, replacements: &[Replacement]) -> Result<(), SqlError> {
-        for name in replacements.iter().filter_map(|replacement| replacement.discards.as_ref()) {
-            let is_allowed = self.settings.allows_data_loss();
-            if is_allowed && self.privileges.permits(Operation::Delete, Resource::view(name)) {
-                continue;
-            }
-
-            let Some(cause) = self.rebuild_loss(name).await? else { continue };
-
-            let message = format!(
-                "the change would rebuild {}, which would lose a part of its result",
-                self.view_in_message(name)
-            );
-            if is_allowed {
-                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied: {message}"))
-                    .with_hint("this requires the right to drop that view"));
-            }
-
-            let other_way = match self.shared.views.view(name).map(|view| view.status().state) {
-                Some(ViewState::Stalled { .. }) => "",
-                _ => "create a new view that reads this one, or ",
-            };
-            let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint(format!("{other_way}SET daybook.allow_data_loss = on to use only the remaining records"));
-            return Err(if self.sees_inputs_of(name) { error.with_detail(cause) } else { error });
+    let definitions = session.shared.definitions();
+    let (tables, views): (Vec<_>, Vec<_>) =
+        dropped_relations(&definitions, changes).into_iter().partition(|dropped| dropped.is_stored_table());
+    for view in views {
+        let name = view.name.clone();
+        let sink = daybook_sink::sink_of_view(&name);
+        if sink.is_some_and(|sink| reads_no_query(sink, &definitions) || session.shared.views.copies_rows(&name)) {
+            continue;
         }
-        Ok(())
-    }
+        let Some(cause) = rebuild_loss(&session.shared, &name).await? else { continue };
 
-    /// Fails if `changes` drop a materialized view that the log cannot produce again, directly or by a cascade.
-    ///
-    /// The view of a sink counts only if it combines rows. A new sink would then write wrong totals over the right ones.
-    pub(super) async fn refuse_dropped_loss(&mut self, changes: &[DefinitionChange]) -> Result<(), SqlError> {
-        if self.settings.allows_data_loss() {
-            return Ok(());
-        }
-
-        let definitions = self.shared.definitions();
-        let (tables, views): (Vec<_>, Vec<_>) =
-            dropped_relations(&definitions, changes).into_iter().partition(|dropped| dropped.is_stored_table());
-        for view in views {
-            let name = view.name.clone();
-            let sink = daybook_sink::sink_of_view(&name);
-            if sink.is_some_and(|sink| reads_no_query(sink, &definitions) || self.shared.views.copies_rows(&name)) {
-                continue;
-            }
-            let Some(cause) = self.rebuild_loss(&name).await? else { continue };
-
-            let message = format!(
-                "the change would drop {}, which is the only copy of a part of its result",
-                self.view_in_message(sink.unwrap_or(&name))
-            );
-            let other_way = match sink {
-                Some(_) => "a new sink would use only the remaining records; stop this one with ALTER SINK … PAUSE",
-                None => "a new view would use only the remaining records; keep this one",
-            };
-            let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint(format!("{other_way}, or SET daybook.allow_data_loss = on to drop it"));
-            return Err(if self.sees_inputs_of(&name) { error.with_detail(cause) } else { error });
-        }
-        tables.into_iter().try_for_each(|table| self.refuse_dropped_rows(table))
-    }
-
-    /// A table that owns its topic is meant to be dropped with its data.
-    fn refuse_dropped_rows(&self, table: &CatalogItem) -> Result<(), SqlError> {
-        let shard = &self.shared.shard;
-        let name = &table.table()?.topic;
-        let topic = shard.catalog().topic(name).filter(|_| table.own_topic().is_none()).map(|topic| topic.id);
-        if topic.is_none_or(|topic| shard.topic_history(topic).trimmed <= table.created) {
-            return Ok(());
-        }
-
-        let message =
-            format!("the change would drop table \"{}\", which can be the only copy of some rows", table.name);
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_detail(format!("records of topic \"{name}\" are no longer available"))
-            .with_hint("a new table would use only the remaining records; keep this one, or SET daybook.allow_data_loss = on to drop it"))
-    }
-
-    /// Why the log cannot produce the view `name` again, if that is so.
-    async fn rebuild_loss(&mut self, name: &str) -> Result<Option<String>, SqlError> {
-        let views = self.shared.views.clone();
-        let name = name.to_owned();
-        let check = move || views.rebuild_loss(&name, &|| check_interruption().is_err());
-
-        let loss = tokio::task::spawn_blocking(daybook_account::inherit(check)).await;
-        loss.map_err(|error| SqlError::internal(error.to_string()))?
-    }
-
-    async fn wait_until_built(&mut self, Replacement { view: name, create, .. }: &Replacement) -> Result<(), SqlError> {
-        let shard = self.shared.shard.clone();
-        let views = self.shared.views.clone();
-        let dropped = || refusal(&daybook_command::DefinitionRefusal::Changed { name: create.name.clone() });
-        let view = views.view(&create.name).ok_or_else(dropped)?;
-        if view.is_elsewhere() {
-            return self.wait_until_built_elsewhere(name, &create.name).await;
-        }
-
-        let built = async {
-            loop {
-                match view.wait(shard.applied(), LAG_MAX).await.and_then(|()| view.check_rows()) {
-                    Ok(()) if views.building_member(&create.name).is_none() => return Ok(()),
-                    Ok(()) | Err(SnapshotError::NotYet { .. }) => tokio::time::sleep(REPORT_INTERVAL).await,
-                    Err(error) => return Err(error),
-                }
-            }
+        let message = format!(
+            "the change would drop {}, which is the only copy of a part of its result",
+            view_in_message(&session.privileges, &session.definitions(), sink.unwrap_or(&name))
+        );
+        let other_way = match sink {
+            Some(_) => "a new sink would use only the remaining records; stop this one with ALTER SINK … PAUSE",
+            None => "a new view would use only the remaining records; keep this one",
         };
-        let notices = if self.sees_view(name) { self.notices() } else { Default::default() };
-        let Err(cause) = view_progress::report_until(&view, &notices, built).await else { return Ok(()) };
+        let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint(format!("{other_way}, or SET daybook.allow_data_loss = on to drop it"));
+        return Err(if sees_inputs_of(session, &name) { error.with_detail(cause) } else { error });
+    }
+    tables.into_iter().try_for_each(|table| refuse_dropped_rows(&session.shared, table))
+}
 
-        let message = format!("the replacement of {} has failed, so nothing was changed", self.view_in_message(name));
-        let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-        // The cause can quote a value from the inputs of any definition of the transaction.
-        let is_shown = self.privileges.identity.is_administrator();
-        Err(if is_shown {
-            error.with_detail(snapshot_error(&cause).message)
-        } else {
-            error.with_hint("run its query to see the cause")
-        })
+/// A table that owns its topic is meant to be dropped with its data.
+fn refuse_dropped_rows(shared: &EngineContext, table: &CatalogItem) -> Result<(), SqlError> {
+    let shard = &shared.shard;
+    let name = &table.table()?.topic;
+    let topic = shard.catalog().topic(name).filter(|_| table.own_topic().is_none()).map(|topic| topic.id);
+    if topic.is_none_or(|topic| shard.topic_history(topic).trimmed <= table.created) {
+        return Ok(());
     }
 
-    async fn wait_until_built_elsewhere(&mut self, name: &str, replacement: &str) -> Result<(), SqlError> {
-        let views = self.shared.views.clone();
-        while views.building_member(replacement).is_some() {
-            tokio::time::sleep(REPORT_INTERVAL).await;
+    let message = format!("the change would drop table \"{}\", which can be the only copy of some rows", table.name);
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail(format!("records of topic \"{name}\" are no longer available"))
+        .with_hint("a new table would use only the remaining records; keep this one, or SET daybook.allow_data_loss = on to drop it"))
+}
+
+/// Why the log cannot produce the view `name` again, if that is so.
+async fn rebuild_loss(shared: &EngineContext, name: &str) -> Result<Option<String>, SqlError> {
+    let views = shared.views.clone();
+    let name = name.to_owned();
+    let check = move || views.rebuild_loss(&name, &|| check_interruption().is_err());
+
+    let loss = tokio::task::spawn_blocking(daybook_account::inherit(check)).await;
+    loss.map_err(|error| SqlError::internal(error.to_string()))?
+}
+
+async fn wait_until_built(
+    session: &mut SessionState,
+    Replacement { view: name, create, .. }: &Replacement,
+) -> Result<(), SqlError> {
+    let shard = session.shared.shard.clone();
+    let views = session.shared.views.clone();
+    let dropped = || refusal(&daybook_command::DefinitionRefusal::Changed { name: create.name.clone() });
+    let view = views.view(&create.name).ok_or_else(dropped)?;
+    if view.is_elsewhere() {
+        return wait_until_built_elsewhere(session, name, &create.name).await;
+    }
+
+    let built = async {
+        loop {
+            match view.wait(shard.applied(), LAG_MAX).await.and_then(|()| view.check_rows()) {
+                Ok(()) if views.building_member(&create.name).is_none() => return Ok(()),
+                Ok(()) | Err(SnapshotError::NotYet { .. }) => tokio::time::sleep(REPORT_INTERVAL).await,
+                Err(error) => return Err(error),
+            }
         }
+    };
+    let notices = if sees_view(&session.privileges, &session.definitions(), name) {
+        session.at.notices.clone()
+    } else {
+        Default::default()
+    };
+    let Err(cause) = view_progress::report_until(&view, &notices, built).await else { return Ok(()) };
 
-        let failing_rows = || views.has_failing_rows_elsewhere(replacement).then(|| "it has failing rows".to_owned());
-        let Some(cause) = views.failure_elsewhere(replacement).or_else(failing_rows) else { return Ok(()) };
-        let message = format!("the replacement of {} has failed, so nothing was changed", self.view_in_message(name));
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_detail(cause)
-            .with_hint("check its members in daybook.placements, or run its query to see the cause"))
+    let message = format!(
+        "the replacement of {} has failed, so nothing was changed",
+        view_in_message(&session.privileges, &session.definitions(), name)
+    );
+    let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+    // The cause can quote a value from the inputs of any definition of the transaction.
+    let is_shown = session.privileges.identity.is_administrator();
+    Err(if is_shown {
+        error.with_detail(snapshot_error(&cause).message)
+    } else {
+        error.with_hint("run its query to see the cause")
+    })
+}
+
+async fn wait_until_built_elsewhere(session: &mut SessionState, name: &str, replacement: &str) -> Result<(), SqlError> {
+    let views = session.shared.views.clone();
+    while views.building_member(replacement).is_some() {
+        tokio::time::sleep(REPORT_INTERVAL).await;
     }
 
-    fn sees_inputs_of(&self, name: &str) -> bool {
-        self.shared.views.view(name).is_some_and(|view| self.names().sees_stall_reason(&view))
-    }
+    let failing_rows = || views.has_failing_rows_elsewhere(replacement).then(|| "it has failing rows".to_owned());
+    let Some(cause) = views.failure_elsewhere(replacement).or_else(failing_rows) else { return Ok(()) };
+    let message = format!(
+        "the replacement of {} has failed, so nothing was changed",
+        view_in_message(&session.privileges, &session.definitions(), name)
+    );
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail(cause)
+        .with_hint("check its members in daybook.placements, or run its query to see the cause"))
+}
 
-    pub(super) fn sees_view(&self, name: &str) -> bool {
-        match self.definitions().get(name) {
-            Some(found) => self.privileges.permits_on(Operation::Describe, found),
-            None => self.privileges.permits(Operation::Describe, Resource::view(name)),
-        }
-    }
-
-    pub(super) fn view_in_message(&self, name: &str) -> String {
-        let is_sink = self.definitions().get(name).is_some_and(|found| found.kind == DefinitionKind::Sink);
-        let kind = if is_sink { "sink" } else { "view" };
-        if self.sees_view(name) { format!("{kind} \"{name}\"") } else { format!("a {kind} of another user") }
-    }
+fn sees_inputs_of(session: &SessionState, name: &str) -> bool {
+    session.shared.views.view(name).is_some_and(|view| session.names().sees_stall_reason(&view))
 }
 
 /// Whether the sink `name` sends a table as it is. That is known even if its view has no plan.
 fn reads_no_query(name: &str, definitions: &SqlCatalog) -> bool {
     let sink = definitions.get(name).and_then(|stored| stored.sink().ok());
-    sink.is_some_and(|sink| !super::sink::has_query(sink, definitions))
+    sink.is_some_and(|sink| !has_query(sink, definitions))
 }
 
 /// The materialized views and stored tables of `definitions` that `changes` drop, by their names before the changes.
@@ -279,5 +285,14 @@ impl Drop for Building {
         if !removals.is_empty() {
             self.runtime.spawn(async move { drop(shard.propose_all(removals).await) });
         }
+    }
+}
+
+/// Whether the sink computes its rows with its own query, or with that of a plain view.
+pub(super) fn has_query(sink: &SinkDefinition, definitions: &SqlCatalog) -> bool {
+    match &sink.input {
+        SinkInput::Query(_) => true,
+        SinkInput::Relation(name) => definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::View),
+        SinkInput::Topic(_) | SinkInput::Source(_) | SinkInput::Schema(_) | SinkInput::Tables(_) => false,
     }
 }

@@ -1,204 +1,169 @@
 //! Statements about users and roles, and SET ROLE.
 
+pub(crate) mod lookup;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_auth::{
-    AccessRefusal, Operation, PASSWORD_BYTES_MAX, PutUser, Resource, ScramMechanism, ScramVerifier,
-    verifiers_of_password,
+    Operation, PASSWORD_BYTES_MAX, PutUser, Resource, ScramMechanism, ScramVerifier, verifiers_of_password,
 };
-use daybook_query::{RoleName, SqlError};
+use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
-use super::done;
-use super::grant::{AccessChange, change_error};
+use self::lookup::{role_named, unknown_role};
+use super::grant::{change_access, refuse_access_change_in_block};
+use super::setting::change_setting;
 use crate::Answer;
-use crate::define_error::propose;
-use crate::privileges::permission_denied;
-use crate::session::Session;
+use crate::answer::done;
+use crate::define_error::{change_error, propose};
+use crate::engine_context::EngineContext;
+use crate::session_state::SessionState;
 use crate::settings::ROLE;
 use crate::statement::{Password, RoleOptions, RoleStatement};
+use crate::transaction::access_change::AccessChange;
 
-impl Session {
-    pub(super) async fn role(&mut self, statement: &RoleStatement) -> Result<Answer, SqlError> {
-        self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
-        match statement {
-            RoleStatement::Create { name, if_not_exists: true, options } => {
-                self.create_missing_role(self.role_named(name), options).await
+pub(crate) async fn execute_role(session: &mut SessionState, statement: &RoleStatement) -> Result<Answer, SqlError> {
+    session.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+    match statement {
+        RoleStatement::Create { name, if_not_exists: true, options } => {
+            create_missing_role(session, role_named(&session.privileges, &session.client, name), options).await
+        }
+        RoleStatement::Create { name, options, .. } => {
+            create_role(session, role_named(&session.privileges, &session.client, name), options).await
+        }
+        RoleStatement::Alter { name, options } => {
+            alter_role(session, role_named(&session.privileges, &session.client, name), options).await
+        }
+        RoleStatement::Drop { if_exists, names } => drop_roles(session, names, *if_exists).await,
+    }
+}
+
+/// A dump has this form. The notices tell its reader which users do not have their former passwords.
+async fn create_missing_role(
+    session: &mut SessionState,
+    name: String,
+    options: &RoleOptions,
+) -> Result<Answer, SqlError> {
+    session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+    let state = session.shared.access.state();
+    let is_user = options.can_log_in == Some(true);
+
+    let notice = if state.knows(&name) && state.is_role(&name) != is_user {
+        Some(format!("role \"{name}\" already exists, skipping"))
+    } else {
+        create_role(session, name.clone(), options).await?;
+        let lacks_password = is_user && options.password.is_none();
+        lacks_password.then(|| format!("user \"{name}\" has no password; ALTER USER … PASSWORD sets one"))
+    };
+    Ok(Answer::Done { tag: "CREATE ROLE".to_owned(), notice })
+}
+
+/// It takes effect at once, so that the later statements of its request can name the role.
+async fn create_role(session: &mut SessionState, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
+    refuse_access_change_in_block(&session.transaction, "CREATE ROLE")?;
+    session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+    if session.transaction.grants.iter().any(|change| matches!(change, AccessChange::Delete(_))) {
+        let message = "CREATE ROLE cannot be in one transaction with an earlier DROP ROLE";
+        return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message).with_hint("put COMMIT between them"));
+    }
+    options.roles.iter().try_for_each(|role| check_role(&session.shared, role))?;
+
+    let members: Vec<_> =
+        options.members.iter().map(|member| role_named(&session.privileges, &session.client, member)).collect();
+    let identity = session.privileges.identity.clone();
+    let created = if options.can_log_in == Some(true) {
+        if !members.is_empty() {
+            return Err(user_has_no_members(&name));
+        }
+        identity.put_user(user_change(&session.shared, &name, options, false).await?).await
+    } else {
+        refuse_options_of_user(options)?;
+        identity.create_role(&name).await
+    };
+    created.map_err(|error| change_error(&error))?;
+    session.request.is_partly_committed |= session.transaction.is_implicit;
+
+    let adding = |role: &String, add| AccessChange::Members { role: role.clone(), remove: vec![], add };
+    let mut changes: Vec<_> = options.roles.iter().map(|role| adding(role, vec![name.clone()])).collect();
+    changes.extend((!members.is_empty()).then(|| adding(&name, members)));
+    change_access(session, "CREATE ROLE", changes).await.map(|_| done("CREATE ROLE"))
+}
+
+async fn alter_role(session: &mut SessionState, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
+    if name != session.privileges.identity.name() {
+        session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+    }
+
+    let state = session.shared.access.state();
+    if !state.knows(&name) {
+        return Err(unknown_role(&name));
+    }
+    if options.can_log_in == Some(state.is_role(&name)) {
+        return Err(SqlError::unsupported("LOGIN cannot be changed")
+            .with_hint("create a user that is a member of the role; to block a user, drop it"));
+    }
+    if state.is_role(&name) {
+        return refuse_options_of_user(options).map(|()| done("ALTER ROLE"));
+    }
+
+    let change = AccessChange::User(user_change(&session.shared, &name, options, true).await?);
+    change_access(session, "ALTER ROLE", vec![change]).await.map(|_| done("ALTER ROLE"))
+}
+
+async fn drop_roles(session: &mut SessionState, names: &[String], if_exists: bool) -> Result<Answer, SqlError> {
+    session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+    let state = session.shared.access.state();
+    let identity = &session.privileges.identity;
+    if names.iter().any(|name| name == identity.name() || name == identity.current_user()) {
+        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped")
+            .with_hint("connect as another user"));
+    }
+
+    let missing = names.iter().find(|name| !state.knows(name)).map(|name| unknown_role(name));
+    let notice = match missing {
+        Some(error) if !if_exists => return Err(error),
+        missing => missing.map(|error| format!("{}, skipping", error.message)),
+    };
+    let changes = names.iter().filter(|name| state.knows(name)).cloned().map(AccessChange::Delete).collect();
+    change_access(session, "DROP ROLE", changes).await?;
+    Ok(Answer::Done { tag: "DROP ROLE".to_owned(), notice })
+}
+
+async fn user_change(
+    shared: &EngineContext,
+    name: &str,
+    options: &RoleOptions,
+    exists: bool,
+) -> Result<PutUser, SqlError> {
+    let mut verifiers = match &options.password {
+        Some(Password(Some(text))) => match hashed_by_client(text)? {
+            Some(verifier) => vec![(ScramMechanism::Sha256, Some(verifier))],
+            None => {
+                let text = text.clone();
+                let hashed = shared.access.hash_off_thread(move || verifiers_of_password(&text)).await;
+                hashed.map_err(|busy| SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, busy.to_string()))?
             }
-            RoleStatement::Create { name, options, .. } => self.create_role(self.role_named(name), options).await,
-            RoleStatement::Alter { name, options } => self.alter_role(self.role_named(name), options).await,
-            RoleStatement::Drop { if_exists, names } => self.drop_roles(names, *if_exists).await,
+        },
+        _ => Vec::new(),
+    };
+
+    // The old password must not remain valid for another mechanism.
+    let state = shared.access.state();
+    let user = state.user(name).filter(|_| exists && options.password.is_some());
+    for mechanism in user.iter().flat_map(|user| user.verifiers.keys()) {
+        if !verifiers.iter().any(|(new, _)| new == mechanism) {
+            verifiers.push((*mechanism, None));
         }
     }
+    Ok(PutUser { name: name.to_owned(), must_exist: Some(exists), administrator: options.is_administrator, verifiers })
+}
 
-    /// `*` is PUBLIC.
-    pub(crate) fn role_named(&self, name: &RoleName) -> String {
-        let identity = &self.privileges.identity;
-        let name = match name {
-            RoleName::Named(name) => return name.clone(),
-            RoleName::Current => identity.current_user(),
-            RoleName::Session => identity.name(),
-        };
-        let has_no_name = name.is_empty() || name == identity.name() && self.shared.access.is_open();
-        if has_no_name { self.user.clone() } else { name.to_owned() }
+/// An application that changes its user expects to lose permissions, so the statement must not be ignored.
+pub(crate) fn set_session_authorization(session: &mut SessionState, user: &str) -> Result<Answer, SqlError> {
+    if session.shared.access.is_open() || ["default", session.client.user.as_str()].contains(&user) {
+        return change_setting(session, ROLE, Some("none"), false).map(|()| done("SET"));
     }
-
-    /// A dump has this form. The notices tell its reader which users do not have their former passwords.
-    async fn create_missing_role(&mut self, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
-        self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        let state = self.shared.access.state();
-        let is_user = options.can_log_in == Some(true);
-
-        let notice = if state.knows(&name) && state.is_role(&name) != is_user {
-            Some(format!("role \"{name}\" already exists, skipping"))
-        } else {
-            self.create_role(name.clone(), options).await?;
-            let lacks_password = is_user && options.password.is_none();
-            lacks_password.then(|| format!("user \"{name}\" has no password; ALTER USER … PASSWORD sets one"))
-        };
-        Ok(Answer::Done { tag: "CREATE ROLE".to_owned(), notice })
-    }
-
-    /// It takes effect at once, so that the later statements of its request can name the role.
-    async fn create_role(&mut self, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
-        self.refuse_access_change_in_block("CREATE ROLE")?;
-        self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        if self.transaction.grants.iter().any(|change| matches!(change, AccessChange::Delete(_))) {
-            let message = "CREATE ROLE cannot be in one transaction with an earlier DROP ROLE";
-            return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message).with_hint("put COMMIT between them"));
-        }
-        options.roles.iter().try_for_each(|role| self.check_role(role))?;
-
-        let members: Vec<_> = options.members.iter().map(|member| self.role_named(member)).collect();
-        let identity = self.privileges.identity.clone();
-        let created = if options.can_log_in == Some(true) {
-            if !members.is_empty() {
-                return Err(user_has_no_members(&name));
-            }
-            identity.put_user(self.user_change(&name, options, false).await?).await
-        } else {
-            refuse_options_of_user(options)?;
-            identity.create_role(&name).await
-        };
-        created.map_err(|error| change_error(&error))?;
-        self.is_partly_committed |= self.transaction.is_implicit;
-
-        let adding = |role: &String, add| AccessChange::Members { role: role.clone(), remove: vec![], add };
-        let mut changes: Vec<_> = options.roles.iter().map(|role| adding(role, vec![name.clone()])).collect();
-        changes.extend((!members.is_empty()).then(|| adding(&name, members)));
-        self.change_access("CREATE ROLE", changes).await.map(|_| done("CREATE ROLE"))
-    }
-
-    async fn alter_role(&mut self, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
-        if name != self.privileges.identity.name() {
-            self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        }
-
-        let state = self.shared.access.state();
-        if !state.knows(&name) {
-            return Err(unknown_role(&name));
-        }
-        if options.can_log_in == Some(state.is_role(&name)) {
-            return Err(SqlError::unsupported("LOGIN cannot be changed")
-                .with_hint("create a user that is a member of the role; to block a user, drop it"));
-        }
-        if state.is_role(&name) {
-            return refuse_options_of_user(options).map(|()| done("ALTER ROLE"));
-        }
-
-        let change = AccessChange::User(self.user_change(&name, options, true).await?);
-        self.change_access("ALTER ROLE", vec![change]).await.map(|_| done("ALTER ROLE"))
-    }
-
-    async fn drop_roles(&mut self, names: &[String], if_exists: bool) -> Result<Answer, SqlError> {
-        self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        let state = self.shared.access.state();
-        let identity = &self.privileges.identity;
-        if names.iter().any(|name| name == identity.name() || name == identity.current_user()) {
-            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped")
-                .with_hint("connect as another user"));
-        }
-
-        let missing = names.iter().find(|name| !state.knows(name)).map(|name| unknown_role(name));
-        let notice = match missing {
-            Some(error) if !if_exists => return Err(error),
-            missing => missing.map(|error| format!("{}, skipping", error.message)),
-        };
-        let changes = names.iter().filter(|name| state.knows(name)).cloned().map(AccessChange::Delete).collect();
-        self.change_access("DROP ROLE", changes).await?;
-        Ok(Answer::Done { tag: "DROP ROLE".to_owned(), notice })
-    }
-
-    /// Fails unless `name` can have members.
-    pub(super) fn check_role(&self, name: &str) -> Result<(), SqlError> {
-        let state = self.shared.access.state();
-        if state.user(name).is_some() {
-            return Err(user_has_no_members(name));
-        }
-        state.check_role(name).map_err(|_| unknown_role(name))
-    }
-
-    async fn user_change(&mut self, name: &str, options: &RoleOptions, exists: bool) -> Result<PutUser, SqlError> {
-        let mut verifiers = match &options.password {
-            Some(Password(Some(text))) => match hashed_by_client(text)? {
-                Some(verifier) => vec![(ScramMechanism::Sha256, Some(verifier))],
-                None => {
-                    let text = text.clone();
-                    let hashed = self.shared.access.hash_off_thread(move || verifiers_of_password(&text)).await;
-                    hashed.map_err(|busy| SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, busy.to_string()))?
-                }
-            },
-            _ => Vec::new(),
-        };
-
-        // The old password must not remain valid for another mechanism.
-        let state = self.shared.access.state();
-        let user = state.user(name).filter(|_| exists && options.password.is_some());
-        for mechanism in user.iter().flat_map(|user| user.verifiers.keys()) {
-            if !verifiers.iter().any(|(new, _)| new == mechanism) {
-                verifiers.push((*mechanism, None));
-            }
-        }
-        Ok(PutUser {
-            name: name.to_owned(),
-            must_exist: Some(exists),
-            administrator: options.is_administrator,
-            verifiers,
-        })
-    }
-
-    /// An application that changes its user expects to lose permissions, so the statement must not be ignored.
-    pub(super) fn set_session_authorization(&mut self, user: &str) -> Result<Answer, SqlError> {
-        if self.shared.access.is_open() || ["default", self.user.as_str()].contains(&user) {
-            return self.change_setting(ROLE, Some("none"), false).map(|()| done("SET"));
-        }
-        Err(SqlError::unsupported("a session cannot change the user who has signed in").with_hint("use SET ROLE"))
-    }
-
-    /// Checks a new value of the setting `role`, and keeps its identity for [`Self::follow_role`].
-    pub(super) fn prepare_role(&mut self, role: &str) -> Result<(), SqlError> {
-        let own = &self.backend.identity;
-        let access = &self.shared.access;
-        let is_known = access.state().knows(role);
-        // On an open node, a client chooses its name freely.
-        if role == "none" || role == own.name() || (access.is_open() && !is_known) {
-            self.roles.remove(role);
-            return Ok(());
-        }
-        if !is_known && own.is_administrator() {
-            return Err(unknown_role(role));
-        }
-
-        let acting = own.acting_as(role).map_err(|denied| permission_denied(&denied))?;
-        self.roles.insert(role.to_owned(), acting);
-        Ok(())
-    }
-
-    /// Gives the session the rights of its setting `role`, which a rollback can also change.
-    pub(crate) fn follow_role(&mut self) {
-        let acting = self.settings.role().and_then(|role| self.roles.get(role));
-        self.privileges.identity = acting.unwrap_or(&self.backend.identity).clone();
-    }
+    Err(SqlError::unsupported("a session cannot change the user who has signed in").with_hint("use SET ROLE"))
 }
 
 /// Checks a password. Returns its verifier if the client has computed that, as psql's `\password` does.
@@ -243,6 +208,11 @@ fn user_has_no_members(name: &str) -> SqlError {
         .with_hint("create a role without LOGIN, and make both users its members")
 }
 
-pub(super) fn unknown_role(name: &str) -> SqlError {
-    change_error(&AccessRefusal::UnknownRole { name: name.to_owned() }.into())
+/// Fails unless `name` can have members.
+pub(super) fn check_role(shared: &EngineContext, name: &str) -> Result<(), SqlError> {
+    let state = shared.access.state();
+    if state.user(name).is_some() {
+        return Err(user_has_no_members(name));
+    }
+    state.check_role(name).map_err(|_| unknown_role(name))
 }

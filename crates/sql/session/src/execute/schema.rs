@@ -3,73 +3,85 @@
 use daybook_auth::{Operation, Resource};
 use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
 use daybook_query::{RoleName, SqlError};
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, quoted, sqlstate};
 
-use super::define::refuse_system_name;
-use super::done;
-use super::pending::Change;
+use super::define::create_definition;
+use super::new_name::refuse_system_name;
+use super::owner::set_owner;
+use super::owner_statements::authorized_owner;
+use super::pending::change_together;
 use crate::Answer;
+use crate::answer::done;
 use crate::define_error::refusal;
+use crate::execute::role::lookup::role_named;
+use crate::privileges::Privileges;
 use crate::search_path::schema_exists;
-use crate::session::Session;
+use crate::session_state::SessionState;
+use crate::transaction::definition_change::Change;
 
 const TAG: &str = "CREATE SCHEMA";
 
-impl Session {
-    pub(super) async fn create_schema(
-        &mut self,
-        schema: Option<&str>,
-        owner: Option<&RoleName>,
-        if_not_exists: bool,
-    ) -> Result<Answer, SqlError> {
-        let schema = &schema.map_or_else(|| self.role_named(owner.unwrap_or(&RoleName::Current)), str::to_owned);
-        let kind = DefinitionKind::Schema;
-        let name = format!("{schema}.");
-        let definitions = self.definitions();
-        if schema_exists(&definitions, schema) {
-            let error = refusal(&DefinitionRefusal::Exists { kind, name });
-            let notice = Some(format!("{}, skipping", error.message));
-            return if if_not_exists { Ok(Answer::Done { tag: TAG.to_owned(), notice }) } else { Err(error) };
-        }
-
-        let create = self.schema_definition(schema)?;
-        let Some(owner) = owner else { return self.create(create, if_not_exists, TAG, None).await };
-
-        let owner = self.set_owner(name, self.authorized_owner(owner)?);
-        self.change_together(vec![Change::Create(create), Change::Annotate(vec![owner])]).await?;
-        Ok(done(TAG))
+pub(crate) async fn create_schema(
+    session: &mut SessionState,
+    schema: Option<&str>,
+    owner: Option<&RoleName>,
+    if_not_exists: bool,
+) -> Result<Answer, SqlError> {
+    let schema = &schema.map_or_else(
+        || role_named(&session.privileges, &session.client, owner.unwrap_or(&RoleName::Current)),
+        str::to_owned,
+    );
+    let kind = DefinitionKind::Schema;
+    let name = format!("{schema}.");
+    let definitions = session.definitions();
+    if schema_exists(&definitions, schema) {
+        let error = refusal(&DefinitionRefusal::Exists { kind, name });
+        let notice = Some(format!("{}, skipping", error.message));
+        return if if_not_exists { Ok(Answer::Done { tag: TAG.to_owned(), notice }) } else { Err(error) };
     }
 
-    /// Checks the name of a new schema, and the right to create it.
-    pub(super) fn schema_definition(&self, schema: &str) -> Result<CreateDefinition, SqlError> {
-        let kind = DefinitionKind::Schema;
-        let name = format!("{schema}.");
-        let definitions = self.definitions();
-        self.privileges.authorize(Operation::Create, Resource::view(&name))?;
-        refuse_system_name(schema)?;
+    let create = schema_definition(&session.privileges, &session.definitions(), schema)?;
+    let Some(owner) = owner else { return create_definition(session, create, if_not_exists, TAG, None).await };
 
-        let invalid = SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("unacceptable schema name \"{schema}\""));
-        // The planner uses schemas such as `daybook_late_rows` internally.
-        if schema.is_empty() || schema.contains('.') || schema.starts_with("daybook_") {
-            return Err(invalid.with_hint("choose a name that has no period and does not begin with daybook_"));
-        }
-        if definitions.members(&name).next().is_some() {
-            return Err(
-                invalid.with_hint(format!("first rename the objects in public whose names begin with \"{name}\""))
-            );
-        }
+    let owner = set_owner(
+        &session.shared,
+        name,
+        authorized_owner(&session.privileges, &session.client, &session.definitions(), owner)?,
+    );
+    change_together(session, vec![Change::Create(create), Change::Annotate(vec![owner])]).await?;
+    Ok(done(TAG))
+}
 
-        Ok(CreateDefinition { kind, name, text: format!("{TAG} {}", quoted(schema)), uses: vec![] })
+/// Checks the name of a new schema, and the right to create it.
+pub(super) fn schema_definition(
+    privileges: &Privileges,
+    definitions: &SqlCatalog,
+    schema: &str,
+) -> Result<CreateDefinition, SqlError> {
+    let kind = DefinitionKind::Schema;
+    let name = format!("{schema}.");
+    privileges.authorize(Operation::Create, Resource::view(&name))?;
+    refuse_system_name(schema)?;
+
+    let invalid = SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("unacceptable schema name \"{schema}\""));
+    // The planner uses schemas such as `daybook_late_rows` internally.
+    if schema.is_empty() || schema.contains('.') || schema.starts_with("daybook_") {
+        return Err(invalid.with_hint("choose a name that has no period and does not begin with daybook_"));
+    }
+    if definitions.members(&name).next().is_some() {
+        return Err(invalid.with_hint(format!("first rename the objects in public whose names begin with \"{name}\"")));
     }
 
-    pub(super) fn check_dropped_schemas(&self, names: &[String]) -> Result<(), SqlError> {
-        let mut schemas = names.iter().map(|name| name.trim_end_matches('.'));
-        if let Some(schema) =
-            schemas.find(|schema| [PUBLIC, TEMPORARY].contains(schema) || SYSTEM_SCHEMAS.contains(schema))
-        {
-            let message = format!("cannot drop schema \"{schema}\", because the system requires it");
-            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
-        }
-        Ok(())
+    Ok(CreateDefinition { kind, name, text: format!("{TAG} {}", quoted(schema)), uses: vec![] })
+}
+
+pub(super) fn check_dropped_schemas(names: &[String]) -> Result<(), SqlError> {
+    let mut schemas = names.iter().map(|name| name.trim_end_matches('.'));
+    if let Some(schema) = schemas.find(|schema| [PUBLIC, TEMPORARY].contains(schema) || SYSTEM_SCHEMAS.contains(schema))
+    {
+        let message = format!("cannot drop schema \"{schema}\", because the system requires it");
+        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
     }
+    Ok(())
 }

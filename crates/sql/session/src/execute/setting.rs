@@ -2,15 +2,23 @@
 
 use daybook_text::sqlstate;
 
-use crate::execute::done;
+use super::temporary::remove_temporary;
+use crate::answer::done;
+use crate::client_connection::ClientConnection;
+use crate::engine_context::EngineContext;
+use crate::execute::role::lookup::unknown_role;
+use crate::execute::transaction::lifecycle::set_modes;
 use crate::position::{SOURCES_TOKEN, token_lsn};
-use crate::session::Session;
+use crate::prepared_statements::PreparedStatements;
+use crate::privileges::permission_denied;
+use crate::session_state::SessionState;
 use crate::settings::{ROLE, Settings, TRANSACTION_READ_ONLY};
 use crate::statement::{Modes, SettingStatement};
+use crate::transaction::SettingsAtEnd;
 use crate::{Answer, RowsTag, SqlError, TransactionState, output};
 
 /// The name of the column that SHOW answers with.
-pub(super) fn shown_name(name: &str) -> &str {
+pub(crate) fn shown_name(name: &str) -> &str {
     match name {
         "timezone" => "TimeZone",
         "datestyle" => "DateStyle",
@@ -19,161 +27,158 @@ pub(super) fn shown_name(name: &str) -> &str {
     }
 }
 
-/// The settings that a session has after its open transaction.
-#[derive(Clone, Debug)]
-pub(crate) struct SettingsAtEnd {
-    after_commit: Settings,
-    after_rollback: Settings,
+pub(crate) fn execute_setting(
+    session: &mut SessionState,
+    prepared: &mut PreparedStatements,
+    statement: &SettingStatement,
+) -> Result<Answer, SqlError> {
+    match statement {
+        SettingStatement::Set { name, value, local } => {
+            change_setting(session, name, value.as_deref(), *local)?;
+            let is_ignored = *local && session.transaction.state == TransactionState::Idle;
+            let notice = is_ignored.then(|| "SET LOCAL can only be used in transaction blocks".to_owned());
+            Ok(Answer::Done { tag: "SET".to_owned(), notice })
+        }
+        SettingStatement::Reset(Some(name)) => change_setting(session, name, None, false).map(|()| done("RESET")),
+        SettingStatement::Reset(None) => {
+            edit_settings(session, false, |settings| {
+                // As in PostgreSQL, the role stays.
+                let role = settings.get(ROLE)?.to_owned();
+                settings.reset_all();
+                settings.set(ROLE, Some(&role))
+            })?;
+            Ok(done("RESET"))
+        }
+        SettingStatement::Show(name) => {
+            let value = shown(session, name)?;
+            let (schema, rows) = output::one(output::texts(&[(shown_name(name), vec![Some(value)])]));
+            Ok(Answer::Rows { schema, rows, tag: RowsTag::Show })
+        }
+        SettingStatement::ShowAll => Ok(show_all(session)),
+        SettingStatement::Deallocate(name) => prepared.deallocate(name.as_deref()),
+        SettingStatement::DiscardAll => {
+            if session.transaction.state != TransactionState::Idle {
+                return Err(SqlError::new(
+                    sqlstate::ACTIVE_SQL_TRANSACTION,
+                    "DISCARD ALL cannot run inside a transaction block",
+                ));
+            }
+            session.settings_at_end = None;
+            session.settings.reset_all();
+            session.settings_changed();
+            prepared.clear();
+            session.cursors.clear();
+            remove_temporary(&session.at);
+            *session.at.sequences.lock() = Default::default();
+            Ok(done("DISCARD ALL"))
+        }
+    }
 }
 
-impl Session {
-    pub(super) fn setting(&mut self, statement: &SettingStatement) -> Result<Answer, SqlError> {
-        match statement {
-            SettingStatement::Set { name, value, local } => {
-                self.change_setting(name, value.as_deref(), *local)?;
-                let is_ignored = *local && self.transaction.state == TransactionState::Idle;
-                let notice = is_ignored.then(|| "SET LOCAL can only be used in transaction blocks".to_owned());
-                Ok(Answer::Done { tag: "SET".to_owned(), notice })
-            }
-            SettingStatement::Reset(Some(name)) => self.change_setting(name, None, false).map(|()| done("RESET")),
-            SettingStatement::Reset(None) => {
-                self.edit_settings(false, |settings| {
-                    // As in PostgreSQL, the role stays.
-                    let role = settings.get(ROLE)?.to_owned();
-                    settings.reset_all();
-                    settings.set(ROLE, Some(&role))
-                })?;
-                Ok(done("RESET"))
-            }
-            SettingStatement::Show(name) => {
-                let value = self.shown(name)?;
-                let (schema, rows) = output::one(output::texts(&[(shown_name(name), vec![Some(value)])]));
-                Ok(Answer::Rows { schema, rows, tag: RowsTag::Show })
-            }
-            SettingStatement::ShowAll => Ok(self.show_all()),
-            SettingStatement::Deallocate(name) => self.deallocate(name.as_deref()),
-            SettingStatement::DiscardAll => {
-                if self.transaction.state != TransactionState::Idle {
-                    return Err(SqlError::new(
-                        sqlstate::ACTIVE_SQL_TRANSACTION,
-                        "DISCARD ALL cannot run inside a transaction block",
-                    ));
-                }
-                self.settings_at_end = None;
-                self.settings.reset_all();
-                self.settings_changed();
-                self.prepared.clear();
-                self.cursors.clear();
-                self.remove_temporary();
-                *self.at.sequences.lock() = Default::default();
-                Ok(done("DISCARD ALL"))
-            }
-        }
+/// Does what SET does. `None` restores the initial value. A local change ends with the transaction.
+pub(super) fn change_setting(
+    session: &mut SessionState,
+    name: &str,
+    value: Option<&str>,
+    is_local: bool,
+) -> Result<(), SqlError> {
+    if name.eq_ignore_ascii_case("daybook.token")
+        && let Some(token) = value.filter(|token| !["", SOURCES_TOKEN].contains(token))
+    {
+        token_lsn(&session.shared.shard, token)?;
     }
 
-    /// Does what SET does. `None` restores the initial value. A local change ends with the transaction.
-    pub(super) fn change_setting(&mut self, name: &str, value: Option<&str>, is_local: bool) -> Result<(), SqlError> {
-        if name.eq_ignore_ascii_case("daybook.token")
-            && let Some(token) = value.filter(|token| !["", SOURCES_TOKEN].contains(token))
-        {
-            token_lsn(&self.shared.shard, token)?;
-        }
-
-        if let Some(role) = value.filter(|_| name.eq_ignore_ascii_case(ROLE)) {
-            self.prepare_role(role)?;
-        }
-
-        if name.eq_ignore_ascii_case(TRANSACTION_READ_ONLY) && self.transaction.state != TransactionState::Idle {
-            let is_read_only = self.settings.value_after(name, value)? == "on";
-            self.set_modes(Modes { is_read_only: Some(is_read_only), ..Modes::default() })?;
-            if self.is_in_block() {
-                return Ok(());
-            }
-        }
-        self.edit_settings(is_local, |settings| settings.set(name, value))
+    if let Some(role) = value.filter(|_| name.eq_ignore_ascii_case(ROLE)) {
+        prepare_role(&session.shared, &mut session.client, role)?;
     }
 
-    fn edit_settings(
-        &mut self,
-        is_local: bool,
-        edit: impl Fn(&mut Settings) -> Result<(), SqlError>,
-    ) -> Result<(), SqlError> {
-        let mut edited = self.settings.clone();
-        edit(&mut edited)?;
-
-        if self.transaction.state != TransactionState::Idle {
-            let settings = &self.settings;
-            let unchanged =
-                || Box::new(SettingsAtEnd { after_commit: settings.clone(), after_rollback: settings.clone() });
-            let at_end = self.settings_at_end.get_or_insert_with(unchanged);
-            if !is_local {
-                edit(&mut at_end.after_commit)?;
-            }
-        } else if is_local {
+    if name.eq_ignore_ascii_case(TRANSACTION_READ_ONLY) && session.transaction.state != TransactionState::Idle {
+        let is_read_only = session.settings.value_after(name, value)? == "on";
+        set_modes(session, Modes { is_read_only: Some(is_read_only), ..Modes::default() })?;
+        if session.transaction.is_in_block() {
             return Ok(());
         }
-        self.adopt_settings(edited);
-        Ok(())
+    }
+    edit_settings(session, is_local, |settings| settings.set(name, value))
+}
+
+fn edit_settings(
+    session: &mut SessionState,
+    is_local: bool,
+    edit: impl Fn(&mut Settings) -> Result<(), SqlError>,
+) -> Result<(), SqlError> {
+    let mut edited = session.settings.clone();
+    edit(&mut edited)?;
+
+    if session.transaction.state != TransactionState::Idle {
+        let settings = &session.settings;
+        let unchanged = || Box::new(SettingsAtEnd { after_commit: settings.clone(), after_rollback: settings.clone() });
+        let at_end = session.settings_at_end.get_or_insert_with(unchanged);
+        if !is_local {
+            edit(&mut at_end.after_commit)?;
+        }
+    } else if is_local {
+        return Ok(());
+    }
+    adopt_settings(session, edited);
+    Ok(())
+}
+
+/// Ends the local settings of a transaction, and unless it is committed also its other changes of settings.
+pub(crate) fn end_settings(session: &mut SessionState, is_committed: bool) {
+    if let Some(at_end) = session.settings_at_end.take() {
+        adopt_settings(session, if is_committed { at_end.after_commit } else { at_end.after_rollback });
+    }
+}
+
+pub(super) fn adopt_settings(session: &mut SessionState, settings: Settings) {
+    let keeps_plans = session.settings.has_same_plans(&settings);
+    session.settings.take_values_of(settings);
+    if !keeps_plans {
+        session.settings_changed();
+    }
+}
+
+fn shown(session: &SessionState, name: &str) -> Result<String, SqlError> {
+    let last_lsn = || session.last_lsn.unwrap_or(session.shared.shard.applied());
+    if name.eq_ignore_ascii_case("daybook.lsn") {
+        return Ok(last_lsn().to_string());
+    }
+    if name.eq_ignore_ascii_case("daybook.last_token") {
+        return Ok(session.shared.shard.token(last_lsn()).to_string());
+    }
+    session.shown_settings().get(name).map(str::to_owned)
+}
+
+fn show_all(session: &SessionState) -> Answer {
+    let mut names = vec![];
+    let mut values = vec![];
+    let mut abouts = vec![];
+    for (name, value, about) in session.settings.all() {
+        names.push(Some(name.to_owned()));
+        values.push(Some(shown(session, name).unwrap_or_else(|_| value.to_owned())));
+        abouts.push(Some(about.to_owned()));
+    }
+    let batch = output::texts(&[("name", names), ("setting", values), ("description", abouts)]);
+    let (schema, rows) = output::one(batch);
+    Answer::Rows { schema, rows, tag: RowsTag::Show }
+}
+
+/// Checks a new value of the setting `role`, and keeps its identity for `follow_role`.
+fn prepare_role(shared: &EngineContext, client: &mut ClientConnection, role: &str) -> Result<(), SqlError> {
+    let own = &client.backend.identity;
+    let access = &shared.access;
+    let is_known = access.state().knows(role);
+    // On an open node, a client chooses its name freely.
+    if role == "none" || role == own.name() || (access.is_open() && !is_known) {
+        client.roles.remove(role);
+        return Ok(());
+    }
+    if !is_known && own.is_administrator() {
+        return Err(unknown_role(role));
     }
 
-    /// Ends the local settings of a transaction, and unless it is committed also its other changes of settings.
-    pub(crate) fn end_settings(&mut self, is_committed: bool) {
-        if let Some(at_end) = self.settings_at_end.take() {
-            self.adopt_settings(if is_committed { at_end.after_commit } else { at_end.after_rollback });
-        }
-    }
-
-    pub(super) fn adopt_settings(&mut self, settings: Settings) {
-        let keeps_plans = self.settings.has_same_plans(&settings);
-        self.settings.take_values_of(settings);
-        if !keeps_plans {
-            self.settings_changed();
-        }
-    }
-
-    /// The settings as SHOW and queries see them.
-    pub(crate) fn shown_settings(&self) -> Settings {
-        self.settings.showing_read_only(self.is_read_only() || self.settings.is_standby())
-    }
-
-    fn shown(&self, name: &str) -> Result<String, SqlError> {
-        let last_lsn = || self.last_lsn.unwrap_or(self.shared.shard.applied());
-        if name.eq_ignore_ascii_case("daybook.lsn") {
-            return Ok(last_lsn().to_string());
-        }
-        if name.eq_ignore_ascii_case("daybook.last_token") {
-            return Ok(self.shared.shard.token(last_lsn()).to_string());
-        }
-        self.shown_settings().get(name).map(str::to_owned)
-    }
-
-    fn show_all(&self) -> Answer {
-        let mut names = vec![];
-        let mut values = vec![];
-        let mut abouts = vec![];
-        for (name, value, about) in self.settings.all() {
-            names.push(Some(name.to_owned()));
-            values.push(Some(self.shown(name).unwrap_or_else(|_| value.to_owned())));
-            abouts.push(Some(about.to_owned()));
-        }
-        let batch = output::texts(&[("name", names), ("setting", values), ("description", abouts)]);
-        let (schema, rows) = output::one(batch);
-        Answer::Rows { schema, rows, tag: RowsTag::Show }
-    }
-
-    fn deallocate(&mut self, name: Option<&str>) -> Result<Answer, SqlError> {
-        match name {
-            None => {
-                self.prepared.clear();
-                Ok(done("DEALLOCATE ALL"))
-            }
-            Some(name) => match self.prepared.remove(name) {
-                Some(_) => Ok(done("DEALLOCATE")),
-                None => Err(SqlError::new(
-                    sqlstate::INVALID_SQL_STATEMENT_NAME,
-                    format!("prepared statement \"{name}\" does not exist"),
-                )),
-            },
-        }
-    }
+    let acting = own.acting_as(role).map_err(|denied| permission_denied(&denied))?;
+    client.roles.insert(role.to_owned(), acting);
+    Ok(())
 }

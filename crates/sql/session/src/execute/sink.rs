@@ -23,387 +23,413 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use tokio::time::Instant;
 
-use super::define::refuse_system_name;
-use super::done;
+use self::tables::{check_sink_tables, wait_for_source_of_sink, warnings_about_tables};
+use super::connection::{authorize_address, connection_kinds};
+use super::define::check_select;
+use super::new_name::{check_first_name, refuse_system_name};
+use super::owner::{check_new_definition, check_new_text, with_owners};
+use super::placement::explain_placement;
+use super::proposal::propose_changes;
+use super::replace::{has_query, refuse_dropped_loss};
 use super::source::STORED_SECRET;
 use crate::Answer;
+use crate::answer::done;
 use crate::catalog::sinks::{shown_error, verified, waited};
 use crate::define_error::{propose, refusal};
+use crate::engine_context::EngineContext;
+use crate::execute::source::verify::refuse_missed_changes;
+use crate::execute::source::wait::{has_sources_token, wait_for_sources};
 use crate::position::{SOURCES_TOKEN, token_lsn};
-use crate::privileges::{Readable, permission_denied};
-use crate::session::Session;
+use crate::privileges::readable::Readable;
+use crate::privileges::{Privileges, permission_denied};
+use crate::session_state::SessionState;
 
 const COMPUTED_IN_UTC: &str = "the query of a sink is computed in UTC, not in the time zone of this session; for local \
     times, use AT TIME ZONE, or let the sink read a materialized view";
 
-impl Session {
-    /// Creates a sink of the configuration file, or gives the existing one its options. A paused sink stays paused.
-    /// Fails if the sink has changed after `since`. Returns warnings.
-    pub async fn declare_sink(&mut self, sink: &SinkDefinition, since: Lsn) -> Result<Vec<String>, SqlError> {
-        self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+/// Does the work of [`crate::Session::declare_sink`].
+pub(crate) async fn declare_configured_sink(
+    session: &mut SessionState,
+    sink: &SinkDefinition,
+    since: Lsn,
+) -> Result<Vec<String>, SqlError> {
+    session.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
 
-        // The file can have the name from before a rename.
-        let definitions = self.definitions();
-        let found = definitions.get(&sink.name).or(definitions.by_first_name(DefinitionKind::Sink, sink.first_name()));
-        let name = found.map_or(&sink.name, |found| &found.name);
-        let condition = Some(DefinitionChange::ExpectUnchanged { name: name.clone(), since });
-        if found.is_none() {
-            return self.create_sink(sink, condition).await;
-        }
-
-        let (stored, old) = self.defined_sink(name)?;
-        let new = old.with_options_of(SinkDefinition { paused: old.paused || sink.paused, ..sink.clone() })?;
-        if new == old { Ok(vec![]) } else { self.alter_sink(&stored, &new, true, condition).await }
+    // The file can have the name from before a rename.
+    let definitions = session.definitions();
+    let found = definitions.get(&sink.name).or(definitions.by_first_name(DefinitionKind::Sink, sink.first_name()));
+    let name = found.map_or(&sink.name, |found| &found.name);
+    let condition = Some(DefinitionChange::ExpectUnchanged { name: name.clone(), since });
+    if found.is_none() {
+        return create_sink(session, sink, condition).await;
     }
 
-    pub(super) async fn sink(
-        &mut self,
-        statement: &SinkStatement,
-        parameters: &[ScalarValue],
-    ) -> Result<Answer, SqlError> {
-        let SinkStatement { name, action } = statement;
-        if !matches!(action, SinkAction::Wait { .. } | SinkAction::Verify { repair: false }) {
-            self.refuse_in_transaction("a statement that changes a sink")?;
-        }
+    let (stored, old) = defined_sink(&session.definitions(), name)?;
+    let new = old.with_options_of(SinkDefinition { paused: old.paused || sink.paused, ..sink.clone() })?;
+    if new == old { Ok(vec![]) } else { alter_sink(session, &stored, &new, true, condition).await }
+}
 
-        let existing = self.definitions().get(name).map(|found| found.kind);
-        match action {
-            SinkAction::Create { if_not_exists: true, .. } if existing == Some(DefinitionKind::Sink) => {
-                Ok(with_notices("CREATE SINK", &[format!("sink \"{name}\" already exists, skipping")]))
-            }
-            SinkAction::Create { definition, .. } => {
-                Ok(with_notices("CREATE SINK", &self.create_sink(definition, None).await?))
-            }
-            SinkAction::Alter(alteration) => {
-                let (stored, old) = self.defined_sink(name)?;
-                let has_new_options = matches!(alteration, SinkAlteration::Set(_) | SinkAlteration::Reset(_));
-                let new = self.altered_sink(&old, alteration)?;
-                let resume = stored.end_of_promotion_pause().filter(|_| matches!(alteration, SinkAlteration::Resume));
-                Ok(with_notices("ALTER SINK", &self.alter_sink(&stored, &new, has_new_options, resume).await?))
-            }
-            SinkAction::Drop { if_exists: true } if existing.is_none() => {
-                Ok(with_notices("DROP SINK", &[format!("sink \"{name}\" does not exist, skipping")]))
-            }
-            SinkAction::Drop { .. } => self.drop_sink(name).await.map(|()| done("DROP SINK")),
-            SinkAction::Retry(id) => {
-                let control = self.audited_control("retry_parked_rows", name)?;
-                Ok(done(&format!("RETRY {}", control.retry(name, *id).await?)))
-            }
-            SinkAction::Skip(id) => {
-                let control = self.audited_control("skip_parked_rows", name)?;
-                Ok(done(&format!("SKIP {}", control.skip(name, *id).await?)))
-            }
-            SinkAction::Finish { timeout } => {
-                let notices = self.finish_sink(name, timeout.unwrap_or(self.settings.wait())).await?;
-                Ok(with_notices("ALTER SINK", &notices))
-            }
-            SinkAction::Verify { repair } => {
-                let control = self.audited_control(if *repair { "repair_sink" } else { "verify_sink" }, name)?;
-                verified(&control.verify(name, *repair).await?)
-            }
-            SinkAction::Wait { token, timeout } => {
-                let started = Instant::now();
-                let timeout = timeout.unwrap_or(self.settings.wait());
-                let lsn = self.awaited_lsn(name, token, parameters, timeout).await?;
-                waited(lsn, self.wait_for_sink(name, lsn, started, timeout).await?.parked_rows)
-            }
-        }
+pub(crate) async fn execute_sink(
+    session: &mut SessionState,
+    statement: &SinkStatement,
+    parameters: &[ScalarValue],
+) -> Result<Answer, SqlError> {
+    let SinkStatement { name, action } = statement;
+    if !matches!(action, SinkAction::Wait { .. } | SinkAction::Verify { repair: false }) {
+        session.transaction.refuse_in_transaction("a statement that changes a sink")?;
     }
 
-    /// The rights on the sink itself. `check_sink` adds those that depend on its definition.
-    pub(super) fn authorize_sink(&self, statement: &SinkStatement) -> Result<(), SqlError> {
-        let needed: &[Operation] = match statement.action {
-            SinkAction::Create { .. } => &[Operation::Create],
-            SinkAction::Alter(_) | SinkAction::Retry(_) | SinkAction::Skip(_) | SinkAction::Finish { .. } => {
-                &[Operation::Alter]
-            }
-            SinkAction::Drop { .. } => &[Operation::Delete],
-            SinkAction::Verify { repair: false } => &[Operation::Read],
-            SinkAction::Verify { repair: true } => &[Operation::Read, Operation::Alter],
-            SinkAction::Wait { .. } => &[Operation::Describe],
+    let existing = session.definitions().get(name).map(|found| found.kind);
+    match action {
+        SinkAction::Create { if_not_exists: true, .. } if existing == Some(DefinitionKind::Sink) => {
+            Ok(with_notices("CREATE SINK", &[format!("sink \"{name}\" already exists, skipping")]))
+        }
+        SinkAction::Create { definition, .. } => {
+            Ok(with_notices("CREATE SINK", &create_sink(session, definition, None).await?))
+        }
+        SinkAction::Alter(alteration) => {
+            let (stored, old) = defined_sink(&session.definitions(), name)?;
+            let has_new_options = matches!(alteration, SinkAlteration::Set(_) | SinkAlteration::Reset(_));
+            let new = altered_sink(&session.shared, &session.definitions(), &old, alteration)?;
+            let resume = stored.end_of_promotion_pause().filter(|_| matches!(alteration, SinkAlteration::Resume));
+            Ok(with_notices("ALTER SINK", &alter_sink(session, &stored, &new, has_new_options, resume).await?))
+        }
+        SinkAction::Drop { if_exists: true } if existing.is_none() => {
+            Ok(with_notices("DROP SINK", &[format!("sink \"{name}\" does not exist, skipping")]))
+        }
+        SinkAction::Drop { .. } => drop_sink(session, name).await.map(|()| done("DROP SINK")),
+        SinkAction::Retry(id) => {
+            let control = audited_control(&session.privileges, &session.definitions(), "retry_parked_rows", name)?;
+            Ok(done(&format!("RETRY {}", control.retry(name, *id).await?)))
+        }
+        SinkAction::Skip(id) => {
+            let control = audited_control(&session.privileges, &session.definitions(), "skip_parked_rows", name)?;
+            Ok(done(&format!("SKIP {}", control.skip(name, *id).await?)))
+        }
+        SinkAction::Finish { timeout } => {
+            let notices = finish_sink(session, name, timeout.unwrap_or(session.settings.wait())).await?;
+            Ok(with_notices("ALTER SINK", &notices))
+        }
+        SinkAction::Verify { repair } => {
+            let control = audited_control(
+                &session.privileges,
+                &session.definitions(),
+                if *repair { "repair_sink" } else { "verify_sink" },
+                name,
+            )?;
+            verified(&control.verify(name, *repair).await?)
+        }
+        SinkAction::Wait { token, timeout } => {
+            let started = Instant::now();
+            let timeout = timeout.unwrap_or(session.settings.wait());
+            let lsn = awaited_lsn(session, name, token, parameters, timeout).await?;
+            waited(lsn, wait_for_sink(session, name, lsn, started, timeout).await?.parked_rows)
+        }
+    }
+}
+
+/// The rights on the sink itself. `check_sink` adds those that depend on its definition.
+pub(super) fn authorize_sink(privileges: &Privileges, statement: &SinkStatement) -> Result<(), SqlError> {
+    let needed: &[Operation] = match statement.action {
+        SinkAction::Create { .. } => &[Operation::Create],
+        SinkAction::Alter(_) | SinkAction::Retry(_) | SinkAction::Skip(_) | SinkAction::Finish { .. } => {
+            &[Operation::Alter]
+        }
+        SinkAction::Drop { .. } => &[Operation::Delete],
+        SinkAction::Verify { repair: false } => &[Operation::Read],
+        SinkAction::Verify { repair: true } => &[Operation::Read, Operation::Alter],
+        SinkAction::Wait { .. } => &[Operation::Describe],
+    };
+    needed.iter().try_for_each(|operation| privileges.authorize(*operation, Resource::sink(&statement.name)))
+}
+
+async fn create_sink(
+    session: &mut SessionState,
+    sink: &SinkDefinition,
+    condition: Option<DefinitionChange>,
+) -> Result<Vec<String>, SqlError> {
+    let sink = sink.with_new_id();
+    let definitions = session.definitions();
+    refuse_system_name(&sink.name)?;
+    if (sink.is_changelog() || sink.input.has_several_tables()) && !session.shared.views.stores_attributes() {
+        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+    }
+    if let Some(found) = definitions.get(&sink.name) {
+        let hint = match found.kind {
+            DefinitionKind::Sink => "use ALTER SINK … SET, or choose another name",
+            _ => "give the sink its own name, and name its target with an option such as table",
         };
-        needed.iter().try_for_each(|operation| self.privileges.authorize(*operation, Resource::sink(&statement.name)))
+        return Err(refusal(&DefinitionRefusal::Exists { kind: found.kind, name: sink.name }).with_hint(hint));
     }
 
-    async fn create_sink(
-        &mut self,
-        sink: &SinkDefinition,
-        condition: Option<DefinitionChange>,
-    ) -> Result<Vec<String>, SqlError> {
-        let sink = sink.with_new_id();
-        let definitions = self.definitions();
-        refuse_system_name(&sink.name)?;
-        if (sink.is_changelog() || sink.input.has_several_tables()) && !self.shared.views.stores_attributes() {
-            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-        }
-        if let Some(found) = definitions.get(&sink.name) {
-            let hint = match found.kind {
-                DefinitionKind::Sink => "use ALTER SINK … SET, or choose another name",
-                _ => "give the sink its own name, and name its target with an option such as table",
-            };
-            return Err(refusal(&DefinitionRefusal::Exists { kind: found.kind, name: sink.name }).with_hint(hint));
-        }
+    session.privileges.authorize(Operation::Create, Resource::sink(sink.first_name()))?;
+    check_first_name(&session.shared, &session.definitions(), DefinitionKind::Sink, &sink.name, sink.first_name())?;
+    let mut uses = check_sink(session, &sink)?;
+    let view = view_of_sink(session, &sink).map_err(without_position)?;
+    let mut warnings = sink_control(&session.shared)?.check(&sink, true).await.map_err(without_position)?;
+    warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
+    warnings.extend(warnings_about_tables(&session.privileges, &session.definitions(), &sink));
+    if session.settings.time_zone() != "UTC" && has_query(&sink, &definitions) {
+        warnings.push(COMPUTED_IN_UTC.to_owned());
+    }
 
-        self.privileges.authorize(Operation::Create, Resource::sink(sink.first_name()))?;
-        self.check_first_name(DefinitionKind::Sink, &sink.name, sink.first_name())?;
-        let mut uses = self.check_sink(&sink)?;
-        let view = self.view_of_sink(&sink).map_err(without_position)?;
-        let mut warnings = self.sink_control()?.check(&sink, true).await.map_err(without_position)?;
+    // A sink with several tables does not depend on their columns, which a source can change at any time.
+    let planned = uses.iter().filter(|_| !sink.input.has_several_tables());
+    let expected = planned.filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
+    uses.extend(view.as_ref().map(|view| view.name.clone()));
+    let text = stored_text(&sink.text(), &sink.scope);
+    let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
+    check_new_definition(&session.privileges, &session.definitions(), &create)?;
+    let creates = view.into_iter().chain([create]).map(DefinitionChange::Create);
+    change_sink(session, expected, condition.into_iter().chain(creates).collect()).await?;
+    Ok(warnings)
+}
+
+/// A sink that begins to use a connection loses its own address and credentials.
+fn altered_sink(
+    shared: &EngineContext,
+    definitions: &SqlCatalog,
+    old: &SinkDefinition,
+    alteration: &SinkAlteration,
+) -> Result<SinkDefinition, SqlError> {
+    let has_outbox = old.requires_appends() && definitions.get(&old.view_name()).is_some();
+    if has_outbox && matches!(alteration, SinkAlteration::Reload) {
+        return Err(SqlError::unsupported(format!(
+            "sink \"{}\" does not keep the rows that it has appended",
+            old.name
+        ))
+        .with_hint("to send all rows again, drop the sink and create it again"));
+    }
+
+    let mut new = old.altered(alteration)?;
+    if let SinkAlteration::Set(given) = alteration
+        && new.connection.is_some()
+    {
+        let is_fixed = |name: &str| connection_kinds(shared, &old.kind).any(|kind| kind.has_option(name));
+        new.options.retain(|name, _| given.contains(name) || !is_fixed(name));
+    }
+    Ok(new)
+}
+
+/// New options can direct rows and secrets to another location, so they need the same rights as a new sink.
+async fn alter_sink(
+    session: &mut SessionState,
+    stored: &CatalogItem,
+    sink: &SinkDefinition,
+    has_new_options: bool,
+    preceding: Option<DefinitionChange>,
+) -> Result<Vec<String>, SqlError> {
+    let mut uses = stored.uses.clone();
+    uses.retain(|used| used_connection(stored).is_none_or(|former| *used != connection_name(former)));
+    uses.extend(sink.connection.as_deref().map(connection_name));
+
+    let alter = AlterDefinition {
+        kind: stored.kind,
+        name: sink.name.clone(),
+        text: stored.text_with(&sink.text(), &sink.scope),
+        uses,
+    };
+
+    let mut warnings = Vec::new();
+    let mut owners = Vec::new();
+    if has_new_options {
+        check_sink(session, sink)?;
+        owners = check_new_text(&session.privileges, &session.definitions(), stored, &alter)?;
+        warnings = sink_control(&session.shared)?.check(sink, false).await.map_err(without_position)?;
         warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
-        warnings.extend(self.warnings_about_tables(&sink));
-        if self.settings.time_zone() != "UTC" && has_query(&sink, &definitions) {
-            warnings.push(COMPUTED_IN_UTC.to_owned());
-        }
-
-        // A sink with several tables does not depend on their columns, which a source can change at any time.
-        let planned = uses.iter().filter(|_| !sink.input.has_several_tables());
-        let expected = planned.filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
-        uses.extend(view.as_ref().map(|view| view.name.clone()));
-        let text = stored_text(&sink.text(), &sink.scope);
-        let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
-        self.check_new_definition(&create)?;
-        let creates = view.into_iter().chain([create]).map(DefinitionChange::Create);
-        self.change_sink(expected, condition.into_iter().chain(creates).collect()).await?;
-        Ok(warnings)
+        warnings.extend(warnings_about_tables(&session.privileges, &session.definitions(), sink));
     }
 
-    /// A sink that begins to use a connection loses its own address and credentials.
-    fn altered_sink(&self, old: &SinkDefinition, alteration: &SinkAlteration) -> Result<SinkDefinition, SqlError> {
-        let has_outbox = old.requires_appends() && self.definitions().get(&old.view_name()).is_some();
-        if has_outbox && matches!(alteration, SinkAlteration::Reload) {
-            return Err(SqlError::unsupported(format!(
-                "sink \"{}\" does not keep the rows that it has appended",
-                old.name
-            ))
-            .with_hint("to send all rows again, drop the sink and create it again"));
-        }
+    let changes = preceding.into_iter().chain([DefinitionChange::Alter(alter)]).chain(owners).collect();
+    change_sink(session, vec![(sink.name.clone(), stored.altered)], changes).await?;
+    Ok(warnings)
+}
 
-        let mut new = old.altered(alteration)?;
-        if let SinkAlteration::Set(given) = alteration
-            && new.connection.is_some()
-        {
-            let is_fixed = |name: &str| self.connection_kinds(&old.kind).any(|kind| kind.has_option(name));
-            new.options.retain(|name, _| given.contains(name) || !is_fixed(name));
-        }
-        Ok(new)
+/// Completes a move to the target. Returns notices. After an error, the sink still runs.
+async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) -> Result<Vec<String>, SqlError> {
+    let control = audited_control(&session.privileges, &session.definitions(), "finish_sink", name)?;
+    let (stored, sink) = defined_sink(&session.definitions(), name)?;
+    let refused = |cause: &str| {
+        SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot finish sink \"{name}\": {cause}"))
+    };
+    if sink.paused || stored.is_paused_by_promotion() {
+        return Err(refused("it is paused").with_hint("if it has not finished yet, run ALTER SINK … RESUME first"));
     }
+    session.privileges.refuse_stopped(std::slice::from_ref(&sink.name), &session.definitions())?;
 
-    /// New options can direct rows and secrets to another place, so they need the same rights as a new sink.
-    async fn alter_sink(
-        &mut self,
-        stored: &CatalogItem,
-        sink: &SinkDefinition,
-        has_new_options: bool,
-        preceding: Option<DefinitionChange>,
-    ) -> Result<Vec<String>, SqlError> {
-        let mut uses = stored.uses.clone();
-        uses.retain(|used| used_connection(stored).is_none_or(|former| *used != connection_name(former)));
-        uses.extend(sink.connection.as_deref().map(connection_name));
-
-        let alter = AlterDefinition {
-            kind: stored.kind,
-            name: sink.name.clone(),
-            text: stored.text_with(&sink.text(), &sink.scope),
-            uses,
-        };
-
-        let mut warnings = Vec::new();
-        let mut owners = Vec::new();
-        if has_new_options {
-            self.check_sink(sink)?;
-            owners = self.check_new_text(stored, &alter)?;
-            warnings = self.sink_control()?.check(sink, false).await.map_err(without_position)?;
-            warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
-            warnings.extend(self.warnings_about_tables(sink));
-        }
-
-        let changes = preceding.into_iter().chain([DefinitionChange::Alter(alter)]).chain(owners).collect();
-        self.change_sink(vec![(sink.name.clone(), stored.altered)], changes).await?;
-        Ok(warnings)
+    let started = Instant::now();
+    session.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+    let lsn = lsn_of_sources(session, name, timeout).await?;
+    let status = wait_for_sink(session, name, lsn, started, timeout).await?;
+    if status.parked_rows > 0 {
+        return Err(refused("it has parked rows")
+            .with_hint("daybook.parked_rows has the reasons; correct them, and run ALTER SINK … RETRY"));
     }
-
-    /// Completes a move to the target. Returns notices. After an error, the sink still runs.
-    async fn finish_sink(&mut self, name: &str, timeout: Duration) -> Result<Vec<String>, SqlError> {
-        let control = self.audited_control("finish_sink", name)?;
-        let (stored, sink) = self.defined_sink(name)?;
-        let refused = |cause: &str| {
-            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot finish sink \"{name}\": {cause}"))
-        };
-        if sink.paused || stored.is_paused_by_promotion() {
-            return Err(refused("it is paused").with_hint("if it has not finished yet, run ALTER SINK … RESUME first"));
-        }
-        self.privileges.refuse_stopped(std::slice::from_ref(&sink.name), &self.definitions())?;
-
-        let started = Instant::now();
-        self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
-        let lsn = self.lsn_of_sources(name, timeout).await?;
-        let status = self.wait_for_sink(name, lsn, started, timeout).await?;
-        if status.parked_rows > 0 {
-            return Err(refused("it has parked rows")
-                .with_hint("daybook.parked_rows has the reasons; correct them, and run ALTER SINK … RETRY"));
-        }
-        // A running sink reports there that the target lacks values.
-        if let Some(error) = status.last_error {
-            return Err(refused(&shown_error(&self.names(), &sink, error)));
-        }
-        self.refuse_missed_changes(&sink).await?;
-
-        let mut notices = control.finish(&sink).await?;
-        self.alter_sink(&stored, &sink.altered(&SinkAlteration::Pause)?, false, None).await?;
-        notices.push(format!("sink \"{name}\" has written all changes up to LSN {lsn}, and is now paused"));
-        Ok(notices)
+    // A running sink reports there that the target lacks values.
+    if let Some(error) = status.last_error {
+        return Err(refused(&shown_error(&session.names(), &sink, error)));
     }
+    refuse_missed_changes(session, &sink).await?;
 
-    /// The target keeps its rows.
-    async fn drop_sink(&mut self, name: &str) -> Result<(), SqlError> {
-        let (stored, sink) = self.defined_sink(name)?;
-        let drop = |kind, name| DefinitionChange::Drop(DropDefinition { kind, name, cascade: false });
+    let mut notices = control.finish(&sink).await?;
+    alter_sink(session, &stored, &sink.altered(&SinkAlteration::Pause)?, false, None).await?;
+    notices.push(format!("sink \"{name}\" has written all changes up to LSN {lsn}, and is now paused"));
+    Ok(notices)
+}
 
-        let mut changes = vec![drop(DefinitionKind::Sink, name.to_owned())];
-        if stored.uses.contains(&sink.view_name()) {
-            changes.push(drop(DefinitionKind::MaterializedView, sink.view_name()));
-        }
-        self.refuse_dropped_loss(&changes).await?;
-        self.change_sink(vec![(sink.name, stored.altered)], changes).await
+/// The target keeps its rows.
+async fn drop_sink(session: &mut SessionState, name: &str) -> Result<(), SqlError> {
+    let (stored, sink) = defined_sink(&session.definitions(), name)?;
+    let drop = |kind, name| DefinitionChange::Drop(DropDefinition { kind, name, cascade: false });
+
+    let mut changes = vec![drop(DefinitionKind::Sink, name.to_owned())];
+    if stored.uses.contains(&sink.view_name()) {
+        changes.push(drop(DefinitionKind::MaterializedView, sink.view_name()));
     }
+    refuse_dropped_loss(session, &changes).await?;
+    change_sink(session, vec![(sink.name, stored.altered)], changes).await
+}
 
-    /// Checks the rights for what the sink reads and writes. Returns the definitions that it depends on.
-    fn check_sink(&mut self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
-        let privileges = &self.privileges;
-        privileges.authorize(Operation::Create, Resource::sink(&sink.name))?;
-        if let Some(label) = &sink.members {
-            daybook_sql_catalog::check_label(label)?;
-            if !self.shared.views.stores_attributes() {
-                return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-            }
-        }
-        let connection = self.authorize_address(sink)?;
-        for secret in sink.secrets() {
-            privileges.authorize(Operation::Read, Resource::secret(&secret))?;
-            // It would avoid a rule that denies the relative name.
-            if secret.starts_with('/') {
-                let allowed = privileges.identity.authorize_administrator("naming a secret by an absolute path");
-                allowed.map_err(|denied| permission_denied(&denied))?;
-            }
-        }
-
-        if let Some(topic) = sink.written_topic() {
-            privileges.authorize_output(topic, sink.options.get("format").map(String::as_str))?;
-        }
-
-        if let SinkInput::Topic(topic) = &sink.input {
-            privileges.authorize_reads(&[Readable::Topic(topic.clone())])?;
-        }
-        let inputs = query_of_sink(sink).map(|select| self.check_select(&select)).transpose();
-        let inputs = inputs.map_err(without_position)?.unwrap_or_default();
-        crate::row_security::refuse_stored_result(&inputs.restricted)?;
-        Ok(inputs.definitions.into_iter().chain(self.check_sink_tables(sink)?).chain(connection).collect())
-    }
-
-    fn view_of_sink(&self, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {
-        if sink.input.has_several_tables() {
-            return Ok(None);
-        }
-        let Some(select) = self.sink_control()?.view_needed(sink)? else { return Ok(None) };
-        if sink.requires_appends() && !self.shared.views.stores_attributes() {
+/// Checks the rights for what the sink reads and writes. Returns the definitions that it depends on.
+fn check_sink(session: &mut SessionState, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+    let privileges = &session.privileges;
+    privileges.authorize(Operation::Create, Resource::sink(&sink.name))?;
+    if let Some(label) = &sink.members {
+        daybook_sql_catalog::check_label(label)?;
+        if !session.shared.views.stores_attributes() {
             return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
         }
-        let name = sink.view_name();
-        let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
-
-        let checked = self.shared.views.check_with(&view, self.definitions())?;
-        let text = checked.text(&stored_text(view.text(), &sink.scope));
-        Ok(Some(CreateDefinition { kind: DefinitionKind::MaterializedView, name, text, uses: checked.uses }))
     }
-
-    async fn change_sink(
-        &mut self,
-        expected: Vec<(String, Lsn)>,
-        changes: Vec<DefinitionChange>,
-    ) -> Result<(), SqlError> {
-        let before = self.shared.definitions();
-        let changes = self.with_owners(changes);
-        let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
-        self.saw(lsn).await;
-        self.explain_placement(&before);
-        outcome.map(drop).map_err(|error| refusal(&error))
-    }
-
-    async fn awaited_lsn(
-        &mut self,
-        name: &str,
-        token: &WaitToken,
-        parameters: &[ScalarValue],
-        timeout: Duration,
-    ) -> Result<Lsn, SqlError> {
-        let token = match token {
-            WaitToken::Latest if self.has_sources_token() => SOURCES_TOKEN,
-            WaitToken::Latest => return Ok(self.shared.shard.applied()),
-            WaitToken::Literal(token) => token.as_str(),
-            WaitToken::Parameter => parameters.first().and_then(|value| value.try_as_str()?).unwrap_or_default(),
-        };
-        if token != SOURCES_TOKEN {
-            return token_lsn(&self.shared.shard, token);
-        }
-        self.lsn_of_sources(name, timeout).await
-    }
-
-    /// Waits for an LSN at which the input of a sink has everything that captured databases have committed.
-    async fn lsn_of_sources(&mut self, name: &str, timeout: Duration) -> Result<Lsn, SqlError> {
-        let (_, sink) = self.defined_sink(name)?;
-        match &sink.input {
-            SinkInput::Source(source) => self.wait_for_source_of_sink(&sink, source, timeout).await?,
-            SinkInput::Topic(topic) => _ = self.wait_for_sources(&[], std::slice::from_ref(topic), timeout).await?,
-            _ => _ = self.wait_for_sources(&[name.to_owned()], &[], timeout).await?,
-        }
-        Ok(self.shared.shard.applied())
-    }
-
-    async fn wait_for_sink(
-        &mut self,
-        name: &str,
-        lsn: Lsn,
-        started: Instant,
-        timeout: Duration,
-    ) -> Result<SinkStatus, SqlError> {
-        let (_, sink) = self.defined_sink(name)?;
-        let control = self.sink_control()?;
-        let reached = tokio::time::timeout_at(started + timeout, control.wait(name, lsn)).await;
-
-        let status: SinkStatus = control.statuses()?.into_iter().find(|status| status.name == name).unwrap_or_default();
-        reached.map_err(|_| {
-            let message = format!("sink \"{name}\" has not reached LSN {lsn} after {} ms", timeout.as_millis());
-            let cause =
-                status.last_error.clone().map(|error| format!(": {}", shown_error(&self.names(), &sink, error)));
-            SqlError::new(sqlstate::QUERY_CANCELED, message)
-                .with_detail(format!("its state is {}{}", status.state.name(), cause.unwrap_or_default()))
-                .with_hint("daybook.sinks shows its position and its lag")
-        })??;
-        Ok(status)
-    }
-
-    fn defined_sink(&self, name: &str) -> Result<(Arc<CatalogItem>, SinkDefinition), SqlError> {
-        match self.definitions().get(name) {
-            Some(found) if found.kind == DefinitionKind::Sink => Ok((Arc::clone(found), found.sink()?.clone())),
-            Some(found) => {
-                Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}, not a sink", found.kind)))
-            }
-            None => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("sink \"{name}\" does not exist"))),
+    let connection = authorize_address(&session.privileges, &session.definitions(), sink)?;
+    for secret in sink.secrets() {
+        privileges.authorize(Operation::Read, Resource::secret(&secret))?;
+        // It would avoid a rule that denies the relative name.
+        if secret.starts_with('/') {
+            let allowed = privileges.identity.authorize_administrator("naming a secret by an absolute path");
+            allowed.map_err(|denied| permission_denied(&denied))?;
         }
     }
 
-    /// The request is recorded before it runs, because the client can cancel the statement.
-    fn audited_control(&self, action: &str, name: &str) -> Result<Arc<dyn SinkControl>, SqlError> {
-        self.defined_sink(name)?;
-        self.sink_control().inspect(|_| self.privileges.identity.audit_change(action, Resource::sink(name), None))
+    if let Some(topic) = sink.written_topic() {
+        privileges.authorize_output(topic, sink.options.get("format").map(String::as_str))?;
     }
 
-    fn sink_control(&self) -> Result<Arc<dyn SinkControl>, SqlError> {
-        self.shared.sinks.clone().ok_or_else(|| {
-            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node was started without sinks")
-                .with_hint("start it without --without-sinks, and with node.run_sinks = true")
-        })
+    if let SinkInput::Topic(topic) = &sink.input {
+        privileges.authorize_reads(&[Readable::Topic(topic.clone())])?;
     }
+    let inputs = query_of_sink(sink).map(|select| check_select(session, &select)).transpose();
+    let inputs = inputs.map_err(without_position)?.unwrap_or_default();
+    crate::row_security::refuse_stored_result(&inputs.restricted)?;
+    Ok(inputs.definitions.into_iter().chain(check_sink_tables(session, sink)?).chain(connection).collect())
+}
+
+fn view_of_sink(session: &SessionState, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {
+    if sink.input.has_several_tables() {
+        return Ok(None);
+    }
+    let Some(select) = sink_control(&session.shared)?.view_needed(sink)? else { return Ok(None) };
+    if sink.requires_appends() && !session.shared.views.stores_attributes() {
+        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+    }
+    let name = sink.view_name();
+    let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
+
+    let checked = session.shared.views.check_with(&view, session.definitions())?;
+    let text = checked.text(&stored_text(view.text(), &sink.scope));
+    Ok(Some(CreateDefinition { kind: DefinitionKind::MaterializedView, name, text, uses: checked.uses }))
+}
+
+async fn change_sink(
+    session: &mut SessionState,
+    expected: Vec<(String, Lsn)>,
+    changes: Vec<DefinitionChange>,
+) -> Result<(), SqlError> {
+    let before = session.shared.definitions();
+    let changes = with_owners(&session.privileges, changes);
+    let (lsn, outcome) = propose_changes(session, ChangeDefinitions { expected, changes }).await?;
+    session.saw(lsn).await;
+    explain_placement(&session.privileges, &session.at, &before);
+    outcome.map(drop).map_err(|error| refusal(&error))
+}
+
+async fn awaited_lsn(
+    session: &mut SessionState,
+    name: &str,
+    token: &WaitToken,
+    parameters: &[ScalarValue],
+    timeout: Duration,
+) -> Result<Lsn, SqlError> {
+    let token = match token {
+        WaitToken::Latest if has_sources_token(&session.settings) => SOURCES_TOKEN,
+        WaitToken::Latest => return Ok(session.shared.shard.applied()),
+        WaitToken::Literal(token) => token.as_str(),
+        WaitToken::Parameter => parameters.first().and_then(|value| value.try_as_str()?).unwrap_or_default(),
+    };
+    if token != SOURCES_TOKEN {
+        return token_lsn(&session.shared.shard, token);
+    }
+    lsn_of_sources(session, name, timeout).await
+}
+
+/// Waits for an LSN at which the input of a sink has everything that captured databases have committed.
+async fn lsn_of_sources(session: &mut SessionState, name: &str, timeout: Duration) -> Result<Lsn, SqlError> {
+    let (_, sink) = defined_sink(&session.definitions(), name)?;
+    match &sink.input {
+        SinkInput::Source(source) => wait_for_source_of_sink(session, &sink, source, timeout).await?,
+        SinkInput::Topic(topic) => _ = wait_for_sources(session, &[], std::slice::from_ref(topic), timeout).await?,
+        _ => _ = wait_for_sources(session, &[name.to_owned()], &[], timeout).await?,
+    }
+    Ok(session.shared.shard.applied())
+}
+
+async fn wait_for_sink(
+    session: &mut SessionState,
+    name: &str,
+    lsn: Lsn,
+    started: Instant,
+    timeout: Duration,
+) -> Result<SinkStatus, SqlError> {
+    let (_, sink) = defined_sink(&session.definitions(), name)?;
+    let control = sink_control(&session.shared)?;
+    let reached = tokio::time::timeout_at(started + timeout, control.wait(name, lsn)).await;
+
+    let status: SinkStatus = control.statuses()?.into_iter().find(|status| status.name == name).unwrap_or_default();
+    reached.map_err(|_| {
+        let message = format!("sink \"{name}\" has not reached LSN {lsn} after {} ms", timeout.as_millis());
+        let cause = status.last_error.clone().map(|error| format!(": {}", shown_error(&session.names(), &sink, error)));
+        SqlError::new(sqlstate::QUERY_CANCELED, message)
+            .with_detail(format!("its state is {}{}", status.state.name(), cause.unwrap_or_default()))
+            .with_hint("daybook.sinks shows its position and its lag")
+    })??;
+    Ok(status)
+}
+
+fn defined_sink(definitions: &SqlCatalog, name: &str) -> Result<(Arc<CatalogItem>, SinkDefinition), SqlError> {
+    match definitions.get(name) {
+        Some(found) if found.kind == DefinitionKind::Sink => Ok((Arc::clone(found), found.sink()?.clone())),
+        Some(found) => {
+            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}, not a sink", found.kind)))
+        }
+        None => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("sink \"{name}\" does not exist"))),
+    }
+}
+
+/// The request is recorded before it runs, because the client can cancel the statement.
+fn audited_control(
+    privileges: &Privileges,
+    definitions: &SqlCatalog,
+    action: &str,
+    name: &str,
+) -> Result<Arc<dyn SinkControl>, SqlError> {
+    defined_sink(definitions, name)?;
+    sink_control(&privileges.shared).inspect(|_| privileges.identity.audit_change(action, Resource::sink(name), None))
+}
+
+fn sink_control(shared: &EngineContext) -> Result<Arc<dyn SinkControl>, SqlError> {
+    shared.sinks.clone().ok_or_else(|| {
+        SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node was started without sinks")
+            .with_hint("start it without --without-sinks, and with node.run_sinks = true")
+    })
 }
 
 fn with_notices(tag: &str, notices: &[String]) -> Answer {
@@ -413,13 +439,4 @@ fn with_notices(tag: &str, notices: &[String]) -> Answer {
 /// A position would refer to a text that the client did not send.
 fn without_position(error: SqlError) -> SqlError {
     SqlError { position: None, ..error }
-}
-
-/// Whether the sink computes its rows with its own query, or with that of a plain view.
-pub(super) fn has_query(sink: &SinkDefinition, definitions: &SqlCatalog) -> bool {
-    match &sink.input {
-        SinkInput::Query(_) => true,
-        SinkInput::Relation(name) => definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::View),
-        SinkInput::Topic(_) | SinkInput::Source(_) | SinkInput::Schema(_) | SinkInput::Tables(_) => false,
-    }
 }

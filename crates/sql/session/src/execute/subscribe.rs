@@ -12,9 +12,10 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use futures::{TryStreamExt, future};
 
-use crate::session::Session;
+use crate::session_state::SessionState;
 use crate::statement::{Kind, Subscribe};
-use crate::subscription::Reporting;
+use crate::subscription::event::Reporting;
+use crate::subscription::open_subscription;
 use crate::{Answer, LiveEvent};
 
 /// Turns events into rows.
@@ -27,7 +28,7 @@ struct EventRows {
 }
 
 /// The schema of changes: the columns that describe an event, followed by those of the query.
-pub(super) fn schema(rows: &SchemaRef, subscribe: &Subscribe) -> SchemaRef {
+pub(crate) fn schema(rows: &SchemaRef, subscribe: &Subscribe) -> SchemaRef {
     let mut fields = vec![
         Field::new("daybook_lsn", DataType::Int64, subscribe.resume.is_some()),
         Field::new("daybook_diff", DataType::Int64, true),
@@ -41,30 +42,28 @@ pub(super) fn schema(rows: &SchemaRef, subscribe: &Subscribe) -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
-impl Session {
-    pub(super) async fn subscribe(
-        &mut self,
-        kind: &Arc<Kind>,
-        subscribe: &Subscribe,
-        parameters: &[ScalarValue],
-    ) -> Result<Answer, SqlError> {
-        let is_resumable = subscribe.resume.is_some();
-        let has_progress = subscribe.options.progress || is_resumable;
-        let reporting = Reporting {
-            notices: self.notices(),
-            progress_requests: self.fetches.subscribe(),
-            has_periodic_progress: has_progress,
-            is_resumable,
-        };
-        let (columns, events) =
-            self.open_subscription(kind, parameters, subscribe.position(parameters), reporting).await?;
+pub(crate) async fn execute_subscribe(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    subscribe: &Subscribe,
+    parameters: &[ScalarValue],
+) -> Result<Answer, SqlError> {
+    let is_resumable = subscribe.resume.is_some();
+    let has_progress = subscribe.options.progress || is_resumable;
+    let reporting = Reporting {
+        notices: session.at.notices.clone(),
+        progress_requests: session.cursors.fetches.subscribe(),
+        has_periodic_progress: has_progress,
+        is_resumable,
+    };
+    let (columns, events) =
+        open_subscription(session, kind, parameters, subscribe.position(parameters), reporting).await?;
 
-        let schema = schema(&columns, subscribe);
-        let rows = EventRows { schema: Arc::clone(&schema), columns, has_progress, is_resumable };
-        let rows = events.try_filter_map(move |event| future::ready(rows.of(event)));
-        let rows = rows.map_err(|error| DataFusionError::External(Box::new(error)));
-        Ok(Answer::Changes { rows: Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows)), schema })
-    }
+    let schema = schema(&columns, subscribe);
+    let rows = EventRows { schema: Arc::clone(&schema), columns, has_progress, is_resumable };
+    let rows = events.try_filter_map(move |event| future::ready(rows.of(event)));
+    let rows = rows.map_err(|error| DataFusionError::External(Box::new(error)));
+    Ok(Answer::Changes { rows: Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows)), schema })
 }
 
 impl EventRows {

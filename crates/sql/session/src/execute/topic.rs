@@ -7,57 +7,54 @@ use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use daybook_types::{TopicId, TopicName};
 
-use super::done;
 use crate::Answer;
+use crate::answer::done;
 use crate::define_error::{propose, refusal};
-use crate::session::Session;
+use crate::session_state::SessionState;
 use crate::statement::NewTopic;
 
 const TAG: &str = "CREATE TOPIC";
 /// The same as for a request of Kafka.
 const PARTITIONS_MAX: i32 = 10_000;
 
-impl Session {
-    pub(super) async fn create_topic(&mut self, topic: &NewTopic) -> Result<Answer, SqlError> {
-        self.refuse_in_transaction(TAG).map_err(|error| error.with_detail("ROLLBACK would not delete the topic"))?;
-        let name = TopicName::new(&topic.name).map_err(|error| SqlError::invalid_parameter(error.to_string()))?;
-        if self.shared.shard.catalog().is_reserved(&topic.name) {
-            let message = format!("only the server can create the topic \"{name}\"");
-            return Err(SqlError::new(sqlstate::RESERVED_NAME, message));
+pub(crate) async fn create_topic(session: &mut SessionState, topic: &NewTopic) -> Result<Answer, SqlError> {
+    session
+        .transaction
+        .refuse_in_transaction(TAG)
+        .map_err(|error| error.with_detail("ROLLBACK would not delete the topic"))?;
+    let name = TopicName::new(&topic.name).map_err(|error| SqlError::invalid_parameter(error.to_string()))?;
+    if session.shared.shard.catalog().is_reserved(&topic.name) {
+        let message = format!("only the server can create the topic \"{name}\"");
+        return Err(SqlError::new(sqlstate::RESERVED_NAME, message));
+    }
+
+    let mut configs = topic.options.clone();
+    let Ok(partitions @ 1..=PARTITIONS_MAX) = configs.remove("partitions").map_or(Ok(1), |count| count.parse()) else {
+        return Err(SqlError::invalid_parameter(format!("partitions must be a number from 1 to {PARTITIONS_MAX}")));
+    };
+    let checked = configs.iter().try_for_each(|(name, value)| topic_config::check(name, value));
+    checked.and_then(|()| topic_config::check_together(&configs)).map_err(|error| {
+        SqlError::invalid_parameter(error.to_string())
+            .with_hint("the options are partitions, and the configs of a topic")
+    })?;
+
+    if configs.contains_key("daybook.constraint.validation") && !session.shared.views.stores_attributes() {
+        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+    }
+
+    let create = CreateTopic { id: TopicId(uuid::Uuid::new_v4()), name, partitions, configs: Vec::from_iter(configs) };
+    let applied = session.shared.shard.propose(create).await.map_err(|error| propose(&error))?;
+    session.saw(applied.lsn).await;
+
+    match applied.answer {
+        Ok(()) => {
+            session.privileges.identity.audit_change("create_topic", Resource::topic(&topic.name), None);
+            Ok(done(TAG))
         }
-
-        let mut configs = topic.options.clone();
-        let Ok(partitions @ 1..=PARTITIONS_MAX) = configs.remove("partitions").map_or(Ok(1), |count| count.parse())
-        else {
-            return Err(SqlError::invalid_parameter(format!("partitions must be a number from 1 to {PARTITIONS_MAX}")));
-        };
-        let checked = configs.iter().try_for_each(|(name, value)| topic_config::check(name, value));
-        checked.and_then(|()| topic_config::check_together(&configs)).map_err(|error| {
-            SqlError::invalid_parameter(error.to_string())
-                .with_hint("the options are partitions, and the configs of a topic")
-        })?;
-
-        if configs.contains_key("daybook.constraint.validation") && !self.shared.views.stores_attributes() {
-            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+        Err(error @ TopicRefusal::Exists { .. }) if topic.if_not_exists => {
+            Ok(Answer::Done { tag: TAG.to_owned(), notice: Some(format!("{error}, skipping")) })
         }
-
-        let create =
-            CreateTopic { id: TopicId(uuid::Uuid::new_v4()), name, partitions, configs: Vec::from_iter(configs) };
-        let applied = self.shared.shard.propose(create).await.map_err(|error| propose(&error))?;
-        self.saw(applied.lsn).await;
-
-        match applied.answer {
-            Ok(()) => {
-                self.privileges.identity.audit_change("create_topic", Resource::topic(&topic.name), None);
-                Ok(done(TAG))
-            }
-            Err(error @ TopicRefusal::Exists { .. }) if topic.if_not_exists => {
-                Ok(Answer::Done { tag: TAG.to_owned(), notice: Some(format!("{error}, skipping")) })
-            }
-            Err(error @ TopicRefusal::Exists { .. }) => {
-                Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, error.to_string()))
-            }
-            Err(error) => Err(SqlError::invalid_parameter(error.to_string())),
-        }
+        Err(error @ TopicRefusal::Exists { .. }) => Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, error.to_string())),
+        Err(error) => Err(SqlError::invalid_parameter(error.to_string())),
     }
 }

@@ -16,8 +16,8 @@ use daybook_text::sqlstate;
 use futures::TryStreamExt;
 use tokio::runtime::Handle;
 
+use super::failure::running;
 use super::pattern::Pattern;
-use super::running;
 use super::store::{Found, NewFile, OpenFile, Store, add_found, changed};
 use crate::SqlError;
 

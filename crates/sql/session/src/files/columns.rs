@@ -9,14 +9,14 @@ use daybook_text::sqlstate;
 use daybook_value::files::{Notation, common_type, type_of_text};
 use percent_encoding::percent_decode_str;
 
+use super::failure::{Failure, with_path};
 use super::json::unmarked;
-use super::options::ReadOptions;
+use super::location::FileLocation;
+use super::options::{COLUMNS_MAX, ReadOptions};
 use super::parquet::{Budget, ParquetFile};
 use super::pattern::NAMES_MAX;
-use super::place::Place;
 use super::store::Found;
 use super::text::TextReader;
-use super::{COLUMNS_MAX, Failure, with_path};
 use crate::SqlError;
 
 /// The files at each end of the list that are sampled. A column that was added later is in the last ones.
@@ -86,7 +86,7 @@ pub(super) fn check_fits(sampled: &str, found: &str) -> Result<(), SqlError> {
 
 /// The columns inside the files, and an estimate of their rows.
 pub(super) fn sample(
-    place: &Place,
+    location: &FileLocation,
     files: &[Found],
     options: &ReadOptions,
     memory_bytes_max: u64,
@@ -97,14 +97,14 @@ pub(super) fn sample(
     let mut types = ColumnTypes::default();
     let mut rows = 0_u64;
     for file in &sampled {
-        let found = with_path("read", &place.shown(&file.path), || {
+        let found = with_path("read", &location.shown(&file.path), || {
             if options.format != FileFormat::Parquet {
-                let reader = TextReader::open(&*place.store, file, options, None)?;
+                let reader = TextReader::open(&*location.store, file, options, None)?;
                 let counted = sample_text(reader, options, options.sample_rows / sampled.len(), &mut types)?;
                 return Ok(counted.unwrap_or(file.bytes / TEXT_ROW_BYTES));
             }
 
-            let parquet = ParquetFile::open(&*place.store, file, &Budget::new(memory_bytes_max))?;
+            let parquet = ParquetFile::open(&*location.store, file, &Budget::new(memory_bytes_max))?;
             parquet.columns().try_for_each(|(name, sql_type)| types.add(name, Some(&sql_type)))?;
             Ok(parquet.rows())
         })?;
@@ -150,7 +150,7 @@ fn sample_text(
 
 /// The columns that the paths provide, each with one text for each file: `NAME=VALUE` in a directory, and `filename`.
 pub(super) fn of_paths(
-    place: &Place,
+    location: &FileLocation,
     files: &[Found],
     options: &ReadOptions,
 ) -> Result<Vec<(String, StringArray)>, SqlError> {
@@ -175,7 +175,7 @@ pub(super) fn of_paths(
 
     if options.adds_filename {
         columns.retain(|(name, _)| name != "filename");
-        columns.push(("filename".to_owned(), files.iter().map(|file| Some(place.shown(&file.path))).collect()));
+        columns.push(("filename".to_owned(), files.iter().map(|file| Some(location.shown(&file.path))).collect()));
     }
     Ok(columns.into_iter().map(|(name, texts)| (name, StringArray::from(texts))).collect())
 }

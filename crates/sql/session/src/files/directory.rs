@@ -14,8 +14,8 @@ use daybook_text::sqlstate;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
+use super::failure::running;
 use super::pattern::{NAMES_MAX, Pattern, Progress};
-use super::running;
 use super::store::{Found, NewFile, OpenFile, Store, add_found, changed};
 use crate::SqlError;
 
@@ -41,7 +41,7 @@ impl Directory {
         let (directories, last) = path.rsplit_once('/').unwrap_or(("", path));
         let mut directory = self.0.try_clone()?;
         for name in directories.split_terminator('/') {
-            assert!(name != "..", "a place has no path that leaves its directory");
+            assert!(name != "..", "a location has no path that leaves its directory");
             match status(&directory, name)? {
                 Some(found) if type_of(&found) == FileType::Symlink => return Err(link(name)),
                 Some(found) if type_of(&found) == FileType::Directory => {}

@@ -19,9 +19,9 @@ use daybook_value::{Cells, CopyLines, EncodeError, Zone};
 use daybook_write::in_background;
 use futures::TryStreamExt;
 
-use super::place::{Access, Place};
+use super::failure::with_path;
+use super::location::{Access, FileLocation};
 use super::store::NewFile;
-use super::with_path;
 use crate::privileges::Privileges;
 use crate::statement::CopyFile;
 use crate::{CopyFormat, SqlError};
@@ -36,7 +36,7 @@ pub struct ParquetEncoder {
 
 /// A file that the user may write.
 pub(crate) struct FileExport {
-    place: Place,
+    location: FileLocation,
     identity: Identity,
 }
 
@@ -105,8 +105,8 @@ impl fmt::Debug for ParquetEncoder {
 
 impl FileExport {
     pub fn authorize(privileges: &Privileges, file: &CopyFile) -> Result<Self, SqlError> {
-        let place = Place::authorize(privileges, &file.path, file.connection.as_deref(), Access::Write)?;
-        Ok(Self { place, identity: privileges.identity.clone() })
+        let location = FileLocation::authorize(privileges, &file.path, file.connection.as_deref(), Access::Write)?;
+        Ok(Self { location, identity: privileges.identity.clone() })
     }
 
     /// Writes `rows` to the file, and returns their number. If the rows end with an error, an earlier file with the
@@ -117,7 +117,7 @@ impl FileExport {
         format: &CopyFormat,
         zone: Zone,
     ) -> Result<usize, SqlError> {
-        let Self { place, identity } = self;
+        let Self { location, identity } = self;
         let schema = rows.schema();
         let encoder = match format {
             CopyFormat::Parquet(compression) => Encoder::Parquet(Box::new(ParquetEncoder::new(&schema, *compression)?)),
@@ -128,12 +128,12 @@ impl FileExport {
             }
         };
 
-        let shown = place.shown(&place.path);
+        let shown = location.shown(&location.path);
         // An erasure does not reach the file, so the audit topic tells an administrator where the copies are.
         identity.audit_change("copy_to_file", Resource::sink(&shown), None);
 
         let mut output = in_background(move || {
-            let file = with_path("write", &shown, || Ok(place.store.create(&place.path)?))?;
+            let file = with_path("write", &shown, || Ok(location.store.create(&location.path)?))?;
             let mut output = Output { encoder, file, shown, rows: 0 };
             output.begin(&schema).map(|()| output)
         })

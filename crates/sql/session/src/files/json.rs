@@ -18,8 +18,9 @@ use daybook_value::write_json_string;
 use parking_lot::Mutex;
 
 use super::columns::column_name;
+use super::failure::Failure;
+use super::options::COLUMNS_MAX;
 use super::text::{BATCH_ROWS, TextDecoder, TextRows};
-use super::{COLUMNS_MAX, Failure};
 
 /// Precedes the contents of a string. The text of every other value is JSON, and so cannot begin with it.
 const STRING_MARK: char = '"';

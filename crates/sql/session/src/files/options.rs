@@ -12,6 +12,9 @@ const SYNONYMS: [(&str, &str); 3] = [("delim", "delimiter"), ("sep", "delimiter"
 
 const SAMPLE_ROWS_DEFAULT: i64 = 20_480;
 
+/// The limit of a table.
+pub(super) const COLUMNS_MAX: usize = 1600;
+
 pub(super) struct ReadOptions {
     pub format: FileFormat,
     pub connection: Option<String>,

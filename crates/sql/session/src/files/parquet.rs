@@ -26,8 +26,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::pages::Needs;
 use super::columns::column_names;
+use super::failure::{Failure, running};
 use super::store::{Found, OpenFile, Store, read_range};
-use super::{Failure, running};
 use crate::SqlError;
 
 const BATCH_ROWS_MAX: u64 = 8192;

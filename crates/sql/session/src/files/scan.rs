@@ -29,11 +29,11 @@ use daybook_text::sqlstate;
 use daybook_write::{RowError, assign};
 
 use super::columns::{apparent_type, check_fits, total_bytes};
+use super::failure::{Failure, with_path};
 use super::json::column_texts;
 use super::parquet::{Budget, ParquetFile};
 use super::table::Files;
 use super::text::TextReader;
-use super::{Failure, with_path};
 use crate::SqlError;
 
 /// Another thread is used for this many bytes, or for this many files.
@@ -171,7 +171,7 @@ impl Worker<'_> {
         let shares_files = is_parquet && files.len() < *threads;
 
         for (_, &file) in files.iter().enumerate().filter(|(at, _)| shares_files || at % threads == self.thread) {
-            let shown = table.place.shown(&table.files[file].path);
+            let shown = table.location.shown(&table.files[file].path);
             with_path("read", &shown, || {
                 if is_parquet { self.read_parquet(file, shares_files) } else { self.read_text(file) }
             })?;
@@ -182,7 +182,7 @@ impl Worker<'_> {
     /// If the file `is_shared`, the other threads read its other row groups.
     fn read_parquet(&self, file: usize, is_shared: bool) -> Result<(), Failure> {
         let Scan { table, projection, compared, threads, budget, .. } = self.scan;
-        let parquet = ParquetFile::open(&*table.place.store, &table.files[file], budget)?;
+        let parquet = ParquetFile::open(&*table.location.store, &table.files[file], budget)?;
 
         // Pairs of an index in the file and an index in the table.
         let mut columns = Vec::new();
@@ -224,7 +224,7 @@ impl Worker<'_> {
     fn read_text(&self, file: usize) -> Result<(), Failure> {
         let Scan { table, projection, .. } = self.scan;
         let declared = table.declared.as_deref();
-        let mut reader = TextReader::open(&*table.place.store, &table.files[file], &table.options, declared)?;
+        let mut reader = TextReader::open(&*table.location.store, &table.files[file], &table.options, declared)?;
 
         let mut first_row = 0;
         while let Some(rows) = reader.next_rows()? {

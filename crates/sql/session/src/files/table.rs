@@ -18,8 +18,8 @@ use daybook_value::Zone;
 use daybook_write::assign;
 
 use super::columns::{self, ColumnTypes};
+use super::location::{Access, FileLocation};
 use super::options::ReadOptions;
-use super::place::{Access, Place};
 use super::scan::FileScanExec;
 use super::store::Found;
 use crate::SqlError;
@@ -33,7 +33,7 @@ const ESTIMATED_ROWS_MAX: u64 = 1 << 40;
 pub(super) struct FileTable(Arc<Files>);
 
 pub(super) struct Files {
-    pub place: Place,
+    pub location: FileLocation,
     pub options: ReadOptions,
     pub files: Vec<Found>,
     pub columns: Vec<Column>,
@@ -55,19 +55,19 @@ pub(super) struct Files {
 impl FileTable {
     pub fn find(call: &FileCall, privileges: &Privileges, zone: Zone) -> Result<Self, SqlError> {
         let options = ReadOptions::of(call)?;
-        let place = Place::authorize(privileges, &call.path, options.connection.as_deref(), Access::Read)?;
-        let files = place.files(options.names_in_directory())?;
+        let location = FileLocation::authorize(privileges, &call.path, options.connection.as_deref(), Access::Read)?;
+        let files = location.files(options.names_in_directory())?;
         let memory_bytes_max = privileges.shared.options.memory_bytes_max as u64;
 
-        let mut path_texts = columns::of_paths(&place, &files, &options)?;
+        let mut path_texts = columns::of_paths(&location, &files, &options)?;
         let (list, rows) = if call.columns.is_empty() {
-            let (types, rows) = columns::sample(&place, &files, &options, memory_bytes_max)?;
+            let (types, rows) = columns::sample(&location, &files, &options, memory_bytes_max)?;
             (with_path_columns(types, &mut path_texts, &options)?, rows)
         } else {
             (call.columns.clone(), columns::rows_by_size(&files))
         };
         if list.is_empty() {
-            let message = format!("\"{}\" is empty, so its columns are unknown", place.shown(&place.path));
+            let message = format!("\"{}\" is empty, so its columns are unknown", location.shown(&location.path));
             return Err(SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message)
                 .with_hint("list the columns, as in AS t (id bigint, name text)"));
         }
@@ -90,7 +90,7 @@ impl FileTable {
             inside: inside.into_iter().collect(),
             sampled_types: call.columns.is_empty().then(|| list.into_iter().map(|(_, sql_type)| sql_type).collect()),
             estimated_rows: rows.min(ESTIMATED_ROWS_MAX) as usize,
-            place,
+            location,
             options,
             files,
             columns,
@@ -131,7 +131,7 @@ impl TableProvider for FileTable {
 /// It omits the store, which has the credentials.
 impl fmt::Debug for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}('{}')", self.options.format.function(), self.place.shown(&self.place.path))
+        write!(f, "{}('{}')", self.options.format.function(), self.location.shown(&self.location.path))
     }
 }
 

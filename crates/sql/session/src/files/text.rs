@@ -13,10 +13,10 @@ use daybook_query::FileFormat;
 use daybook_value::files::{Text, decompressed, likely_delimiter};
 
 use super::columns::column_names;
+use super::failure::{Failure, running};
 use super::json::JsonDecoder;
 use super::options::{CsvOptions, ReadOptions};
 use super::store::{Found, Sequential, Store};
-use super::{Failure, running};
 
 pub(super) const BATCH_ROWS: usize = 1024;
 /// A batch ends with the first row that ends after this many bytes.

@@ -26,7 +26,7 @@ pub(crate) const MEMBER_LOST: &str = sqlstate::SERIALIZATION_FAILURE;
 type Calls = Mutex<Option<HashMap<CallId, mpsc::UnboundedSender<Message>>>>;
 
 /// Dropping it closes the connection.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     node: NodeId,
     outgoing: mpsc::UnboundedSender<(CallId, Message)>,
     calls: Arc<Calls>,
@@ -34,7 +34,7 @@ pub(super) struct Connection {
 }
 
 /// One forwarded statement. Dropping it cancels the statement.
-pub(super) struct Call {
+pub(crate) struct Call {
     connection: Arc<Connection>,
     id: CallId,
     replies: mpsc::UnboundedReceiver<Message>,

@@ -7,8 +7,9 @@ use daybook_shards::ShardClient;
 use super::RemoteStatement;
 use super::connection::Call;
 use super::message::{Purpose, Reply, Request, unexpected};
-use crate::subscription::Reporting;
-use crate::{LiveEvent, Session};
+use crate::session_state::SessionState;
+use crate::subscription::event::Reporting;
+use crate::{LiveEvent, forward};
 
 /// Dropping it ends the subscription on the other member.
 pub(crate) struct ForwardedFeed {
@@ -19,28 +20,26 @@ pub(crate) struct ForwardedFeed {
     reporting: Reporting,
 }
 
-impl Session {
-    /// Starts a SUBSCRIBE on another member. `position` is one that the client has received earlier.
-    pub(crate) async fn forward_subscription(
-        &mut self,
-        statement: RemoteStatement<'_>,
-        position: Option<&str>,
-        reporting: Reporting,
-    ) -> Result<Box<ForwardedFeed>, SqlError> {
-        let purpose = Purpose::Subscribe {
-            position: position.map(str::to_owned),
-            has_periodic_progress: reporting.has_periodic_progress,
-            is_resumable: reporting.is_resumable,
-        };
-        let (mut call, Reply::Started { .. }, message) = self.forward(statement, purpose).await? else {
-            return Err(unexpected());
-        };
+/// Starts a SUBSCRIBE on another member. `position` is one that the client has received earlier.
+pub(crate) async fn forward_subscription(
+    session: &mut SessionState,
+    statement: RemoteStatement<'_>,
+    position: Option<&str>,
+    reporting: Reporting,
+) -> Result<Box<ForwardedFeed>, SqlError> {
+    let purpose = Purpose::Subscribe {
+        position: position.map(str::to_owned),
+        has_periodic_progress: reporting.has_periodic_progress,
+        is_resumable: reporting.is_resumable,
+    };
+    let (mut call, Reply::Started { .. }, message) = forward::forward(session, statement, purpose).await? else {
+        return Err(unexpected());
+    };
 
-        // A subscription that starts again has a new session, whose notices no client reads.
-        call.notices = reporting.notices.clone();
-        let schema = message.rows()?.schema();
-        Ok(Box::new(ForwardedFeed { schema, call, shard: self.shared.shard.clone(), reporting }))
-    }
+    // A subscription that starts again has a new session, whose notices no client reads.
+    call.notices = reporting.notices.clone();
+    let schema = message.rows()?.schema();
+    Ok(Box::new(ForwardedFeed { schema, call, shard: session.shared.shard.clone(), reporting }))
 }
 
 impl ForwardedFeed {

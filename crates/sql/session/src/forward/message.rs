@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::sync::mpsc;
 
-use crate::execute::write::ViewReads;
-use crate::position::RequestedPosition;
+use crate::requested_position::RequestedPosition;
 use crate::settings::ChangedSettings;
+use crate::transaction::reads::ViewReads;
 
 /// The first byte that the answering side sends.
 pub(super) const VERSION: u8 = 1;
@@ -36,7 +36,7 @@ pub(super) type CallId = u64;
 
 /// What the member of the client sends.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Request {
+pub(crate) enum Request {
     /// The body has the parameters.
     Start(Box<Forwarded>),
     /// The client has taken replies with this total [`Message::cost`].
@@ -49,7 +49,7 @@ pub(super) enum Request {
 
 /// What the answering member sends.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     /// Only notices and an error can precede it. The body has the columns, and the first rows of a query.
     Started {
         lsn: Option<Lsn>,
@@ -72,7 +72,7 @@ pub(super) enum Reply {
 
 /// A statement, with all that its result depends on.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Forwarded {
+pub(crate) struct Forwarded {
     pub client: Client,
     /// Without AS OF, whose value is `wanted`.
     pub text: String,
@@ -88,7 +88,7 @@ pub(super) struct Forwarded {
 
 /// Statements with equal values can use the same session.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Client {
+pub(crate) struct Client {
     pub identity: SignedIn,
     pub user: String,
     pub database: String,
@@ -109,7 +109,7 @@ pub(crate) enum Purpose {
 
 /// A [`Request`] or a [`Reply`] as JSON, and its rows as an Arrow IPC stream.
 #[derive(Clone)]
-pub(super) struct Message {
+pub(crate) struct Message {
     head: Bytes,
     body: Bytes,
 }

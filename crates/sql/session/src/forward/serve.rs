@@ -28,11 +28,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::message::{
     self, CallId, Client, DECLINED, Forwarded, Message, Purpose, Reply, Request, VERSION, unexpected,
 };
-use crate::execute::write::ViewReads;
+use crate::execute::query::planned_rows;
+use crate::execute::write::reads::reads_of_views;
 use crate::position::{token_lsn, without_offsets};
-use crate::session::Transaction;
 use crate::statement::Kind;
-use crate::subscription::Reporting;
+use crate::subscription::event::Reporting;
+use crate::transaction::Transaction;
+use crate::transaction::reads::ViewReads;
 use crate::{Answer, Backend, LiveEvent, Notices, RowsTag, Session, Sql, Statement, TransactionState};
 
 /// If this member lacks the caller's entries for longer, the caller tries another member.
@@ -145,7 +147,7 @@ impl Server {
     fn take_session(&self, client: Client) -> Result<ClientSession, SqlError> {
         let key = serde_json::to_string(&client).map_err(|_| unexpected())?;
         let mut idle = self.idle.lock();
-        let fits = |idle: &ClientSession| idle.client == key && !*idle.session.backend.signals().borrow();
+        let fits = |idle: &ClientSession| idle.client == key && !*idle.session.state.client.backend.signals().borrow();
         if let Some(found) = idle.iter().rposition(fits).and_then(|index| idle.remove(index)) {
             return Ok(found);
         }
@@ -153,14 +155,14 @@ impl Server {
 
         let mut session =
             self.sql.session(self.sql.access().import(client.identity), &client.user, &client.database, "");
-        session.settings.restore(&client.settings);
-        session.settings_changed();
-        session.at.only_reads.store(true, Ordering::Relaxed);
+        session.state.settings.restore(&client.settings);
+        session.state.settings_changed();
+        session.state.at.only_reads.store(true, Ordering::Relaxed);
         Ok(ClientSession { client: key, session, statements: HashMap::new(), last_used: Instant::now() })
     }
 
     fn keep_session(&self, mut used: ClientSession) {
-        used.session.transaction = Transaction::idle();
+        used.session.state.transaction = Transaction::idle();
         used.session.set_idle();
         used.last_used = Instant::now();
 
@@ -187,7 +189,7 @@ impl ClientSession {
         }
         if self.statements.len() == PARSED_STATEMENTS_MAX {
             self.statements.clear();
-            self.session.plans.clear();
+            self.session.state.plans.clear();
         }
 
         let statement = self.session.parse(&text)?.pop().ok_or_else(unexpected)?;
@@ -209,11 +211,12 @@ impl Call {
 
         let session = &mut client.session;
         session.admit().map_err(|error| SqlError::new(DECLINED, error.message))?;
-        session.forwarded_position = Some(wanted);
-        session.last_lsn = None;
-        session.transaction = Transaction {
+        session.state.request.forwarded_position = Some(wanted);
+        session.state.last_lsn = None;
+        session.state.transaction = Transaction {
             state: if snapshot.is_some() { TransactionState::Open } else { TransactionState::Idle },
-            snapshot: snapshot.map(|lsn| session.shared.shard.cut_at(lsn).unwrap_or_else(|| without_offsets(lsn))),
+            snapshot: snapshot
+                .map(|lsn| session.state.shared.shard.cut_at(lsn).unwrap_or_else(|| without_offsets(lsn))),
             reads_history,
             now_ms,
             ..Transaction::idle()
@@ -248,12 +251,12 @@ impl Call {
     ) -> Result<(), SqlError> {
         let running = session.start_statement(statement)?;
         let (answer, reads) = running.run(pin!(execute(session, statement, parameters, is_for_write))).await?;
-        let Answer::Rows { schema, mut rows, .. } = running.continue_in(answer, Some(session.backend())) else {
+        let Answer::Rows { schema, mut rows, .. } = answer.continuing(running, Some(session.backend())) else {
             return Err(unexpected());
         };
 
         // Until the caller has this reply, it can still use another member. So it is sent only with the first rows.
-        let mut started = Some(Reply::Started { lsn: session.last_lsn, reads });
+        let mut started = Some(Reply::Started { lsn: session.state.last_lsn, reads });
         while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
             for part in self.parts_of(&batch) {
                 let reply = Message::new(&started.take().unwrap_or(Reply::Rows));
@@ -361,8 +364,10 @@ async fn execute(
 ) -> Result<(Answer, ViewReads), SqlError> {
     match &*statement.kind {
         Kind::Query(query) => {
-            let (planned, (schema, rows)) = session.planned_rows(&statement.kind, query, parameters).await?;
-            let reads = if is_for_write { session.reads_of_views(&planned.uses) } else { ViewReads::default() };
+            let (planned, (schema, rows)) =
+                planned_rows(&mut session.state, &statement.kind, query, parameters).await?;
+            let reads =
+                if is_for_write { reads_of_views(&session.state.shared, &planned.uses) } else { ViewReads::default() };
             Ok((Answer::Rows { schema, rows, tag: RowsTag::Select }, reads))
         }
         Kind::Explain { .. } | Kind::ExplainView(_) => {

@@ -16,17 +16,9 @@ use daybook_text::sqlstate;
 
 use super::external;
 use crate::names::SessionNames;
+use crate::read_at::SettingChange;
 
 pub(crate) const SET_CONFIG: &str = "set_config";
-
-/// The arguments of one call.
-#[derive(Debug)]
-pub(crate) struct SettingChange {
-    pub name: String,
-    /// `None` restores the initial value.
-    pub value: Option<String>,
-    pub is_local: bool,
-}
 
 /// Returns whether the plan calls `set_config`. Fails if a call could be skipped, or its change could be missed.
 pub(crate) fn check_calls(plan: &LogicalPlan) -> Result<bool, SqlError> {

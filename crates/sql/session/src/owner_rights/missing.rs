@@ -15,8 +15,8 @@ use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_row_security};
 
 use super::described;
 use crate::internal_relations::is_replacement;
-use crate::privileges::{Privileges, Readable};
-use crate::row_security::is_restricted;
+use crate::privileges::Privileges;
+use crate::privileges::readable::{Readable, is_restricted};
 
 const ADMINISTRATOR: &str = "the rights of an administrator";
 

@@ -13,8 +13,9 @@ use daybook_text::{PUBLIC, is_temporary, quoted};
 use daybook_view::Draft;
 use parking_lot::Mutex;
 
-use super::{INSUFFICIENT_PRIVILEGE, Privileges, Readable, permission_denied, resource_of};
-use crate::engine::EngineContext;
+use super::readable::Readable;
+use super::{INSUFFICIENT_PRIVILEGE, Privileges, permission_denied, resource_of};
+use crate::engine_context::EngineContext;
 use crate::internal_relations::is_internal;
 
 /// The property of a table that has the id of the topic that was created with it.

@@ -16,7 +16,7 @@ use daybook_text::sqlstate;
 
 use super::{AccessedRows, RowAccess, owner_of, policies_for};
 use crate::names::SessionNames;
-use crate::privileges::Readable;
+use crate::privileges::readable::Readable;
 
 /// The functions whose values are those of the position that a query reads, besides those that end in `timestamp`.
 const CLOCK_FUNCTIONS: [&str; 6] = ["now", "age", "today", "current_date", "current_time", "localtime"];
@@ -91,8 +91,7 @@ impl SessionNames {
         let table = table.and_then(|table| self.definitions.get(&table));
         let Some((access, table)) = RowAccess::of_relation(name).zip(table) else { return Ok(None) };
 
-        let written =
-            |name| crate::execute::write::written_relation(&self.at, Some("pg_write"), name).map(Named::Table);
+        let written = |name| crate::written_rows::written_relation(&self.at, Some("pg_write"), name).map(Named::Table);
         let rows = match access.rows {
             AccessedRows::Stored => Some(self.defined(table)?),
             AccessedRows::Existing => written("existing"),

@@ -12,130 +12,128 @@ use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, Scope, TEMPORARY, is_t
 
 use super::{SearchPath, schema_exists, unknown_schema};
 use crate::Statement;
-use crate::session::Session;
+use crate::engine_context::EngineContext;
+use crate::execute::write::constraints::check_declaration;
+use crate::session_state::SessionState;
 use crate::statement::{
     Alter, AlterAction, Comment, CommentTarget, Drop, DropKind, Grant, GrantTarget, Kind, NewTable, ObjectClass,
     Objects, Rename, TableOfSource,
 };
 
-impl Session {
-    /// `None` for the statements whose names are resolved when they are planned.
-    pub(crate) fn resolved(&self, statement: &Statement) -> Result<Option<Statement>, SqlError> {
-        let kind = self.resolved_kind(&statement.kind, statement.text())?;
-        Ok(kind.map(|kind| Statement { kind: Arc::new(kind), ..statement.clone() }))
+/// `None` for the statements whose names are resolved when they are planned.
+pub(crate) fn resolve_statement(session: &SessionState, statement: &Statement) -> Result<Option<Statement>, SqlError> {
+    let kind = resolved_kind(session, &statement.kind, statement.text())?;
+    Ok(kind.map(|kind| Statement { kind: Arc::new(kind), ..statement.clone() }))
+}
+
+/// Gives the statement of a new table its resolved `name`, and the scope of its defaults.
+pub(crate) fn resolved_table(session: &SessionState, table: &CreateTable, name: &str) -> Result<CreateTable, SqlError> {
+    if table.on_commit().is_some() && !is_temporary(name) {
+        let message = "ON COMMIT can only be used on temporary tables";
+        return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).with_hint("use CREATE TEMPORARY TABLE"));
     }
 
-    /// Gives the statement of a new table its resolved `name`, and the scope of its defaults.
-    pub(crate) fn resolved_table(&self, table: &CreateTable, name: &str) -> Result<CreateTable, SqlError> {
-        if table.on_commit().is_some() && !is_temporary(name) {
-            let message = "ON COMMIT can only be used on temporary tables";
-            return Err(
-                SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).with_hint("use CREATE TEMPORARY TABLE")
-            );
+    let path = session.search_path();
+    let mut table = table.with_name(path.definitions.split_name(name))?.with_named_checks()?;
+    check_declaration(&session.shared, &table.definition)?;
+
+    table.definition.scope = scope_of_defaults(&table.definition, &path);
+    if can_store(&session.shared, &table.definition.scope) { Ok(table) } else { table.spelled() }
+}
+
+fn resolved_kind(session: &SessionState, kind: &Kind, text: &str) -> Result<Option<Kind>, SqlError> {
+    let path = || session.search_path();
+    Ok(Some(match kind {
+        Kind::CreateView(view) => Kind::CreateView(resolved_view(session, view, text)?),
+        Kind::CreateFunction(function) => Kind::CreateFunction(Box::new(resolved_function(session, function, text)?)),
+        Kind::CreateTable(table) => {
+            let name = path().new_name(&table.written_name, text)?;
+            Kind::CreateTable(Box::new(NewTable { name, ..NewTable::clone(table) }))
         }
-
-        let path = self.search_path();
-        let mut table = table.with_name(path.definitions.split_name(name))?.with_named_checks()?;
-        self.check_declaration(&table.definition)?;
-
-        table.definition.scope = scope_of_defaults(&table.definition, &path);
-        if self.can_store(&table.definition.scope) { Ok(table) } else { table.spelled() }
-    }
-
-    fn resolved_kind(&self, kind: &Kind, text: &str) -> Result<Option<Kind>, SqlError> {
-        let path = || self.search_path();
-        Ok(Some(match kind {
-            Kind::CreateView(view) => Kind::CreateView(self.resolved_view(view, text)?),
-            Kind::CreateFunction(function) => Kind::CreateFunction(Box::new(self.resolved_function(function, text)?)),
-            Kind::CreateTable(table) => {
-                let name = path().new_name(&table.written_name, text)?;
-                Kind::CreateTable(Box::new(NewTable { name, ..NewTable::clone(table) }))
-            }
-            Kind::TableOfSource(table) => Kind::TableOfSource(TableOfSource {
-                name: path().new_name(&table.written_name, text)?,
-                ..table.clone()
-            }),
-            Kind::Sink(SinkStatement { name, action: SinkAction::Create { definition, if_not_exists, relations } }) => {
-                let definition = Box::new(self.resolved_sink(definition, relations));
-                refuse_temporary_input(&definition)?;
-                let action = SinkAction::Create { definition, if_not_exists: *if_not_exists, relations: Vec::new() };
-                Kind::Sink(SinkStatement { name: name.clone(), action })
-            }
-            Kind::Explain { analyze, verbose, statement } => {
-                let Kind::CreateView(view) = &**statement else { return Ok(None) };
-                // The position would be counted from CREATE.
-                let view = self.resolved_view(view, text).map_err(|error| SqlError { position: None, ..error })?;
-                Kind::Explain { analyze: *analyze, verbose: *verbose, statement: Box::new(Kind::CreateView(view)) }
-            }
-            Kind::ExplainView(name) => Kind::ExplainView(QualifiedName::exact(path().existing(name, false))),
-            Kind::Refresh(name) => Kind::Refresh(QualifiedName::exact(path().existing(name, false))),
-            Kind::Rename(rename) if rename.kind == DefinitionKind::Function => {
-                Kind::Rename(path().function_rename(rename, text)?)
-            }
-            Kind::Alter(alter) => Kind::Alter(path().alter(alter, text)?),
-            Kind::PlaceIndex { if_exists, name, label } => Kind::PlaceIndex {
-                if_exists: *if_exists,
-                name: QualifiedName::exact(path().index(name)),
-                label: label.clone(),
-            },
-            Kind::DropIndex { if_exists, name } => {
-                Kind::DropIndex { if_exists: *if_exists, name: QualifiedName::exact(path().index(name)) }
-            }
-            Kind::Comment(comment) => {
-                let name = match comment.target {
-                    CommentTarget::Index => path().index(&comment.name),
-                    ref other => {
-                        path().existing(&comment.name, *other == CommentTarget::Definition(DefinitionKind::Function))
-                    }
-                };
-                Kind::Comment(Comment { name: QualifiedName::exact(name), ..comment.clone() })
-            }
-            Kind::Drop(drop) => {
-                let are_functions = matches!(drop.kind, DropKind::Function | DropKind::Aggregate);
-                Kind::Drop(Drop { names: path().all_existing(&drop.written_names, are_functions), ..drop.clone() })
-            }
-            Kind::Grant(grant @ Grant { target: GrantTarget::Objects(objects), .. })
-                if !objects.written_names.is_empty() =>
-            {
-                let names = path().all_existing(&objects.written_names, objects.class == ObjectClass::Function);
-                Kind::Grant(Grant {
-                    target: GrantTarget::Objects(Objects { names, ..objects.clone() }),
-                    ..grant.clone()
-                })
-            }
-            _ => return Ok(None),
-        }))
-    }
-
-    fn resolved_view(&self, view: &CreateView, text: &str) -> Result<CreateView, SqlError> {
-        let path = self.search_path();
-        let name = path.new_name(&view.written_name, text)?;
-        let view = view.with_name(path.definitions.split_name(&name))?.with_scope(view.select.scope_in(&path));
-        if self.can_store(view.select.scope()) { Ok(view) } else { view.spelled() }
-    }
-
-    fn resolved_function(&self, function: &CreateFunction, text: &str) -> Result<CreateFunction, SqlError> {
-        let path = self.search_path();
-        let name = path.new_name(&function.written_name, text)?;
-        let function = function.with_name(path.definitions.split_name(&name))?.with_scope(function.scope_in(&path));
-        if self.can_store(function.scope()) { Ok(function) } else { function.spelled() }
-    }
-
-    fn resolved_sink(&self, sink: &SinkDefinition, relations: &[QualifiedName]) -> SinkDefinition {
-        let path = self.search_path();
-        let mut sink = sink.clone();
-        match (&mut sink.input, relations) {
-            (SinkInput::Relation(name), [written]) => *name = path.existing(written, false),
-            (SinkInput::Tables(names), [_, ..]) => *names = path.all_existing(relations, false).into_iter().collect(),
-            (SinkInput::Query(select), _) => sink.scope = StoredQuery::new(select).scope_in(&path),
-            _ => {}
+        Kind::TableOfSource(table) => {
+            Kind::TableOfSource(TableOfSource { name: path().new_name(&table.written_name, text)?, ..table.clone() })
         }
-        if self.can_store(&sink.scope) { sink } else { sink.spelled() }
-    }
+        Kind::Sink(SinkStatement { name, action: SinkAction::Create { definition, if_not_exists, relations } }) => {
+            let definition = Box::new(resolved_sink(session, definition, relations));
+            refuse_temporary_input(&definition)?;
+            let action = SinkAction::Create { definition, if_not_exists: *if_not_exists, relations: Vec::new() };
+            Kind::Sink(SinkStatement { name: name.clone(), action })
+        }
+        Kind::Explain { analyze, verbose, statement } => {
+            let Kind::CreateView(view) = &**statement else { return Ok(None) };
+            // The position would be counted from CREATE.
+            let view = resolved_view(session, view, text).map_err(|error| SqlError { position: None, ..error })?;
+            Kind::Explain { analyze: *analyze, verbose: *verbose, statement: Box::new(Kind::CreateView(view)) }
+        }
+        Kind::ExplainView(name) => Kind::ExplainView(QualifiedName::exact(path().existing(name, false))),
+        Kind::Refresh(name) => Kind::Refresh(QualifiedName::exact(path().existing(name, false))),
+        Kind::Rename(rename) if rename.kind == DefinitionKind::Function => {
+            Kind::Rename(path().function_rename(rename, text)?)
+        }
+        Kind::Alter(alter) => Kind::Alter(path().alter(alter, text)?),
+        Kind::PlaceIndex { if_exists, name, label } => Kind::PlaceIndex {
+            if_exists: *if_exists,
+            name: QualifiedName::exact(path().index(name)),
+            label: label.clone(),
+        },
+        Kind::DropIndex { if_exists, name } => {
+            Kind::DropIndex { if_exists: *if_exists, name: QualifiedName::exact(path().index(name)) }
+        }
+        Kind::Comment(comment) => {
+            let name = match comment.target {
+                CommentTarget::Index => path().index(&comment.name),
+                ref other => {
+                    path().existing(&comment.name, *other == CommentTarget::Definition(DefinitionKind::Function))
+                }
+            };
+            Kind::Comment(Comment { name: QualifiedName::exact(name), ..comment.clone() })
+        }
+        Kind::Drop(drop) => {
+            let are_functions = matches!(drop.kind, DropKind::Function | DropKind::Aggregate);
+            Kind::Drop(Drop { names: path().all_existing(&drop.written_names, are_functions), ..drop.clone() })
+        }
+        Kind::Grant(grant @ Grant { target: GrantTarget::Objects(objects), .. })
+            if !objects.written_names.is_empty() =>
+        {
+            let names = path().all_existing(&objects.written_names, objects.class == ObjectClass::Function);
+            Kind::Grant(Grant { target: GrantTarget::Objects(Objects { names, ..objects.clone() }), ..grant.clone() })
+        }
+        _ => return Ok(None),
+    }))
+}
 
-    fn can_store(&self, scope: &Scope) -> bool {
-        scope.is_empty() || self.shared.views.stores_attributes()
+fn resolved_view(session: &SessionState, view: &CreateView, text: &str) -> Result<CreateView, SqlError> {
+    let path = session.search_path();
+    let name = path.new_name(&view.written_name, text)?;
+    let view = view.with_name(path.definitions.split_name(&name))?.with_scope(view.select.scope_in(&path));
+    if can_store(&session.shared, view.select.scope()) { Ok(view) } else { view.spelled() }
+}
+
+fn resolved_function(
+    session: &SessionState,
+    function: &CreateFunction,
+    text: &str,
+) -> Result<CreateFunction, SqlError> {
+    let path = session.search_path();
+    let name = path.new_name(&function.written_name, text)?;
+    let function = function.with_name(path.definitions.split_name(&name))?.with_scope(function.scope_in(&path));
+    if can_store(&session.shared, function.scope()) { Ok(function) } else { function.spelled() }
+}
+
+fn resolved_sink(session: &SessionState, sink: &SinkDefinition, relations: &[QualifiedName]) -> SinkDefinition {
+    let path = session.search_path();
+    let mut sink = sink.clone();
+    match (&mut sink.input, relations) {
+        (SinkInput::Relation(name), [written]) => *name = path.existing(written, false),
+        (SinkInput::Tables(names), [_, ..]) => *names = path.all_existing(relations, false).into_iter().collect(),
+        (SinkInput::Query(select), _) => sink.scope = StoredQuery::new(select).scope_in(&path),
+        _ => {}
     }
+    if can_store(&session.shared, &sink.scope) { sink } else { sink.spelled() }
+}
+
+fn can_store(shared: &EngineContext, scope: &Scope) -> bool {
+    scope.is_empty() || shared.views.stores_attributes()
 }
 
 /// A sink is planned without the temporary objects, so this only gives a clearer error.

@@ -1,8 +1,13 @@
 //! SELECT, VALUES and WITH, with the position in the log that they are to be read at.
 
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Query, Value, ValueWithSpan};
 use daybook_query::{AsOf, SqlError, StoredQuery, cut_as_of, parse_query, visit_expressions};
 use daybook_text::{TokenCursor, tokenize};
+
+/// The protocol's limit on the number of parameters.
+pub(crate) const PARAMETERS_MAX: usize = 65_535;
 
 /// A query with its optional AS OF clause.
 #[derive(Clone, Debug)]
@@ -49,4 +54,25 @@ impl QueryStatement {
 /// 0 for `$1`.
 pub(super) fn parameter_index(name: &str) -> Option<usize> {
     usize::from(name.strip_prefix('$')?.parse::<u16>().ok()?).checked_sub(1)
+}
+
+/// A decimal may have more digits than the parameter was described with; the plan is then made for its own type.
+pub(crate) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
+    parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect()
+}
+
+/// Assigns the required type to a parameter that is the entire AS OF value.
+pub(crate) fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
+    let Some(as_of) = as_of else { return };
+    let Some(number) = as_of.expression().strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) else {
+        return;
+    };
+    let kind = match as_of {
+        AsOf::Lsn(_) => DataType::Int64,
+        AsOf::Timestamp(_) => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
+    };
+    if (1..=PARAMETERS_MAX).contains(&number) {
+        given.resize(given.len().max(number), None);
+        given[number - 1].get_or_insert(kind);
+    }
 }

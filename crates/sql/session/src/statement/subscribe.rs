@@ -58,7 +58,7 @@ impl Subscribe {
         let mut resume = None;
         while !words.is_end() {
             if words.accept(&["WITH"]) {
-                options = self::options(&mut words, &mut resume)?;
+                options = options(&mut words, &mut resume)?;
             } else if words.accept(&["AS", "OF"]) {
                 as_of = Some(from(&mut words)?);
             } else {
@@ -80,12 +80,12 @@ impl Subscribe {
 
     /// The types with which the query is planned for these parameters.
     pub fn types_of(&self, parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
-        self.with_option_types(crate::execute::types_of(parameters))
+        self.with_option_types(super::query::types_of(parameters))
     }
 
     /// Adds the types of the parameters outside the query to those that the client has given.
     pub fn with_option_types(&self, mut given: Vec<Option<DataType>>) -> Vec<Option<DataType>> {
-        crate::plan::give_position(self.as_of.as_ref(), &mut given);
+        super::query::give_position(self.as_of.as_ref(), &mut given);
         if let Some(Resume::Parameter(index)) = self.resume {
             given.resize(given.len().max(index + 1), None);
             given[index] = Some(DataType::Utf8);

@@ -56,7 +56,7 @@ fn as_of_is_taken_out_of_a_query() {
 
 #[test]
 fn syntax_errors_have_positions() {
-    for (text, place) in [
+    for (text, position) in [
         ("SELECT 1 FROM", 14),
         ("SELECT 1; SELECT a b c", 22),
         ("SELEC 1", 1),
@@ -67,7 +67,7 @@ fn syntax_errors_have_positions() {
         ("SELECT ä, 'ö'; SELECT 1 +", 26),
     ] {
         let error = error(text);
-        assert_eq!((error.sqlstate, error.position), ("42601", Some(place)), "{text}: {error:?}");
+        assert_eq!((error.sqlstate, error.position), ("42601", Some(position)), "{text}: {error:?}");
     }
 }
 

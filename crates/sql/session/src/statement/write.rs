@@ -1,5 +1,6 @@
 //! INSERT, UPDATE, DELETE and TRUNCATE. Their expressions and clauses are syntax trees, which become parts of queries later.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Expr, SelectItem, TableWithJoins, With};
@@ -9,7 +10,6 @@ use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, tokenize};
 use parking_lot::Mutex;
 
 use super::query::{QueryStatement, parameter_index};
-use crate::execute::write::WritePlan;
 
 const VERBS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
 const AFTER_SOURCE: &[&[&str]] = &[&["ON", "CONFLICT"], &["RETURNING"]];
@@ -29,8 +29,8 @@ pub(crate) struct Write {
     pub is_truncate: bool,
     /// The index of the parameter at each of their occurrences, ascending.
     pub parameters: Vec<usize>,
-    /// Kept for the next execution.
-    pub plan: Mutex<Option<Arc<WritePlan>>>,
+    /// The plan, kept for the next execution. It contains statements itself, and only the planner knows its type.
+    pub plan: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
 }
 
 #[derive(Debug)]
@@ -269,7 +269,7 @@ pub(super) fn insert(
 }
 
 fn on_conflict(words: &mut TokenCursor<'_>) -> Result<OnConflict, SqlError> {
-    let parts = sees_token(words, &Token::LParen).then(|| super::index::index_parts(words)).transpose()?;
+    let parts = sees_token(words, &Token::LParen).then(|| super::index_parts::index_parts(words)).transpose()?;
     let constraint = words.accept(&["ON", "CONSTRAINT"]).then(|| words.identifier()).transpose()?;
     if words.accept(&["DO", "NOTHING"]) {
         return Ok(OnConflict { parts, constraint, action: ConflictAction::Ignore });

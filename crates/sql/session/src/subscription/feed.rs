@@ -14,13 +14,13 @@ use daybook_view::{SelectedRows, SnapshotError, ViewHandle};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::event::{LiveEvent, Reporting};
 use super::guard::Guard;
 use super::inputs::Inputs;
 use super::plan::{Positions, ResultSource, SubscriptionPlan};
-use super::{LiveEvent, Reporting};
 use crate::captured_inputs::CapturedInputs;
-use crate::relations::{NOT_YET, PASSED, snapshot_error};
-use crate::running_statement::check_interruption;
+use crate::interruption::check_interruption;
+use crate::scan_error::{NOT_YET, PASSED, snapshot_error};
 use crate::{Notices, omitted_records, output, view_progress};
 
 /// The interval of periodic progress, and of the checks of sources and rejected records.

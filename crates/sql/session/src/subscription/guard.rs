@@ -13,8 +13,9 @@ use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 
 use crate::names::SessionNames;
-use crate::privileges::{Privileges, Readable};
-use crate::row_security::AppliedPolicies;
+use crate::privileges::Privileges;
+use crate::privileges::readable::Readable;
+use crate::row_security::applied::AppliedPolicies;
 
 pub(super) struct Guard {
     pub privileges: Privileges,

@@ -14,8 +14,8 @@ use futures::future::select_all;
 
 use super::computation::{Computation, check_memory};
 use super::keys::Keys;
-use crate::relations::snapshot_error;
-use crate::running_statement::check_interruption;
+use crate::interruption::check_interruption;
+use crate::scan_error::snapshot_error;
 
 /// What a query needs of one scan.
 pub(super) struct InputPlan {

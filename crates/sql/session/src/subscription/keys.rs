@@ -57,7 +57,7 @@ struct ScanColumn {
 /// Where all values of an expression come from, apart from NULL.
 enum ValueSource<'p> {
     Constant(ArrayRef),
-    /// A scan, and a place in its output.
+    /// A scan, and a column index in its output.
     Column(&'p TableScan, usize),
 }
 
@@ -253,8 +253,8 @@ impl Search<'_> {
     fn equal_to(&self, own: (&Expr, &LogicalPlan), other: (&Expr, &LogicalPlan)) -> Terms {
         match value_source(other.0, other.1)? {
             ValueSource::Constant(value) => self.one_of(own.0, vec![value], own.1),
-            ValueSource::Column(scan, place) => {
-                let source = self.scan_column(scan, place)?;
+            ValueSource::Column(scan, column_index) => {
+                let source = self.scan_column(scan, column_index)?;
                 let joined = Some((self.own_column(own.0, own.1)?, source));
                 let is_known = self.known.iter().any(|input| input.scan == source.scan);
                 is_known.then(|| vec![Term { joined, ..Term::default() }])
@@ -278,14 +278,14 @@ impl Search<'_> {
 
     /// The column of this scan that `value` is.
     fn own_column(&self, value: &Expr, input: &LogicalPlan) -> Option<usize> {
-        let (LogicalPlan::TableScan(scan), place) = origin(value, input)? else { return None };
-        self.scan_column(scan, place).filter(|found| found.scan == self.scan).map(|found| found.column)
+        let (LogicalPlan::TableScan(scan), column_index) = origin(value, input)? else { return None };
+        self.scan_column(scan, column_index).filter(|found| found.scan == self.scan).map(|found| found.column)
     }
 
-    /// The column at `place` in the output of a scan, if equal values of its type have equal bytes.
-    fn scan_column(&self, scan: &TableScan, place: usize) -> Option<ScanColumn> {
-        let kind = scan.projected_schema.field(place).data_type();
-        let column = scan.projection.as_ref().map_or(place, |columns| columns[place]);
+    /// The column at `column_index` in the output of a scan, if equal values of its type have equal bytes.
+    fn scan_column(&self, scan: &TableScan, column_index: usize) -> Option<ScanColumn> {
+        let kind = scan.projected_schema.field(column_index).data_type();
+        let column = scan.projection.as_ref().map_or(column_index, |columns| columns[column_index]);
         let found = ScanColumn { scan: self.scans.number_of(scan)?, column };
         (is_ordered(kind) && !kind.is_floating()).then_some(found)
     }
@@ -311,21 +311,26 @@ fn value_source<'p>(value: &Expr, plan: &'p LogicalPlan) -> Option<ValueSource<'
     }
 }
 
-fn column_source(plan: &LogicalPlan, place: usize) -> Option<ValueSource<'_>> {
+fn column_source(plan: &LogicalPlan, column_index: usize) -> Option<ValueSource<'_>> {
     use JoinType::{Full, Inner, Left, LeftAnti, LeftMark, LeftSemi, Right};
     use LogicalPlan::{Filter, Limit, Sort, SubqueryAlias, Window};
     match plan {
-        LogicalPlan::TableScan(scan) => Some(ValueSource::Column(scan, place)),
-        LogicalPlan::Projection(projection) => value_source(&projection.expr[place], &projection.input),
-        LogicalPlan::Aggregate(aggregate) => value_source(aggregate.group_expr.get(place)?, &aggregate.input),
-        LogicalPlan::Join(join) => match (join.join_type, place.checked_sub(join.left.schema().fields().len())) {
-            (Inner | Left | Right | Full | LeftSemi | LeftAnti | LeftMark, None) => column_source(&join.left, place),
-            (Inner | Left | Right | Full, Some(place)) => column_source(&join.right, place),
-            _ => None,
-        },
-        Filter(_) | Limit(_) | Sort(_) | SubqueryAlias(_) | Window(_) => {
-            column_source(plan.inputs().pop().filter(|input| place < input.schema().fields().len())?, place)
+        LogicalPlan::TableScan(scan) => Some(ValueSource::Column(scan, column_index)),
+        LogicalPlan::Projection(projection) => value_source(&projection.expr[column_index], &projection.input),
+        LogicalPlan::Aggregate(aggregate) => value_source(aggregate.group_expr.get(column_index)?, &aggregate.input),
+        LogicalPlan::Join(join) => {
+            match (join.join_type, column_index.checked_sub(join.left.schema().fields().len())) {
+                (Inner | Left | Right | Full | LeftSemi | LeftAnti | LeftMark, None) => {
+                    column_source(&join.left, column_index)
+                }
+                (Inner | Left | Right | Full, Some(column_index)) => column_source(&join.right, column_index),
+                _ => None,
+            }
         }
+        Filter(_) | Limit(_) | Sort(_) | SubqueryAlias(_) | Window(_) => column_source(
+            plan.inputs().pop().filter(|input| column_index < input.schema().fields().len())?,
+            column_index,
+        ),
         _ => None,
     }
 }
@@ -342,21 +347,23 @@ fn origin<'p>(value: &Expr, plan: &'p LogicalPlan) -> Option<(&'p LogicalPlan, u
     }
 }
 
-/// The scan or the mark join from which a column of `plan` comes, and its place there. `None` unless omitting the rows with
+/// The scan or the mark join from which a column of `plan` comes, and its index there. `None` unless omitting the rows with
 /// some value there only omits the rows of `plan` with that value.
-fn column_origin(plan: &LogicalPlan, place: usize) -> Option<(&LogicalPlan, usize)> {
+fn column_origin(plan: &LogicalPlan, column_index: usize) -> Option<(&LogicalPlan, usize)> {
     use JoinType::{Inner, Left, LeftAnti, LeftMark, LeftSemi, Right};
     match plan {
-        LogicalPlan::TableScan(_) => Some((plan, place)),
-        LogicalPlan::Projection(projection) => origin(&projection.expr[place], &projection.input),
-        LogicalPlan::Aggregate(aggregate) => origin(aggregate.group_expr.get(place)?, &aggregate.input),
-        LogicalPlan::Filter(filter) => column_origin(&filter.input, place),
-        LogicalPlan::Join(join) => match (join.join_type, place.checked_sub(join.left.schema().fields().len())) {
-            (Inner | Left | LeftSemi | LeftAnti | LeftMark, None) => column_origin(&join.left, place),
-            (Inner | Right, Some(place)) => column_origin(&join.right, place),
-            (LeftMark, Some(_)) => Some((plan, place)),
-            _ => None,
-        },
-        _ => column_origin(super::computation::unchanged_input(plan)?, place),
+        LogicalPlan::TableScan(_) => Some((plan, column_index)),
+        LogicalPlan::Projection(projection) => origin(&projection.expr[column_index], &projection.input),
+        LogicalPlan::Aggregate(aggregate) => origin(aggregate.group_expr.get(column_index)?, &aggregate.input),
+        LogicalPlan::Filter(filter) => column_origin(&filter.input, column_index),
+        LogicalPlan::Join(join) => {
+            match (join.join_type, column_index.checked_sub(join.left.schema().fields().len())) {
+                (Inner | Left | LeftSemi | LeftAnti | LeftMark, None) => column_origin(&join.left, column_index),
+                (Inner | Right, Some(column_index)) => column_origin(&join.right, column_index),
+                (LeftMark, Some(_)) => Some((plan, column_index)),
+                _ => None,
+            }
+        }
+        _ => column_origin(super::computation::unchanged_input(plan)?, column_index),
     }
 }

@@ -29,13 +29,18 @@ use super::feed::Start;
 use super::guard::Guard;
 use super::inputs::InputPlan;
 use super::keys::{Scans, input_plans};
+use crate::Notices;
 use crate::captured_inputs::CapturedInputs;
+use crate::execute::query::plan_query;
 use crate::index_scan::stored_rows;
-use crate::names::{SessionNames, Uses};
-use crate::position::{RequestedPosition, WaitLimit, nearest, reach};
-use crate::row_security::{AppliedPolicies, MaintainedNames};
+use crate::names::SessionNames;
+use crate::plan_inputs::Uses;
+use crate::position::{WaitLimit, nearest, reach};
+use crate::requested_position::RequestedPosition;
+use crate::row_security::MaintainedNames;
+use crate::row_security::applied::AppliedPolicies;
+use crate::session_state::SessionState;
 use crate::statement::{Kind, Subscribe};
-use crate::{Notices, Session};
 
 /// A query with more scans becomes a temporary view.
 const SCANS_MAX: usize = 16;
@@ -70,60 +75,58 @@ pub(super) struct Positions {
     timelines: Arc<Timelines>,
 }
 
-impl Session {
-    /// Plans the query with the committed definitions, and with constants for its parameters, the user and the settings.
-    pub(super) fn plan_subscription(
-        &mut self,
-        kind: &Arc<Kind>,
-        subscribe: &Subscribe,
-        parameters: &[ScalarValue],
-        is_resumable: bool,
-    ) -> Result<SubscriptionPlan, SqlError> {
-        let planned = self.planned(kind, &subscribe.query, &subscribe.types_of(parameters))?;
-        if let Some(name) = planned.uses.definitions.iter().find(|name| daybook_text::is_temporary(name)) {
-            return Err(SqlError::unsupported(format!("a SUBSCRIBE cannot read \"{name}\", which is temporary"))
-                .with_hint("subscribe to permanent tables and views"));
-        }
-        self.privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)?;
-
-        let values = crate::plan::typed_values(&planned, parameters)?;
-        let roles = self.shared.access.state();
-        let mut names = self.names().qualified();
-        names.definitions = self.shared.definitions();
-        names.privileges = self.privileges.committed();
-        names.bound_parameters = Some(planned.parameters.iter().cloned().zip(values).collect());
-
-        let select = StoredQuery::new(&subscribe.select);
-        let select = select.with_scope(select.scope_in(&self.search_path()));
-        let context = self.context().with_names(Arc::new(names.clone()));
-        let timelines = self.timelines();
-        let mut hasher = DefaultHasher::new();
-        (timelines.first, self.settings.time_zone(), self.settings.skips_errors()).hash(&mut hasher);
-
-        let source = match over_stored_rows(&select, &context, &names, &mut hasher) {
-            Some(source) => source,
-            None => over_temporary_view(&select, &names)?,
-        };
-        let uses = names.uses();
-        for used in uses.definitions.iter().filter_map(|name| names.definitions.get(name)) {
-            // A move changes the text of a materialized view, but its rows change only with a new state.
-            match used.binding().and_then(|_| Binding::of(used).origin) {
-                Some(origin) => (used.id, origin.state).hash(&mut hasher),
-                None => (used.id, used.altered).hash(&mut hasher),
-            }
-        }
-
-        let policies = AppliedPolicies::of(&names, &roles);
-        Ok(SubscriptionPlan {
-            schema: Arc::clone(&planned.schema),
-            source,
-            guard: Guard::new(&names, policies, Arc::clone(&planned.definitions), is_resumable),
-            captured: planned.captured.clone(),
-            positions: Positions { fingerprint: hasher.finish(), timelines },
-            sends_snapshot: subscribe.options.snapshot,
-            uses,
-        })
+/// Plans the query with the committed definitions, and with constants for its parameters, the user and the settings.
+pub(super) fn plan_subscription(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    subscribe: &Subscribe,
+    parameters: &[ScalarValue],
+    is_resumable: bool,
+) -> Result<SubscriptionPlan, SqlError> {
+    let planned = plan_query(session, kind, &subscribe.query, &subscribe.types_of(parameters))?;
+    if let Some(name) = planned.uses.definitions.iter().find(|name| daybook_text::is_temporary(name)) {
+        return Err(SqlError::unsupported(format!("a SUBSCRIBE cannot read \"{name}\", which is temporary"))
+            .with_hint("subscribe to permanent tables and views"));
     }
+    session.privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)?;
+
+    let values = crate::plan::typed_values(&planned, parameters)?;
+    let roles = session.shared.access.state();
+    let mut names = session.names().qualified();
+    names.definitions = session.shared.definitions();
+    names.privileges = session.privileges.committed();
+    names.bound_parameters = Some(planned.parameters.iter().cloned().zip(values).collect());
+
+    let select = StoredQuery::new(&subscribe.select);
+    let select = select.with_scope(select.scope_in(&session.search_path()));
+    let context = session.context().with_names(Arc::new(names.clone()));
+    let timelines = session.shared.shard.timelines();
+    let mut hasher = DefaultHasher::new();
+    (timelines.first, session.settings.time_zone(), session.settings.skips_errors()).hash(&mut hasher);
+
+    let source = match over_stored_rows(&select, &context, &names, &mut hasher) {
+        Some(source) => source,
+        None => over_temporary_view(&select, &names)?,
+    };
+    let uses = names.uses();
+    for used in uses.definitions.iter().filter_map(|name| names.definitions.get(name)) {
+        // A move changes the text of a materialized view, but its rows change only with a new state.
+        match used.binding().and_then(|_| Binding::of(used).origin) {
+            Some(origin) => (used.id, origin.state).hash(&mut hasher),
+            None => (used.id, used.altered).hash(&mut hasher),
+        }
+    }
+
+    let policies = AppliedPolicies::of(&names, &roles);
+    Ok(SubscriptionPlan {
+        schema: Arc::clone(&planned.schema),
+        source,
+        guard: Guard::new(&names, policies, Arc::clone(&planned.definitions), is_resumable),
+        captured: planned.captured.clone(),
+        positions: Positions { fingerprint: hasher.finish(), timelines },
+        sends_snapshot: subscribe.options.snapshot,
+        uses,
+    })
 }
 
 impl SubscriptionPlan {

@@ -118,7 +118,7 @@ async fn copies_are_rows_with_a_format() {
 }
 
 #[tokio::test]
-async fn mistakes_have_codes_places_and_hints() {
+async fn mistakes_have_codes_positions_and_hints() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     for (text, sqlstate, position) in [
         ("SELECT * FROM ordrs", "42P01", Some(15)),

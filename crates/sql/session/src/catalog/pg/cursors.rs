@@ -1,8 +1,8 @@
 //! `pg_cursors`: the cursors that the session has declared.
 
 use crate::catalog::system_table::{Row, SystemTable, boolean, moment, text, texts, time};
-use crate::cursor::Declaration;
 use crate::names::SessionNames;
+use crate::read_at::Declaration;
 
 pub(super) fn pg_cursors(names: &SessionNames) -> SystemTable {
     let fields = vec![

@@ -100,7 +100,7 @@ pub(crate) fn pg_type(field: &Field) -> (i32, i16, i32) {
     match (oid, modifier_of(field)) {
         (25, Some(characters)) => (1043, length, characters.saturating_add(4)),
         (1009, Some(characters)) => (1015, length, characters.saturating_add(4)),
-        (1083 | 1114 | 1115 | 1183 | 1184 | 1185, Some(places)) => (oid, length, places.min(6)),
+        (1083 | 1114 | 1115 | 1183 | 1184 | 1185, Some(decimal_places)) => (oid, length, decimal_places.min(6)),
         _ => (oid, length, modifier),
     }
 }

@@ -16,8 +16,8 @@ use daybook_text::stored_name;
 use super::oids::{hashed, int, name, oid, schema_oid};
 use crate::catalog::RelationInfo;
 use crate::catalog::system_table::{Row, SystemTable, boolean, integer, list, text, texts};
-use crate::execute::default_grants;
 use crate::names::SessionNames;
+use crate::privileges::default_grants::default_grants;
 use crate::statement::ObjectClass;
 
 pub(super) const OWNER: i32 = 10;

@@ -2,20 +2,27 @@
 
 use std::sync::Arc;
 
-use daybook_auth::{Grantee, Operation, PatternType, Privilege, Resource, ResourceType};
+use daybook_auth::{Operation, PatternType, Privilege, Resource, ResourceType};
 use daybook_command::{DefinitionChange, DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
 use daybook_shards::{Definition, PUBLIC_SCHEMA};
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{is_temporary, sqlstate};
 
-use super::{AccessChange, RULES_MAX, RuleChange, too_many};
+use super::{RULES_MAX, too_many};
 use crate::define_error::refusal;
-use crate::execute::pending::Change;
+use crate::engine_context::EngineContext;
+use crate::execute::grant::{change_access, notice_of_grantees, refuse_access_change_in_block, revoked_rules};
+use crate::execute::owner::not_grantor;
+use crate::execute::pending::change_definition;
 use crate::internal_relations::is_internal;
-use crate::privileges::INSUFFICIENT_PRIVILEGE;
+use crate::privileges::Privileges;
+use crate::privileges::default_grants::grantee;
 use crate::search_path::{schema_exists, unknown_schema};
-use crate::session::Session;
+use crate::session_state::SessionState;
 use crate::statement::{ObjectClass, Objects, Rules};
+use crate::transaction::access_change::{AccessChange, RuleChange};
+use crate::transaction::definition_change::Change;
 
 impl ObjectClass {
     pub(crate) fn of(kind: DefinitionKind) -> Option<Self> {
@@ -29,160 +36,147 @@ impl ObjectClass {
     }
 }
 
-impl Session {
-    /// Returns a notice.
-    pub(super) async fn grant_objects(
-        &mut self,
-        objects: &Objects,
-        users: &[String],
-        revokes: bool,
-    ) -> Result<Option<String>, SqlError> {
-        let tag = if revokes { "REVOKE" } else { "GRANT" };
-        let names = self.object_names(objects)?;
-        if names.len().saturating_mul(users.len()) > RULES_MAX {
-            return Err(too_many(tag));
-        }
-
-        let change = |rules| RuleChange { revokes, rules, users: users.to_vec() };
-        let named = change(rules(objects, &names, false));
-        let equivalent = change(rules(objects, &names, true));
-        // Before the upgrade, reading can be allowed only by a rule.
-        let is_only_read = |privilege: &Privilege| matches!(privilege, Privilege::Select | Privilege::Execute);
-        if !self.shared.views.stores_attributes() && (revokes || objects.privileges.iter().all(is_only_read)) {
-            self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-            return self.change_access(tag, vec![AccessChange::Rules(equivalent)]).await;
-        }
-
-        // A privilege can also come from a rule for the same name, which REVOKE must not leave in effect.
-        let may_change_rules = self.privileges.identity.allows(Operation::Alter, Resource::CLUSTER);
-        let (removed, _, remaining) = if revokes { self.revoked_rules(&equivalent) } else { Default::default() };
-        let removes_rules = !removed.is_empty() && may_change_rules;
-        let rule_change = if removes_rules { equivalent } else { named };
-        let has_rules = !rule_change.rules.operations.is_empty();
-        if has_rules {
-            self.refuse_access_change_in_block(tag)?;
-            self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        }
-
-        let state = self.shared.access.state();
-        let mut unknown = Vec::from_iter(users.iter().filter(|user| *user != "*" && !state.knows(user)));
-        let mut changes = Vec::new();
-        for name in names.iter().filter(|_| !objects.privileges.is_empty()) {
-            match self.granted_object(objects.class, name) {
-                Ok(object) => {
-                    unknown.retain(|user| !object.grants.contains_key(&grantee(user)));
-                    changes.extend(self.grant_changes(&object, &objects.privileges, users, revokes)?);
-                }
-                // The rule can have outlived its object.
-                Err(_) if removes_rules && removed.iter().any(|acl| acl.name == *name) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        if !changes.is_empty() {
-            self.change(Change::Annotate(changes)).await?.map_err(|error| refusal(&error))?;
-        }
-        if has_rules {
-            return self.change_access(tag, vec![AccessChange::Rules(rule_change)]).await;
-        }
-
-        if !revokes {
-            return Ok(self.notice_of_grantees(users));
-        }
-        let misspelled = unknown.first().map(|user| {
-            format!("nothing was revoked from \"{user}\", which is not a user or role and has no such grant")
-        });
-        if may_change_rules {
-            return Ok(remaining.or(misspelled));
-        }
-        let is_allowed = remaining.is_some() || !removed.is_empty();
-        Ok(is_allowed
-            .then(|| "an access rule still allows this; ask an administrator to remove it".to_owned())
-            .or(misspelled))
+/// Returns a notice.
+pub(super) async fn grant_objects(
+    session: &mut SessionState,
+    objects: &Objects,
+    users: &[String],
+    revokes: bool,
+) -> Result<Option<String>, SqlError> {
+    let tag = if revokes { "REVOKE" } else { "GRANT" };
+    let names = object_names(&session.privileges, &session.definitions(), objects)?;
+    if names.len().saturating_mul(users.len()) > RULES_MAX {
+        return Err(too_many(tag));
     }
 
-    fn object_names(&self, objects: &Objects) -> Result<Vec<String>, SqlError> {
-        let definitions = self.definitions();
-        if let Some(schema) = objects.schemas.iter().find(|schema| !schema_exists(&definitions, schema)) {
-            return Err(unknown_schema(schema));
-        }
-
-        let sees_all = self.privileges.identity.allows(Operation::Alter, Resource::CLUSTER);
-        let members = definitions
-            .all()
-            .filter(|each| objects.schemas.iter().any(|schema| schema == definitions.split_name(&each.name).0))
-            .filter(|each| {
-                ObjectClass::of(each.kind) == Some(objects.class) && !is_internal(each) && !is_temporary(&each.name)
-            })
-            .filter(|each| sees_all || self.privileges.sees(each));
-        Ok(objects.names.iter().chain(members.map(|each| &each.name)).cloned().collect())
+    let change = |rules| RuleChange { revokes, rules, users: users.to_vec() };
+    let named = change(rules(objects, &names, false));
+    let equivalent = change(rules(objects, &names, true));
+    // Before the upgrade, reading can be allowed only by a rule.
+    let is_only_read = |privilege: &Privilege| matches!(privilege, Privilege::Select | Privilege::Execute);
+    if !session.shared.views.stores_attributes() && (revokes || objects.privileges.iter().all(is_only_read)) {
+        session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+        return change_access(session, tag, vec![AccessChange::Rules(equivalent)]).await;
     }
 
-    /// The definition `name`, if the user may grant privileges on it.
-    fn granted_object(&self, class: ObjectClass, name: &str) -> Result<Arc<Definition>, SqlError> {
-        let found = match class {
-            ObjectClass::Schema if name == PUBLIC_SCHEMA => Some(Arc::clone(self.definitions().public_schema())),
-            _ => self.named_definition(name).map(|found| Arc::new(found.stored().clone())),
-        };
-
-        let may_know = self.privileges.identity.allows(Operation::Alter, Resource::CLUSTER)
-            || self.privileges.permits(Operation::Describe, Resource::view(name));
-        match found {
-            Some(found) if self.privileges.may_grant(&found) => {
-                if ObjectClass::of(found.kind) == Some(class) {
-                    return Ok(found);
-                }
-                let message = format!("\"{name}\" is a {}, not a {}", found.kind, class.word());
-                Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
-            }
-            None if may_know => Err(match class {
-                ObjectClass::Relation => SqlError::unknown_relation(name)
-                    .with_hint(format!("for a rule that applies to a later table or view, write ON '{name}'")),
-                ObjectClass::Connection => SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("{name} does not exist")),
-                _ => refusal(&DefinitionRefusal::Unknown { name: name.to_owned() }),
-            }),
-            _ => Err(self.not_grantor(name)),
-        }
+    // A privilege can also come from a rule for the same name, which REVOKE must not leave in effect.
+    let may_change_rules = session.privileges.identity.allows(Operation::Alter, Resource::CLUSTER);
+    let (removed, _, remaining) =
+        if revokes { revoked_rules(&session.shared, &equivalent) } else { Default::default() };
+    let removes_rules = !removed.is_empty() && may_change_rules;
+    let rule_change = if removes_rules { equivalent } else { named };
+    let has_rules = !rule_change.rules.operations.is_empty();
+    if has_rules {
+        refuse_access_change_in_block(&session.transaction, tag)?;
+        session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
     }
 
-    /// Records the denial.
-    pub(in crate::execute) fn not_grantor(&self, name: &str) -> SqlError {
-        let _ = self.privileges.identity.deny(Operation::Alter, Resource::view(name));
-        let message = format!("permission denied: must be owner of \"{}\"", name.trim_end_matches('.'));
-        SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint("ask its owner or an administrator")
+    let state = session.shared.access.state();
+    let mut unknown = Vec::from_iter(users.iter().filter(|user| *user != "*" && !state.knows(user)));
+    let mut changes = Vec::new();
+    for name in names.iter().filter(|_| !objects.privileges.is_empty()) {
+        match granted_object(session, objects.class, name) {
+            Ok(object) => {
+                unknown.retain(|user| !object.grants.contains_key(&grantee(user)));
+                changes.extend(grant_changes(&session.shared, &object, &objects.privileges, users, revokes)?);
+            }
+            // The rule can have outlived its object.
+            Err(_) if removes_rules && removed.iter().any(|acl| acl.name == *name) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    if !changes.is_empty() {
+        change_definition(session, Change::Annotate(changes)).await?.map_err(|error| refusal(&error))?;
+    }
+    if has_rules {
+        return change_access(session, tag, vec![AccessChange::Rules(rule_change)]).await;
     }
 
-    fn grant_changes(
-        &self,
-        object: &Definition,
-        privileges: &[Privilege],
-        users: &[String],
-        revokes: bool,
-    ) -> Result<Vec<DefinitionChange>, SqlError> {
-        let mut privileges = privileges.to_vec();
-        if object.name == PUBLIC_SCHEMA {
-            if revokes && privileges.contains(&Privilege::Usage) && users.iter().any(|user| user == "*") {
-                return Err(SqlError::unsupported("every user has USAGE on the schema public")
-                    .with_hint("revoke CREATE, or the privileges on its tables"));
-            }
-            privileges.retain(|privilege| *privilege != Privilege::Usage);
-        }
+    if !revokes {
+        return Ok(notice_of_grantees(&session.shared, users));
+    }
+    let misspelled = unknown
+        .first()
+        .map(|user| format!("nothing was revoked from \"{user}\", which is not a user or role and has no such grant"));
+    if may_change_rules {
+        return Ok(remaining.or(misspelled));
+    }
+    let is_allowed = remaining.is_some() || !removed.is_empty();
+    Ok(is_allowed
+        .then(|| "an access rule still allows this; ask an administrator to remove it".to_owned())
+        .or(misspelled))
+}
 
-        let state = self.shared.access.state();
-        let change = |user: &String| {
-            let name = object.name.clone();
-            let grantee = grantee(user);
-            let privileges = privileges.clone();
-            match revokes {
-                true => DefinitionChange::Revoke { name, grantee, privileges },
-                false => DefinitionChange::Grant { name, grantee, privileges, must_exist: state.knows(user) },
+fn object_names(privileges: &Privileges, definitions: &SqlCatalog, objects: &Objects) -> Result<Vec<String>, SqlError> {
+    if let Some(schema) = objects.schemas.iter().find(|schema| !schema_exists(definitions, schema)) {
+        return Err(unknown_schema(schema));
+    }
+
+    let sees_all = privileges.identity.allows(Operation::Alter, Resource::CLUSTER);
+    let members = definitions
+        .all()
+        .filter(|each| objects.schemas.iter().any(|schema| schema == definitions.split_name(&each.name).0))
+        .filter(|each| {
+            ObjectClass::of(each.kind) == Some(objects.class) && !is_internal(each) && !is_temporary(&each.name)
+        })
+        .filter(|each| sees_all || privileges.sees(each));
+    Ok(objects.names.iter().chain(members.map(|each| &each.name)).cloned().collect())
+}
+
+/// The definition `name`, if the user may grant privileges on it.
+fn granted_object(session: &SessionState, class: ObjectClass, name: &str) -> Result<Arc<Definition>, SqlError> {
+    let found = match class {
+        ObjectClass::Schema if name == PUBLIC_SCHEMA => Some(Arc::clone(session.definitions().public_schema())),
+        _ => session.named_definition(name).map(|found| Arc::new(found.stored().clone())),
+    };
+
+    let may_know = session.privileges.identity.allows(Operation::Alter, Resource::CLUSTER)
+        || session.privileges.permits(Operation::Describe, Resource::view(name));
+    match found {
+        Some(found) if session.privileges.may_grant(&found) => {
+            if ObjectClass::of(found.kind) == Some(class) {
+                return Ok(found);
             }
-        };
-        Ok(users.iter().filter(|_| !privileges.is_empty()).map(change).collect())
+            let message = format!("\"{name}\" is a {}, not a {}", found.kind, class.word());
+            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
+        }
+        None if may_know => Err(match class {
+            ObjectClass::Relation => SqlError::unknown_relation(name)
+                .with_hint(format!("for a rule that applies to a later table or view, write ON '{name}'")),
+            ObjectClass::Connection => SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("{name} does not exist")),
+            _ => refusal(&DefinitionRefusal::Unknown { name: name.to_owned() }),
+        }),
+        _ => Err(not_grantor(&session.privileges, name)),
     }
 }
 
-pub(crate) fn grantee(user: &str) -> Grantee {
-    if user == "*" { Grantee::Public } else { Grantee::Named(user.to_owned()) }
+fn grant_changes(
+    shared: &EngineContext,
+    object: &Definition,
+    privileges: &[Privilege],
+    users: &[String],
+    revokes: bool,
+) -> Result<Vec<DefinitionChange>, SqlError> {
+    let mut privileges = privileges.to_vec();
+    if object.name == PUBLIC_SCHEMA {
+        if revokes && privileges.contains(&Privilege::Usage) && users.iter().any(|user| user == "*") {
+            return Err(SqlError::unsupported("every user has USAGE on the schema public")
+                .with_hint("revoke CREATE, or the privileges on its tables"));
+        }
+        privileges.retain(|privilege| *privilege != Privilege::Usage);
+    }
+
+    let state = shared.access.state();
+    let change = |user: &String| {
+        let name = object.name.clone();
+        let grantee = grantee(user);
+        let privileges = privileges.clone();
+        match revokes {
+            true => DefinitionChange::Revoke { name, grantee, privileges },
+            false => DefinitionChange::Grant { name, grantee, privileges, must_exist: state.knows(user) },
+        }
+    };
+    Ok(users.iter().filter(|_| !privileges.is_empty()).map(change).collect())
 }
 
 /// The rules that the statement names. `with_privileges` adds those that allow the same as its privileges.

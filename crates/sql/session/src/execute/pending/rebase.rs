@@ -11,40 +11,27 @@ use daybook_command::{AlterDefinition, CreateDefinition};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::is_temporary;
 use daybook_view::Draft;
-use tokio::sync::watch;
 
-use super::{Change, Pending};
-use crate::session::Session;
+use crate::commit_turns::Turn;
+use crate::engine_context::EngineContext;
+use crate::transaction::definition_change::{Change, Pending};
 
-/// The names of the definitions that the running commits of this member can store again.
-#[derive(Debug, Default)]
-pub(crate) struct CommitTurns(watch::Sender<BTreeSet<String>>);
-
-/// Other commits wait for its names until it is dropped.
-pub(super) struct Turn {
-    turns: Arc<CommitTurns>,
-    names: BTreeSet<String>,
-}
-
-impl Session {
-    /// Returns `pending` as it is if its changes could have another meaning now. Its commit then reports the conflict.
-    pub(super) async fn rebased(&mut self, pending: Vec<Pending>) -> (Vec<Pending>, Option<Turn>) {
-        let Some(base) = pending.first().map(|first| Arc::clone(first.draft.base())) else { return (pending, None) };
-        let changed = BTreeSet::from_iter(pending.iter().filter_map(|each| each.change.input_of_views()));
-        let dependents = BTreeSet::from_iter(changed.iter().flat_map(|name| base.dependents(name)));
-        if dependents.iter().all(|name| is_temporary(name)) {
-            return (pending, None);
-        }
-
-        let turn = self.shared.commit_turns.wait_for(dependents).await;
-        let current = self.shared.definitions().with_temporary(&Vec::from_iter(base.temporary().cloned()));
-        let inputs = turn.names.iter().filter_map(|name| base.get(name)).flat_map(|dependent| &dependent.uses);
-        let is_outdated = turn.names.iter().chain(inputs).any(|name| base.get(name) != current.get(name));
-        let is_repeatable = is_outdated && pending.iter().all(|each| each.change.means_the_same(&base, &current));
-        let repeated =
-            is_repeatable.then(|| repeat(&pending, Draft::new(self.shared.views.clone(), Arc::new(current))));
-        (repeated.flatten().unwrap_or(pending), Some(turn))
+/// Returns `pending` as it is if its changes could have another meaning now. Its commit then reports the conflict.
+pub(super) async fn rebased_changes(shared: &EngineContext, pending: Vec<Pending>) -> (Vec<Pending>, Option<Turn>) {
+    let Some(base) = pending.first().map(|first| Arc::clone(first.draft.base())) else { return (pending, None) };
+    let changed = BTreeSet::from_iter(pending.iter().filter_map(|each| each.change.input_of_views()));
+    let dependents = BTreeSet::from_iter(changed.iter().flat_map(|name| base.dependents(name)));
+    if dependents.iter().all(|name| is_temporary(name)) {
+        return (pending, None);
     }
+
+    let turn = shared.commit_turns.wait_for(dependents).await;
+    let current = shared.definitions().with_temporary(&Vec::from_iter(base.temporary().cloned()));
+    let inputs = turn.names.iter().filter_map(|name| base.get(name)).flat_map(|dependent| &dependent.uses);
+    let is_outdated = turn.names.iter().chain(inputs).any(|name| base.get(name) != current.get(name));
+    let is_repeatable = is_outdated && pending.iter().all(|each| each.change.means_the_same(&base, &current));
+    let repeated = is_repeatable.then(|| repeat(&pending, Draft::new(shared.views.clone(), Arc::new(current))));
+    (repeated.flatten().unwrap_or(pending), Some(turn))
 }
 
 fn repeat(pending: &[Pending], mut draft: Draft) -> Option<Vec<Pending>> {
@@ -103,29 +90,5 @@ impl Change {
         };
         changed.iter().copied().chain(read).all(is_unchanged)
             && changed.iter().flat_map(|name| current.dependents(name)).all(has_same_statement)
-    }
-}
-
-impl CommitTurns {
-    /// Takes all `names` at once, so two commits never wait for each other.
-    async fn wait_for(self: &Arc<Self>, names: BTreeSet<String>) -> Turn {
-        let mut changes = self.0.subscribe();
-        loop {
-            let is_taken = self.0.send_if_modified(|used| {
-                let is_free = used.is_disjoint(&names);
-                used.extend(names.iter().filter(|_| is_free).cloned());
-                is_free
-            });
-            if is_taken {
-                return Turn { turns: Arc::clone(self), names };
-            }
-            changes.changed().await.expect("this value has the sender");
-        }
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        self.turns.0.send_modify(|used| used.retain(|name| !self.names.contains(name)));
     }
 }

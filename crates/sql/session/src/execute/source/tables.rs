@@ -7,129 +7,148 @@ use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
 use daybook_shards::ShardClient;
 use daybook_source::{CapturedTable, DatabaseSource, SourceDefinition, TableName, UpstreamTable};
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 
 use super::Notices;
+use super::lookup::{defined_source, source_control};
 use crate::Answer;
 use crate::define_error::refusal;
-use crate::execute::define::{joined, refuse_system_name};
-use crate::execute::pending::{Change, TEXT_BYTES_MAX};
+use crate::engine_context::EngineContext;
+use crate::execute::define::{create_definition, joined, notice_of_missed_rows};
+use crate::execute::new_name::refuse_system_name;
+use crate::execute::pending::change_together;
+use crate::execute::pending::validate::TEXT_BYTES_MAX;
+use crate::execute::schema::schema_definition;
 use crate::search_path::schema_exists;
-use crate::session::Session;
+use crate::session_state::SessionState;
 use crate::statement::TableOfSource;
+use crate::transaction::definition_change::Change;
 
 const OTHER_NAME: &str = "Create the source without FOR, give this table another name with CREATE TABLE … FROM SOURCE, \
                           and add the others with ALTER SOURCE … CREATE TABLES.";
 
-impl Session {
-    /// Creates a table over the topic of an upstream table, with the upstream columns.
-    pub(crate) async fn create_table_of_source(&mut self, table: &TableOfSource) -> Result<Answer, SqlError> {
-        const TAG: &str = "CREATE TABLE";
-        let TableOfSource { name, if_not_exists, types, source, table, label, .. } = table;
-        self.refuse_in_transaction(TAG)?;
+/// Creates a table over the topic of an upstream table, with the upstream columns.
+pub(crate) async fn create_table_of_source(
+    session: &mut SessionState,
+    table: &TableOfSource,
+) -> Result<Answer, SqlError> {
+    const TAG: &str = "CREATE TABLE";
+    let TableOfSource { name, if_not_exists, types, source, table, label, .. } = table;
+    session.transaction.refuse_in_transaction(TAG)?;
 
-        let source = DatabaseSource::of(&self.defined_source(source)?.0)?;
-        if !source.takes(table) {
-            let error = SqlError::new(
-                sqlstate::UNDEFINED_TABLE,
-                format!("the source {} does not capture {table}", source.name),
+    let source = DatabaseSource::of(&defined_source(&session.shared, source)?.0)?;
+    if !source.takes(table) {
+        let error =
+            SqlError::new(sqlstate::UNDEFINED_TABLE, format!("the source {} does not capture {table}", source.name));
+        return Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {table}", source.name)));
+    }
+
+    let upstream = upstream_table(&session.shared, &source, table).await?;
+    let create = table_definition(&session.shared.shard, &source, &upstream, name, types)?;
+    source_control(&session.shared)?.ensure_topics(&source, vec![(upstream.topic.clone(), upstream.has_key())]).await?;
+    let missed_rows = notice_of_missed_copy(&session.shared, &source, &upstream, name);
+    let notice = joined([upstream.warning, missed_rows]);
+    if label.is_none() || session.definitions().get(name).is_some() {
+        return create_definition(session, create, *if_not_exists, TAG, notice).await;
+    }
+
+    let table = TableDefinition::parse(&create.text)?;
+    let placement = daybook_view::table_option_change(&table, daybook_sql_catalog::MEMBERS_OPTION, label.clone())?;
+    change_together(session, vec![Change::Create(create), Change::Annotate(vec![placement])]).await?;
+    Ok(Answer::Done { tag: TAG.to_owned(), notice })
+}
+
+/// The source does not copy the rows again for a new table, so the notice names the statement that does.
+fn notice_of_missed_copy(
+    shared: &EngineContext,
+    source: &DatabaseSource,
+    upstream: &UpstreamTable,
+    name: &str,
+) -> Option<String> {
+    let notice = notice_of_missed_rows(shared, name, upstream.topic.as_str())?;
+    Some(format!("{notice}; to get them, run ALTER SOURCE {} COPY TABLE {}", source.name, upstream.name))
+}
+
+/// The schemas and tables for the captured tables that no SQL table follows yet. Creates their topics.
+pub(super) async fn missing_tables(
+    session: &mut SessionState,
+    source: &SourceDefinition,
+) -> Result<(Vec<DefinitionChange>, Notices), SqlError> {
+    let source = DatabaseSource::of(source)?;
+    let control = source_control(&session.shared)?;
+    let mut tables = control.tables(&source).await?;
+
+    let definitions = session.definitions();
+    // A new source copies all rows, also into a topic that an earlier one has left.
+    let exists = definitions.get(&source.name).is_some();
+    let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| table.captured());
+    let followed: BTreeSet<_> =
+        captured.filter(|table| table.source == source.first_name()).map(|table| table.upstream.clone()).collect();
+    tables.retain(|table| source.takes(&table.name) && !table.columns.is_empty() && !followed.contains(&table.name));
+
+    let mut creates = Vec::new();
+    let mut schemas = BTreeSet::new();
+    let mut notices = Vec::new();
+    for table in &tables {
+        let about_table = |error: SqlError| {
+            let message = format!("cannot create a table for {}: {}", table.name, error.message);
+            SqlError { message, ..error }.with_hint(OTHER_NAME)
+        };
+        if schemas.insert(&table.name.schema) && !schema_exists(&definitions, &table.name.schema) {
+            creates.push(
+                schema_definition(&session.privileges, &session.definitions(), &table.name.schema)
+                    .map_err(about_table)?,
             );
-            return Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {table}", source.name)));
         }
-
-        let upstream = self.upstream_table(&source, table).await?;
-        let create = table_definition(&self.shared.shard, &source, &upstream, name, types)?;
-        self.source_control()?.ensure_topics(&source, vec![(upstream.topic.clone(), upstream.has_key())]).await?;
-        let missed_rows = self.notice_of_missed_copy(&source, &upstream, name);
-        let notice = joined([upstream.warning, missed_rows]);
-        if label.is_none() || self.definitions().get(name).is_some() {
-            return self.create(create, *if_not_exists, TAG, notice).await;
-        }
-
-        let table = TableDefinition::parse(&create.text)?;
-        let placement = daybook_view::table_option_change(&table, daybook_sql_catalog::MEMBERS_OPTION, label.clone())?;
-        self.change_together(vec![Change::Create(create), Change::Annotate(vec![placement])]).await?;
-        Ok(Answer::Done { tag: TAG.to_owned(), notice })
+        let name = free_name(&session.definitions(), &source, &table.name).map_err(about_table)?;
+        creates.push(table_definition(&session.shared.shard, &source, table, &name, &[]).map_err(about_table)?);
+        notices.extend(notice_of_missed_copy(&session.shared, &source, table, &name).filter(|_| exists));
     }
 
-    /// The source does not copy the rows again for a new table, so the notice names the statement that does.
-    fn notice_of_missed_copy(&self, source: &DatabaseSource, upstream: &UpstreamTable, name: &str) -> Option<String> {
-        let notice = self.notice_of_missed_rows(name, upstream.topic.as_str())?;
-        Some(format!("{notice}; to get them, run ALTER SOURCE {} COPY TABLE {}", source.name, upstream.name))
+    if creates.iter().map(|create| create.text.len()).sum::<usize>() > TEXT_BYTES_MAX {
+        let message = format!("the definitions of {} tables exceed {TEXT_BYTES_MAX} bytes", tables.len());
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
+            .with_hint("Begin with fewer tables, then use ALTER SOURCE … ADD TABLE and CREATE TABLES."));
     }
 
-    /// The schemas and tables for the captured tables that no SQL table follows yet. Creates their topics.
-    pub(super) async fn missing_tables(
-        &mut self,
-        source: &SourceDefinition,
-    ) -> Result<(Vec<DefinitionChange>, Notices), SqlError> {
-        let source = DatabaseSource::of(source)?;
-        let control = self.source_control()?;
-        let mut tables = control.tables(&source).await?;
+    notices.insert(0, format!("created {} table{}", tables.len(), if tables.len() == 1 { "" } else { "s" }));
+    control.ensure_topics(&source, tables.iter().map(|table| (table.topic.clone(), table.has_key())).collect()).await?;
+    Ok((creates.into_iter().map(DefinitionChange::Create).collect(), notices))
+}
 
-        let definitions = self.definitions();
-        // A new source copies all rows, also into a topic that an earlier one has left.
-        let exists = definitions.get(&source.name).is_some();
-        let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| table.captured());
-        let followed: BTreeSet<_> =
-            captured.filter(|table| table.source == source.first_name()).map(|table| table.upstream.clone()).collect();
-        tables
-            .retain(|table| source.takes(&table.name) && !table.columns.is_empty() && !followed.contains(&table.name));
+pub(super) async fn check_copy(
+    shared: &EngineContext,
+    source: &SourceDefinition,
+    table: &TableName,
+) -> Result<(), SqlError> {
+    upstream_table(shared, source, table).await.map(drop)
+}
 
-        let mut creates = Vec::new();
-        let mut schemas = BTreeSet::new();
-        let mut notices = Vec::new();
-        for table in &tables {
-            let about_table = |error: SqlError| {
-                let message = format!("cannot create a table for {}: {}", table.name, error.message);
-                SqlError { message, ..error }.with_hint(OTHER_NAME)
-            };
-            if schemas.insert(&table.name.schema) && !schema_exists(&definitions, &table.name.schema) {
-                creates.push(self.schema_definition(&table.name.schema).map_err(about_table)?);
-            }
-            let name = self.free_name(&source, &table.name).map_err(about_table)?;
-            creates.push(table_definition(&self.shared.shard, &source, table, &name, &[]).map_err(about_table)?);
-            notices.extend(self.notice_of_missed_copy(&source, table, &name).filter(|_| exists));
-        }
-
-        if creates.iter().map(|create| create.text.len()).sum::<usize>() > TEXT_BYTES_MAX {
-            let message = format!("the definitions of {} tables exceed {TEXT_BYTES_MAX} bytes", tables.len());
-            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
-                .with_hint("Begin with fewer tables, then use ALTER SOURCE … ADD TABLE and CREATE TABLES."));
-        }
-
-        notices.insert(0, format!("created {} table{}", tables.len(), if tables.len() == 1 { "" } else { "s" }));
-        control
-            .ensure_topics(&source, tables.iter().map(|table| (table.topic.clone(), table.has_key())).collect())
-            .await?;
-        Ok((creates.into_iter().map(DefinitionChange::Create).collect(), notices))
+fn free_name(
+    definitions: &SqlCatalog,
+    source: &SourceDefinition,
+    TableName { schema, table }: &TableName,
+) -> Result<String, SqlError> {
+    if SYSTEM_SCHEMAS.contains(&schema.as_str()) {
+        return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("the schema \"{schema}\" is reserved")));
     }
 
-    pub(super) async fn check_copy(&mut self, source: &SourceDefinition, table: &TableName) -> Result<(), SqlError> {
-        self.upstream_table(source, table).await.map(drop)
+    let name = stored_name(Some(schema), table);
+    let existing = definitions.get(&name).map(|found| found.kind);
+    match existing.or((name == source.name).then_some(DefinitionKind::Source)) {
+        Some(kind) => Err(refusal(&DefinitionRefusal::Exists { kind, name })),
+        None => Ok(name),
     }
+}
 
-    fn free_name(
-        &self,
-        source: &SourceDefinition,
-        TableName { schema, table }: &TableName,
-    ) -> Result<String, SqlError> {
-        if SYSTEM_SCHEMAS.contains(&schema.as_str()) {
-            return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("the schema \"{schema}\" is reserved")));
-        }
-
-        let name = stored_name(Some(schema), table);
-        let existing = self.definitions().get(&name).map(|found| found.kind);
-        match existing.or((name == source.name).then_some(DefinitionKind::Source)) {
-            Some(kind) => Err(refusal(&DefinitionRefusal::Exists { kind, name })),
-            None => Ok(name),
-        }
-    }
-
-    async fn upstream_table(&mut self, source: &SourceDefinition, name: &TableName) -> Result<UpstreamTable, SqlError> {
-        let found = self.source_control()?.tables(source).await?.into_iter().find(|table| table.name == *name);
-        found.ok_or_else(|| SqlError::invalid_parameter(format!("table {name} does not exist in the database")))
-    }
+async fn upstream_table(
+    shared: &EngineContext,
+    source: &SourceDefinition,
+    name: &TableName,
+) -> Result<UpstreamTable, SqlError> {
+    let found = source_control(shared)?.tables(source).await?.into_iter().find(|table| table.name == *name);
+    found.ok_or_else(|| SqlError::invalid_parameter(format!("table {name} does not exist in the database")))
 }
 
 fn table_definition(

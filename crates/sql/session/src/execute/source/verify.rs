@@ -20,228 +20,236 @@ use daybook_text::sqlstate;
 use futures::TryStreamExt;
 use tokio::time::{Instant, sleep};
 
+use super::lookup::{defined_source, refuse_mirror, source_control};
 use super::range_checksums::{RangeChecksums, RowDifferences, Side};
-use super::wait::{Obstacle, Patience, RETRY_PAUSE};
+use super::wait::{Obstacle, Patience, RETRY_PAUSE, blocked_error, catch_up_source};
 use crate::Answer;
 use crate::catalog::sources::{TableReport, verified};
+use crate::execute::placement::refuse_absent_table;
 use crate::interruptible_plan::interruptible;
+use crate::interruption::check_interruption;
+use crate::privileges::Privileges;
 use crate::removed_input::last_loss;
-use crate::running_statement::check_interruption;
-use crate::session::Session;
+use crate::session_state::SessionState;
+use crate::settings::Settings;
 
 /// How often the rows of a table are read, if compaction or an erasure changes its topic meanwhile.
 const ATTEMPTS_MAX: usize = 3;
 
-impl Session {
-    /// Without `tables`, it verifies all.
-    pub(super) async fn verify_source(
-        &mut self,
-        name: &str,
-        tables: &[TableName],
-        repairs: bool,
-    ) -> Result<Answer, SqlError> {
-        self.refuse_in_transaction("VERIFY SOURCE")?;
-        self.refuse_mirror(name, "VERIFY SOURCE")?;
-        let action = if repairs { "repair_source" } else { "verify_source" };
-        self.privileges.identity.audit_change(action, Resource::view(name), None);
+/// Without `tables`, it verifies all.
+pub(super) async fn verify_source(
+    session: &mut SessionState,
+    name: &str,
+    tables: &[TableName],
+    repairs: bool,
+) -> Result<Answer, SqlError> {
+    session.transaction.refuse_in_transaction("VERIFY SOURCE")?;
+    refuse_mirror(&session.shared, name, "VERIFY SOURCE")?;
+    let action = if repairs { "repair_source" } else { "verify_source" };
+    session.privileges.identity.audit_change(action, Resource::view(name), None);
+
+    let id = uuid::Uuid::new_v4().as_u64_pair().1;
+    let request = VerifyRequest { id, source: name.to_owned(), tables: tables.to_vec(), repairs };
+    let compared = compare_topics(&session.privileges, &session.settings, &request).await?;
+    session.saw(compared.lsn).await;
+
+    let mut reports = Vec::new();
+    for table in compared.tables {
+        reports.push(report_table(session, table, repairs).await?);
+    }
+    verified(reports)
+}
+
+/// Fails if one of the tables of `sink` differs from its database, because the source does not get all its changes.
+/// Only tables for which the source has a warning are compared.
+pub(crate) async fn refuse_missed_changes(session: &mut SessionState, sink: &SinkDefinition) -> Result<(), SqlError> {
+    let definitions = session.definitions();
+    let mut captured = definitions.captured_inputs(&sink.name);
+    captured.extend(definitions.tables_of_sink(sink).iter().flat_map(|table| definitions.captured_inputs(&table.name)));
+    let topics = BTreeSet::from_iter(captured.iter().map(|table| &table.topic));
+    let sources = BTreeSet::from_iter(captured.iter().filter_map(|table| Some(&definitions.source_of(table)?.name)));
+
+    for source in sources {
+        let control = source_control(&session.shared)?;
+        let known = control.status(source).map(|status| status.differences).unwrap_or_default();
+        let mut tables = control.tables(&defined_source(&session.shared, source)?.0).await?;
+        tables.retain(|table| topics.contains(&table.topic));
+        tables.retain(|table| table.warning.is_some() || known.iter().any(|(topic, _)| *topic == table.topic));
+        if tables.is_empty() {
+            continue;
+        }
 
         let id = uuid::Uuid::new_v4().as_u64_pair().1;
-        let request = VerifyRequest { id, source: name.to_owned(), tables: tables.to_vec(), repairs };
-        let compared = self.compare_topics(&request).await?;
-        self.saw(compared.lsn).await;
-
-        let mut reports = Vec::new();
-        for table in compared.tables {
-            reports.push(self.report_table(table, repairs).await?);
+        let tables = tables.into_iter().map(|table| table.name).collect();
+        let request = VerifyRequest { id, source: source.clone(), tables, repairs: false };
+        let is_equal = |table: &VerifiedTable| table.difference.as_ref().is_ok_and(|found| found.count() == 0);
+        if !compare_topics(&session.privileges, &session.settings, &request).await?.tables.iter().all(is_equal) {
+            let message = format!("a table of sink \"{}\" differs from its captured database", sink.name);
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_detail("its source does not get all its changes, for example without a replica identity")
+                .with_hint("run VERIFY SOURCE … REPAIR, and then repeat this statement"));
         }
-        verified(reports)
     }
+    Ok(())
+}
 
-    /// Fails if one of the tables of `sink` differs from its database, because the source does not get all its changes.
-    /// Only tables for which the source has a warning are compared.
-    pub(in crate::execute) async fn refuse_missed_changes(&mut self, sink: &SinkDefinition) -> Result<(), SqlError> {
-        let definitions = self.definitions();
-        let mut captured = definitions.captured_inputs(&sink.name);
-        captured
-            .extend(definitions.tables_of_sink(sink).iter().flat_map(|table| definitions.captured_inputs(&table.name)));
-        let topics = BTreeSet::from_iter(captured.iter().map(|table| &table.topic));
-        let sources =
-            BTreeSet::from_iter(captured.iter().filter_map(|table| Some(&definitions.source_of(table)?.name)));
+/// Waits as long as the source works, and for `daybook.wait_ms` while it does not.
+async fn compare_topics(
+    privileges: &Privileges,
+    settings: &Settings,
+    request: &VerifyRequest,
+) -> Result<Verified, SqlError> {
+    let what = format!("source \"{}\" cannot be verified", request.source);
+    let mut patience = Patience { since: Instant::now(), limit: settings.wait() };
 
-        for source in sources {
-            let control = self.source_control()?;
-            let known = control.status(source).map(|status| status.differences).unwrap_or_default();
-            let mut tables = control.tables(&self.defined_source(source)?.0).await?;
-            tables.retain(|table| topics.contains(&table.topic));
-            tables.retain(|table| table.warning.is_some() || known.iter().any(|(topic, _)| *topic == table.topic));
-            if tables.is_empty() {
+    // This also finds new and altered tables.
+    let is_needed = |table: &SourceTable| {
+        !table.is_stopped() && (request.tables.is_empty() || request.tables.contains(&table.name))
+    };
+    let caught_up = catch_up_source(&privileges.shared, &request.source, patience, is_needed).await?;
+    caught_up.map_err(|obstacle| blocked_error(privileges, &what, &obstacle, patience))?;
+
+    let control = source_control(&privileges.shared)?;
+    loop {
+        let obstacle = match control.verify(request).await {
+            Ok(Polled::Reached(verified)) => return Ok(verified),
+            Ok(Polled::NotYet(SourceState::Copying | SourceState::Streaming)) => {
+                patience.since = Instant::now();
                 continue;
             }
-
-            let id = uuid::Uuid::new_v4().as_u64_pair().1;
-            let tables = tables.into_iter().map(|table| table.name).collect();
-            let request = VerifyRequest { id, source: source.clone(), tables, repairs: false };
-            let is_equal = |table: &VerifiedTable| table.difference.as_ref().is_ok_and(|found| found.count() == 0);
-            if !self.compare_topics(&request).await?.tables.iter().all(is_equal) {
-                let message = format!("a table of sink \"{}\" differs from its captured database", sink.name);
-                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .with_detail("its source does not get all its changes, for example without a replica identity")
-                    .with_hint("run VERIFY SOURCE … REPAIR, and then repeat this statement"));
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits as long as the source works, and for `daybook.wait_ms` while it does not.
-    async fn compare_topics(&mut self, request: &VerifyRequest) -> Result<Verified, SqlError> {
-        let what = format!("source \"{}\" cannot be verified", request.source);
-        let mut patience = Patience { since: Instant::now(), limit: self.settings.wait() };
-
-        // This also finds new and altered tables.
-        let is_needed = |table: &SourceTable| {
-            !table.is_stopped() && (request.tables.is_empty() || request.tables.contains(&table.name))
+            Ok(Polled::NotYet(state)) => Obstacle::Source(state),
+            Err(error) if error.sqlstate == sqlstate::CANNOT_CONNECT_NOW => Obstacle::Leader(error),
+            Err(error) => return Err(error),
         };
-        let caught_up = self.catch_up_source(&request.source, patience, is_needed).await?;
-        caught_up.map_err(|obstacle| self.blocked(&what, &obstacle, patience))?;
-
-        let control = self.source_control()?;
-        loop {
-            let obstacle = match control.verify(request).await {
-                Ok(Polled::Reached(verified)) => return Ok(verified),
-                Ok(Polled::NotYet(SourceState::Copying | SourceState::Streaming)) => {
-                    patience.since = Instant::now();
-                    continue;
-                }
-                Ok(Polled::NotYet(state)) => Obstacle::Source(state),
-                Err(error) if error.sqlstate == sqlstate::CANNOT_CONNECT_NOW => Obstacle::Leader(error),
-                Err(error) => return Err(error),
-            };
-            if obstacle.needs_operator() || patience.since.elapsed() > patience.limit {
-                return Err(self.blocked(&what, &obstacle, patience));
-            }
-            sleep(RETRY_PAUSE).await;
+        if obstacle.needs_operator() || patience.since.elapsed() > patience.limit {
+            return Err(blocked_error(privileges, &what, &obstacle, patience));
         }
-    }
-
-    /// Adds the differences of the SQL tables to those of their topic.
-    async fn report_table(&mut self, table: VerifiedTable, repairs: bool) -> Result<TableReport, SqlError> {
-        let mut report = TableReport { table: table.name.to_string(), ..TableReport::default() };
-        let topic = match table.difference {
-            Ok(topic) => topic,
-            Err(problem) => return Ok(TableReport { problems: vec![problem], ..report }),
-        };
-
-        report.rows = Some(topic.rows);
-        if let Some(cause) = topic.uncertainty.as_ref().filter(|_| !topic.is_published) {
-            let problem = format!("the rows cannot be compared: {cause}. REPAIR writes all rows again.");
-            return Ok(TableReport { problems: vec![problem], ..report });
-        }
-
-        report.is_compared = true;
-        report.repaired = if topic.is_published { topic.count() } else { 0 };
-        let missing = topic.missing;
-        let different = topic.different;
-        let extra = topic.extra;
-        add(&mut report, RowDifferences { missing, different, extra, examples: topic.examples }, "");
-
-        let definitions = self.definitions();
-        let has_topic = |item: &&Arc<CatalogItem>| item.captured().is_some_and(|own| own.topic == table.topic);
-        for item in Vec::from_iter(definitions.of_kind(DefinitionKind::Table).filter(has_topic).cloned()) {
-            if let Err(error) = self.verify_rows(&item, repairs, &mut report).await {
-                check_interruption()?;
-                report.problems.push(format!("table \"{}\": {}", item.name, error.message));
-            }
-        }
-        Ok(report)
-    }
-
-    async fn verify_rows(
-        &mut self,
-        item: &Arc<CatalogItem>,
-        repairs: bool,
-        report: &mut TableReport,
-    ) -> Result<(), SqlError> {
-        self.refuse_absent_table(item, "verify")?;
-        let found = self.compare_rows(item).await?;
-        let count = found.count();
-        let stored = self.shared.views.table(item);
-        add(report, found, &format!(" in table \"{}\"", item.name));
-
-        let Some(stored) = stored else { return Ok(()) };
-        report.rejected = report.rejected.max(stored.counts().0.rejected);
-        if count == 0 || !repairs {
-            return Ok(());
-        }
-
-        let table = item.table()?;
-        let topic = self.shared.shard.catalog().topic(&table.topic).map(|topic| topic.id);
-        if topic.is_none_or(|topic| last_loss(table, &self.shared.shard.topic_history(topic)) > table.stored_since()) {
-            let message = "its rows differ from its topic, which has lost records; drop the table and create it again";
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-        }
-
-        stored.rebuild().await;
-        report.repaired += count.saturating_sub(self.compare_rows(item).await?.count());
-        Ok(())
-    }
-
-    async fn compare_rows(&mut self, item: &Arc<CatalogItem>) -> Result<RowDifferences, SqlError> {
-        let shard = self.shared.shard.clone();
-        let table = item.table()?;
-        let removals = || {
-            let topic = shard.catalog().topic(&table.topic).map(|topic| topic.id);
-            topic.map(|topic| (shard.topic_history(topic), shard.erasures().last_of(topic)))
-        };
-
-        for _ in 0..ATTEMPTS_MAX {
-            let first = self.read_both_sides(item, RangeChecksums::new(table.primary_key.clone())).await?;
-            let Some(second) = first.next_pass() else { return Ok(RowDifferences::default()) };
-
-            let before = removals();
-            let found = self.read_both_sides(item, second).await?.differences();
-            if found.count() == 0 || removals() == before {
-                return Ok(found);
-            }
-        }
-        let message = "records were removed from its topic during each comparison; try again";
-        Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message))
-    }
-
-    /// Adds the rows that a query reads now, and those that the topic has at the same LSN.
-    async fn read_both_sides(
-        &mut self,
-        item: &Arc<CatalogItem>,
-        mut checksums: RangeChecksums,
-    ) -> Result<RangeChecksums, SqlError> {
-        let Named::Table(provider) = self.names().defined(item)? else {
-            return Err(SqlError::unknown_relation(&item.name));
-        };
-        let context = self.context();
-        let cut = self.shared.shard.cut();
-        self.at.set(cut.clone());
-        for flag in [&self.at.is_as_of, &self.at.is_past, &self.at.may_choose_again] {
-            flag.store(false, Ordering::Relaxed);
-        }
-
-        let scan = provider.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
-        let mut batches = execute_stream(interruptible(scan)?, context.task()).map_err(to_sql_error)?;
-        while let Some(rows) = batches.try_next().await.map_err(to_sql_error)? {
-            checksums.add(Side::Actual, &rows)?;
-        }
-
-        let views = self.shared.views.clone();
-        let item = Arc::clone(item);
-        let replay = move || -> Result<RangeChecksums, SqlError> {
-            views.replay_table(item.table()?, &cut, check_interruption, |rows| checksums.add(Side::Expected, rows))?;
-            Ok(checksums)
-        };
-        let replayed = tokio::task::spawn_blocking(daybook_account::inherit(replay)).await;
-        replayed.map_err(|error| SqlError::internal(error.to_string()))?
+        sleep(RETRY_PAUSE).await;
     }
 }
 
-/// `place` follows each example.
-fn add(report: &mut TableReport, found: RowDifferences, place: &str) {
+/// Adds the differences of the SQL tables to those of their topic.
+async fn report_table(
+    session: &mut SessionState,
+    table: VerifiedTable,
+    repairs: bool,
+) -> Result<TableReport, SqlError> {
+    let mut report = TableReport { table: table.name.to_string(), ..TableReport::default() };
+    let topic = match table.difference {
+        Ok(topic) => topic,
+        Err(problem) => return Ok(TableReport { problems: vec![problem], ..report }),
+    };
+
+    report.rows = Some(topic.rows);
+    if let Some(cause) = topic.uncertainty.as_ref().filter(|_| !topic.is_published) {
+        let problem = format!("the rows cannot be compared: {cause}. REPAIR writes all rows again.");
+        return Ok(TableReport { problems: vec![problem], ..report });
+    }
+
+    report.is_compared = true;
+    report.repaired = if topic.is_published { topic.count() } else { 0 };
+    let missing = topic.missing;
+    let different = topic.different;
+    let extra = topic.extra;
+    add(&mut report, RowDifferences { missing, different, extra, examples: topic.examples }, "");
+
+    let definitions = session.definitions();
+    let has_topic = |item: &&Arc<CatalogItem>| item.captured().is_some_and(|own| own.topic == table.topic);
+    for item in Vec::from_iter(definitions.of_kind(DefinitionKind::Table).filter(has_topic).cloned()) {
+        if let Err(error) = verify_rows(session, &item, repairs, &mut report).await {
+            check_interruption()?;
+            report.problems.push(format!("table \"{}\": {}", item.name, error.message));
+        }
+    }
+    Ok(report)
+}
+
+async fn verify_rows(
+    session: &mut SessionState,
+    item: &Arc<CatalogItem>,
+    repairs: bool,
+    report: &mut TableReport,
+) -> Result<(), SqlError> {
+    refuse_absent_table(&session.shared, item, "verify")?;
+    let found = compare_rows(session, item).await?;
+    let count = found.count();
+    let stored = session.shared.views.table(item);
+    add(report, found, &format!(" in table \"{}\"", item.name));
+
+    let Some(stored) = stored else { return Ok(()) };
+    report.rejected = report.rejected.max(stored.counts().0.rejected);
+    if count == 0 || !repairs {
+        return Ok(());
+    }
+
+    let table = item.table()?;
+    let topic = session.shared.shard.catalog().topic(&table.topic).map(|topic| topic.id);
+    if topic.is_none_or(|topic| last_loss(table, &session.shared.shard.topic_history(topic)) > table.stored_since()) {
+        let message = "its rows differ from its topic, which has lost records; drop the table and create it again";
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+
+    stored.rebuild().await;
+    report.repaired += count.saturating_sub(compare_rows(session, item).await?.count());
+    Ok(())
+}
+
+async fn compare_rows(session: &mut SessionState, item: &Arc<CatalogItem>) -> Result<RowDifferences, SqlError> {
+    let shard = session.shared.shard.clone();
+    let table = item.table()?;
+    let removals = || {
+        let topic = shard.catalog().topic(&table.topic).map(|topic| topic.id);
+        topic.map(|topic| (shard.topic_history(topic), shard.erasures().last_of(topic)))
+    };
+
+    for _ in 0..ATTEMPTS_MAX {
+        let first = read_both_sides(session, item, RangeChecksums::new(table.primary_key.clone())).await?;
+        let Some(second) = first.next_pass() else { return Ok(RowDifferences::default()) };
+
+        let before = removals();
+        let found = read_both_sides(session, item, second).await?.differences();
+        if found.count() == 0 || removals() == before {
+            return Ok(found);
+        }
+    }
+    let message = "records were removed from its topic during each comparison; try again";
+    Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message))
+}
+
+/// Adds the rows that a query reads now, and those that the topic has at the same LSN.
+async fn read_both_sides(
+    session: &mut SessionState,
+    item: &Arc<CatalogItem>,
+    mut checksums: RangeChecksums,
+) -> Result<RangeChecksums, SqlError> {
+    let Named::Table(provider) = session.names().defined(item)? else {
+        return Err(SqlError::unknown_relation(&item.name));
+    };
+    let context = session.context();
+    let cut = session.shared.shard.cut();
+    session.at.set(cut.clone());
+    for flag in [&session.at.is_as_of, &session.at.is_past, &session.at.may_choose_again] {
+        flag.store(false, Ordering::Relaxed);
+    }
+
+    let scan = provider.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
+    let mut batches = execute_stream(interruptible(scan)?, context.task()).map_err(to_sql_error)?;
+    while let Some(rows) = batches.try_next().await.map_err(to_sql_error)? {
+        checksums.add(Side::Actual, &rows)?;
+    }
+
+    let views = session.shared.views.clone();
+    let item = Arc::clone(item);
+    let replay = move || -> Result<RangeChecksums, SqlError> {
+        views.replay_table(item.table()?, &cut, check_interruption, |rows| checksums.add(Side::Expected, rows))?;
+        Ok(checksums)
+    };
+    let replayed = tokio::task::spawn_blocking(daybook_account::inherit(replay)).await;
+    replayed.map_err(|error| SqlError::internal(error.to_string()))?
+}
+
+/// `location` follows each example.
+fn add(report: &mut TableReport, found: RowDifferences, location: &str) {
     report.missing += found.missing;
     report.different += found.different;
     report.extra += found.extra;
@@ -252,6 +260,6 @@ fn add(report: &mut TableReport, found: RowDifferences, place: &str) {
             RowDifference::Different => "different",
             RowDifference::Extra => "extra",
         };
-        format!("{kind}: {key}{place}")
+        format!("{kind}: {key}{location}")
     }));
 }

@@ -10,18 +10,23 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
 use daybook_source::{CaughtUp, Polled, SourceControl, SourceState, SourceTable};
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::explained;
+use super::lookup::{explained, refuse_mirror, source_control};
 use crate::Answer;
 use crate::catalog::sources::waited;
 use crate::define_error::refusal;
-use crate::names::Uses;
+use crate::engine_context::EngineContext;
+use crate::plan_inputs::Uses;
 use crate::position::SOURCES_TOKEN;
-use crate::privileges::Readable;
-use crate::session::Session;
+use crate::privileges::Privileges;
+use crate::privileges::readable::Readable;
+use crate::session_state::SessionState;
+use crate::settings::Settings;
+use crate::transaction::Transaction;
 
 /// The pause before the next request, while a table is copied or no leader answers.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -46,183 +51,196 @@ pub(super) enum Obstacle {
     Log(Lsn),
 }
 
-impl Session {
-    /// `WAIT FOR SOURCE`. It waits for all copies, but only counts the stopped tables.
-    pub(super) async fn wait_for_database(&mut self, name: &str, limit: Duration) -> Result<Answer, SqlError> {
-        self.refuse_mirror(name, "WAIT FOR SOURCE")?;
-        let caught_up = self.wait_for_tables(name, limit, |table| !table.is_stopped()).await?;
+/// `WAIT FOR SOURCE`. It waits for all copies, but only counts the stopped tables.
+pub(super) async fn wait_for_database(
+    session: &mut SessionState,
+    name: &str,
+    limit: Duration,
+) -> Result<Answer, SqlError> {
+    refuse_mirror(&session.shared, name, "WAIT FOR SOURCE")?;
+    let caught_up = wait_for_tables(&session.privileges, name, limit, |table| !table.is_stopped()).await?;
 
-        if self.transaction.snapshot.is_some() {
-            let notice = SqlError::new(sqlstate::WARNING, "this transaction continues to read an earlier state");
-            self.at.notices.push(notice.with_hint("wait before the first query of the transaction"));
-        } else if self.keeps_snapshot() {
-            self.transaction.sources.insert(name.to_owned(), caught_up.clone());
-        }
-        self.last_lsn = Some(caught_up.lsn);
-        waited(&caught_up, self.shared.shard.token(caught_up.lsn).to_string())
+    if session.transaction.snapshot.is_some() {
+        let notice = SqlError::new(sqlstate::WARNING, "this transaction continues to read an earlier state");
+        session.at.notices.push(notice.with_hint("wait before the first query of the transaction"));
+    } else if session.transaction.keeps_snapshot() {
+        session.transaction.sources.insert(name.to_owned(), caught_up.clone());
+    }
+    session.last_lsn = Some(caught_up.lsn);
+    waited(&caught_up, session.shared.shard.token(caught_up.lsn).to_string())
+}
+
+/// Like `catch_up_source`, for a statement that may name the source in its error.
+pub(crate) async fn wait_for_tables(
+    privileges: &Privileges,
+    name: &str,
+    limit: Duration,
+    is_needed: impl Fn(&SourceTable) -> bool,
+) -> Result<CaughtUp, SqlError> {
+    let patience = Patience { since: Instant::now(), limit };
+    catch_up_source(&privileges.shared, name, patience, is_needed).await?.map_err(|obstacle| {
+        blocked_error(
+            privileges,
+            &format!("source \"{name}\" has not caught up with its database"),
+            &obstacle,
+            patience,
+        )
+    })
+}
+
+/// Whether queries must call `wait_for_inputs`.
+pub(crate) fn has_sources_token(settings: &Settings) -> bool {
+    settings.token() == SOURCES_TOKEN
+}
+
+/// Waits for the sources behind a query. Afterwards this member has applied their entries.
+pub(crate) async fn wait_for_inputs(session: &mut SessionState, uses: &Uses) -> Result<(), SqlError> {
+    let topics = Vec::from_iter(uses.reads.iter().filter_map(|read| match read {
+        Readable::Topic(topic) => Some(topic.clone()),
+        _ => None,
+    }));
+    if session.transaction.snapshot.is_some() {
+        return check_snapshot(
+            &session.transaction,
+            &source_inputs(&session.shared, &session.definitions(), &uses.definitions, &topics)?,
+        );
     }
 
-    /// Like [`Self::catch_up_source`], for a statement that may name the source in its error.
-    pub(crate) async fn wait_for_tables(
-        &mut self,
-        name: &str,
-        limit: Duration,
-        is_needed: impl Fn(&SourceTable) -> bool,
-    ) -> Result<CaughtUp, SqlError> {
-        let patience = Patience { since: Instant::now(), limit };
-        self.catch_up_source(name, patience, is_needed).await?.map_err(|obstacle| {
-            self.blocked(&format!("source \"{name}\" has not caught up with its database"), &obstacle, patience)
-        })
+    let reached = wait_for_sources(session, &uses.definitions, &topics, session.settings.wait()).await?;
+    if session.transaction.keeps_snapshot() {
+        session.transaction.sources.extend(reached);
+    }
+    Ok(())
+}
+
+/// Waits for the sources behind these definitions and topics. Returns what each of them has reached.
+pub(crate) async fn wait_for_sources(
+    session: &mut SessionState,
+    definitions: &[String],
+    topics: &[String],
+    limit: Duration,
+) -> Result<BTreeMap<String, CaughtUp>, SqlError> {
+    let patience = Patience { since: Instant::now(), limit };
+    let mut reached = BTreeMap::new();
+    for (source, relations) in source_inputs(&session.shared, &session.definitions(), definitions, topics)? {
+        let caught_up =
+            catch_up_source(&session.shared, &source, patience, |table| relations.contains_key(&table.topic)).await?;
+        let caught_up = caught_up.map_err(|obstacle| {
+            let of_table = if let Obstacle::Table(table) = &obstacle { relations.get(&table.topic) } else { None };
+            let relation = of_table.or(relations.values().next()).map_or("", String::as_str);
+            blocked_error(&session.privileges, &lacks_changes(relation), &obstacle, patience)
+        })?;
+        reached.insert(source, caught_up);
     }
 
-    /// Whether queries must call [`Self::wait_for_inputs`].
-    pub(crate) fn has_sources_token(&self) -> bool {
-        self.settings.token() == SOURCES_TOKEN
+    // The source may have found meanwhile that a table was dropped.
+    source_inputs(&session.shared, &session.definitions(), definitions, topics).map(|_| reached)
+}
+
+/// Waits until the source has caught up, and no table that `is_needed` is being copied or stopped.
+pub(super) async fn catch_up_source(
+    shared: &EngineContext,
+    name: &str,
+    patience: Patience,
+    is_needed: impl Fn(&SourceTable) -> bool,
+) -> Result<Result<CaughtUp, Obstacle>, SqlError> {
+    if !shared.views.stores_attributes() {
+        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
     }
 
-    /// Waits for the sources behind a query. Afterwards this member has applied their entries.
-    pub(crate) async fn wait_for_inputs(&mut self, uses: &Uses) -> Result<(), SqlError> {
-        let topics = Vec::from_iter(uses.reads.iter().filter_map(|read| match read {
-            Readable::Topic(topic) => Some(topic.clone()),
-            _ => None,
-        }));
-        if self.transaction.snapshot.is_some() {
-            return self.check_snapshot(&self.source_inputs(&uses.definitions, &topics)?);
-        }
+    let control = source_control(shared)?;
+    let shard = shared.shard.clone();
+    let mut obstacle = Obstacle::Source(SourceState::Streaming);
+    let attempts = async {
+        let caught_up = ask_until_reached(&*control, name, patience.since, is_needed, &mut obstacle).await?;
+        obstacle = Obstacle::Log(caught_up.lsn);
+        shard.wait_applied(caught_up.lsn).await;
+        Some(caught_up)
+    };
+    let caught_up = timeout_at(patience.since + patience.limit, attempts).await;
+    Ok(caught_up.ok().flatten().ok_or(obstacle))
+}
 
-        let reached = self.wait_for_sources(&uses.definitions, &topics, self.settings.wait()).await?;
-        if self.keeps_snapshot() {
-            self.transaction.sources.extend(reached);
-        }
-        Ok(())
-    }
-
-    /// Waits for the sources behind these definitions and topics. Returns what each of them has reached.
-    pub(crate) async fn wait_for_sources(
-        &mut self,
-        definitions: &[String],
-        topics: &[String],
-        limit: Duration,
-    ) -> Result<BTreeMap<String, CaughtUp>, SqlError> {
-        let patience = Patience { since: Instant::now(), limit };
-        let mut reached = BTreeMap::new();
-        for (source, relations) in self.source_inputs(definitions, topics)? {
-            let caught_up =
-                self.catch_up_source(&source, patience, |table| relations.contains_key(&table.topic)).await?;
-            let caught_up = caught_up.map_err(|obstacle| {
-                let of_table = if let Obstacle::Table(table) = &obstacle { relations.get(&table.topic) } else { None };
-                let relation = of_table.or(relations.values().next()).map_or("", String::as_str);
-                self.blocked(&lacks_changes(relation), &obstacle, patience)
-            })?;
-            reached.insert(source, caught_up);
-        }
-
-        // The source may have found meanwhile that a table was dropped.
-        self.source_inputs(definitions, topics).map(|_| reached)
-    }
-
-    /// Waits until the source has caught up, and no table that `is_needed` is being copied or stopped.
-    pub(super) async fn catch_up_source(
-        &mut self,
-        name: &str,
-        patience: Patience,
-        is_needed: impl Fn(&SourceTable) -> bool,
-    ) -> Result<Result<CaughtUp, Obstacle>, SqlError> {
-        if !self.shared.views.stores_attributes() {
-            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-        }
-
-        let control = self.source_control()?;
-        let shard = self.shared.shard.clone();
-        let mut obstacle = Obstacle::Source(SourceState::Streaming);
-        let attempts = async {
-            let caught_up = ask_until_reached(&*control, name, patience.since, is_needed, &mut obstacle).await?;
-            obstacle = Obstacle::Log(caught_up.lsn);
-            shard.wait_applied(caught_up.lsn).await;
-            Some(caught_up)
+/// A transaction cannot wait after its first query, because all its statements read the same state.
+fn check_snapshot(transaction: &Transaction, inputs: &Inputs) -> Result<(), SqlError> {
+    for (source, relations) in inputs {
+        let reached = transaction.sources.get(source);
+        let has = |topic: &String| {
+            reached.is_some_and(|reached| reached.unfinished.iter().all(|table| table.topic != *topic))
         };
-        let caught_up = timeout_at(patience.since + patience.limit, attempts).await;
-        Ok(caught_up.ok().flatten().ok_or(obstacle))
+        if let Some((_, relation)) = relations.iter().find(|(topic, _)| !has(topic)) {
+            let message = format!("{}: the transaction began to read without waiting for it", lacks_changes(relation));
+            return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
+                .with_hint("read it in the first query of the transaction, or begin with WAIT FOR SOURCE"));
+        }
     }
+    Ok(())
+}
 
-    /// A transaction cannot wait after its first query, because all its statements read the same state.
-    fn check_snapshot(&self, inputs: &Inputs) -> Result<(), SqlError> {
-        for (source, relations) in inputs {
-            let reached = self.transaction.sources.get(source);
-            let has = |topic: &String| {
-                reached.is_some_and(|reached| reached.unfinished.iter().all(|table| table.topic != *topic))
-            };
-            if let Some((_, relation)) = relations.iter().find(|(topic, _)| !has(topic)) {
-                let message =
-                    format!("{}: the transaction began to read without waiting for it", lacks_changes(relation));
-                return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
-                    .with_hint("read it in the first query of the transaction, or begin with WAIT FOR SOURCE"));
+/// Fails for a table that no source captures any longer.
+fn source_inputs(
+    shared: &EngineContext,
+    definitions: &SqlCatalog,
+    names: &[String],
+    topics: &[String],
+) -> Result<Inputs, SqlError> {
+    let mut inputs = Inputs::new();
+    let mut add = |source: String, topic: &str, relation: &str| {
+        inputs.entry(source).or_default().entry(topic.to_owned()).or_insert_with(|| relation.to_owned());
+    };
+
+    let mut seen = BTreeSet::new();
+    for relation in names {
+        let mut ahead = vec![relation];
+        while let Some(name) = ahead.pop() {
+            let Some(item) = definitions.get(name).filter(|_| seen.insert(name)) else { continue };
+            ahead.extend(definitions.inputs_of(item).map(|input| &input.name));
+
+            if let Some(table) = item.captured() {
+                let source = definitions.source_of(table).filter(|_| !table.is_missing);
+                add(source.ok_or_else(|| not_captured(relation))?.name.clone(), &table.topic, relation);
+            } else if item.kind == DefinitionKind::Table
+                && let Ok(table) = item.table()
+                && let Some(source) = shared.shard.capturing_source(table.topic.clone())
+            {
+                add(source, &table.topic, relation);
             }
         }
-        Ok(())
     }
 
-    /// Fails for a table that no source captures any longer.
-    fn source_inputs(&self, names: &[String], topics: &[String]) -> Result<Inputs, SqlError> {
-        let definitions = self.definitions();
-        let mut inputs = Inputs::new();
-        let mut add = |source: String, topic: &str, relation: &str| {
-            inputs.entry(source).or_default().entry(topic.to_owned()).or_insert_with(|| relation.to_owned());
-        };
-
-        let mut seen = BTreeSet::new();
-        for relation in names {
-            let mut ahead = vec![relation];
-            while let Some(name) = ahead.pop() {
-                let Some(item) = definitions.get(name).filter(|_| seen.insert(name)) else { continue };
-                ahead.extend(definitions.inputs_of(item).map(|input| &input.name));
-
-                if let Some(table) = item.captured() {
-                    let source = definitions.source_of(table).filter(|_| !table.is_missing);
-                    add(source.ok_or_else(|| not_captured(relation))?.name.clone(), &table.topic, relation);
-                } else if item.kind == DefinitionKind::Table
-                    && let Ok(table) = item.table()
-                    && let Some(source) = self.shared.shard.capturing_source(table.topic.clone())
-                {
-                    add(source, &table.topic, relation);
-                }
-            }
+    for topic in topics {
+        if let Some(source) = shared.shard.capturing_source(topic.clone()) {
+            add(source, topic, topic);
         }
+    }
+    Ok(inputs)
+}
 
-        for topic in topics {
-            if let Some(source) = self.shared.shard.capturing_source(topic.clone()) {
-                add(source, topic, topic);
-            }
+pub(super) fn blocked_error(privileges: &Privileges, what: &str, obstacle: &Obstacle, patience: Patience) -> SqlError {
+    let (cause, detail) = match obstacle {
+        Obstacle::Source(SourceState::Streaming) => ("the source is behind".to_owned(), None),
+        Obstacle::Source(state) => (format!("the source is {}", state.name()), explained(state)),
+        Obstacle::Table(table) => {
+            let reason = table.stop.as_ref().map(|stop| format!(": {}. {}", stop.reason, stop.remedy));
+            let state = if table.is_stopped() { "stopped" } else { "still being copied" };
+            (
+                format!("a table is {state}"),
+                Some(format!("it is the table {}{}", table.name, reason.unwrap_or_default())),
+            )
         }
-        Ok(inputs)
-    }
+        Obstacle::Leader(error) => (error.message.clone(), None),
+        Obstacle::Log(lsn) => (format!("this member has not reached LSN {lsn}"), None),
+    };
 
-    pub(super) fn blocked(&self, what: &str, obstacle: &Obstacle, patience: Patience) -> SqlError {
-        let (cause, detail) = match obstacle {
-            Obstacle::Source(SourceState::Streaming) => ("the source is behind".to_owned(), None),
-            Obstacle::Source(state) => (format!("the source is {}", state.name()), explained(state)),
-            Obstacle::Table(table) => {
-                let reason = table.stop.as_ref().map(|stop| format!(": {}. {}", stop.reason, stop.remedy));
-                let state = if table.is_stopped() { "stopped" } else { "still being copied" };
-                (
-                    format!("a table is {state}"),
-                    Some(format!("it is the table {}{}", table.name, reason.unwrap_or_default())),
-                )
-            }
-            Obstacle::Leader(error) => (error.message.clone(), None),
-            Obstacle::Log(lsn) => (format!("this member has not reached LSN {lsn}"), None),
-        };
-
-        let error = if obstacle.needs_operator() {
-            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{what}: {cause}"))
-                .with_hint("daybook.sources and daybook.source_tables have the details")
-        } else {
-            SqlError::new(sqlstate::QUERY_CANCELED, format!("{what} after {} ms: {cause}", patience.limit.as_millis()))
-                .with_hint("use TIMEOUT or daybook.wait_ms to wait longer; daybook.sources shows the lag")
-        };
-        let sees_sources = self.privileges.permits(Operation::Describe, Resource::CLUSTER);
-        SqlError { detail: detail.filter(|_| sees_sources), ..error }
-    }
+    let error = if obstacle.needs_operator() {
+        SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{what}: {cause}"))
+            .with_hint("daybook.sources and daybook.source_tables have the details")
+    } else {
+        SqlError::new(sqlstate::QUERY_CANCELED, format!("{what} after {} ms: {cause}", patience.limit.as_millis()))
+            .with_hint("use TIMEOUT or daybook.wait_ms to wait longer; daybook.sources shows the lag")
+    };
+    let sees_sources = privileges.permits(Operation::Describe, Resource::CLUSTER);
+    SqlError { detail: detail.filter(|_| sees_sources), ..error }
 }
 
 impl Obstacle {

@@ -10,14 +10,14 @@ use daybook_text::sqlstate;
 use daybook_view::IndexKey;
 use daybook_write::{Encoded, Found, KeySet, RowError, Table};
 
-use super::rows::Run;
-use super::unique::{Claims, UniqueIndex};
+use super::run::Run;
+use super::unique_claims::{Claims, UniqueIndex};
 use crate::SqlError;
 use crate::statement::write::{ConflictAction, OnConflict};
 
 /// The violations that `ON CONFLICT` handles. All others are errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Arbiter {
+pub(crate) enum Arbiter {
     Any,
     PrimaryKey,
     /// With its number among the unique indexes of the table.

@@ -4,150 +4,126 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use daybook_auth::Operation;
-use daybook_command::{DefinitionId, DefinitionRefusal};
+use daybook_command::DefinitionRefusal;
 use daybook_record::Record;
 use daybook_relation::TableDefinition;
 use daybook_shards::{DefinitionKind, SQL_ONLY_TOPIC_KEY};
-use daybook_sql_catalog::{CatalogItem, IndexPart, UNCOMMITTED};
+use daybook_sql_catalog::{CatalogItem, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
 use daybook_write::{Encoded, RowError, Table};
 
 use super::plan::{Source, WritePlan};
-use super::unique::unique_indexes;
+use super::policies::is_restricted_in;
 use crate::SqlError;
 use crate::define_error::refusal;
-use crate::privileges::Readable;
+use crate::engine_context::EngineContext;
+use crate::privileges::readable::Readable;
 use crate::sequences::Sequence;
-use crate::session::Session;
+use crate::session_state::SessionState;
+use crate::transaction::Transaction;
+use crate::transaction::written_table::WrittenTable;
 
-/// What the rows of a transaction were checked against.
-#[derive(Debug)]
-pub(crate) struct WrittenTable {
-    pub(super) id: DefinitionId,
-    /// `None` if the rows were written through another table over its topic.
-    table: Option<Arc<Table>>,
-    /// The parts of each unique index.
-    unique: Vec<Vec<IndexPart>>,
-    /// Whether rows were removed. Without a key, all columns identify them.
-    removes_rows: bool,
-}
-
-impl WrittenTable {
-    /// Whether `later`, a later version of the table, can refuse one of the rows.
-    pub(super) fn is_less_strict_than(&self, later: &CatalogItem) -> Result<bool, SqlError> {
-        let old = self.table.as_ref();
-        let new = later.table()?;
-        Ok(old.is_some_and(|old| old.definition.is_less_strict_than(new))
-            || old.is_some_and(|old| self.removes_rows && !old.definition.decodes_like(new))
-            || unique_indexes(later).any(|(_, index)| !self.unique.contains(&index.parts)))
+/// Makes the commit fail if the table of `plan` gets another constraint before it.
+pub(super) fn note_written(session: &mut SessionState, plan: &WritePlan) -> Result<(), SqlError> {
+    let definitions = session.definitions();
+    let table = &plan.table.definition;
+    let Some(item) = definitions.get(&table.name).filter(|_| session.shared.views.stores_attributes()) else {
+        return Ok(());
+    };
+    if definitions.is_sql_only(&table.topic) && !item.properties.contains_key(SQL_ONLY_TOPIC_KEY) {
+        let message =
+            format!("cannot change table \"{}\", because another table of its topic has a unique index", table.name);
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("write to the table that was created with the topic"));
     }
 
-    fn is_same(&self, other: &Self) -> bool {
-        let [own, of_other] = [self, other].map(|written| written.table.as_ref().map(|table| &table.definition));
-        self.id == other.id && own == of_other && self.unique == other.unique && self.removes_rows == other.removes_rows
-    }
-}
-
-impl Session {
-    /// Fails if a new or changed table has an invalid constraint, or one that some members would not know.
-    pub(crate) fn check_declaration(&self, table: &TableDefinition) -> Result<(), SqlError> {
-        if table.needs_upgrade() && !self.shared.views.stores_attributes() {
-            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-        }
-        self.shared.checks.of(table).map(drop)
-    }
-
-    /// Makes the commit fail if the table of `plan` gets another constraint before it.
-    pub(super) fn note_written(&mut self, plan: &WritePlan) -> Result<(), SqlError> {
-        let definitions = self.definitions();
-        let table = &plan.table.definition;
-        let Some(item) = definitions.get(&table.name).filter(|_| self.shared.views.stores_attributes()) else {
-            return Ok(());
-        };
-        if definitions.is_sql_only(&table.topic) && !item.properties.contains_key(SQL_ONLY_TOPIC_KEY) {
-            let message = format!(
-                "cannot change table \"{}\", because another table of its topic has a unique index",
-                table.name
+    let unique = plan.unique.iter().map(|index| index.definition.parts.clone()).collect();
+    let removes_rows = table.has_removals() && matches!(plan.source, Source::Changes(_));
+    note_table(
+        &mut session.transaction,
+        item,
+        WrittenTable { id: item.id, table: Some(Arc::clone(&plan.table)), unique, removes_rows },
+    );
+    if table.own_topic.is_none() {
+        for owner in definitions.of_kind(DefinitionKind::Table).filter(|other| other.own_topic() == Some(&table.topic))
+        {
+            note_table(
+                &mut session.transaction,
+                owner,
+                WrittenTable { id: owner.id, table: None, unique: Vec::new(), removes_rows: false },
             );
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("write to the table that was created with the topic"));
-        }
-
-        let unique = plan.unique.iter().map(|index| index.definition.parts.clone()).collect();
-        let removes_rows = table.has_removals() && matches!(plan.source, Source::Changes(_));
-        self.note_table(item, WrittenTable { id: item.id, table: Some(Arc::clone(&plan.table)), unique, removes_rows });
-        if table.own_topic.is_none() {
-            for owner in
-                definitions.of_kind(DefinitionKind::Table).filter(|other| other.own_topic() == Some(&table.topic))
-            {
-                self.note_table(
-                    owner,
-                    WrittenTable { id: owner.id, table: None, unique: Vec::new(), removes_rows: false },
-                );
-            }
-        }
-        Ok(())
-    }
-
-    /// The commit of a transaction that has changed the table relies on that table already.
-    fn note_table(&mut self, item: &CatalogItem, written: WrittenTable) {
-        let all = &mut self.transaction.written_tables;
-        if item.altered != UNCOMMITTED && !all.iter().any(|known| known.is_same(&written)) {
-            all.push(written);
         }
     }
+    Ok(())
+}
 
-    pub(super) async fn check_rows(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), RowError> {
-        let Some(checks) = self.shared.checks.of(&table.definition)? else { return Ok(()) };
-        let Some((row, constraint)) = checks.first_violation(rows).await? else { return Ok(()) };
+/// The commit of a transaction that has changed the table relies on that table already.
+fn note_table(transaction: &mut Transaction, item: &CatalogItem, written: WrittenTable) {
+    let all = &mut transaction.written_tables;
+    if item.altered != UNCOMMITTED && !all.iter().any(|known| known.is_same(&written)) {
+        all.push(written);
+    }
+}
 
-        let readable = Readable::table(table.definition.name.clone(), &table.definition);
-        let may_read = self.privileges.allows(Operation::Read, &readable) && !self.is_restricted_in(table);
-        let detail = may_read.then(|| table.failing_row(rows, row));
-        Err(RowError::new(row, SqlError { detail, ..checks.violated(constraint) }))
+pub(super) async fn check_rows(session: &mut SessionState, table: &Table, rows: &RecordBatch) -> Result<(), RowError> {
+    let Some(checks) = session.shared.checks.of(&table.definition)? else { return Ok(()) };
+    let Some((row, constraint)) = checks.first_violation(rows).await? else { return Ok(()) };
+
+    let readable = Readable::table(table.definition.name.clone(), &table.definition);
+    let may_read = session.privileges.allows(Operation::Read, &readable)
+        && !is_restricted_in(&session.privileges, &session.definitions(), table);
+    let detail = may_read.then(|| table.failing_row(rows, row));
+    Err(RowError::new(row, SqlError { detail, ..checks.violated(constraint) }))
+}
+
+/// In a topic that validates constraints, a second table must not be a way around those of the first.
+pub(super) async fn check_for_other_tables(
+    session: &mut SessionState,
+    table: &Table,
+    records: &Encoded,
+    rows: &[usize],
+    timestamp: TimestampMs,
+) -> Result<(), RowError> {
+    let TableDefinition { name, topic, .. } = &table.definition;
+    let catalog = session.shared.shard.catalog();
+    let Some(topic) = catalog.topic(topic).filter(|topic| topic.settings.validates_constraints) else {
+        return Ok(());
+    };
+
+    let mut others = session.shared.validating_tables(&session.definitions(), topic.name.as_str());
+    others.retain(|other| other.name != *name);
+    if others.is_empty() {
+        return Ok(());
     }
 
-    /// In a topic that validates constraints, a second table must not be a way around those of the first.
-    pub(super) async fn check_for_other_tables(
-        &mut self,
-        table: &Table,
-        records: &Encoded,
-        rows: &[usize],
-        timestamp: TimestampMs,
-    ) -> Result<(), RowError> {
-        let TableDefinition { name, topic, .. } = &table.definition;
-        let catalog = self.shared.shard.catalog();
-        let Some(topic) = catalog.topic(topic).filter(|topic| topic.settings.validates_constraints) else {
-            return Ok(());
-        };
-
-        let mut others = self.shared.validating_tables(&self.definitions(), topic.name.as_str());
-        others.retain(|other| other.name != *name);
-        if others.is_empty() {
-            return Ok(());
-        }
-
-        let records = rows.iter().map(|row| Record { timestamp, ..records.record(*row) }).collect();
-        match Box::pin(self.shared.first_invalid(topic, &others, records)).await? {
-            Some((record, error)) => Err(RowError::new(rows[record], error)),
-            None => Ok(()),
-        }
+    let records = rows.iter().map(|row| Record { timestamp, ..records.record(*row) }).collect();
+    match Box::pin(session.shared.first_invalid(topic, &others, records)).await? {
+        Some((record, error)) => Err(RowError::new(rows[record], error)),
+        None => Ok(()),
     }
+}
 
-    /// The next `count` values of the identity column with the index `at`.
-    pub(super) async fn identity_values(
-        &mut self,
-        table: &Table,
-        at: usize,
-        count: usize,
-    ) -> Result<ArrayRef, SqlError> {
-        let TableDefinition { name, columns, .. } = &table.definition;
-        let sequence = self.definitions().get(name).and_then(|item| Sequence::of(item, &columns[at].name));
-        let sequence = sequence.filter(|sequence| sequence.table.created == table.definition.created);
-        let sequence = sequence.ok_or_else(|| refusal(&DefinitionRefusal::Changed { name: name.clone() }))?;
+/// The next `count` values of the identity column with the index `at`.
+pub(super) async fn identity_values(
+    session: &mut SessionState,
+    table: &Table,
+    at: usize,
+    count: usize,
+) -> Result<ArrayRef, SqlError> {
+    let TableDefinition { name, columns, .. } = &table.definition;
+    let sequence = session.definitions().get(name).and_then(|item| Sequence::of(item, &columns[at].name));
+    let sequence = sequence.filter(|sequence| sequence.table.created == table.definition.created);
+    let sequence = sequence.ok_or_else(|| refusal(&DefinitionRefusal::Changed { name: name.clone() }))?;
 
-        let values = sequence.next(&self.shared.shard, &self.at.sequences, count).await?;
-        Ok(Arc::new(Int64Array::from(values)))
+    let values = sequence.next(&session.shared.shard, &session.at.sequences, count).await?;
+    Ok(Arc::new(Int64Array::from(values)))
+}
+
+/// Fails if a new or changed table has an invalid constraint, or one that some members would not know.
+pub(crate) fn check_declaration(shared: &EngineContext, table: &TableDefinition) -> Result<(), SqlError> {
+    if table.needs_upgrade() && !shared.views.stores_attributes() {
+        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
     }
+    shared.checks.of(table).map(drop)
 }

@@ -13,180 +13,183 @@ use daybook_text::{sqlstate, words_of};
 use daybook_types::TimestampMs;
 use futures::TryStreamExt;
 
+use super::existing_rows::rows_of_table;
+use super::table_change::{apply_change, store_table};
+use super::unique_index::validate_unique_again;
 use crate::SqlError;
 use crate::checks::columns_of;
 use crate::define_error::refusal;
-use crate::execute::pending::Change;
+use crate::engine_context::EngineContext;
 use crate::internal_relations::is_internal;
+use crate::privileges::Privileges;
 use crate::sequences::Sequence;
-use crate::session::Session;
+use crate::session_state::SessionState;
+use crate::transaction::definition_change::Change;
 
-impl Session {
-    /// `at` is the index of the column. As in PostgreSQL, the constraints and indexes that use it are dropped with it.
-    pub(super) async fn drop_column(
-        &mut self,
-        item: &Arc<CatalogItem>,
-        at: usize,
-        cascade: bool,
-    ) -> Result<(), SqlError> {
-        let old = item.table()?;
-        let mut new = item.create_table()?.clone();
-        let column = &old.columns[at].name;
-        while let Some(check) =
-            new.definition.checks.iter().position(|check| columns_of(&check.expression).contains(column))
-        {
-            new = new.without_check(check)?;
-        }
-        let new = new.without_column(at)?;
-
-        let users = self.users_of_column(item, column, &new)?;
-        if !users.is_empty() && !cascade {
-            let message =
-                format!("cannot drop column {column} of table {} because other objects depend on it", item.name);
-            let hint = if users.iter().all(|user| self.privileges.sees(user)) {
-                "Use DROP ... CASCADE to drop the dependent objects too."
-            } else {
-                "a view or sink of another user uses it; ask an administrator"
-            };
-            let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint(hint);
-            let visible = self.visible_names(&users);
-            return Err(if visible.is_empty() { error } else { error.with_detail(format!("it is used by {visible}")) });
-        }
-        self.drop_users(&users).await?;
-
-        // A record that was omitted because of this column becomes a row, which the views lack.
-        let rows_before =
-            if self.has_view_with_rejections(&item.name) { Some(self.count_rows(old).await?) } else { None };
-        // A view with its own copy of such a table finds a removed row by all its values.
-        let has_copy = |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| !binding.reads_stored_tables);
-        let changes_identity = old.has_removals() && self.definitions().users(&item.name).any(has_copy);
-        self.store_table(&new, changes_identity).await?;
-        if let Some(before) = rows_before
-            && self.count_rows(&new.definition).await? != before
-        {
-            self.store_table(&new, true).await?;
-        }
-
-        let uses_column = |part: &IndexPart| columns_of(&part.sql()).contains(column);
-        for (index, _) in item.indexes().into_iter().filter(|(_, index)| index.parts.iter().any(uses_column)) {
-            self.apply_change(Change::DropIndex { name: item.name.clone(), index }).await?;
-        }
-        self.validate_unique_again(&item.name).await?;
-
-        let comment = Commented::Column(column);
-        let mut changes = Vec::from_iter(comment.comment_in(item).map(|_| comment.change(&item.name, None)));
-        changes.extend(Sequence::of(item, column).map(|sequence| sequence.change(None)));
-        if changes.is_empty() { Ok(()) } else { self.apply_change(Change::Annotate(changes)).await }
+/// `at` is the index of the column. As in PostgreSQL, the constraints and indexes that use it are dropped with it.
+pub(super) async fn drop_column(
+    session: &mut SessionState,
+    item: &Arc<CatalogItem>,
+    at: usize,
+    cascade: bool,
+) -> Result<(), SqlError> {
+    let old = item.table()?;
+    let mut new = item.create_table()?.clone();
+    let column = &old.columns[at].name;
+    while let Some(check) =
+        new.definition.checks.iter().position(|check| columns_of(&check.expression).contains(column))
+    {
+        new = new.without_check(check)?;
     }
+    let new = new.without_column(at)?;
 
-    /// The definitions that would be invalid, or have another meaning, if `table` had the statement `new`.
-    fn users_of_column(
-        &mut self,
-        table: &CatalogItem,
-        column: &str,
-        new: &CreateTable,
-    ) -> Result<Vec<Arc<CatalogItem>>, SqlError> {
-        let before = self.definitions();
-        let name = table.name.clone();
-        let text = table.text_with(new.text(), table.scope());
-        let alter = DefinitionChange::Alter(AlterDefinition { kind: table.kind, name, text, uses: table.uses.clone() });
-        let mut after = SqlCatalog::clone(&before);
-        after.change(&alter, UNCOMMITTED, TimestampMs::NONE).map_err(|error| refusal(&error))?;
-        let after = Arc::new(after);
-
-        let mut users = Vec::new();
-        for user in before.users(&table.name).filter(|user| user.future_name().is_none()) {
-            // Such a sink sends the columns that its tables have at any time.
-            if before.sinks_with_table(&table.name).iter().any(|sink| sink.id == user.id) {
-                continue;
-            }
-            let has_query =
-                matches!(user.kind, DefinitionKind::View | DefinitionKind::MaterializedView | DefinitionKind::Sink);
-            let query = has_query.then(|| user.query().ok().flatten()).flatten();
-            let is_user = match query.and_then(|query| Some((self.scanned_columns(&query, &before).ok()?, query))) {
-                Some((scanned, query)) => self.scanned_columns(&query, &after) != Ok(scanned),
-                None => names_column(user, column),
-            };
-            users.extend(is_user.then(|| Arc::clone(user)));
-        }
-        Ok(users)
-    }
-
-    /// The columns that `query` reads with these definitions, each with its relation.
-    fn scanned_columns(
-        &mut self,
-        query: &StoredQuery,
-        definitions: &Arc<SqlCatalog>,
-    ) -> Result<BTreeSet<String>, SqlError> {
-        let mut names = self.names().unchecked().rebuilt();
-        names.definitions = Arc::clone(definitions);
-        let context = self.context().with_names(Arc::new(names));
-        let plan = context.optimize(&context.plan_stored(query)?)?;
-
-        let mut columns = BTreeSet::new();
-        let visited = plan.apply_with_subqueries(|node| {
-            if let LogicalPlan::TableScan(scan) = node {
-                columns.extend(scan.projected_schema.field_names());
-            }
-            Ok(TreeNodeRecursion::Continue)
-        });
-        visited.map_err(to_sql_error)?;
-
-        // A join at a time reads flags whose names have the positions of the columns.
-        columns.retain(|column| !column.contains(".daybook_has"));
-        Ok(columns)
-    }
-
-    async fn drop_users(&mut self, users: &[Arc<CatalogItem>]) -> Result<(), SqlError> {
-        let before = self.definitions();
-        for user in users {
-            let definitions = self.definitions();
-            if definitions.get(&user.name).is_some() {
-                match self.privileges.authorize_drop(&definitions, &user.name, true) {
-                    Err(_) if !self.privileges.sees(user) => {
-                        let message =
-                            "permission denied: the column is used by a view or sink that this user may not drop";
-                        return Err(
-                            SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint("ask an administrator")
-                        );
-                    }
-                    allowed => allowed?,
-                }
-                let drop = DropDefinition { kind: user.kind, name: user.name.clone(), cascade: true };
-                self.apply_change(Change::Drop(drop)).await?;
-            }
-        }
-
-        let after = self.definitions();
-        let dropped =
-            Vec::from_iter(before.all().filter(|old| !users.is_empty() && after.get(&old.name).is_none()).cloned());
-        let visible = self.visible_names(&dropped);
-        if !visible.is_empty() {
-            self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, format!("drop cascades to {visible}")));
-        }
-        Ok(())
-    }
-
-    fn visible_names(&self, definitions: &[Arc<CatalogItem>]) -> String {
-        let visible = definitions.iter().filter(|each| self.privileges.sees(each) && !is_internal(each));
-        let described = |each: &Arc<CatalogItem>| match each.as_policy() {
-            Some((table, policy)) => format!("policy {policy} on {table}"),
-            None => format!("{} {}", each.kind, each.shown_name()),
+    let users = users_of_column(session, item, column, &new)?;
+    if !users.is_empty() && !cascade {
+        let message = format!("cannot drop column {column} of table {} because other objects depend on it", item.name);
+        let hint = if users.iter().all(|user| session.privileges.sees(user)) {
+            "Use DROP ... CASCADE to drop the dependent objects too."
+        } else {
+            "a view or sink of another user uses it; ask an administrator"
         };
-        Vec::from_iter(visible.map(described)).join(", ")
+        let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint(hint);
+        let visible = visible_names(&session.privileges, &users);
+        return Err(if visible.is_empty() { error } else { error.with_detail(format!("it is used by {visible}")) });
+    }
+    drop_users(session, &users).await?;
+
+    // A record that was omitted because of this column becomes a row, which the views lack.
+    let rows_before = if has_view_with_rejections(&session.shared, &session.definitions(), &item.name) {
+        Some(count_rows(session, old).await?)
+    } else {
+        None
+    };
+    // A view with its own copy of such a table finds a removed row by all its values.
+    let has_copy = |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| !binding.reads_stored_tables);
+    let changes_identity = old.has_removals() && session.definitions().users(&item.name).any(has_copy);
+    store_table(session, &new, changes_identity).await?;
+    if let Some(before) = rows_before
+        && count_rows(session, &new.definition).await? != before
+    {
+        store_table(session, &new, true).await?;
     }
 
-    fn has_view_with_rejections(&self, table: &str) -> bool {
-        let definitions = self.definitions();
-        let mut views = definitions.users(table).filter_map(|user| self.shared.views.view(&user.name));
-        // This member does not know what a view on other members has rejected.
-        views.any(|view| view.is_elsewhere() || view.rejected_summary().is_some())
+    let uses_column = |part: &IndexPart| columns_of(&part.sql()).contains(column);
+    for (index, _) in item.indexes().into_iter().filter(|(_, index)| index.parts.iter().any(uses_column)) {
+        apply_change(session, Change::DropIndex { name: item.name.clone(), index }).await?;
+    }
+    validate_unique_again(session, &item.name).await?;
+
+    let comment = Commented::Column(column);
+    let mut changes = Vec::from_iter(comment.comment_in(item).map(|_| comment.change(&item.name, None)));
+    changes.extend(Sequence::of(item, column).map(|sequence| sequence.change(None)));
+    if changes.is_empty() { Ok(()) } else { apply_change(session, Change::Annotate(changes)).await }
+}
+
+/// The definitions that would be invalid, or have another meaning, if `table` had the statement `new`.
+fn users_of_column(
+    session: &mut SessionState,
+    table: &CatalogItem,
+    column: &str,
+    new: &CreateTable,
+) -> Result<Vec<Arc<CatalogItem>>, SqlError> {
+    let before = session.definitions();
+    let name = table.name.clone();
+    let text = table.text_with(new.text(), table.scope());
+    let alter = DefinitionChange::Alter(AlterDefinition { kind: table.kind, name, text, uses: table.uses.clone() });
+    let mut after = SqlCatalog::clone(&before);
+    after.change(&alter, UNCOMMITTED, TimestampMs::NONE).map_err(|error| refusal(&error))?;
+    let after = Arc::new(after);
+
+    let mut users = Vec::new();
+    for user in before.users(&table.name).filter(|user| user.future_name().is_none()) {
+        // Such a sink sends the columns that its tables have at any time.
+        if before.sinks_with_table(&table.name).iter().any(|sink| sink.id == user.id) {
+            continue;
+        }
+        let has_query =
+            matches!(user.kind, DefinitionKind::View | DefinitionKind::MaterializedView | DefinitionKind::Sink);
+        let query = has_query.then(|| user.query().ok().flatten()).flatten();
+        let is_user = match query.and_then(|query| Some((scanned_columns(session, &query, &before).ok()?, query))) {
+            Some((scanned, query)) => scanned_columns(session, &query, &after) != Ok(scanned),
+            None => names_column(user, column),
+        };
+        users.extend(is_user.then(|| Arc::clone(user)));
+    }
+    Ok(users)
+}
+
+/// The columns that `query` reads with these definitions, each with its relation.
+fn scanned_columns(
+    session: &mut SessionState,
+    query: &StoredQuery,
+    definitions: &Arc<SqlCatalog>,
+) -> Result<BTreeSet<String>, SqlError> {
+    let mut names = session.names().unchecked().rebuilt();
+    names.definitions = Arc::clone(definitions);
+    let context = session.context().with_names(Arc::new(names));
+    let plan = context.optimize(&context.plan_stored(query)?)?;
+
+    let mut columns = BTreeSet::new();
+    let visited = plan.apply_with_subqueries(|node| {
+        if let LogicalPlan::TableScan(scan) = node {
+            columns.extend(scan.projected_schema.field_names());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    visited.map_err(to_sql_error)?;
+
+    // A join at a time reads flags whose names have the positions of the columns.
+    columns.retain(|column| !column.contains(".daybook_has"));
+    Ok(columns)
+}
+
+async fn drop_users(session: &mut SessionState, users: &[Arc<CatalogItem>]) -> Result<(), SqlError> {
+    let before = session.definitions();
+    for user in users {
+        let definitions = session.definitions();
+        if definitions.get(&user.name).is_some() {
+            match session.privileges.authorize_drop(&definitions, &user.name, true) {
+                Err(_) if !session.privileges.sees(user) => {
+                    let message = "permission denied: the column is used by a view or sink that this user may not drop";
+                    return Err(
+                        SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint("ask an administrator")
+                    );
+                }
+                allowed => allowed?,
+            }
+            let drop = DropDefinition { kind: user.kind, name: user.name.clone(), cascade: true };
+            apply_change(session, Change::Drop(drop)).await?;
+        }
     }
 
-    async fn count_rows(&mut self, table: &TableDefinition) -> Result<usize, SqlError> {
-        let rows = self.rows_of_table(table).await?;
-        rows.try_fold(0, |count, batch| std::future::ready(Ok(count + batch.num_rows()))).await.map_err(to_sql_error)
+    let after = session.definitions();
+    let dropped =
+        Vec::from_iter(before.all().filter(|old| !users.is_empty() && after.get(&old.name).is_none()).cloned());
+    let visible = visible_names(&session.privileges, &dropped);
+    if !visible.is_empty() {
+        session.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, format!("drop cascades to {visible}")));
     }
+    Ok(())
+}
+
+fn visible_names(privileges: &Privileges, definitions: &[Arc<CatalogItem>]) -> String {
+    let visible = definitions.iter().filter(|each| privileges.sees(each) && !is_internal(each));
+    let described = |each: &Arc<CatalogItem>| match each.as_policy() {
+        Some((table, policy)) => format!("policy {policy} on {table}"),
+        None => format!("{} {}", each.kind, each.shown_name()),
+    };
+    Vec::from_iter(visible.map(described)).join(", ")
+}
+
+fn has_view_with_rejections(shared: &EngineContext, definitions: &SqlCatalog, table: &str) -> bool {
+    let mut views = definitions.users(table).filter_map(|user| shared.views.view(&user.name));
+    // This member does not know what a view on other members has rejected.
+    views.any(|view| view.is_elsewhere() || view.rejected_summary().is_some())
+}
+
+async fn count_rows(session: &mut SessionState, table: &TableDefinition) -> Result<usize, SqlError> {
+    let rows = rows_of_table(session, table).await?;
+    rows.try_fold(0, |count, batch| std::future::ready(Ok(count + batch.num_rows()))).await.map_err(to_sql_error)
 }
 
 /// For a definition without a plan. Any word can be the column.

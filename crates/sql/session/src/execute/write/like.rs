@@ -8,48 +8,44 @@ use daybook_text::{quote_identifier, stored_name};
 use crate::SqlError;
 use crate::catalog::pg::{pg_type, type_name};
 use crate::catalog::{RelationInfo, RelationKind, default_of, relation};
-use crate::session::Session;
+use crate::session_state::SessionState;
 use crate::statement::{Like, TableElement, TableLike};
 
-impl Session {
-    /// The statement for the table `name`, the changes that give its columns their comments, and its indexes.
-    pub(super) fn table_like(
-        &self,
-        name: &str,
-        table: &TableLike,
-    ) -> Result<(CreateTable, Vec<DefinitionChange>, Vec<IndexDefinition>), SqlError> {
-        let mut indexes = Vec::new();
-        let mut list = Vec::new();
-        let mut comments = Vec::new();
-        let definitions = self.definitions();
-        for element in &table.elements {
-            let like = match element {
-                TableElement::Written(text) => {
-                    list.push(text.clone());
-                    continue;
-                }
-                TableElement::Like(like) => like,
-            };
-
-            // This is only what the catalogs show to the user.
-            let source = relation(&self.names(), like.source.schema.as_deref(), &like.source.name)?;
-            list.extend(elements_like(&source, like));
-            if source.kind == RelationKind::Table && like.includes("INDEXES") {
-                indexes.extend(
-                    source.indexes.iter().filter(|index| !index.is_primary).map(|index| index.definition.clone()),
-                );
+/// The statement for the table `name`, the changes that give its columns their comments, and its indexes.
+pub(super) fn table_like(
+    session: &SessionState,
+    name: &str,
+    table: &TableLike,
+) -> Result<(CreateTable, Vec<DefinitionChange>, Vec<IndexDefinition>), SqlError> {
+    let mut indexes = Vec::new();
+    let mut list = Vec::new();
+    let mut comments = Vec::new();
+    let definitions = session.definitions();
+    for element in &table.elements {
+        let like = match element {
+            TableElement::Written(text) => {
+                list.push(text.clone());
+                continue;
             }
+            TableElement::Like(like) => like,
+        };
 
-            let stored = definitions.get(&stored_name(Some(&source.schema_name), &source.name));
-            if let Some(stored) = stored.filter(|_| like.includes("COMMENTS")) {
-                let columns = source.columns.fields().iter().map(|field| Commented::Column(field.name()));
-                comments.extend(
-                    columns.filter_map(|part| Some(part.change(name, Some(part.comment_in(stored)?.to_owned())))),
-                );
-            }
+        // This is only what the catalogs show to the user.
+        let source = relation(&session.names(), like.source.schema.as_deref(), &like.source.name)?;
+        list.extend(elements_like(&source, like));
+        if source.kind == RelationKind::Table && like.includes("INDEXES") {
+            indexes
+                .extend(source.indexes.iter().filter(|index| !index.is_primary).map(|index| index.definition.clone()));
         }
-        Ok((CreateTable::of_elements(&table.head, &list, &table.clauses)?, comments, indexes))
+
+        let stored = definitions.get(&stored_name(Some(&source.schema_name), &source.name));
+        if let Some(stored) = stored.filter(|_| like.includes("COMMENTS")) {
+            let columns = source.columns.fields().iter().map(|field| Commented::Column(field.name()));
+            comments
+                .extend(columns.filter_map(|part| Some(part.change(name, Some(part.comment_in(stored)?.to_owned())))));
+        }
     }
+    Ok((CreateTable::of_elements(&table.head, &list, &table.clauses)?, comments, indexes))
 }
 
 fn elements_like(source: &RelationInfo, like: &Like) -> Vec<String> {

@@ -5,28 +5,24 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
-use daybook_auth::{Operation, Privilege, Resource};
+use daybook_auth::Privilege;
 use daybook_query::{apply_scope, build, parse_expression};
 use daybook_relation::{Column, Generation};
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
 use daybook_write::Table;
 
+use super::append_only::check_removable;
 use super::conflicts::Arbiter;
-use super::policies::{PolicyChecks, changeable_rows};
-use super::removals::check_removable;
-use super::unique::{UniqueIndex, unique_indexes};
-use super::written_rows::Scope;
-use crate::plan::Planned;
-use crate::privileges::Readable;
-use crate::session::Session;
+use super::policy_plan::{PolicyChecks, changeable_rows};
+use super::unique_claims::UniqueIndex;
 use crate::statement::write::{
     ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Value, Write, WriteAction,
 };
 use crate::statement::{Kind, QueryStatement};
-use crate::{Described, RowsTag, SqlError};
+use crate::{RowsTag, SqlError};
 
 /// Of `VALUES`. The time to plan a query grows faster than its number of columns.
 const EXPRESSIONS_PER_QUERY: usize = 100;
@@ -50,15 +46,15 @@ pub(crate) struct WritePlan {
     /// For each column.
     pub(super) defaults: Vec<ColumnDefault>,
     /// Whether it updates or deletes every row, and has no expression that could read one.
-    reads_no_values: bool,
+    pub reads_no_values: bool,
     /// Set if row policies restrict the user.
     pub(super) policy_checks: Option<PolicyChecks>,
     /// The parameters that are assigned directly, each with its column.
-    assigned: Vec<(usize, usize)>,
+    pub assigned: Vec<(usize, usize)>,
 }
 
 #[derive(Debug)]
-pub(super) enum Source {
+pub(crate) enum Source {
     /// Each query has one row. Their columns together are the computed operands.
     Values(Vec<Vec<Operand>>, Vec<Query>),
     Query(Query),
@@ -68,7 +64,7 @@ pub(super) enum Source {
 
 /// The query has the columns of the old row, and then the computed operands. Without assignments, rows are deleted.
 #[derive(Debug)]
-pub(super) struct Changes {
+pub(crate) struct Changes {
     pub query: Query,
     pub assignments: Vec<(usize, Operand)>,
     /// If the query joins a table without a key, the column that has a number for each row of that table.
@@ -76,7 +72,7 @@ pub(super) struct Changes {
 }
 
 #[derive(Debug)]
-pub(super) enum Operand {
+pub(crate) enum Operand {
     Default,
     Constant(Option<String>),
     Parameter(usize),
@@ -84,14 +80,14 @@ pub(super) enum Operand {
 }
 
 #[derive(Debug)]
-pub(super) struct Query {
+pub(crate) struct Query {
     /// Its identity in the session's cache of plans.
     pub kind: Arc<Kind>,
     pub statement: QueryStatement,
 }
 
 #[derive(Debug)]
-pub(super) enum ColumnDefault {
+pub(crate) enum ColumnDefault {
     Constant(Option<String>),
     Query(Query),
     Identity,
@@ -105,108 +101,13 @@ struct Planner<'a> {
     assigned: Vec<(usize, usize)>,
 }
 
-impl Session {
-    /// The `writes` are those of one statement.
-    pub(in crate::execute) fn describe_writes(
-        &mut self,
-        writes: &[Write],
-        given: &[Option<DataType>],
-    ) -> Result<Described, SqlError> {
-        let mut fields = Vec::from_iter(given.iter().map(|kind| kind.clone().map(plain)));
-        let mut schema = None;
-        for write in writes {
-            schema = self.describe_write(write, &mut fields)?;
-        }
-
-        let parameters = fields.into_iter().map(|field| field.unwrap_or_else(|| plain(DataType::Utf8))).collect();
-        Ok(Described { parameters, schema })
-    }
-
-    /// Adds the types of the parameters that it can derive to `fields`. Returns the columns of RETURNING.
-    fn describe_write(
-        &mut self,
-        write: &Write,
-        fields: &mut Vec<Option<FieldRef>>,
-    ) -> Result<Option<SchemaRef>, SqlError> {
-        let plan = self.write_plan(write)?;
-        let scope = Scope::open(&self.at, &plan.table);
-        let is_blind = self.writes_blindly(&plan);
-        scope.set(|written| written.is_blind = is_blind);
-        fields.resize(fields.len().max(write.parameters.last().map_or(0, |last| last + 1)), None);
-
-        for (index, column) in &plan.assigned {
-            let field = fields[*index].get_or_insert_with(|| Arc::new(plan.table.definition.columns[*column].field()));
-            // Only this type has all values of `numeric`, but queries do not accept it for a parameter.
-            if field.data_type().is_decimal() || *field.data_type() == NUMERIC {
-                let second = write.parameters.partition_point(|other| other < index) + 1;
-                *field = plain(if write.parameters.get(second) == Some(index) {
-                    DataType::Decimal128(38, 10)
-                } else {
-                    NUMERIC
-                });
-            }
-        }
-
-        let mut schema = None;
-        for query in plan.queries() {
-            let known: Vec<_> = fields.iter().map(|field| Some(field.as_ref()?.data_type().clone())).collect();
-            let planned = self.plan_part(query, &known)?;
-            for index in query.statement.parameters() {
-                fields[index] = fields[index].take().or_else(|| planned.parameters.get(index).cloned());
-            }
-            schema = plan.returning.as_ref().map(|_| Arc::clone(&planned.schema));
-        }
-        Ok(schema)
-    }
-
-    /// Also checks the rights of the user.
-    pub(super) fn write_plan(&self, write: &Write) -> Result<Arc<WritePlan>, SqlError> {
-        let mut kept = write.plan.lock();
-        let table = self.target(&write.table, kept.as_ref().map(|plan| &plan.table))?;
-        let is_restricted = self.is_restricted_in(&table);
-        let name = &table.definition.name;
-        let item = self.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
-        let fits = |plan: &Arc<WritePlan>| {
-            let planned = plan.unique.iter().map(|index| (index.name.as_str(), index.definition.clone()));
-            Arc::ptr_eq(&plan.table, &table)
-                && plan.policy_checks.is_some() == is_restricted
-                && planned.eq(unique_indexes(&item))
-        };
-        let plan = match kept.take().filter(fits) {
-            Some(plan) => plan,
-            None => {
-                let unique = UniqueIndex::all_of(&item, &table)?;
-                Arc::new(WritePlan::new(table, unique, write, is_restricted)?)
-            }
-        };
-
-        let table = &plan.table.definition;
-        plan.privileges(write).try_for_each(|privilege| self.privileges.authorize_write(privilege, &table.name))?;
-
-        // The queries of other statements name the table, and so are checked like any query. A producer knows its records.
-        let is_producer = || self.privileges.identity.allows(Operation::Write, Resource::topic(&table.topic));
-        if matches!(plan.conflict, ConflictAction::Update(_)) || (plan.returning.is_some() && !is_producer()) {
-            self.privileges.authorize_reads(&[Readable::table(table.name.clone(), table)])?;
-        }
-        Ok(Arc::clone(kept.insert(plan)))
-    }
-
-    /// As in PostgreSQL, `DELETE FROM t` and `UPDATE t SET a = 1` do not need SELECT.
-    pub(super) fn writes_blindly(&self, plan: &WritePlan) -> bool {
-        let table = &plan.table.definition;
-        plan.reads_no_values
-            // A producer can change only the rows whose keys it knows, so its right does not extend to all rows.
-            && !self.privileges.identity.allows(Operation::Write, Resource::topic(&table.topic))
-            && !self.privileges.allows(Operation::Read, &Readable::table(table.name.clone(), table))
-    }
-
-    pub(super) fn plan_part(&mut self, query: &Query, given: &[Option<DataType>]) -> Result<Arc<Planned>, SqlError> {
-        self.planned(&query.kind, &query.statement, given).map_err(without_position)
-    }
-}
-
 impl WritePlan {
-    fn new(table: Arc<Table>, unique: Vec<UniqueIndex>, write: &Write, is_restricted: bool) -> Result<Self, SqlError> {
+    pub fn new(
+        table: Arc<Table>,
+        unique: Vec<UniqueIndex>,
+        write: &Write,
+        is_restricted: bool,
+    ) -> Result<Self, SqlError> {
         let mut planner =
             Planner { table: &table, unique: &unique, arbiter: Arbiter::Any, write, assigned: Vec::new() };
         let alias = &write.alias;
@@ -290,7 +191,7 @@ impl WritePlan {
     }
 
     /// That of RETURNING is the last one.
-    fn queries(&self) -> impl Iterator<Item = &Query> {
+    pub fn queries(&self) -> impl Iterator<Item = &Query> {
         let of_source = match &self.source {
             Source::Values(_, queries) => &queries[..],
             Source::Query(query) | Source::Changes(Changes { query, .. }) => std::slice::from_ref(query),
@@ -481,7 +382,7 @@ fn always_generated(column: &str, message: String) -> SqlError {
         .with_detail(format!("Column \"{column}\" is an identity column defined as GENERATED ALWAYS."))
 }
 
-fn plain(kind: DataType) -> FieldRef {
+pub(super) fn plain(kind: DataType) -> FieldRef {
     Arc::new(Field::new("", kind, true))
 }
 

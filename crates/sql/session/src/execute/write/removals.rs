@@ -20,14 +20,18 @@ use daybook_view::Views;
 use daybook_write::Table;
 use futures::TryStreamExt;
 
-use super::rows::Run;
+use super::append_only::{append_only, check_removable};
+use super::begin::write_snapshot;
+use super::buffer::change_writes;
+use super::existing_rows::require_no_later_rows;
+use super::run::Run;
+use super::table_change::apply_change;
 use crate::SqlError;
 use crate::define_error::refusal;
-use crate::execute::pending::Change;
-use crate::running_statement::check_interruption;
-use crate::session::Session;
-
-const USE_UPSERTS: &str = "drop the sink, and create it again with mode = 'upsert'";
+use crate::interruption::check_interruption;
+use crate::privileges::Privileges;
+use crate::session_state::SessionState;
+use crate::transaction::definition_change::Change;
 
 /// Whether a user who may alter the table has accepted that its topic gets records which remove rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,196 +40,166 @@ pub(super) enum Consent {
     Implied,
 }
 
-impl Session {
-    /// Does nothing if `item` is not append-only. The caller must have checked the rights.
-    pub(super) async fn allow_removals(&mut self, item: &CatalogItem, consent: Consent) -> Result<(), SqlError> {
-        let table = item.table()?;
-        if table.is_keyed() {
-            return Ok(());
-        }
-        check_removable(&Table::new(table, &self.shared.shard)?)?;
-        if !self.shared.views.stores_attributes() {
-            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-        }
-
-        if let Some((reader, hint)) = self.reader_of_rows(table) {
-            return Err(append_only(table, &format!("{reader} depends on that")).with_hint(hint));
-        }
-        if consent == Consent::Implied
-            && let Some(cause) = self.need_for_consent(item)?
-        {
-            let name = written_name(self.definitions().split_name(&item.name));
-            return Err(append_only(table, &cause).with_hint(format!(
-                "ALTER TABLE {name} SET (append_only = false) allows it; the topic then also gets a record with the header \
-                 daybook-remove for each removed row, and rows no longer expire"
-            )));
-        }
-        self.apply_change(Change::AllowRemovals { name: item.name.clone() }).await
+/// Does nothing if `item` is not append-only. The caller must have checked the rights.
+pub(super) async fn allow_removals(
+    session: &mut SessionState,
+    item: &CatalogItem,
+    consent: Consent,
+) -> Result<(), SqlError> {
+    let table = item.table()?;
+    if table.is_keyed() {
+        return Ok(());
+    }
+    check_removable(&Table::new(table, &session.shared.shard)?)?;
+    if !session.shared.views.stores_attributes() {
+        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
     }
 
-    /// Fails if the new `table` would read the topic of another table, but not its removals.
-    pub(in crate::execute) fn refuse_ignored_removals(&self, table: &TableDefinition) -> Result<(), SqlError> {
-        let removes =
-            |other: &TableDefinition| other.topic == table.topic && other.own_topic.is_some() && other.has_removals();
-        if table.has_removals() || table.format.is_whole() || !self.definitions().tables().any(removes) {
-            return Ok(());
-        }
-        let message = format!("UPDATE and DELETE write records that remove rows to topic \"{}\"", table.topic);
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-            "add ENVELOPE CHANGES, create a view of the table that owns the topic, or read it with records()",
-        ))
+    if let Some((reader, hint)) = reader_of_rows(&session.privileges, &session.definitions(), table) {
+        return Err(append_only(table, &format!("{reader} depends on that")).with_hint(hint));
     }
-
-    /// Fails if producers have written the field of the last column of `table`, which is new. The removal of such a row
-    /// lacks that field, so a replay of the topic would no longer find the row.
-    pub(super) async fn refuse_written_field(&mut self, table: &TableDefinition) -> Result<(), SqlError> {
-        let has_removals_in_log = table.has_removals() && table.created != UNCOMMITTED && !is_temporary(&table.name);
-        let Some(added) = table.columns.last().filter(|_| has_removals_in_log) else { return Ok(()) };
-        let Some(topic) = self.shared.shard.catalog().topic(&table.topic).map(|topic| topic.id) else { return Ok(()) };
-
-        // As `jsonb`, any value is valid.
-        let mut any = TableDefinition::parse("CREATE TABLE field (value jsonb) FROM TOPIC field")?.columns;
-        let columns = Vec::from_iter(any.pop().map(|any| Column { origin: added.origin.clone(), ..any }));
-        let field = TableDefinition {
-            columns,
-            checks: Vec::new(),
-            own_topic: None,
-            envelope: Envelope::Append,
-            ..table.clone()
-        };
-
-        let shard = self.shared.shard.clone();
-        let context = self.context();
-        let rows = RelationTable::new(Arc::new(Relation::table(field)), shard.clone(), shard.cut_of(&[topic]));
-        let plan = rows.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
-        let rows = execute_stream(plan, context.state().task_ctx()).map_err(to_sql_error)?;
-        let has_value = |rows: RecordBatch| std::future::ready(rows.column(0).null_count() < rows.num_rows());
-        if !rows.try_any(has_value).await.map_err(to_sql_error)? {
-            return Ok(());
-        }
-
-        let message =
-            format!("records of topic \"{}\" already have a field for column \"{}\"", table.topic, added.name);
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_detail("rows that UPDATE or DELETE has removed could return with that column")
-            .with_hint("choose another name for the column"))
+    if consent == Consent::Implied
+        && let Some(cause) = need_for_consent(&session.privileges, &session.definitions(), item)?
+    {
+        let name = written_name(session.definitions().split_name(&item.name));
+        return Err(append_only(table, &cause).with_hint(format!(
+            "ALTER TABLE {name} SET (append_only = false) allows it; the topic then also gets a record with the header \
+             daybook-remove for each removed row, and rows no longer expire"
+        )));
     }
-
-    /// Adds the records that remove `rows`, which the running statement has read.
-    pub(super) async fn remove_rows(&mut self, run: &Run, rows: &RecordBatch) -> Result<(), SqlError> {
-        check_interruption()?;
-        if rows.num_rows() == 0 {
-            return Ok(());
-        }
-        self.snapshot().await?;
-
-        // Other transactions identify these rows by other columns, so apply could not detect a conflict with them.
-        let table = &run.plan.table;
-        if run.stored.as_ref().is_some_and(|stored| !stored.has_same_rows) {
-            self.require_no_later_rows(&table.definition);
-        }
-
-        let records = table.removals(rows, &run.format)?;
-        let time = TimestampMs(self.transaction.now_ms.unwrap_or_default());
-        Ok(self.change_writes(&table.definition, |writes| writes.remove(table, (rows, &records), time))??)
-    }
-
-    /// Fails if the target of a sink would keep the rows that `TRUNCATE` removes from the append-only `table`.
-    pub(super) fn refuse_unseen_truncate(&self, table: &str) -> Result<(), SqlError> {
-        let Some(sink) = self.appending_sink(table) else { return Ok(()) };
-        let message = format!("cannot truncate table \"{table}\": {sink} appends its rows, and would keep them");
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint(format!("{USE_UPSERTS}; to remove only the rows here, set a retention for the topic")))
-    }
-
-    /// Names a sink that appends the rows of `table`, or of a query over it.
-    fn appending_sink(&self, table: &str) -> Option<String> {
-        let definitions = self.definitions();
-        let is_appending = |user: &&Arc<CatalogItem>| {
-            user.kind == DefinitionKind::Sink && user.sink().is_ok_and(|sink| Views::appends(sink, &definitions))
-        };
-        let dependents = definitions.dependents(table);
-        let sink = dependents.iter().filter_map(|name| definitions.get(name)).find(is_appending)?;
-        Some(self.reader_in_message(sink))
-    }
-
-    /// A definition that would keep the removed rows, and what to do about it.
-    fn reader_of_rows(&self, table: &TableDefinition) -> Option<(String, &'static str)> {
-        if let Some(sink) = self.appending_sink(&table.name) {
-            return Some((sink, USE_UPSERTS));
-        }
-
-        let definitions = self.definitions();
-        let is_other = |other: &TableDefinition| {
-            other.topic == table.topic && other.name != table.name && !other.has_removals() && !other.format.is_whole()
-        };
-        let other = definitions.of_kind(DefinitionKind::Table).find(|other| other.table().is_ok_and(is_other))?;
-        let hint = "that table reads the same topic; drop it, and create it again with ENVELOPE CHANGES or as a view";
-        Some((self.reader_in_message(other), hint))
-    }
-
-    /// Why `UPDATE` and `DELETE` must not change the table by themselves.
-    fn need_for_consent(&self, item: &CatalogItem) -> Result<Option<String>, SqlError> {
-        if item.create_table()?.names_envelope() {
-            return Ok(Some("its statement has ENVELOPE APPEND".to_owned()));
-        }
-        let table = item.table()?;
-        let shard = &self.shared.shard;
-        let definitions = self.definitions();
-        if let Some(sink) = sink_of_topic(&table.topic, &definitions) {
-            return Ok(Some(format!("{} copies the records of its topic", self.reader_in_message(sink))));
-        }
-
-        // The name of a topic that the transaction creates can still belong to another one.
-        let catalog = shard.catalog();
-        let Some(topic) = catalog.topic(&table.topic).filter(|_| item.created != UNCOMMITTED) else { return Ok(None) };
-        if topic.settings.retention_ms >= 0 || topic.settings.retention_bytes >= 0 {
-            return Ok(Some("the retention of its topic removes its old rows".to_owned()));
-        }
-
-        let groups = shard.groups_of_topic(topic.id);
-        let is_visible = |group: &&String| self.privileges.identity.allows(Operation::Describe, Resource::group(group));
-        Ok(match groups.iter().find(is_visible) {
-            Some(group) => Some(format!("consumer group \"{group}\" reads its topic")),
-            None => (!groups.is_empty()).then(|| "a consumer group of another user reads its topic".to_owned()),
-        })
-    }
-
-    fn reader_in_message(&self, reader: &CatalogItem) -> String {
-        match self.privileges.sees(reader) {
-            true => format!("{} \"{}\"", reader.kind, reader.name),
-            false => format!("a {} of another user", reader.kind),
-        }
-    }
+    apply_change(session, Change::AllowRemovals { name: item.name.clone() }).await
 }
 
-/// Fails unless rows can be removed from `table`, which has no key.
-pub(super) fn check_removable(table: &Table) -> Result<(), SqlError> {
-    let definition = &table.definition;
-    let obstacle = if definition.has_removals() {
-        None
-    } else if definition.own_topic.is_none() {
-        Some((
-            "it was created FROM TOPIC",
-            "create it with a PRIMARY KEY and ENVELOPE UPSERT, or with ENVELOPE CHANGES",
-        ))
-    } else if definition.watermark.is_some() {
-        Some(("its WATERMARK depends on that", "copy the rows into a table without one, or remove all with TRUNCATE"))
-    } else if !table.key.is_empty() {
-        Some(("it has a column FROM KEY", "create the table with a PRIMARY KEY, or remove all rows with TRUNCATE"))
-    } else {
-        None
+/// Fails if producers have written the field of the last column of `table`, which is new. The removal of such a row
+/// lacks that field, so a replay of the topic would no longer find the row.
+pub(super) async fn refuse_written_field(session: &mut SessionState, table: &TableDefinition) -> Result<(), SqlError> {
+    let has_removals_in_log = table.has_removals() && table.created != UNCOMMITTED && !is_temporary(&table.name);
+    let Some(added) = table.columns.last().filter(|_| has_removals_in_log) else { return Ok(()) };
+    let Some(topic) = session.shared.shard.catalog().topic(&table.topic).map(|topic| topic.id) else { return Ok(()) };
+
+    // As `jsonb`, any value is valid.
+    let mut any = TableDefinition::parse("CREATE TABLE field (value jsonb) FROM TOPIC field")?.columns;
+    let columns = Vec::from_iter(any.pop().map(|any| Column { origin: added.origin.clone(), ..any }));
+    let field =
+        TableDefinition { columns, checks: Vec::new(), own_topic: None, envelope: Envelope::Append, ..table.clone() };
+
+    let shard = session.shared.shard.clone();
+    let context = session.context();
+    let rows = RelationTable::new(Arc::new(Relation::table(field)), shard.clone(), shard.cut_of(&[topic]));
+    let plan = rows.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
+    let rows = execute_stream(plan, context.state().task_ctx()).map_err(to_sql_error)?;
+    let has_value = |rows: RecordBatch| std::future::ready(rows.column(0).null_count() < rows.num_rows());
+    if !rows.try_any(has_value).await.map_err(to_sql_error)? {
+        return Ok(());
+    }
+
+    let message = format!("records of topic \"{}\" already have a field for column \"{}\"", table.topic, added.name);
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail("rows that UPDATE or DELETE has removed could return with that column")
+        .with_hint("choose another name for the column"))
+}
+
+/// Adds the records that remove `rows`, which the running statement has read.
+pub(super) async fn remove_rows(session: &mut SessionState, run: &Run, rows: &RecordBatch) -> Result<(), SqlError> {
+    check_interruption()?;
+    if rows.num_rows() == 0 {
+        return Ok(());
+    }
+    write_snapshot(session).await?;
+
+    // Other transactions identify these rows by other columns, so apply could not detect a conflict with them.
+    let table = &run.plan.table;
+    if run.stored.as_ref().is_some_and(|stored| !stored.has_same_rows) {
+        require_no_later_rows(&session.shared, &session.at, &table.definition);
+    }
+
+    let records = table.removals(rows, &run.format)?;
+    let time = TimestampMs(session.transaction.now_ms.unwrap_or_default());
+    Ok(change_writes(&session.privileges, &session.at, &table.definition, |writes| {
+        writes.remove(table, (rows, &records), time)
+    })??)
+}
+
+/// Fails if the target of a sink would keep the rows that `TRUNCATE` removes from the append-only `table`.
+pub(super) fn refuse_unseen_truncate(
+    privileges: &Privileges,
+    definitions: &SqlCatalog,
+    table: &str,
+) -> Result<(), SqlError> {
+    let Some(sink) = appending_sink(privileges, definitions, table) else { return Ok(()) };
+    let message = format!("cannot truncate table \"{table}\": {sink} appends its rows, and would keep them");
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint(format!("{USE_UPSERTS}; to remove only the rows here, set a retention for the topic")))
+}
+
+/// Names a sink that appends the rows of `table`, or of a query over it.
+fn appending_sink(privileges: &Privileges, definitions: &SqlCatalog, table: &str) -> Option<String> {
+    let is_appending = |user: &&Arc<CatalogItem>| {
+        user.kind == DefinitionKind::Sink && user.sink().is_ok_and(|sink| Views::appends(sink, definitions))
     };
-    obstacle
-        .map_or_else(|| table.check_insertable(), |(cause, hint)| Err(append_only(definition, cause).with_hint(hint)))
+    let dependents = definitions.dependents(table);
+    let sink = dependents.iter().filter_map(|name| definitions.get(name)).find(is_appending)?;
+    Some(reader_in_message(privileges, sink))
 }
+
+/// A definition that would keep the removed rows, and what to do about it.
+fn reader_of_rows(
+    privileges: &Privileges,
+    definitions: &SqlCatalog,
+    table: &TableDefinition,
+) -> Option<(String, &'static str)> {
+    if let Some(sink) = appending_sink(privileges, definitions, &table.name) {
+        return Some((sink, USE_UPSERTS));
+    }
+
+    let is_other = |other: &TableDefinition| {
+        other.topic == table.topic && other.name != table.name && !other.has_removals() && !other.format.is_whole()
+    };
+    let other = definitions.of_kind(DefinitionKind::Table).find(|other| other.table().is_ok_and(is_other))?;
+    let hint = "that table reads the same topic; drop it, and create it again with ENVELOPE CHANGES or as a view";
+    Some((reader_in_message(privileges, other), hint))
+}
+
+/// Why `UPDATE` and `DELETE` must not change the table by themselves.
+fn need_for_consent(
+    privileges: &Privileges,
+    definitions: &SqlCatalog,
+    item: &CatalogItem,
+) -> Result<Option<String>, SqlError> {
+    if item.create_table()?.names_envelope() {
+        return Ok(Some("its statement has ENVELOPE APPEND".to_owned()));
+    }
+    let table = item.table()?;
+    let shard = &privileges.shared.shard;
+    if let Some(sink) = sink_of_topic(&table.topic, definitions) {
+        return Ok(Some(format!("{} copies the records of its topic", reader_in_message(privileges, sink))));
+    }
+
+    // The name of a topic that the transaction creates can still belong to another one.
+    let catalog = shard.catalog();
+    let Some(topic) = catalog.topic(&table.topic).filter(|_| item.created != UNCOMMITTED) else { return Ok(None) };
+    if topic.settings.retention_ms >= 0 || topic.settings.retention_bytes >= 0 {
+        return Ok(Some("the retention of its topic removes its old rows".to_owned()));
+    }
+
+    let groups = shard.groups_of_topic(topic.id);
+    let is_visible = |group: &&String| privileges.identity.allows(Operation::Describe, Resource::group(group));
+    Ok(match groups.iter().find(is_visible) {
+        Some(group) => Some(format!("consumer group \"{group}\" reads its topic")),
+        None => (!groups.is_empty()).then(|| "a consumer group of another user reads its topic".to_owned()),
+    })
+}
+
+fn reader_in_message(privileges: &Privileges, reader: &CatalogItem) -> String {
+    match privileges.sees(reader) {
+        true => format!("{} \"{}\"", reader.kind, reader.name),
+        false => format!("a {} of another user", reader.kind),
+    }
+}
+
+const USE_UPSERTS: &str = "drop the sink, and create it again with mode = 'upsert'";
 
 fn sink_of_topic<'d>(topic: &str, definitions: &'d SqlCatalog) -> Option<&'d Arc<CatalogItem>> {
     let mut sinks = definitions.of_kind(DefinitionKind::Sink);
     sinks.find(|sink| sink.sink().is_ok_and(|sink| matches!(&sink.input, SinkInput::Topic(name) if name == topic)))
-}
-
-fn append_only(table: &TableDefinition, cause: &str) -> SqlError {
-    let message = format!("cannot update or delete rows of table \"{}\": it is append-only, and {cause}", table.name);
-    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }

@@ -11,233 +11,178 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use datafusion::physical_plan::execute_stream;
 use daybook_query::{Named, to_sql_error};
-use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, indexes_of};
-use daybook_text::sqlstate;
 use daybook_view::{IndexKey, KeyRange, SnapshotError};
-use daybook_write::{Encoded, KeyHash, KeySet, RowError, Table, UniqueKey, in_background};
+use daybook_write::{Encoded, KeyHash, KeySet, RowError, UniqueKey, in_background};
 use futures::TryStreamExt;
 
-use super::rows::{Run, selected};
+use super::begin::write_snapshot;
+use super::buffer::with_writes;
+use super::existing_rows::find_rows;
+use super::run::{Run, selected};
+use super::unique_claims::{Claims, UniqueIndex};
 use crate::SqlError;
+use crate::engine_context::EngineContext;
 use crate::interruptible_plan::interruptible;
-use crate::session::Session;
+use crate::read_at::ReadAt;
+use crate::session_state::SessionState;
 
 /// A lookup holds the lock of the table.
 const LOOKUP_VALUES_MAX: usize = 1024;
 
-#[derive(Debug)]
-pub(super) struct UniqueIndex {
-    /// Without a schema.
-    pub name: String,
-    pub definition: IndexDefinition,
-    pub key: Arc<IndexKey>,
-}
+/// Finds the rows that have the values of the new `rows`.
+pub(super) async fn unique_claims<'a>(
+    session: &mut SessionState,
+    run: &Run,
+    indexes: Vec<&'a UniqueIndex>,
+    rows: &RecordBatch,
+) -> Result<Vec<Claims<'a>>, SqlError> {
+    let mut all = Vec::new();
+    for index in indexes {
+        let values = index.key.hashes(rows)?;
+        let wanted = KeySet::from_iter(values.iter().flatten().copied());
+        let with_values = selected(rows, &Vec::from_iter(values.iter().map(Option::is_some)))?;
 
-/// What some new rows need of one unique index.
-pub(super) struct Claims<'a> {
-    pub index: &'a UniqueIndex,
-    /// For each new row. `None` if it needs no value.
-    pub values: Vec<Option<KeyHash>>,
-    /// The rows that have one of these values now.
-    pub holders: RecordBatch,
-    /// For each of these values that is taken, the keys of its rows. The erasure of a field can give it several.
-    pub taken: HashMap<KeyHash, Vec<KeyHash>>,
-}
-
-/// The unique indexes of `table`, by their names without a schema.
-pub(super) fn unique_indexes(table: &CatalogItem) -> impl Iterator<Item = (&str, IndexDefinition)> {
-    indexes_of(table).filter(|(_, index)| index.is_unique())
-}
-
-impl UniqueIndex {
-    pub fn all_of(item: &CatalogItem, table: &Table) -> Result<Vec<Self>, SqlError> {
-        let planned = |(name, definition): (&str, IndexDefinition)| {
-            let key = Arc::new(IndexKey::new(table.relation.schema(), &definition.parts)?);
-            Ok(Self { name: name.to_owned(), definition, key })
+        let holders = match indexed_holders(session, run, &index.key, &with_values, &wanted).await? {
+            Some(candidates) => with_wanted(&candidates, &index.key, &wanted)?,
+            None => Box::pin(scanned_holders(session, run, &index.key, &wanted)).await?,
         };
-        unique_indexes(item).map(planned).collect()
+        let keys = run.plan.table.deletions(&holders)?.hashes;
+        let mut taken = HashMap::<KeyHash, Vec<KeyHash>>::new();
+        for (value, key) in index.key.hashes(&holders)?.into_iter().flatten().zip(keys) {
+            taken.entry(value).or_default().push(key);
+        }
+        all.push(Claims { index, values, holders, taken });
     }
+    Ok(all)
+}
 
-    pub fn is_constraint(&self, name: &str) -> bool {
-        self.definition.kind == IndexKind::Constraint && self.name == name
+/// Like `unique_claims` for `rows` that replace those with the `old` keys. Fails if a value is taken. Of several `records`
+/// with one key, the last one counts.
+pub(super) async fn claims_of_replacements<'a>(
+    session: &mut SessionState,
+    run: &Run,
+    indexes: Vec<&'a UniqueIndex>,
+    old: &Encoded,
+    (rows, records): (&RecordBatch, &Encoded),
+) -> Result<Vec<Claims<'a>>, RowError> {
+    let mut all = unique_claims(session, run, indexes, rows).await?;
+    for Claims { index, values, taken, .. } in &mut all {
+        let replaced = KeySet::from_iter(old.hashes.iter().copied());
+        let mut seen = KeySet::new();
+        let last: HashMap<_, _> = records.hashes.iter().zip(0_usize..).collect();
+
+        for (row, value) in values.iter_mut().enumerate() {
+            value.take_if(|_| last[&records.hashes[row]] != row);
+            let Some(value) = value else { continue };
+            let is_taken = taken.get(value).into_iter().flatten().any(|holder| !replaced.contains(holder));
+            if is_taken || !seen.insert(*value) {
+                return Err(index.violated(rows, row));
+            }
+        }
     }
+    Ok(all)
+}
 
-    pub fn uses_column(&self, name: &str) -> bool {
-        self.key.parts.iter().any(|part| part.compared.column_refs().iter().any(|column| column.name == name))
-    }
-
-    pub fn violated(&self, rows: &RecordBatch, row: usize) -> RowError {
-        let message = format!("duplicate key value violates unique constraint \"{}\"", self.name);
-        let detail = format!("Key {} already exists.", self.key.describe(rows, row));
-        RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
+/// Call it after the `records` were pushed.
+pub(super) fn note_claims(shared: &EngineContext, at: &ReadAt, run: &Run, claims: &[Claims<'_>], records: &Encoded) {
+    for Claims { index, values, .. } in claims {
+        with_writes(shared, at, |writes| writes.claim(&run.plan.table, Arc::clone(&index.key) as _, values, records));
     }
 }
 
-impl Claims<'_> {
-    /// Fails if a value does not identify the row that `ON CONFLICT` has to update.
-    pub fn require_single_holders(&self) -> Result<(), SqlError> {
-        if self.taken.values().all(|keys| keys.len() == 1) {
-            return Ok(());
-        }
+/// At least the rows that have the `wanted` values, which are those of `rows`. `None` if the index is not available.
+async fn indexed_holders(
+    session: &mut SessionState,
+    run: &Run,
+    key: &Arc<IndexKey>,
+    rows: &RecordBatch,
+    wanted: &KeySet,
+) -> Result<Option<RecordBatch>, SqlError> {
+    let table = &run.plan.table;
+    let topic = &table.definition.topic;
+    let schema = table.relation.schema();
+    let has_stored_rows =
+        session.at.read_writes(&session.shared.shard, &table.definition, |writes| writes.stored_topic(table))?;
 
-        let message = format!("several rows have the same value in unique index \"{}\"", self.index.name);
-        Err(SqlError::new(sqlstate::UNIQUE_VIOLATION, message)
-            .with_detail("The erasure of a field can make values equal.")
-            .with_hint("give these rows different values, or delete them"))
+    let mut found = Vec::new();
+    for start in (0..rows.num_rows()).step_by(LOOKUP_VALUES_MAX).filter(|_| has_stored_rows.is_some()) {
+        let part = rows.slice(start, LOOKUP_VALUES_MAX.min(rows.num_rows() - start));
+        let Some(stored) = stored_holders(session, run, key, &part).await? else { return Ok(None) };
+        found.push(stored);
     }
+    let stored = concat_batches(schema, &found).map_err(to_sql_error)?;
+
+    let keys = table.deletions(&stored)?;
+    let (is_stored, mut own) = session.at.read_writes(&session.shared.shard, &table.definition, |writes| {
+        let is_stored = Vec::from_iter(keys.hashes.iter().map(|key| !writes.has_written(topic, key)));
+        Ok((is_stored, Vec::from_iter(wanted.iter().filter_map(|value| writes.claimant(topic, value)))))
+    })?;
+    own.extend(keys.keys().into_iter().zip(&is_stored).filter(|(_, is_stored)| !**is_stored).map(|(key, _)| key));
+    own.sort_unstable();
+    own.dedup();
+
+    let mut holders = vec![selected(&stored, &is_stored)?];
+    if !own.is_empty() {
+        holders.push(find_rows(session, run, own).await?.rows);
+    }
+    concat_batches(schema, &holders).map(Some).map_err(to_sql_error)
 }
 
-impl Session {
-    /// Finds the rows that have the values of the new `rows`.
-    pub(super) async fn claims<'a>(
-        &mut self,
-        run: &Run,
-        indexes: Vec<&'a UniqueIndex>,
-        rows: &RecordBatch,
-    ) -> Result<Vec<Claims<'a>>, SqlError> {
-        let mut all = Vec::new();
-        for index in indexes {
-            let values = index.key.hashes(rows)?;
-            let wanted = KeySet::from_iter(values.iter().flatten().copied());
-            let with_values = selected(rows, &Vec::from_iter(values.iter().map(Option::is_some)))?;
+/// The latest stored rows that have the values of `rows`. `None` if the index is not available.
+async fn stored_holders(
+    session: &mut SessionState,
+    run: &Run,
+    key: &Arc<IndexKey>,
+    rows: &RecordBatch,
+) -> Result<Option<RecordBatch>, SqlError> {
+    let Some(table) = run.stored.as_ref().filter(|table| table.has_same_rows) else { return Ok(None) };
+    let lsn = write_snapshot(session).await?.lsn;
+    let values = key.values(rows)?;
 
-            let holders = match self.indexed_holders(run, &index.key, &with_values, &wanted).await? {
-                Some(candidates) => with_wanted(&candidates, &index.key, &wanted)?,
-                None => Box::pin(self.scanned_holders(run, &index.key, &wanted)).await?,
-            };
-            let keys = run.plan.table.deletions(&holders)?.hashes;
-            let mut taken = HashMap::<KeyHash, Vec<KeyHash>>::new();
-            for (value, key) in index.key.hashes(&holders)?.into_iter().flatten().zip(keys) {
-                taken.entry(value).or_default().push(key);
-            }
-            all.push(Claims { index, values, holders, taken });
-        }
-        Ok(all)
-    }
-
-    /// Like [`Self::claims`] for `rows` that replace those with the `old` keys. Fails if a value is taken. Of several `records`
-    /// with one key, the last one counts.
-    pub(super) async fn claims_of_replacements<'a>(
-        &mut self,
-        run: &Run,
-        indexes: Vec<&'a UniqueIndex>,
-        old: &Encoded,
-        (rows, records): (&RecordBatch, &Encoded),
-    ) -> Result<Vec<Claims<'a>>, RowError> {
-        let mut all = self.claims(run, indexes, rows).await?;
-        for Claims { index, values, taken, .. } in &mut all {
-            let replaced = KeySet::from_iter(old.hashes.iter().copied());
-            let mut seen = KeySet::new();
-            let last: HashMap<_, _> = records.hashes.iter().zip(0_usize..).collect();
-
-            for (row, value) in values.iter_mut().enumerate() {
-                value.take_if(|_| last[&records.hashes[row]] != row);
-                let Some(value) = value else { continue };
-                let is_taken = taken.get(value).into_iter().flatten().any(|holder| !replaced.contains(holder));
-                if is_taken || !seen.insert(*value) {
-                    return Err(index.violated(rows, row));
-                }
-            }
-        }
-        Ok(all)
-    }
-
-    /// Call it after the `records` were pushed.
-    pub(super) fn note_claims(&self, run: &Run, claims: &[Claims<'_>], records: &Encoded) {
-        for Claims { index, values, .. } in claims {
-            self.with_writes(|writes| writes.claim(&run.plan.table, Arc::clone(&index.key) as _, values, records));
+    while table.reach(lsn).await.is_ok() {
+        let view = table.rows.clone();
+        let key = Arc::clone(key);
+        let equal = values.clone();
+        let found = in_background(move || {
+            let range = KeyRange { key: &key, equal, from: None, to: None, first: None, rows_max: usize::MAX };
+            Ok(view.latest_range(lsn, &range))
+        });
+        match found.await? {
+            // The table has begun a large step since it was readable.
+            Err(SnapshotError::NotYet { .. }) => {}
+            found => return Ok(found.ok().flatten()),
         }
     }
+    Ok(None)
+}
 
-    /// At least the rows that have the `wanted` values, which are those of `rows`. `None` if the index is not available.
-    async fn indexed_holders(
-        &mut self,
-        run: &Run,
-        key: &Arc<IndexKey>,
-        rows: &RecordBatch,
-        wanted: &KeySet,
-    ) -> Result<Option<RecordBatch>, SqlError> {
-        let table = &run.plan.table;
-        let topic = &table.definition.topic;
-        let schema = table.relation.schema();
-        let has_stored_rows =
-            self.at.read_writes(&self.shared.shard, &table.definition, |writes| writes.stored_topic(table))?;
+/// The rows that have the `wanted` values at the snapshot, whatever the user may read.
+async fn scanned_holders(
+    session: &mut SessionState,
+    run: &Run,
+    key: &IndexKey,
+    wanted: &KeySet,
+) -> Result<RecordBatch, SqlError> {
+    let name = &run.plan.table.definition.name;
+    let item = session.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
+    let Named::Table(rows) = session.names().unchecked().defined(&item)? else {
+        return Err(SqlError::unknown_relation(name));
+    };
 
-        let mut found = Vec::new();
-        for start in (0..rows.num_rows()).step_by(LOOKUP_VALUES_MAX).filter(|_| has_stored_rows.is_some()) {
-            let part = rows.slice(start, LOOKUP_VALUES_MAX.min(rows.num_rows() - start));
-            let Some(stored) = self.stored_holders(run, key, &part).await? else { return Ok(None) };
-            found.push(stored);
-        }
-        let stored = concat_batches(schema, &found).map_err(to_sql_error)?;
-
-        let keys = table.deletions(&stored)?;
-        let (is_stored, mut own) = self.at.read_writes(&self.shared.shard, &table.definition, |writes| {
-            let is_stored = Vec::from_iter(keys.hashes.iter().map(|key| !writes.has_written(topic, key)));
-            Ok((is_stored, Vec::from_iter(wanted.iter().filter_map(|value| writes.claimant(topic, value)))))
-        })?;
-        own.extend(keys.keys().into_iter().zip(&is_stored).filter(|(_, is_stored)| !**is_stored).map(|(key, _)| key));
-        own.sort_unstable();
-        own.dedup();
-
-        let mut holders = vec![selected(&stored, &is_stored)?];
-        if !own.is_empty() {
-            holders.push(self.find_rows(run, own).await?.rows);
-        }
-        concat_batches(schema, &holders).map(Some).map_err(to_sql_error)
+    let snapshot = write_snapshot(session).await?;
+    session.at.set(snapshot);
+    for flag in [&session.at.is_as_of, &session.at.is_past, &session.at.may_choose_again] {
+        flag.store(false, Ordering::Relaxed);
     }
 
-    /// The latest stored rows that have the values of `rows`. `None` if the index is not available.
-    async fn stored_holders(
-        &mut self,
-        run: &Run,
-        key: &Arc<IndexKey>,
-        rows: &RecordBatch,
-    ) -> Result<Option<RecordBatch>, SqlError> {
-        let Some(table) = run.stored.as_ref().filter(|table| table.has_same_rows) else { return Ok(None) };
-        let lsn = self.snapshot().await?.lsn;
-        let values = key.values(rows)?;
-
-        while table.reach(lsn).await.is_ok() {
-            let view = table.rows.clone();
-            let key = Arc::clone(key);
-            let equal = values.clone();
-            let found = in_background(move || {
-                let range = KeyRange { key: &key, equal, from: None, to: None, first: None, rows_max: usize::MAX };
-                Ok(view.latest_range(lsn, &range))
-            });
-            match found.await? {
-                // The table has begun a large step since it was readable.
-                Err(SnapshotError::NotYet { .. }) => {}
-                found => return Ok(found.ok().flatten()),
-            }
-        }
-        Ok(None)
+    let context = session.context();
+    let plan = rows.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
+    let mut batches = execute_stream(interruptible(plan)?, context.task()).map_err(to_sql_error)?;
+    let mut holders = Vec::new();
+    while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
+        holders.push(with_wanted(&batch, key, wanted)?);
     }
-
-    /// The rows that have the `wanted` values at the snapshot, whatever the user may read.
-    async fn scanned_holders(&mut self, run: &Run, key: &IndexKey, wanted: &KeySet) -> Result<RecordBatch, SqlError> {
-        let name = &run.plan.table.definition.name;
-        let item = self.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
-        let Named::Table(rows) = self.names().unchecked().defined(&item)? else {
-            return Err(SqlError::unknown_relation(name));
-        };
-
-        let snapshot = self.snapshot().await?;
-        self.at.set(snapshot);
-        for flag in [&self.at.is_as_of, &self.at.is_past, &self.at.may_choose_again] {
-            flag.store(false, Ordering::Relaxed);
-        }
-
-        let context = self.context();
-        let plan = rows.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
-        let mut batches = execute_stream(interruptible(plan)?, context.task()).map_err(to_sql_error)?;
-        let mut holders = Vec::new();
-        while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
-            holders.push(with_wanted(&batch, key, wanted)?);
-        }
-        concat_batches(run.plan.table.relation.schema(), &holders).map_err(to_sql_error)
-    }
+    concat_batches(run.plan.table.relation.schema(), &holders).map_err(to_sql_error)
 }
 
 fn with_wanted(rows: &RecordBatch, key: &IndexKey, wanted: &KeySet) -> Result<RecordBatch, SqlError> {

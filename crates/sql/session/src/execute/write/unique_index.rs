@@ -14,9 +14,14 @@ use daybook_view::IndexKey;
 use daybook_write::{ExistingValues, Table, UniqueKey};
 use futures::TryStreamExt;
 
+use super::begin::write_snapshot;
+use super::buffer::with_writes;
+use super::existing_rows::rows_of_table;
+use super::table_change::apply_change;
 use crate::SqlError;
-use crate::execute::pending::Change;
-use crate::session::Session;
+use crate::execute::index::check::name_of_new_index;
+use crate::session_state::SessionState;
+use crate::transaction::definition_change::Change;
 
 /// A new index of a table, with the name that was written for it.
 pub(super) type NewIndex = (Option<String>, IndexDefinition);
@@ -25,64 +30,67 @@ pub(super) fn index_of_constraint(UniqueConstraint { name, columns }: UniqueCons
     (name, IndexDefinition::of_columns(&columns, IndexKind::Constraint))
 }
 
-impl Session {
-    /// It does not check the rows of the table. Returns the stored name of the index.
-    pub(super) async fn add_index(&mut self, table: &str, (name, definition): NewIndex) -> Result<String, SqlError> {
-        let item = self.definitions().get(table).cloned().ok_or_else(|| SqlError::unknown_relation(table))?;
-        let index = self.name_of_new_index(&item, name.as_deref(), &definition)?;
-        self.apply_change(Change::CreateIndex { name: table.to_owned(), index: index.clone(), definition }).await?;
-        Ok(index)
+/// It does not check the rows of the table. Returns the stored name of the index.
+pub(super) async fn add_index(
+    session: &mut SessionState,
+    table: &str,
+    (name, definition): NewIndex,
+) -> Result<String, SqlError> {
+    let item = session.definitions().get(table).cloned().ok_or_else(|| SqlError::unknown_relation(table))?;
+    let index = name_of_new_index(session, &item, name.as_deref(), &definition)?;
+    apply_change(session, Change::CreateIndex { name: table.to_owned(), index: index.clone(), definition }).await?;
+    Ok(index)
+}
+
+pub(super) async fn add_unique(session: &mut SessionState, item: &CatalogItem, new: NewIndex) -> Result<(), SqlError> {
+    let index = new.1.clone();
+    let name = add_index(session, &item.name, new).await?;
+    validate_unique(session, item, &name, &index).await
+}
+
+/// Call it after a change of the table `name` through which a record that it has omitted can become a row.
+pub(super) async fn validate_unique_again(session: &mut SessionState, name: &str) -> Result<(), SqlError> {
+    let Some(item) = session.definitions().get(name).cloned() else { return Ok(()) };
+    let mut unique = item.indexes();
+    unique.retain(|_, index| index.is_unique());
+
+    // Only a producer can have written such a record, so all of them are older than the indexes.
+    let Some(stored) = session.shared.views.table(&item).filter(|_| !unique.is_empty()) else { return Ok(()) };
+    if stored.reach(write_snapshot(session).await?.lsn).await.is_ok() && stored.counts().0.rejected == 0 {
+        return Ok(());
     }
-
-    pub(super) async fn add_unique(&mut self, item: &CatalogItem, new: NewIndex) -> Result<(), SqlError> {
-        let index = new.1.clone();
-        let name = self.add_index(&item.name, new).await?;
-        self.validate_unique(item, &name, &index).await
+    for (name, index) in &unique {
+        validate_unique(session, &item, name, index).await?;
     }
+    Ok(())
+}
 
-    /// Call it after a change of the table `name` through which a record that it has omitted can become a row.
-    pub(super) async fn validate_unique_again(&mut self, name: &str) -> Result<(), SqlError> {
-        let Some(item) = self.definitions().get(name).cloned() else { return Ok(()) };
-        let mut unique = item.indexes();
-        unique.retain(|_, index| index.is_unique());
+async fn validate_unique(
+    session: &mut SessionState,
+    item: &CatalogItem,
+    name: &str,
+    index: &IndexDefinition,
+) -> Result<(), SqlError> {
+    let table = Arc::new(Table::new(item.table()?, &session.shared.shard)?);
+    let schema = table.relation.schema();
+    let mut existing = ExistingValues::default();
+    let key = Arc::new(IndexKey::new(schema, &index.parts)?);
 
-        // Only a producer can have written such a record, so all of them are older than the indexes.
-        let Some(stored) = self.shared.views.table(&item).filter(|_| !unique.is_empty()) else { return Ok(()) };
-        if stored.reach(self.snapshot().await?.lsn).await.is_ok() && stored.counts().0.rejected == 0 {
-            return Ok(());
+    let mut batches = rows_of_table(session, &table.definition).await?;
+    while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
+        let rows = RecordBatch::try_new(Arc::clone(schema), table.stored_columns(&batch)?).map_err(to_sql_error)?;
+        let values = key.hashes(&rows)?;
+        let records = table.deletions(&rows)?;
+
+        let is_repeated = |row: &usize| values[*row].is_some_and(|value| !existing.insert(value, records.hashes[*row]));
+        if let Some(row) = (0..rows.num_rows()).find(is_repeated) {
+            let message = format!("could not create unique index \"{}\"", session.definitions().split_name(name).1);
+            let detail = format!("Key {} is duplicated.", key.describe(&rows, row));
+            return Err(SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail));
         }
-        for (name, index) in &unique {
-            self.validate_unique(&item, name, index).await?;
-        }
-        Ok(())
+        with_writes(&session.shared, &session.at, |writes| {
+            writes.claim(&table, Arc::clone(&key) as _, &values, &records)
+        });
     }
-
-    async fn validate_unique(
-        &mut self,
-        item: &CatalogItem,
-        name: &str,
-        index: &IndexDefinition,
-    ) -> Result<(), SqlError> {
-        let table = Arc::new(Table::new(item.table()?, &self.shared.shard)?);
-        let schema = table.relation.schema();
-        let mut existing = ExistingValues::default();
-        let key = Arc::new(IndexKey::new(schema, &index.parts)?);
-
-        let mut batches = self.rows_of_table(&table.definition).await?;
-        while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
-            let rows = RecordBatch::try_new(Arc::clone(schema), table.stored_columns(&batch)?).map_err(to_sql_error)?;
-            let values = key.hashes(&rows)?;
-            let records = table.deletions(&rows)?;
-
-            let is_repeated =
-                |row: &usize| values[*row].is_some_and(|value| !existing.insert(value, records.hashes[*row]));
-            if let Some(row) = (0..rows.num_rows()).find(is_repeated) {
-                let message = format!("could not create unique index \"{}\"", self.definitions().split_name(name).1);
-                let detail = format!("Key {} is duplicated.", key.describe(&rows, row));
-                return Err(SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail));
-            }
-            self.with_writes(|writes| writes.claim(&table, Arc::clone(&key) as _, &values, &records));
-        }
-        self.with_writes(|writes| writes.require_unique(&table, key, existing))
-    }
+    with_writes(&session.shared, &session.at, |writes| writes.require_unique(&table, key, existing))
 }

@@ -3,9 +3,9 @@
 use datafusion::parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 
 use super::Budget;
-use super::thrift::Kind::{Binary, Bool, Byte, Int, Struct};
-use super::thrift::{Input, Kind};
-use crate::files::Failure;
+use super::thrift::Input;
+use super::thrift::Kind::{self, Binary, Bool, Byte, Int, Struct};
+use crate::files::failure::Failure;
 use crate::files::store::{OpenFile, read_range};
 
 /// The first request reads this much from the end, which contains most footers.

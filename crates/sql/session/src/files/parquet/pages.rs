@@ -14,10 +14,10 @@ use datafusion::parquet::file::serialized_reader::SerializedPageReader;
 use datafusion::parquet::schema::types::ColumnDescriptor;
 use flate2::read::MultiGzDecoder;
 
-use super::thrift::Kind::{Bool, Int, Struct};
-use super::thrift::{Input, Kind};
+use super::thrift::Input;
+use super::thrift::Kind::{self, Bool, Int, Struct};
 use super::{Budget, Parts, range_of};
-use crate::files::{Failure, running};
+use crate::files::failure::{Failure, running};
 
 /// The memory of a value without its bytes: its offset and levels, or the widest number.
 const VALUE_BYTES: u64 = 32;

@@ -13,10 +13,11 @@ use daybook_text::sqlstate;
 
 use super::bucket::Bucket;
 use super::directory::Directory;
+use super::failure::with_path;
 use super::pattern::{NAMES_MAX, Pattern, SINK_DIRECTORY, has_wildcards};
 use super::store::{Found, Store};
-use super::{FileOptions, with_path};
 use crate::SqlError;
+use crate::options::FileOptions;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, permission_denied};
 
 /// The limit of a key in S3.
@@ -40,7 +41,7 @@ impl Access {
 }
 
 /// A path that the user may use.
-pub(super) struct Place {
+pub(super) struct FileLocation {
     pub store: Box<dyn Store>,
     /// Within the store, without `/` at its ends. It can have wildcards.
     pub path: String,
@@ -50,7 +51,7 @@ pub(super) struct Place {
     may_be_directory: bool,
 }
 
-impl Place {
+impl FileLocation {
     pub fn authorize(
         privileges: &Privileges,
         written: &str,

@@ -30,7 +30,7 @@ pub(crate) struct WrittenRows {
 
 /// The relations exist until this value is dropped.
 #[derive(Debug)]
-pub(super) struct Scope(Arc<ReadAt>);
+pub(crate) struct Scope(Arc<ReadAt>);
 
 #[derive(Debug)]
 struct WrittenScan {

@@ -9,6 +9,8 @@ use std::pin::pin;
 use datafusion::scalar::ScalarValue;
 use daybook_text::sqlstate;
 
+use crate::execute::transaction::lifecycle::{begin_implicit, refuse_in_read_only};
+use crate::execute::write::commit::{commit_implicit, commit_work};
 use crate::session::Session;
 use crate::statement::{Effect, Kind, Modes, TransactionStatement};
 use crate::{Answer, SqlError, Statement, TransactionState};
@@ -17,7 +19,7 @@ impl Session {
     /// Refuses a request in which a change follows a statement that no rollback can undo. Call it before the first
     /// statement runs. The opposite order is refused when it is reached, and the change is then rolled back.
     pub fn check_request(&self, statements: &[Statement]) -> Result<(), SqlError> {
-        let mut prepared = std::borrow::Cow::Borrowed(&self.prepared);
+        let mut prepared = std::borrow::Cow::Borrowed(self.prepared.by_name());
         let mut follows_connector = false;
 
         for statement in statements {
@@ -45,16 +47,16 @@ impl Session {
     /// Says whether more statements of the same request can follow the next one. They then share a transaction.
     /// The caller must call [`Self::end_pipeline`] after the request.
     pub fn set_pipelined(&mut self, is_pipelined: bool) {
-        self.is_pipelined = is_pipelined;
+        self.state.request.is_pipelined = is_pipelined;
     }
 
     /// Commits the implicit transaction of a request, if it is still open.
     pub async fn end_pipeline(&mut self) -> Result<(), SqlError> {
-        if !self.transaction.is_implicit {
+        if !self.state.transaction.is_implicit {
             return Ok(());
         }
 
-        let committed = self.start_work("COMMIT".into()).run(pin!(self.commit_implicit())).await;
+        let committed = self.start_work("COMMIT".into()).run(pin!(commit_implicit(&mut self.state))).await;
         committed.map_err(|error| self.fail_with(error))
     }
 
@@ -64,10 +66,11 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
-        let effect = statement.effect(&self.prepared);
-        self.refuse_in_read_only(statement, effect)?;
+        let effect = statement.effect(self.prepared.by_name());
+        refuse_in_read_only(&self.state, statement, effect)?;
 
-        let runs_alone = matches!(effect, Effect::NeedsCommit | Effect::ChangesConnector) && !self.is_in_block();
+        let runs_alone =
+            matches!(effect, Effect::NeedsCommit | Effect::ChangesConnector) && !self.state.transaction.is_in_block();
         let answer = if runs_alone {
             Box::pin(self.execute_alone(statement, effect, parameters)).await?
         } else {
@@ -75,8 +78,8 @@ impl Session {
         };
 
         // As in PostgreSQL, the last statement fails if the commit does. Rows can still fail, so they must end first.
-        if !self.is_pipelined && matches!(answer, Answer::Done { .. }) {
-            self.commit_implicit().await?;
+        if !self.state.request.is_pipelined && matches!(answer, Answer::Done { .. }) {
+            commit_implicit(&mut self.state).await?;
         }
         Ok(answer)
     }
@@ -88,15 +91,16 @@ impl Session {
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
         let ends = matches!(&*statement.kind, Kind::Transaction(end) if end.ends());
-        if self.is_pipelined && !ends && self.transaction.state == TransactionState::Idle {
-            self.begin_implicit(Modes::default());
+        if self.state.request.is_pipelined && !ends && self.state.transaction.state == TransactionState::Idle {
+            begin_implicit(&self.state.settings, &mut self.state.transaction, Modes::default());
         }
-        self.transaction.has_run_query |= effect != Effect::Session && self.transaction.state == TransactionState::Open;
+        self.state.transaction.has_run_query |=
+            effect != Effect::Session && self.state.transaction.state == TransactionState::Open;
 
         let answer = self.execute_resolved(statement, parameters).await?;
-        if self.transaction.is_implicit {
-            self.transaction.has_added |= effect == Effect::Adds;
-            self.transaction.has_changed |= effect == Effect::Changes;
+        if self.state.transaction.is_implicit {
+            self.state.transaction.has_added |= effect == Effect::Adds;
+            self.state.transaction.has_changed |= effect == Effect::Changes;
         }
         Ok(answer)
     }
@@ -108,24 +112,24 @@ impl Session {
         effect: Effect,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
-        if self.transaction.has_changed {
+        if self.state.transaction.has_changed {
             let message =
                 format!("this {} statement cannot be in one transaction with earlier changes", statement.verb());
             return Err(not_together(message));
         }
 
-        let continues = self.transaction.is_implicit || self.is_pipelined;
-        let modes = self.transaction.modes;
-        if self.transaction.is_implicit {
-            let has_added = self.transaction.has_added;
-            self.commit_work().await?;
-            self.is_partly_committed |= has_added;
+        let continues = self.state.transaction.is_implicit || self.state.request.is_pipelined;
+        let modes = self.state.transaction.modes;
+        if self.state.transaction.is_implicit {
+            let has_added = self.state.transaction.has_added;
+            commit_work(&mut self.state).await?;
+            self.state.request.is_partly_committed |= has_added;
         }
 
         let answer = self.execute_resolved(statement, parameters).await?;
         if continues {
-            self.is_partly_committed |= effect.writes();
-            self.begin_implicit(modes);
+            self.state.request.is_partly_committed |= effect.writes();
+            begin_implicit(&self.state.settings, &mut self.state.transaction, modes);
         }
         Ok(answer)
     }

@@ -1,0 +1,54 @@
+//! The names that a new definition cannot have.
+
+use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_query::SqlError;
+use daybook_sql_catalog::SqlCatalog;
+use daybook_text::{TEMPORARY_PREFIX, sqlstate};
+
+use crate::define_error::refusal;
+use crate::engine_context::EngineContext;
+use crate::internal_relations::refuse_view_of_sink;
+
+/// For a table or a view, which can be temporary.
+pub(super) fn refuse_relation_name(name: &str) -> Result<(), SqlError> {
+    refuse_system_name(name.strip_prefix(TEMPORARY_PREFIX).unwrap_or(name))
+}
+
+pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
+    refuse_view_of_sink(name)?;
+    if name.contains(" (policy ") {
+        return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("the name \"{name}\" is reserved for a policy")));
+    }
+    if name.ends_with(&daybook_shards::connection_name("")) {
+        return Err(SqlError::new(
+            sqlstate::RESERVED_NAME,
+            format!("the name \"{name}\" is reserved for a connection"),
+        ));
+    }
+    if name.splitn(2, '.').any(|part| part.starts_with("pg_")) {
+        return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("unacceptable name \"{name}\""))
+            .with_detail("the prefix pg_ is reserved for system objects"));
+    }
+    Ok(())
+}
+
+/// Two sources or sinks with the same first name would use the same slot, topics or target.
+pub(super) fn check_first_name(
+    shared: &EngineContext,
+    definitions: &SqlCatalog,
+    kind: DefinitionKind,
+    name: &str,
+    first_name: &str,
+) -> Result<(), SqlError> {
+    if first_name != name && !shared.views.stores_attributes() {
+        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+    }
+    if definitions.by_first_name(kind, first_name).is_none() {
+        return Ok(());
+    }
+
+    let message =
+        format!("another {kind} had the name \"{first_name}\" first, and other systems still know it by that name");
+    Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message)
+        .with_hint(format!("create the {kind} with another name, and then rename it")))
+}

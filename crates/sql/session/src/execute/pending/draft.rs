@@ -1,0 +1,82 @@
+//! The definitions as the open transaction has changed them.
+
+use std::sync::Arc;
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::DefinitionRefusal;
+use daybook_query::SqlError;
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::SqlCatalog;
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use daybook_view::{Draft, DraftError};
+
+use crate::define_error::refusal;
+use crate::privileges::{Basis, Privileges};
+use crate::read_at::ReadAt;
+use crate::session_state::SessionState;
+use crate::transaction::Transaction;
+use crate::transaction::definition_change::Pending;
+
+/// The names of the definitions that a change dropped.
+pub(crate) type Outcome = Result<Vec<String>, DefinitionRefusal>;
+
+/// The changes of the open transaction.
+pub(crate) fn current_draft(session: &SessionState) -> Draft {
+    let empty = || Draft::new(session.shared.views.clone(), session.definitions());
+    session.transaction.pending.last().map_or_else(empty, |last| last.draft.clone())
+}
+
+/// Removes and returns all but the first `kept` changes.
+pub(crate) fn take_pending(
+    privileges: &Privileges,
+    transaction: &mut Transaction,
+    at: &ReadAt,
+    kept: usize,
+) -> Vec<Pending> {
+    let taken = transaction.pending.split_off(kept);
+    at.sequences.lock().roll_back(kept);
+    publish_pending(privileges, transaction, at);
+    taken
+}
+
+pub(super) fn publish_pending(privileges: &Privileges, transaction: &Transaction, at: &ReadAt) {
+    *privileges.basis.lock() =
+        transaction.pending.last().map_or(Basis::Committed, |last| Basis::Draft(last.draft.clone()));
+    *at.uncommitted.lock() = transaction.pending.last().map(|last| Arc::clone(last.draft.definitions()));
+}
+
+pub(crate) fn draft_error(privileges: &Privileges, definitions: &SqlCatalog, error: DraftError) -> SqlError {
+    match error {
+        DraftError::Refused(refused) => refusal(&refused),
+        // A position would refer to a text that the client did not send.
+        DraftError::Invalid(error) => SqlError { position: None, ..error },
+        DraftError::BreaksView { view, cause } => {
+            let message = format!("the change would make {} invalid", view_in_message(privileges, definitions, &view));
+            let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .with_hint("replace or drop that view first, or in the same transaction");
+            if sees_view(privileges, definitions, &view) { error.with_detail(cause.message) } else { error }
+        }
+    }
+}
+
+pub(super) fn without_names((lsn, outcome): (Lsn, Result<(), DefinitionRefusal>)) -> (Lsn, Outcome) {
+    (lsn, outcome.map(|()| vec![]))
+}
+
+pub(crate) fn sees_view(privileges: &Privileges, definitions: &SqlCatalog, name: &str) -> bool {
+    match definitions.get(name) {
+        Some(found) => privileges.permits_on(Operation::Describe, found),
+        None => privileges.permits(Operation::Describe, Resource::view(name)),
+    }
+}
+
+pub(crate) fn view_in_message(privileges: &Privileges, definitions: &SqlCatalog, name: &str) -> String {
+    let is_sink = definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::Sink);
+    let kind = if is_sink { "sink" } else { "view" };
+    if sees_view(privileges, definitions, name) {
+        format!("{kind} \"{name}\"")
+    } else {
+        format!("a {kind} of another user")
+    }
+}

@@ -1,0 +1,24 @@
+//! Finds the user or role that a statement names.
+
+use daybook_auth::AccessRefusal;
+use daybook_query::{RoleName, SqlError};
+
+use crate::client_connection::ClientConnection;
+use crate::define_error::change_error;
+use crate::privileges::Privileges;
+
+/// `*` is PUBLIC.
+pub(crate) fn role_named(privileges: &Privileges, client: &ClientConnection, name: &RoleName) -> String {
+    let identity = &privileges.identity;
+    let name = match name {
+        RoleName::Named(name) => return name.clone(),
+        RoleName::Current => identity.current_user(),
+        RoleName::Session => identity.name(),
+    };
+    let has_no_name = name.is_empty() || name == identity.name() && privileges.shared.access.is_open();
+    if has_no_name { client.user.clone() } else { name.to_owned() }
+}
+
+pub(crate) fn unknown_role(name: &str) -> SqlError {
+    change_error(&AccessRefusal::UnknownRole { name: name.to_owned() }.into())
+}

@@ -1,0 +1,44 @@
+//! Finds a source, and the service that runs it.
+
+use std::sync::Arc;
+
+use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_query::SqlError;
+use daybook_source::{SourceControl, SourceDefinition, SourceState};
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+
+use crate::define_error::refusal;
+use crate::engine_context::EngineContext;
+
+/// Also returns the LSN of its last change.
+pub(crate) fn defined_source(shared: &EngineContext, name: &str) -> Result<(SourceDefinition, Lsn), SqlError> {
+    match shared.definitions().get(name) {
+        Some(found) if found.kind == DefinitionKind::Source => Ok((
+            found
+                .source(&shared.options.source_kinds)
+                .cloned()
+                .map_err(|error| SqlError::internal(error.to_string()))?,
+            found.altered,
+        )),
+        Some(found) => Err(refusal(&DefinitionRefusal::OtherKind { kind: found.kind, name: name.to_owned() })),
+        None => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("source \"{name}\" does not exist"))),
+    }
+}
+
+pub(super) fn refuse_mirror(shared: &EngineContext, name: &str, statement: &str) -> Result<(), SqlError> {
+    let (SourceDefinition { kind, .. }, _) = defined_source(shared, name)?;
+    if kind.is_mirror {
+        return Err(SqlError::unsupported(format!("{statement} does not support a source FROM {kind}"))
+            .with_hint("daybook.sources shows its lag, and ALTER SOURCE … PROMOTE waits for its end"));
+    }
+    Ok(())
+}
+
+pub(super) fn source_control(shared: &EngineContext) -> Result<Arc<dyn SourceControl>, SqlError> {
+    shared.sources.clone().ok_or_else(|| SqlError::unsupported("sources are not available on this server"))
+}
+
+pub(super) fn explained(state: &SourceState) -> Option<String> {
+    state.reason().map(|(reason, remedy)| remedy.map_or(reason.to_owned(), |remedy| format!("{reason}. {remedy}")))
+}

@@ -1,0 +1,47 @@
+//! Counts the temporary objects of a session against the limits of its user.
+
+use std::sync::atomic::Ordering;
+
+use datafusion::execution::memory_pool::MemoryConsumer;
+use daybook_query::to_sql_error;
+use daybook_sql_catalog::SqlCatalog;
+use daybook_text::sqlstate;
+
+use crate::SqlError;
+use crate::privileges::Privileges;
+use crate::read_at::ReadAt;
+use crate::temporary::{Usage, memory_of};
+
+pub(crate) fn check_temporary_rows(privileges: &Privileges, at: &ReadAt) -> Result<(), SqlError> {
+    if exceeds_temporary_bytes(privileges, at) {
+        let user = privileges.identity.name();
+        let max = privileges.shared.options.temporary_bytes_per_user_max;
+        let message = format!("the temporary tables of user \"{user}\" would have more than {max} bytes");
+        return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message)
+            .with_hint("drop temporary tables, or ask an administrator to raise sql.temporary_bytes_per_user_max"));
+    }
+
+    let bytes = at.temporary.rows.lock().memory_bytes();
+    temporary_usage(privileges, at).row_memory.try_resize(bytes).map_err(to_sql_error)
+}
+
+/// Call it before `definitions` become those of the transaction.
+pub(crate) fn check_temporary_definitions(at: &ReadAt, definitions: &SqlCatalog) -> Result<(), SqlError> {
+    let Some(usage) = at.temporary.usage.get() else { return Ok(()) };
+    usage.definition_memory.try_resize(memory_of(definitions.temporary())).map_err(to_sql_error)
+}
+
+pub(super) fn exceeds_temporary_bytes(privileges: &Privileges, at: &ReadAt) -> bool {
+    temporary_usage(privileges, at).record_bytes.load(Ordering::Relaxed)
+        > privileges.shared.options.temporary_bytes_per_user_max
+        && !privileges.identity.is_administrator()
+}
+
+pub(super) fn temporary_usage<'a>(privileges: &Privileges, at: &'a ReadAt) -> &'a Usage {
+    at.temporary.usage.get_or_init(|| {
+        let runtime = privileges.shared.runtime_of(&privileges.identity);
+        let reservation = || MemoryConsumer::new("a temporary table").register(&runtime.memory_pool);
+        let record_bytes = privileges.shared.temporary_tables.add_session(&at.temporary, privileges.identity.name());
+        Usage { record_bytes, row_memory: reservation(), definition_memory: reservation() }
+    })
+}

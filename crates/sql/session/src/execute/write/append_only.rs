@@ -1,0 +1,33 @@
+//! Which tables refuse UPDATE and DELETE.
+
+use daybook_relation::TableDefinition;
+use daybook_text::sqlstate;
+use daybook_write::Table;
+
+use crate::SqlError;
+
+/// Fails unless rows can be removed from `table`, which has no key.
+pub(super) fn check_removable(table: &Table) -> Result<(), SqlError> {
+    let definition = &table.definition;
+    let obstacle = if definition.has_removals() {
+        None
+    } else if definition.own_topic.is_none() {
+        Some((
+            "it was created FROM TOPIC",
+            "create it with a PRIMARY KEY and ENVELOPE UPSERT, or with ENVELOPE CHANGES",
+        ))
+    } else if definition.watermark.is_some() {
+        Some(("its WATERMARK depends on that", "copy the rows into a table without one, or remove all with TRUNCATE"))
+    } else if !table.key.is_empty() {
+        Some(("it has a column FROM KEY", "create the table with a PRIMARY KEY, or remove all rows with TRUNCATE"))
+    } else {
+        None
+    };
+    obstacle
+        .map_or_else(|| table.check_insertable(), |(cause, hint)| Err(append_only(definition, cause).with_hint(hint)))
+}
+
+pub(super) fn append_only(table: &TableDefinition, cause: &str) -> SqlError {
+    let message = format!("cannot update or delete rows of table \"{}\": it is append-only, and {cause}", table.name);
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}

@@ -1,0 +1,34 @@
+//! Prepares a transaction for writes: its time, its snapshot and its buffer of rows.
+
+use daybook_shards::Cut;
+
+use crate::engine_context::EngineContext;
+use crate::execute::query::requested_position;
+use crate::execute::transaction::lifecycle::begin_implicit;
+use crate::plan_inputs::Uses;
+use crate::position::{WaitLimit, find};
+use crate::session_state::SessionState;
+use crate::settings::Settings;
+use crate::statement::Modes;
+use crate::transaction::Transaction;
+use crate::{SqlError, TransactionState};
+
+pub(super) fn begin_write(shared: &EngineContext, settings: &Settings, transaction: &mut Transaction) {
+    if transaction.state == TransactionState::Idle {
+        begin_implicit(settings, transaction, Modes::default());
+    }
+    transaction.now_ms.get_or_insert_with(|| shared.shard.record_time().0);
+}
+
+/// The position of the transaction, which the first call or query chooses.
+pub(super) async fn write_snapshot(session: &mut SessionState) -> Result<Cut, SqlError> {
+    if let Some(cut) = &session.transaction.snapshot {
+        return Ok(cut.clone());
+    }
+
+    let wanted = requested_position(session, None, &[]).await?;
+    let notices = session.at.notices.clone();
+    let limit = WaitLimit::new(session.settings.wait(), &notices);
+    find(&session.shared.shard, &Uses::default(), wanted, limit, 0).await?;
+    Ok(session.transaction.snapshot.insert(session.shared.shard.cut()).clone())
+}

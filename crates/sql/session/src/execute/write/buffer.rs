@@ -1,0 +1,29 @@
+//! The rows that a transaction has written and not yet committed.
+
+use daybook_relation::TableDefinition;
+use daybook_text::is_temporary;
+use daybook_write::Writes;
+
+use crate::SqlError;
+use crate::engine_context::EngineContext;
+use crate::execute::temporary::limits::check_temporary_rows;
+use crate::privileges::Privileges;
+use crate::read_at::ReadAt;
+
+pub(super) fn with_writes<T>(shared: &EngineContext, at: &ReadAt, change: impl FnOnce(&mut Writes) -> T) -> T {
+    change(at.writes.lock().get_or_insert_with(|| Writes::new(shared.options.temporary_directory.clone())))
+}
+
+/// Changes the records of `table` that are not in the log.
+pub(super) fn change_writes<T>(
+    privileges: &Privileges,
+    at: &ReadAt,
+    table: &TableDefinition,
+    change: impl FnOnce(&mut Writes) -> T,
+) -> Result<T, SqlError> {
+    if !is_temporary(&table.name) {
+        return Ok(with_writes(&privileges.shared, at, change));
+    }
+    let changed = change(at.temporary.rows.lock().get_mut(&table.topic)?);
+    check_temporary_rows(privileges, at).map(|()| changed)
+}

@@ -1,0 +1,156 @@
+//! Proposes the rows of a transaction, together with the topics that it creates and deletes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::{ChangeDefinitions, DropDefinition};
+use daybook_shards::{Cut, DefinitionKind};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_text::sqlstate;
+use daybook_types::{Lsn, TopicId};
+use daybook_view::Draft;
+use daybook_write::{Commit, CommitError, Writes};
+
+use crate::SqlError;
+use crate::define_error::{propose, refusal};
+use crate::engine_context::EngineContext;
+use crate::execute::audit::{AuditedChange, audited_changes};
+use crate::session_state::SessionState;
+use crate::transaction::written_table::WrittenTable;
+
+/// What a transaction changes besides definitions.
+#[derive(Default)]
+pub(crate) struct RowChanges {
+    pub writes: Option<Writes>,
+    pub snapshot: Option<Cut>,
+    /// See `Transaction::written_tables`.
+    pub tables: Vec<WrittenTable>,
+    pub created: BTreeSet<String>,
+    pub deleted: Vec<(String, TopicId)>,
+}
+
+impl RowChanges {
+    pub fn is_empty(&self) -> bool {
+        self.writes.is_none() && self.deleted.is_empty()
+    }
+
+    pub fn replaces_topics(&self) -> bool {
+        self.writes.as_ref().is_some_and(Writes::replaces_topics)
+    }
+}
+
+pub(crate) async fn commit_rows(
+    session: &mut SessionState,
+    rows: RowChanges,
+    definitions: Option<ChangeDefinitions>,
+) -> Result<(), SqlError> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+
+    let mut audited: Vec<_> =
+        definitions.iter().flat_map(|changes| audited_changes(session, changes.clone().into())).collect();
+    audited.extend(rows.deleted.iter().map(|(name, _)| AuditedChange::new("delete_topic", name.clone())));
+    audited.extend(rows.created.iter().map(|name| AuditedChange::new("create_topic", name.clone())));
+    let commit = Commit {
+        shard: session.shared.shard.acknowledging(session.settings.stage()),
+        snapshot: rows.snapshot.unwrap_or_else(Cut::empty),
+        definitions,
+        tables: unchanged_constraints(&session.shared, &rows.tables)?,
+        deleted: rows.deleted.into_iter().map(|(_, id)| id).collect(),
+        created: rows.created,
+        wait: session.settings.wait(),
+    };
+
+    // In its own task, so that a client cannot avoid the audit records by cancelling.
+    let identity = session.privileges.identity.clone();
+    let task = tokio::spawn(async move {
+        let committed = commit.run(rows.writes.unwrap_or_else(|| Writes::new(Default::default()))).await;
+        for change in audited {
+            change.record(&identity, committed.as_ref().err().map(|error| error as _));
+        }
+        committed
+    });
+
+    session.request.is_committing = true;
+    let committed = task.await.map_err(|error| SqlError::internal(error.to_string()))?;
+    if let Ok(Some(lsn)) = committed {
+        session.saw(lsn).await;
+    }
+    session.request.is_committing = false;
+
+    committed.map(drop).map_err(|error| match error {
+        CommitError::Sql(error) => error,
+        CommitError::Propose(error) => propose(&error),
+        CommitError::Definition(error) => refusal(&error),
+    })
+}
+
+/// The current versions of the `written` tables. Fails if one has a constraint that the rows were not checked against.
+fn unchanged_constraints(shared: &EngineContext, written: &[WrittenTable]) -> Result<Vec<(String, Lsn)>, SqlError> {
+    let definitions = shared.definitions();
+    let mut versions = Vec::new();
+    for old in written {
+        let Some(new) = definitions.by_id(old.id).and_then(|new| definitions.get(&new.name)) else { continue };
+        if old.is_less_strict_than(new)? {
+            let message = format!(
+                "could not serialize access, because table \"{}\" has a new constraint or other columns",
+                new.name
+            );
+            return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the transaction again"));
+        }
+        versions.push((new.name.clone(), new.altered));
+    }
+    Ok(versions)
+}
+
+pub(crate) fn may_drop_topics(definitions: &SqlCatalog, drop: &DropDefinition) -> bool {
+    drop.kind == DefinitionKind::Schema || definitions.get(&drop.name).and_then(own_topic).is_some()
+}
+
+/// Adds the topics of the tables that `draft` creates and drops.
+pub(crate) fn add_topic_changes(session: &SessionState, draft: &Draft, rows: &mut RowChanges) -> Result<(), SqlError> {
+    // Other sessions can have defined tables since the draft began.
+    let before = session.shared.definitions();
+    let mut after = SqlCatalog::clone(&before);
+    for change in draft.changes() {
+        after.change(change, UNCOMMITTED, Default::default()).map_err(|error| refusal(&error))?;
+    }
+    rows.created = after.all().filter(|table| table.created == UNCOMMITTED).filter_map(own_topic).collect();
+
+    let catalog = session.shared.shard.catalog();
+    let privileges = session.privileges.of_session_user().committed();
+    for name in freed_topics(&before, &after) {
+        if let Some(topic) = catalog.topic(&name).filter(|topic| !topic.settings.streams) {
+            let table = before.all().find(|table| table.own_topic() == Some(name.as_str()));
+            if table.is_some_and(|table| !session.shared.has_own_topic(table)) {
+                continue;
+            }
+            if !table.is_some_and(|table| privileges.drops_topic(table, &name)) {
+                privileges.authorize(Operation::Delete, Resource::topic(&name))?;
+            }
+            rows.deleted.push((name, topic.id));
+        }
+    }
+    Ok(())
+}
+
+/// The topics of the dropped tables, except those that another table still reads.
+pub(super) fn freed_topics(before: &SqlCatalog, after: &SqlCatalog) -> BTreeSet<String> {
+    let dropped = before.all().filter(|old| after.by_id(old.id).is_none());
+    let mut freed: BTreeSet<_> = dropped.filter_map(own_topic).collect();
+    for table in after.of_kind(DefinitionKind::Table) {
+        if !freed.is_empty()
+            && let Ok(table) = table.table()
+            && (table.created != UNCOMMITTED || table.own_topic.is_none())
+        {
+            freed.remove(&table.topic);
+        }
+    }
+    freed
+}
+
+pub(super) fn own_topic(definition: &Arc<CatalogItem>) -> Option<String> {
+    definition.own_topic().map(str::to_owned)
+}

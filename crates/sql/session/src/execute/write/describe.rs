@@ -1,0 +1,122 @@
+//! Finds or makes the plan of a write for a session, and describes its parameters and its result.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
+use daybook_auth::{Operation, Resource};
+use daybook_value::NUMERIC;
+
+use super::plan::{Query, WritePlan, plain, without_position};
+use super::policies::is_restricted_in;
+use super::target::target_table;
+use super::unique_claims::{UniqueIndex, unique_indexes};
+use crate::execute::query::plan_query;
+use crate::plan::Planned;
+use crate::privileges::Privileges;
+use crate::privileges::readable::Readable;
+use crate::session_state::SessionState;
+use crate::statement::write::{ConflictAction, Write};
+use crate::written_rows::Scope;
+use crate::{Described, SqlError};
+
+/// The `writes` are those of one statement.
+pub(crate) fn describe_writes(
+    session: &mut SessionState,
+    writes: &[Write],
+    given: &[Option<DataType>],
+) -> Result<Described, SqlError> {
+    let mut fields = Vec::from_iter(given.iter().map(|kind| kind.clone().map(plain)));
+    let mut schema = None;
+    for write in writes {
+        schema = describe_write(session, write, &mut fields)?;
+    }
+
+    let parameters = fields.into_iter().map(|field| field.unwrap_or_else(|| plain(DataType::Utf8))).collect();
+    Ok(Described { parameters, schema })
+}
+
+/// Adds the types of the parameters that it can derive to `fields`. Returns the columns of RETURNING.
+fn describe_write(
+    session: &mut SessionState,
+    write: &Write,
+    fields: &mut Vec<Option<FieldRef>>,
+) -> Result<Option<SchemaRef>, SqlError> {
+    let plan = write_plan(session, write)?;
+    let scope = Scope::open(&session.at, &plan.table);
+    let is_blind = writes_blindly(&session.privileges, &plan);
+    scope.set(|written| written.is_blind = is_blind);
+    fields.resize(fields.len().max(write.parameters.last().map_or(0, |last| last + 1)), None);
+
+    for (index, column) in &plan.assigned {
+        let field = fields[*index].get_or_insert_with(|| Arc::new(plan.table.definition.columns[*column].field()));
+        // Only this type has all values of `numeric`, but queries do not accept it for a parameter.
+        if field.data_type().is_decimal() || *field.data_type() == NUMERIC {
+            let second = write.parameters.partition_point(|other| other < index) + 1;
+            *field =
+                plain(if write.parameters.get(second) == Some(index) { DataType::Decimal128(38, 10) } else { NUMERIC });
+        }
+    }
+
+    let mut schema = None;
+    for query in plan.queries() {
+        let known: Vec<_> = fields.iter().map(|field| Some(field.as_ref()?.data_type().clone())).collect();
+        let planned = plan_part(session, query, &known)?;
+        for index in query.statement.parameters() {
+            fields[index] = fields[index].take().or_else(|| planned.parameters.get(index).cloned());
+        }
+        schema = plan.returning.as_ref().map(|_| Arc::clone(&planned.schema));
+    }
+    Ok(schema)
+}
+
+/// Also checks the rights of the user.
+pub(super) fn write_plan(session: &SessionState, write: &Write) -> Result<Arc<WritePlan>, SqlError> {
+    let mut kept = write.plan.lock();
+    let earlier = kept.clone().and_then(|plan| plan.downcast::<WritePlan>().ok());
+    let table = target_table(session, &write.table, earlier.as_ref().map(|plan| &plan.table))?;
+    let is_restricted = is_restricted_in(&session.privileges, &session.definitions(), &table);
+    let name = &table.definition.name;
+    let item = session.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
+    let fits = |plan: &Arc<WritePlan>| {
+        let planned = plan.unique.iter().map(|index| (index.name.as_str(), index.definition.clone()));
+        Arc::ptr_eq(&plan.table, &table)
+            && plan.policy_checks.is_some() == is_restricted
+            && planned.eq(unique_indexes(&item))
+    };
+    *kept = None;
+    let plan = match earlier.filter(fits) {
+        Some(plan) => plan,
+        None => {
+            let unique = UniqueIndex::all_of(&item, &table)?;
+            Arc::new(WritePlan::new(table, unique, write, is_restricted)?)
+        }
+    };
+
+    let table = &plan.table.definition;
+    plan.privileges(write).try_for_each(|privilege| session.privileges.authorize_write(privilege, &table.name))?;
+
+    // The queries of other statements name the table, and so are checked like any query. A producer knows its records.
+    let is_producer = || session.privileges.identity.allows(Operation::Write, Resource::topic(&table.topic));
+    if matches!(plan.conflict, ConflictAction::Update(_)) || (plan.returning.is_some() && !is_producer()) {
+        session.privileges.authorize_reads(&[Readable::table(table.name.clone(), table)])?;
+    }
+    *kept = Some(Arc::<WritePlan>::clone(&plan));
+    Ok(plan)
+}
+
+/// As in PostgreSQL, `DELETE FROM t` and `UPDATE t SET a = 1` do not need SELECT.
+pub(super) fn writes_blindly(privileges: &Privileges, plan: &WritePlan) -> bool {
+    let table = &plan.table.definition;
+    plan.reads_no_values
+        // A producer can change only the rows whose keys it knows, so its right does not extend to all rows.
+        && !privileges.identity.allows(Operation::Write, Resource::topic(&table.topic))
+        && !privileges.allows(Operation::Read, &Readable::table(table.name.clone(), table))
+}
+
+pub(super) fn plan_part(
+    session: &mut SessionState,
+    query: &Query,
+    given: &[Option<DataType>],
+) -> Result<Arc<Planned>, SqlError> {
+    plan_query(session, &query.kind, &query.statement, given).map_err(without_position)
+}

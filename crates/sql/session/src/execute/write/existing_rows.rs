@@ -1,0 +1,94 @@
+//! Reads rows for a write, at the snapshot of its transaction.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::compute::concat_batches;
+use datafusion::execution::SendableRecordBatchStream;
+use datafusion::scalar::ScalarValue;
+use daybook_query::{build, to_sql_error};
+use daybook_relation::TableDefinition;
+use daybook_text::PUBLIC;
+use daybook_write::Found;
+use futures::TryStreamExt;
+
+use super::begin::write_snapshot;
+use super::buffer::with_writes;
+use super::plan::{Query, without_position};
+use super::policies::refuse_hidden_rows;
+use super::reads::add_reads;
+use super::run::Run;
+use crate::SqlError;
+use crate::engine_context::EngineContext;
+use crate::execute::query;
+use crate::output::Rows;
+use crate::read_at::ReadAt;
+use crate::session_state::SessionState;
+use crate::statement::QueryStatement;
+use crate::table_lookup::TableLookup;
+
+pub(super) async fn find_rows(session: &mut SessionState, run: &Run, keys: Vec<Bytes>) -> Result<Found, SqlError> {
+    let snapshot = write_snapshot(session).await?;
+    table_lookup(&session.shared, &session.at, run).find(snapshot, keys).await
+}
+
+pub(super) fn table_lookup(shared: &Arc<EngineContext>, at: &Arc<ReadAt>, run: &Run) -> TableLookup {
+    TableLookup::new(Arc::clone(&run.plan.table), run.stored.clone(), shared, at)
+}
+
+pub(super) async fn query_part(
+    session: &mut SessionState,
+    query: &Query,
+    parameters: &[ScalarValue],
+) -> Result<Rows, SqlError> {
+    // Otherwise the earlier position would become that of the transaction.
+    if query.statement.as_of.is_some() {
+        write_snapshot(session).await?;
+    }
+    let planned_rows = Box::pin(query::planned_rows(session, &query.kind, &query.statement, parameters));
+    let (planned, rows) = planned_rows.await.map_err(without_position)?;
+    add_reads(&session.privileges, &mut session.transaction, &planned.uses);
+    Ok(rows)
+}
+
+/// The result of a query that must have `count` rows.
+pub(super) async fn collect_part(
+    session: &mut SessionState,
+    query: &Query,
+    parameters: &[ScalarValue],
+    count: usize,
+) -> Result<RecordBatch, SqlError> {
+    let (schema, rows) = query_part(session, query, parameters).await?;
+    let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
+    let rows = concat_batches(&schema, &batches).map_err(to_sql_error)?;
+    if rows.num_rows() != count {
+        return Err(SqlError::unsupported(
+            "VALUES, DEFAULT and RETURNING cannot have aggregates or functions that return sets",
+        )
+        .with_hint("use INSERT … SELECT, or a separate query"));
+    }
+    Ok(rows)
+}
+
+/// All rows of the table at the snapshot, with the changes of the transaction.
+pub(super) async fn rows_of_table(
+    session: &mut SessionState,
+    table: &TableDefinition,
+) -> Result<SendableRecordBatchStream, SqlError> {
+    refuse_hidden_rows(&session.privileges, &session.definitions(), &table.name)?;
+
+    write_snapshot(session).await?;
+    let list = table.columns.iter().map(|column| build::item(build::column("stored", &column.name), &column.name));
+    let select = build::select(list.collect(), vec![build::table(PUBLIC, &table.name, "stored")], None);
+    Ok(query_part(session, &Query::new(QueryStatement::of(select)), &[]).await?.1)
+}
+
+/// Only for a topic that SQL can write to. In any other one, no later record is checked either.
+pub(super) fn require_no_later_rows(shared: &EngineContext, at: &ReadAt, table: &TableDefinition) {
+    let catalog = shared.shard.catalog();
+    let Some(topic) = catalog.topic(&table.topic) else { return };
+    if !topic.settings.streams && !topic.settings.internal && topic.settings.mirror_of.is_none() {
+        with_writes(shared, at, |writes| writes.require_unchanged(topic));
+    }
+}

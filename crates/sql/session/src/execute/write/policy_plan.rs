@@ -1,0 +1,65 @@
+//! The conditions that row policies add to the plan of a write.
+
+use datafusion::sql::sqlparser::ast::{Expr, TableWithJoins, Value};
+use daybook_query::{PolicyCommand, build};
+use daybook_text::sqlstate;
+
+use super::plan::{Query, WRITTEN};
+use crate::SqlError;
+use crate::row_security::{AccessedRows, RowAccess};
+use crate::statement::QueryStatement;
+use crate::statement::write::{ConflictAction, Form, Modification, Write, WriteAction};
+
+/// The rows of a write that must all pass its policies.
+#[derive(Clone, Copy)]
+pub(super) enum CheckedRows {
+    Inserted,
+    Updated,
+    /// Those that ON CONFLICT is about to update.
+    Conflicting,
+}
+
+/// For each of [`CheckedRows`], a query that returns one row for each row that passes.
+#[derive(Debug)]
+pub(crate) struct PolicyChecks([Query; 3]);
+
+impl PolicyChecks {
+    pub fn new(write: &Write) -> Result<Self, SqlError> {
+        if let WriteAction::Insert { conflict, .. } = &write.action
+            && matches!(conflict.action, ConflictAction::Replace)
+        {
+            let message = "a user whom row policies restrict cannot replace rows without a check";
+            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint("use INSERT … ON CONFLICT"));
+        }
+
+        let query = |command, rows| {
+            let name = RowAccess { command, rows, is_read: reads_rows(write) }.relation_name();
+            let list = vec![build::item(Expr::value(Value::Boolean(true)), "passes")];
+            Query::new(QueryStatement::of(build::select(list, vec![build::table(WRITTEN, &name, "checked")], None)))
+        };
+        Ok(Self([
+            query(PolicyCommand::Insert, AccessedRows::Proposed),
+            query(PolicyCommand::Update, AccessedRows::Proposed),
+            query(PolicyCommand::Update, AccessedRows::Existing),
+        ]))
+    }
+}
+
+/// The stored rows that the policies let an UPDATE or a DELETE change.
+pub(super) fn changeable_rows(write: &Write, modification: &Modification) -> TableWithJoins {
+    let command = if modification.assignments.is_empty() { PolicyCommand::Delete } else { PolicyCommand::Update };
+    let access = RowAccess { command, rows: AccessedRows::Stored, is_read: reads_rows(write) };
+    build::table(WRITTEN, &access.relation_name(), &write.alias)
+}
+
+/// False only if the statement certainly uses no column of the table.
+fn reads_rows(write: &Write) -> bool {
+    let reads = match &write.action {
+        WriteAction::Insert { conflict, .. } => conflict.parts.is_some() || conflict.constraint.is_some(),
+        WriteAction::Modify(Modification { assignments, from, condition }) => {
+            let is_computed = assignments.iter().any(|(_, value)| matches!(value.form, Form::Other(_)));
+            is_computed || !from.is_empty() || condition.is_some()
+        }
+    };
+    reads || write.returning.is_some()
+}

@@ -1,0 +1,96 @@
+//! The state of one execution of a statement that writes rows.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
+use datafusion::arrow::compute::{cast, filter_record_batch};
+use datafusion::arrow::datatypes::{DataType, Int64Type, SchemaRef};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::scalar::ScalarValue;
+use daybook_query::to_sql_error;
+use daybook_relation::RecordEncoder;
+use daybook_text::sqlstate;
+use daybook_value::Zone;
+use daybook_view::TableHandle;
+use daybook_write::{KeyHash, KeySet};
+
+use super::plan::{Changes, WritePlan};
+use crate::answer::done;
+use crate::written_rows::Scope;
+use crate::{Answer, SqlError};
+
+/// One execution of a statement.
+pub(crate) struct Run {
+    pub plan: Arc<WritePlan>,
+    pub format: RecordEncoder,
+    pub zone: Zone,
+    /// The number of affected rows.
+    pub count: usize,
+    pub parameters: Vec<ScalarValue>,
+    pub scope: Scope,
+    /// The stored rows of the table.
+    pub stored: Option<TableHandle>,
+    /// The keys, or the numbers of the rows, that must not be changed a second time.
+    pub affected: KeySet,
+    /// Set for a clause of a `MERGE`.
+    pub merged: Option<MergedRows>,
+    pub returned: Option<(SchemaRef, Vec<RecordBatch>)>,
+}
+
+/// The keys that the clauses of a `MERGE` have changed. Without a key, all values of a row take its place: a condition
+/// cannot distinguish equal rows, so if two clauses apply to them, both apply to each.
+#[derive(Default)]
+pub(crate) struct MergedRows {
+    pub by_earlier_clauses: KeySet,
+    pub by_this_clause: Vec<KeyHash>,
+}
+
+impl Run {
+    pub fn into_answer(self) -> Answer {
+        let tag = self.plan.tag;
+        let Some((schema, batches)) = self.returned else { return done(&tag.complete(self.count)) };
+        let rows =
+            RecordBatchStreamAdapter::new(Arc::clone(&schema), futures::stream::iter(batches.into_iter().map(Ok)));
+        Answer::Rows { schema, rows: Box::pin(rows), tag }
+    }
+
+    pub fn parameter(&self, index: usize, count: usize) -> Result<ArrayRef, SqlError> {
+        let missing = || SqlError::new(sqlstate::UNDEFINED_PARAMETER, format!("there is no parameter ${}", index + 1));
+        self.parameters.get(index).ok_or_else(missing)?.to_array_of_size(count).map_err(to_sql_error)
+    }
+}
+
+pub(super) fn selected(rows: &RecordBatch, is_included: &[bool]) -> Result<RecordBatch, SqlError> {
+    filter_record_batch(rows, &BooleanArray::from(is_included.to_vec())).map_err(to_sql_error)
+}
+
+/// For each row of `result`, which the query of `changes` has returned, whether it is the first one for its row of the table.
+/// As in PostgreSQL, `UPDATE` and `DELETE` ignore the others, and `MERGE` fails.
+pub(super) fn first_occurrences(run: &mut Run, changes: &Changes, result: &RecordBatch) -> Result<Vec<bool>, SqlError> {
+    let table = &run.plan.table;
+    let identities = match changes.row_number {
+        Some(at) => {
+            let numbers = cast(result.column(at), &DataType::Int64).map_err(to_sql_error)?;
+            let numbers = numbers.as_primitive::<Int64Type>().values();
+            Some(Vec::from_iter(numbers.iter().map(|number| KeyHash::of(&number.to_be_bytes()))))
+        }
+        None if table.definition.has_removals() => None,
+        None => Some(table.deletions(result)?.hashes),
+    };
+    let is_first = match &identities {
+        Some(identities) => Vec::from_iter(identities.iter().map(|row| run.affected.insert(*row))),
+        None => vec![true; result.num_rows()],
+    };
+
+    let Some(merged) = &mut run.merged else { return Ok(is_first) };
+    let keys = match identities.filter(|_| !table.definition.has_removals()) {
+        Some(keys) => keys,
+        None => table.row_hashes(&table.typed_rows(table.stored_columns(result)?)?)?,
+    };
+    if is_first.contains(&false) || keys.iter().any(|key| merged.by_earlier_clauses.contains(key)) {
+        return Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
+            .with_hint("Ensure that not more than one source row matches any one target row."));
+    }
+    merged.by_this_clause.extend(keys);
+    Ok(is_first)
+}

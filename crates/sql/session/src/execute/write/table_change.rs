@@ -1,0 +1,25 @@
+//! Adds the change of a table's definition to the open transaction.
+
+use daybook_relation::CreateTable;
+
+use super::constraints::check_declaration;
+use crate::SqlError;
+use crate::define_error::refusal;
+use crate::execute::pending::change_definition;
+use crate::session_state::SessionState;
+use crate::transaction::definition_change::Change;
+
+pub(super) async fn store_table(
+    session: &mut SessionState,
+    table: &CreateTable,
+    rebuilds_views: bool,
+) -> Result<(), SqlError> {
+    check_declaration(&session.shared, &table.definition)?;
+    let name = table.definition.name.clone();
+    let statement = table.text().to_owned();
+    apply_change(session, Change::AlterTable { name, statement, rebuilds_views }).await
+}
+
+pub(super) async fn apply_change(session: &mut SessionState, change: Change) -> Result<(), SqlError> {
+    change_definition(session, change).await?.map(drop).map_err(|error| refusal(&error))
+}

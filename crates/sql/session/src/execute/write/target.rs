@@ -1,0 +1,75 @@
+//! Finds the table that a statement writes, and checks the rights for it.
+
+use std::sync::Arc;
+
+use daybook_auth::{Operation, Privilege, Resource};
+use daybook_shards::DefinitionKind;
+use daybook_text::sqlstate;
+use daybook_write::Table;
+
+use crate::SqlError;
+use crate::privileges::Privileges;
+use crate::session_state::SessionState;
+use crate::statement::write::TableName;
+use crate::transaction::Transaction;
+
+/// The table with this name, if the user may see it. Returns `known` if that is still its definition.
+pub(super) fn target_table(
+    session: &SessionState,
+    (schema, name): &TableName,
+    known: Option<&Arc<Table>>,
+) -> Result<Arc<Table>, SqlError> {
+    let name = session.search_path().resolve(schema.as_deref(), name);
+    let Some(found) = session.named_definition(&name).filter(|found| session.privileges.sees(found)) else {
+        session.privileges.authorize(Operation::Describe, Resource::view(&name))?;
+        return Err(SqlError::unknown_relation(&name));
+    };
+
+    let Some(definition) = (found.kind == DefinitionKind::Table).then(|| found.table()).transpose()? else {
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {} \"{name}\"", found.kind))
+            .with_hint("write to a table"));
+    };
+    session.privileges.refuse_stopped(std::slice::from_ref(&name), &session.definitions())?;
+
+    match known.filter(|known| known.definition == *definition) {
+        Some(known) => Ok(Arc::clone(known)),
+        None if found.captured().is_some() => Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("cannot change table \"{name}\", which follows a source"),
+        )
+        .with_hint("write to the upstream database")),
+        None => Table::new(definition, &session.shared.shard).map(Arc::new),
+    }
+}
+
+/// Checks a right on a topic now, and again at the commit.
+pub(super) fn require_on_topic(
+    privileges: &Privileges,
+    transaction: &mut Transaction,
+    operation: Operation,
+    topic: &str,
+) -> Result<(), SqlError> {
+    privileges.authorize(operation, Resource::topic(topic))?;
+    let right = (operation, topic.to_owned());
+    if !transaction.rights.contains(&right) {
+        transaction.rights.push(right);
+    }
+    Ok(())
+}
+
+/// Checks a privilege on a table now, and again at the commit.
+pub(super) fn require_on_table(session: &mut SessionState, privilege: Privilege, table: &str) -> Result<(), SqlError> {
+    session.privileges.authorize_write(privilege, table)?;
+    if session.privileges.identity.is_administrator() {
+        return Ok(());
+    }
+
+    // A table that this transaction has created is not in the log, so no other session can revoke a privilege on it.
+    let committed = session.shared.definitions();
+    let in_log = session.definitions().get(table).and_then(|found| committed.by_id(found.id));
+    let right = in_log.map(|found| (privilege, found.name.clone()));
+    if let Some(right) = right.filter(|right| !session.transaction.table_rights.contains(right)) {
+        session.transaction.table_rights.push(right);
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! The unique indexes of a table, and the values that new rows claim in them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, indexes_of};
+use daybook_text::sqlstate;
+use daybook_view::IndexKey;
+use daybook_write::{KeyHash, RowError, Table};
+
+use crate::SqlError;
+
+#[derive(Debug)]
+pub(crate) struct UniqueIndex {
+    /// Without a schema.
+    pub name: String,
+    pub definition: IndexDefinition,
+    pub key: Arc<IndexKey>,
+}
+
+/// What some new rows need of one unique index.
+pub(super) struct Claims<'a> {
+    pub index: &'a UniqueIndex,
+    /// For each new row. `None` if it needs no value.
+    pub values: Vec<Option<KeyHash>>,
+    /// The rows that have one of these values now.
+    pub holders: RecordBatch,
+    /// For each of these values that is taken, the keys of its rows. The erasure of a field can give it several.
+    pub taken: HashMap<KeyHash, Vec<KeyHash>>,
+}
+
+/// The unique indexes of `table`, by their names without a schema.
+pub(crate) fn unique_indexes(table: &CatalogItem) -> impl Iterator<Item = (&str, IndexDefinition)> {
+    indexes_of(table).filter(|(_, index)| index.is_unique())
+}
+
+impl UniqueIndex {
+    pub fn all_of(item: &CatalogItem, table: &Table) -> Result<Vec<Self>, SqlError> {
+        let planned = |(name, definition): (&str, IndexDefinition)| {
+            let key = Arc::new(IndexKey::new(table.relation.schema(), &definition.parts)?);
+            Ok(Self { name: name.to_owned(), definition, key })
+        };
+        unique_indexes(item).map(planned).collect()
+    }
+
+    pub fn is_constraint(&self, name: &str) -> bool {
+        self.definition.kind == IndexKind::Constraint && self.name == name
+    }
+
+    pub fn uses_column(&self, name: &str) -> bool {
+        self.key.parts.iter().any(|part| part.compared.column_refs().iter().any(|column| column.name == name))
+    }
+
+    pub fn violated(&self, rows: &RecordBatch, row: usize) -> RowError {
+        let message = format!("duplicate key value violates unique constraint \"{}\"", self.name);
+        let detail = format!("Key {} already exists.", self.key.describe(rows, row));
+        RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
+    }
+}
+
+impl Claims<'_> {
+    /// Fails if a value does not identify the row that `ON CONFLICT` has to update.
+    pub fn require_single_holders(&self) -> Result<(), SqlError> {
+        if self.taken.values().all(|keys| keys.len() == 1) {
+            return Ok(());
+        }
+
+        let message = format!("several rows have the same value in unique index \"{}\"", self.index.name);
+        Err(SqlError::new(sqlstate::UNIQUE_VIOLATION, message)
+            .with_detail("The erasure of a field can make values equal.")
+            .with_hint("give these rows different values, or delete them"))
+    }
+}

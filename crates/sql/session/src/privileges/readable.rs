@@ -1,0 +1,52 @@
+//! The kinds of data for which a reader needs a right, and whether row policies restrict a reader.
+
+use daybook_auth::Identity;
+use daybook_relation::TableDefinition;
+use daybook_shards::Definition;
+use daybook_sql_catalog::{SqlCatalog, has_forced_row_security, has_row_security};
+
+/// Data that a statement reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Readable {
+    /// Rules for its name and for its topic apply, and so do denials for the subjects whose schemas it decodes.
+    Table {
+        name: String,
+        topic: String,
+        subjects: Vec<String>,
+    },
+    /// Also a name that does not exist, so that a denial does not reveal whether it does.
+    View(String),
+    Topic(String),
+    AllEvents,
+    /// The rows of a relation with row security, including those that its policies hide. Errors and statistics can reveal them.
+    AllRows {
+        name: String,
+        /// Whether the query applies the user's own policies, and these depend only on the row and the session.
+        allows_history: bool,
+    },
+}
+
+impl Readable {
+    /// The rows of `table`, which the rules know as `name`.
+    pub fn table(name: String, table: &TableDefinition) -> Self {
+        Self::Table { name, topic: table.topic.clone(), subjects: table.subjects() }
+    }
+
+    /// The same data, with the name that it has in `current`.
+    pub fn renamed(&self, earlier: &SqlCatalog, current: &SqlCatalog) -> Self {
+        let mut readable = self.clone();
+        if let Self::Table { name, .. } | Self::View(name) | Self::AllRows { name, .. } = &mut readable
+            && let Some(found) = earlier.get(name).and_then(|found| current.by_id(found.id))
+        {
+            name.clone_from(&found.name);
+        }
+        readable
+    }
+}
+
+/// Whether the policies of `relation` decide which rows `identity` gets.
+pub(crate) fn is_restricted(identity: &Identity, relation: &Definition) -> bool {
+    has_row_security(relation)
+        && !identity.is_administrator()
+        && (has_forced_row_security(relation) || !identity.owns(relation))
+}

@@ -1,0 +1,23 @@
+//! The position in the log at which a statement asks to read.
+
+use daybook_types::{Lsn, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+/// The position that a statement requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RequestedPosition {
+    /// This LSN or a later one.
+    AtLeast(Lsn),
+    /// The position that views can serve without waiting.
+    Available,
+    Exactly(Lsn),
+    /// The state at this time.
+    Time(TimestampMs),
+}
+
+impl RequestedPosition {
+    /// Whether the statement has AS OF.
+    pub fn is_as_of(self) -> bool {
+        matches!(self, Self::Exactly(_) | Self::Time(_))
+    }
+}

@@ -1,0 +1,38 @@
+//! The errors of reading a view or a table at a position.
+
+use daybook_query::SqlError;
+use daybook_text::sqlstate;
+use daybook_view::SnapshotError;
+
+/// Internal SQLSTATE codes (class DB) that make the engine try another position.
+pub(crate) const NOT_YET: &str = "DB001";
+pub(crate) const PASSED: &str = "DB002";
+
+pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
+    let message = error.to_string();
+    match error {
+        SnapshotError::NotYet { .. } => SqlError::new(NOT_YET, message),
+        SnapshotError::TooOld { .. } => SqlError::new(PASSED, message)
+            .with_hint("SET daybook.rebuild = on computes it from the log; WITH (retain = '…') keeps more"),
+        SnapshotError::Skipped { .. } => SqlError::new(PASSED, message)
+            .with_hint("read it as of one of these LSNs, or SET daybook.rebuild = on to compute it from the log"),
+        SnapshotError::Stalled { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
+            "daybook.views shows its state; a view that is created again has only the records that still exist",
+        ),
+        SnapshotError::Failing { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
+            "daybook.errors lists them; correct them, or omit them with ALTER MATERIALIZED VIEW … SET (on_error = 'skip')",
+        ),
+        SnapshotError::Replaced { .. } => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("run the statement again"),
+        SnapshotError::Dropped { .. } => SqlError::new(sqlstate::UNDEFINED_TABLE, message),
+        SnapshotError::Unreadable { .. } => SqlError::new(sqlstate::IO_ERROR, message),
+    }
+}
+
+/// The messages of `error` speak of a view.
+pub(crate) fn table_error(table: &str, error: SnapshotError) -> SqlError {
+    let cause = match error {
+        SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. } => cause,
+        _ => "it has changed meanwhile; try again".to_owned(),
+    };
+    SqlError::new(sqlstate::IO_ERROR, format!("cannot read table \"{table}\": {cause}"))
+}

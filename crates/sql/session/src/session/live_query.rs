@@ -1,0 +1,69 @@
+//! Turns a session into a subscription that outlives it.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::scalar::ScalarValue;
+use futures::StreamExt;
+use futures::stream::unfold;
+use tokio::sync::watch;
+
+use crate::replica::catch_up;
+use crate::running_statement::RunningStatement;
+use crate::session::Session;
+use crate::subscription::event::{LiveEvent, Reporting};
+use crate::subscription::{LiveQuery, open_subscription};
+use crate::{SqlError, Statement};
+
+impl Session {
+    /// Runs a SUBSCRIBE, and frees the session except for its [`crate::Backend`].
+    ///
+    /// With the `position` of an earlier subscription, it continues from there, or begins with [`LiveEvent::Reset`].
+    /// Progress follows the first rows and each change. Whenever `progress_requests` changes, the subscription also reports
+    /// progress up to the LSN that this member has applied.
+    pub async fn follow(
+        mut self,
+        statement: &Statement,
+        parameters: Vec<ScalarValue>,
+        position: Option<&str>,
+        progress_requests: watch::Receiver<()>,
+    ) -> Result<LiveQuery, SqlError> {
+        let running = self.start_statement(statement)?;
+        self.state.privileges.identity.audit_statement(&running.text);
+        catch_up(&mut self.state, &self.prepared, statement).await?;
+        self.admit()?;
+
+        let notices = self.state.at.notices.clone();
+        let reporting = Reporting { notices, progress_requests, has_periodic_progress: false, is_resumable: true };
+        let (_, live) = self.into_live_query(running, statement, parameters, position, reporting).await?;
+        Ok(live)
+    }
+
+    /// Starts the subscription of `running`. Returns the columns of its query, and its events with its notices.
+    pub(crate) async fn into_live_query(
+        mut self,
+        running: Arc<RunningStatement>,
+        statement: &Statement,
+        parameters: Vec<ScalarValue>,
+        position: Option<&str>,
+        reporting: Reporting,
+    ) -> Result<(SchemaRef, LiveQuery), SqlError> {
+        let opened = running
+            .run(pin!(open_subscription(&mut self.state, &statement.kind, &parameters, position, reporting)))
+            .await;
+        let (schema, events) =
+            opened.map_err(|error| self.state.privileges.redact(error, &[]).moved_by(statement.offset))?;
+        running.account.set_timeout(None);
+
+        let events = unfold((events, self.state.at.notices.clone()), |(mut events, notices)| async move {
+            let event = tokio::select! {
+                biased;
+                notice = notices.wait() => Ok(LiveEvent::Notice(notice)),
+                event = events.next() => event?,
+            };
+            Some((event, (events, notices)))
+        });
+        Ok((schema, LiveQuery::new(events.boxed(), running, Arc::clone(&self.state.client.listing))))
+    }
+}

@@ -1,0 +1,27 @@
+//! What a statement that writes has read. An erasure uses it to find copies.
+
+use daybook_command::DerivedFrom;
+use daybook_types::Lsn;
+use serde::{Deserialize, Serialize};
+
+/// What the queries of the running write have read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StatementReads {
+    /// An entry that was applied before the statement began. Every read of a topic obeys the erasures up to it.
+    pub began_at: Lsn,
+    pub from: DerivedFrom,
+    /// A view that still has erased records.
+    pub outdated_view: Option<String>,
+    pub daybook_relations: Vec<String>,
+    /// Set if another member has run the last query, because only that member knows the state of its views.
+    pub forwarded: Option<ViewReads>,
+}
+
+/// What the views of one query have read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ViewReads {
+    /// Each topic with the LSN up to which a view has obeyed its erasures.
+    pub topics: Vec<(String, Lsn)>,
+    /// A view that still has erased records.
+    pub outdated_view: Option<String>,
+}
