@@ -1,4 +1,4 @@
-"""Loopback ports that stay free while a server restarts. The Rust tests use the same locks; see crates/test/server/src/ports.rs."""
+"""Loopback ports that stay free while a server restarts. The Rust tests use the same locks; see crates/test/harness/src/ports.rs."""
 
 import random
 import socket

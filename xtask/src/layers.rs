@@ -1,14 +1,15 @@
 //! Rule: a crate depends only on its own layer or earlier ones. Dev-dependencies may also use the test layer.
 
 use crate::finding::Finding;
+use crate::rust_text::Code;
 use crate::tree::{Section, Tree};
 
 /// Earlier to later.
 pub const LAYERS: [&str; 10] =
-    ["base", "log", "state", "serve", "sql", "service", "connector", "protocol", "app", "test"];
+    ["base", "log", "state", "access", "sql", "service", "connector", "protocol", "app", "test"];
 
-/// The only state crate that may depend on the others.
-const APPLY: &str = "crates/state/apply";
+/// Each module here is one kind of state, except for `apply`, which combines them.
+const STATE: &str = "crates/state/state/src/";
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -20,11 +21,11 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             continue;
         };
         let expected = format!("daybook-{}", one.folder.replace('_', "-"));
-        // For test crates whose short name would look like a part of the product: daybook-test-server.
-        let for_tests = format!("daybook-test-{}", one.folder.replace('_', "-"));
+        // For a crate whose folder name is ambiguous without its layer, such as daybook-sql-catalog.
+        let with_layer = format!("daybook-{}-{}", one.layer, one.folder.replace('_', "-"));
         // The library that others embed has the product's own name.
         let is_product = one.package == "daybook" && one.folder == "daybook";
-        if one.package != expected && !(one.layer == "test" && one.package == for_tests) && !is_product {
+        if one.package != expected && one.package != with_layer && !is_product {
             let message = format!("the package is named {}, but its folder requires {expected}", one.package);
             findings.push(Finding::new(&manifest, 1, message));
         }
@@ -33,7 +34,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
                 continue;
             }
             let mut say = |message: String| findings.push(Finding::new(&manifest, dependency.line, message));
-            let Some((target_dir, target)) = tree.package(&dependency.package) else {
+            let Some((_, target)) = tree.package(&dependency.package) else {
                 say(format!("{} is not a crate of this workspace", dependency.package));
                 continue;
             };
@@ -44,10 +45,25 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
                     one.layer, dependency.package, target.layer
                 ));
             }
-            let is_between_states =
-                one.layer == "state" && target.layer == "state" && dir != APPLY && target_dir != dir;
-            if is_between_states && dependency.section != Section::Dev {
-                say(format!("state crates must not depend on each other; only apply may use {}", dependency.package));
+        }
+    }
+    findings.extend(uses_between_states(tree));
+    findings
+}
+
+fn uses_between_states(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (path, text) in tree.sources() {
+        let Some(module) = path.strip_prefix(STATE).and_then(|rest| rest.split(['/', '.']).next()) else { continue };
+        if module == "apply" {
+            continue;
+        }
+        let own = format!("crate::{module}");
+        for found in Code::of(text).paths() {
+            if found.text.starts_with("crate::") && !found.begins_with(&own) {
+                let message =
+                    format!("kinds of state must not depend on each other; only apply may use {}", found.text);
+                findings.push(Finding::new(path, found.line, message));
             }
         }
     }

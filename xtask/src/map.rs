@@ -1,4 +1,4 @@
-//! Rule: ARCHITECTURE.md matches the repository. It lists every crate once, and the paths that it names exist.
+//! Rule: ARCHITECTURE.md is short and matches the repository. It lists every crate once, and the paths that it names exist.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,25 @@ use crate::finding::Finding;
 use crate::tree::Tree;
 
 pub const PAGE: &str = "ARCHITECTURE.md";
+const BYTES_MAX: usize = 15_000;
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let Some(text) = tree.files.get(PAGE) else {
         return vec![Finding::new(PAGE, 0, "the file is missing")];
     };
     let mut findings = Vec::new();
-    let mut mapped: BTreeMap<&str, usize> = BTreeMap::new();
+    if text.len() > BYTES_MAX {
+        let message = format!("{} bytes, but the limit is {BYTES_MAX}; move details to a crate's lib.rs", text.len());
+        findings.push(Finding::new(PAGE, 0, message));
+    }
+
+    let mut mapped: BTreeMap<String, usize> = BTreeMap::new();
     for (index, line) in text.lines().enumerate() {
         let number = index + 1;
         if let Some(dir) = mapped_crate(line) {
-            if !tree.crates.contains_key(dir) {
+            if !tree.crates.contains_key(&dir) {
                 findings.push(Finding::new(PAGE, number, format!("the map lists {dir}, which is not a crate")));
-            } else if let Some(before) = mapped.insert(dir, number) {
+            } else if let Some(before) = mapped.insert(dir.clone(), number) {
                 findings.push(Finding::new(PAGE, number, format!("the map lists {dir} on line {before} already")));
             }
             continue;
@@ -30,16 +36,16 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         }
     }
     for dir in tree.crates.keys().filter(|dir| !mapped.contains_key(dir.as_str())) {
-        let message = format!("the map lacks {dir}; add a row beginning \"| `{dir}` |\"");
+        let message = format!("the map lacks {dir}; add a row for it");
         findings.push(Finding::new(PAGE, 0, message));
     }
     findings
 }
 
-/// A row of the map begins with the crate's directory in backticks.
-fn mapped_crate(line: &str) -> Option<&str> {
+/// A row of the map begins with the crate's layer and folder in backticks.
+fn mapped_crate(line: &str) -> Option<String> {
     let dir = line.strip_prefix("| `")?.split_once('`')?.0;
-    (dir.starts_with("crates/") && dir.matches('/').count() == 2).then_some(dir)
+    (dir.matches('/').count() == 1).then(|| format!("crates/{dir}"))
 }
 
 /// Paths in backticks, written from the root.

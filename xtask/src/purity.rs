@@ -8,9 +8,9 @@ use crate::tree::{Section, Tree};
 struct Kept {
     package: &'static str,
     crate_name: &'static str,
-    /// A description of `places` for messages.
+    /// A description of `paths` for messages.
     home: &'static str,
-    places: &'static [&'static str],
+    paths: &'static [&'static str],
 }
 
 const KEPT: [Kept; 4] = [
@@ -18,20 +18,20 @@ const KEPT: [Kept; 4] = [
         package: "openraft",
         crate_name: "openraft",
         home: "crates/log/consensus",
-        places: &["crates/log/consensus/"],
+        paths: &["crates/log/consensus/"],
     },
     Kept {
         package: "openraft-rt-tokio",
         crate_name: "openraft_rt_tokio",
         home: "crates/log/consensus",
-        places: &["crates/log/consensus/"],
+        paths: &["crates/log/consensus/"],
     },
-    Kept { package: "fjall", crate_name: "fjall", home: "crates/base/kv", places: &["crates/base/kv/"] },
+    Kept { package: "fjall", crate_name: "fjall", home: "crates/base/kv", paths: &["crates/base/kv/"] },
     Kept {
         package: "kafka-protocol",
         crate_name: "kafka_protocol",
         home: "the wire modules of kafka_api and kafka_client",
-        places: &[
+        paths: &[
             "crates/protocol/kafka_api/src/wire.rs",
             "crates/protocol/kafka_api/src/wire/",
             "crates/connector/kafka_client/src/connection.rs",
@@ -66,7 +66,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         for dependency in &one.dependencies {
             let package = dependency.package.as_str();
             let is_dev = dependency.section == Section::Dev;
-            let may_name = |kept: &Kept| kept.places.iter().any(|place| place.starts_with(&format!("{dir}/")));
+            let may_name = |kept: &Kept| kept.paths.iter().any(|allowed| allowed.starts_with(&format!("{dir}/")));
             let kept = KEPT.iter().find(|kept| kept.package == package && !may_name(kept) && !is_dev);
             if let Some(Kept { home, .. }) = kept {
                 let message = format!("{package} may be used only in {home}");
@@ -96,8 +96,10 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 
 fn misplaced(path: &str, found: &Path) -> Option<Finding> {
     let kept = KEPT.iter().find(|kept| found.begins_with(kept.crate_name))?;
-    let is_home =
-        kept.places.iter().any(|place| if place.ends_with('/') { path.starts_with(place) } else { path == *place });
+    let is_home = kept
+        .paths
+        .iter()
+        .any(|allowed| if allowed.ends_with('/') { path.starts_with(allowed) } else { path == *allowed });
     // Tests may use the libraries directly.
     (!is_home && !crate::sources::is_test(path))
         .then(|| Finding::new(path, found.line, format!("{} may be used only in {}", kept.crate_name, kept.home)))

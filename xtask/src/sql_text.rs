@@ -10,13 +10,13 @@ use crate::tree::Tree;
 /// Each is a module with its submodules, or a whole crate.
 const PARSERS: [&str; 9] = [
     "crates/sql/text/src",
-    "crates/sql/options/src/statement",
+    "crates/sql/connector_statements/src/options/statement",
     "crates/sql/query/src/parse",
-    "crates/sql/relation/src/parse",
+    "crates/sql/table/src/parse",
     "crates/sql/session/src/statement",
-    "crates/sql/sink/src/statement",
-    "crates/sql/source/src/statement",
-    "crates/sql/source/src/selection",
+    "crates/sql/connector_statements/src/sink/statement",
+    "crates/sql/connector_statements/src/source/statement",
+    "crates/sql/connector_statements/src/source/selection",
     // It reads the statements in the binlog of MySQL.
     "crates/connector/mysql/src/statement",
 ];
@@ -53,7 +53,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 fn fault(path: &str, code: &str) -> Option<&'static str> {
-    let has_statements = is_in(path, "crates/sql") && !WITHOUT_STATEMENTS.iter().any(|place| is_in(path, place));
+    let has_statements = is_in(path, "crates/sql") && !WITHOUT_STATEMENTS.iter().any(|module| is_in(path, module));
     let parses_format = |parse: &&str| code.contains(&format!("{parse}(&format!"));
 
     if TOKENIZING.iter().any(|name| code.contains(name)) {

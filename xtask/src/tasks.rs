@@ -27,7 +27,7 @@ pub const TASKS: &[Task] = &[
     ("book", "docs/build", "build the documents as a book, and check its links"),
     ("reference", "docs/generate", "write the reference pages of settings, commands and routes"),
     ("example", "examples/run", "run an example against a temporary server"),
-    ("fixture", "crates/test/server/fixtures/write.py", "write the data fixture of a new release"),
+    ("fixture", "crates/test/harness/fixtures/write.py", "write the data fixture of a new release"),
 
     ("suite clients", "tests/clients/run", "third-party Kafka, event and SQL clients"),
     ("suite cluster", "tests/cluster/run", "kills, network cuts and operations under load"),

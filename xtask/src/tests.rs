@@ -19,9 +19,9 @@ pub fn manifest(package: &str, rest: &str) -> String {
 
 #[track_caller]
 pub fn expect(findings: &[Finding], expected: &[(&str, usize, &str)]) {
-    let places: Vec<(&str, usize)> = findings.iter().map(|found| (found.path.as_str(), found.line)).collect();
+    let locations: Vec<(&str, usize)> = findings.iter().map(|found| (found.path.as_str(), found.line)).collect();
     let wanted: Vec<(&str, usize)> = expected.iter().map(|(path, line, _)| (*path, *line)).collect();
-    assert_eq!(places, wanted, "{findings:#?}");
+    assert_eq!(locations, wanted, "{findings:#?}");
     for (found, (_, _, part)) in findings.iter().zip(expected) {
         assert!(found.message.contains(part), "{:?} lacks {part:?}", found.message);
     }
@@ -78,14 +78,13 @@ fn layers_packages_and_dependencies_must_exist_by_their_names() {
 }
 
 #[test]
-fn state_crates_are_independent_except_for_apply() {
-    let both = "daybook-catalog = \"1\"\ndaybook-partition = \"1\"\n";
+fn kinds_of_state_are_independent_except_for_apply() {
+    let both = "use crate::partition::Partition;\nuse crate::access::User;\n";
     let found = layers::check(&tree(&[
-        ("crates/state/apply/Cargo.toml", &manifest("daybook-apply", both)),
-        ("crates/state/catalog/Cargo.toml", &manifest("daybook-catalog", "")),
-        ("crates/state/partition/Cargo.toml", &manifest("daybook-partition", "daybook-catalog = \"1\"\n")),
+        ("crates/state/state/src/apply/topics.rs", both),
+        ("crates/state/state/src/partition/log.rs", both),
     ]));
-    expect(&found, &[("crates/state/partition/Cargo.toml", 5, "must not depend on each other")]);
+    expect(&found, &[("crates/state/state/src/partition/log.rs", 2, "must not depend on each other")]);
 }
 
 #[test]
@@ -185,7 +184,7 @@ fn tests_may_unwrap_but_not_be_ignored() {
 
 #[test]
 fn the_map_lists_exactly_the_crates_of_the_tree() {
-    let page = "# Map\n| `crates/base/types` | words |\n| `crates/base/types` | again |\n| `crates/base/gone` | gone |\n\
+    let page = "# Map\n| `base/types` | words |\n| `base/types` | again |\n| `base/gone` | gone |\n\
                 See `crates/base/types/src/lib.rs` and `crates/base/types/src/lost.rs` and `crates/<layer>/x`.\n";
     let found = map::check(&tree(&[
         ("ARCHITECTURE.md", page),
@@ -202,6 +201,11 @@ fn the_map_lists_exactly_the_crates_of_the_tree() {
             ("ARCHITECTURE.md", 0, "the map lacks crates/base/world"),
         ],
     );
+}
+
+#[test]
+fn a_long_map_is_reported() {
+    expect(&map::check(&tree(&[("ARCHITECTURE.md", &"x".repeat(15_001))])), &[("ARCHITECTURE.md", 0, "15001 bytes")]);
 }
 
 #[test]

@@ -4,16 +4,16 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use daybook_command::{ProposeError, StatusWatch};
-use daybook_erasure::Eraser;
 use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, IndexBuilder, Page,
     ReadError, ScavengeService, StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target,
 };
+use daybook_handle::{Services, ShardHandle, Shards};
 use daybook_kv::Store;
+use daybook_shard::snapshot::Pins;
 use daybook_shard::{ClusterOptions, Shard, ShardControl, StartMode};
-use daybook_shards::{Services, ShardHandle, Shards};
-use daybook_snapshot::Pins;
 use daybook_types::Position;
+use daybook_upkeep::erasure::Eraser;
 use daybook_wal::Wal;
 use tokio::runtime::Handle;
 

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use daybook_apply::RestoreError;
 use daybook_command::ProposeError;
 use daybook_kv::KvError;
 use daybook_shard::{OpenStorageError, StartShardError};
+use daybook_state::apply::RestoreError;
 use daybook_types::FaultKind;
 use daybook_world::DiskError;
 use thiserror::Error;

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use daybook_command::Command;
+use daybook_handle::ShardHandle;
 use daybook_kv::Store;
+use daybook_shard::snapshot::{PINS_DIR, Pins};
 use daybook_shard::{ShardControl, Storage};
-use daybook_shards::ShardHandle;
-use daybook_snapshot::{PINS_DIR, Pins};
 use daybook_upkeep::rewrite::LocalStorage;
 use daybook_wal::Wal;
 use daybook_world::{Disk, RealDisk};

@@ -3,12 +3,12 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use daybook_apply::ShardState;
+use daybook_handle::ShardHandle;
 use daybook_kv::{BlockCache, Store};
 use daybook_segment::PartitionStore;
+use daybook_shard::snapshot::Pins;
 use daybook_shard::{BudgetShare, ClusterOptions, DiskSpace, Shard, Storage};
-use daybook_shards::ShardHandle;
-use daybook_snapshot::Pins;
+use daybook_state::apply::ShardState;
 use daybook_types::ShardId;
 use daybook_wal::Wal;
 use daybook_world::{Disk, RealClock, RealDisk};

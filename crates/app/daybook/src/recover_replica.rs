@@ -6,9 +6,9 @@
 use std::io::{self, Error};
 use std::sync::Arc;
 
-use daybook_apply::{RecoveryPlan, ShardState};
 use daybook_command::{Entry, LostOffsets, MemberId};
 use daybook_shard::{Replay, Storage, record_kind};
+use daybook_state::apply::{RecoveryPlan, ShardState};
 use daybook_types::{ShardId, TimestampMs};
 use daybook_wal::{Record, Witness};
 use daybook_world::{Disk, RealDisk};

@@ -1,7 +1,7 @@
 //! Raises the version of the apply rules at startup, before clients are served.
 
 use daybook_command::{ProposeError, UpgradeRules};
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::RulesVersion;
 
 /// Writes nothing if the shard already has that version or a later one.

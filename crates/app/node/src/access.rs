@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use daybook_auth::{Access, AccessOptions, AccessRefusal, ChangeError, JwtOptions, PutUser, verifiers_of_password};
 use daybook_command::ProposeError;
-use daybook_member::Port;
+use daybook_handle::ShardHandle;
 use daybook_settings::Settings;
-use daybook_shards::ShardHandle;
+
+use crate::member::Port;
 
 const ADMINISTRATOR_ATTEMPTS_MAX: u32 = 60;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -11,11 +11,10 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use daybook::Daybook;
-use daybook_member::Local;
-use daybook_route::{Json, Permission, Problem, Route, Routes};
+use daybook_handle::{DefinitionKind, ShardHandle};
+use daybook_listen::route::{Json, Permission, Problem, Route, Routes};
 use daybook_shard::ShardControl;
-use daybook_shards::{DefinitionKind, ShardHandle};
-use daybook_snapshot::{Pins, SnapshotError};
+use daybook_shard::snapshot::{Pins, SnapshotError};
 use daybook_types::{Lsn, Offset, PartitionId};
 use daybook_view::{DumpPages, SqlCatalog, ViewStates};
 use daybook_world::{Clock, RealClock};
@@ -23,6 +22,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use self::data_shards::PinnedShards;
+use crate::member::Local;
 
 /// Retention runs only at intervals, so a second attempt almost always succeeds.
 const ATTEMPTS_MAX: usize = 5;

@@ -3,24 +3,40 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
-use daybook_capture::UpstreamKind;
+use daybook_connector_api::sink::TargetKind;
+use daybook_connector_api::source::UpstreamKind;
+use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy, SinkDefinition};
+use daybook_connector_statements::source::{SourceDefinition, SourceKind};
 use daybook_session::FileOptions;
 use daybook_settings::{ConnectorSettings, Settings};
-use daybook_sink::{ConnectionKind, ConnectorPolicy, SinkDefinition};
-use daybook_source::{SourceDefinition, SourceKind};
+
+/// All targets of sinks outside this node.
+pub(crate) const TARGET_KINDS: &[TargetKind] = &[
+    daybook_postgres::sink::KIND,
+    daybook_connector_others::opensearch::KIND,
+    daybook_connector_others::redis::KIND,
+    daybook_connector_kafka::sink::KIND,
+    daybook_connector_others::webhook::KIND,
+    daybook_lake::files::KIND,
+    daybook_lake::iceberg::KIND,
+    daybook_connector_others::clickhouse::KIND,
+];
 
 /// All kinds of sources. The first is the default in the configuration file.
-pub(crate) const UPSTREAM_KINDS: &[UpstreamKind] =
-    &[daybook_postgres::KIND, daybook_mysql::KIND, daybook_mirror::KIND, daybook_kurrent::KIND];
+pub(crate) const UPSTREAM_KINDS: &[UpstreamKind] = &[
+    daybook_postgres::source::KIND,
+    daybook_mysql::KIND,
+    daybook_connector_kafka::source::KIND,
+    daybook_connector_others::kurrent::KIND,
+];
 
 pub(crate) fn source_kinds() -> Vec<SourceKind> {
-    daybook_capture::source_kinds(UPSTREAM_KINDS)
+    daybook_connector_api::source::source_kinds(UPSTREAM_KINDS)
 }
 
 pub(crate) fn connection_kinds() -> Vec<ConnectionKind> {
-    let of_sinks = daybook_sinks::KINDS
-        .iter()
-        .map(|kind| ConnectionKind { names: kind.names, options: kind.connection_options() });
+    let of_sinks =
+        TARGET_KINDS.iter().map(|kind| ConnectionKind { names: kind.names, options: kind.connection_options() });
     of_sinks.chain(source_kinds().iter().map(SourceKind::connection_kind)).collect()
 }
 
@@ -42,7 +58,7 @@ pub(crate) fn file_options(settings: &Settings, own_bucket: Option<String>) -> F
         policy: connector_policy(settings),
         own_directories: own.into_iter().flatten().cloned().collect(),
         own_bucket,
-        connect_bucket: Some(daybook_sinks::connect_bucket),
+        connect_bucket: Some(daybook_lake::connect_bucket),
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use daybook_route::{Route, Routes};
+use daybook_listen::route::{Route, Routes};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \

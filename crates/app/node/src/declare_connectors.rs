@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use daybook_capture::Sources;
 use daybook_command::DefinitionRefusal;
+use daybook_connector_api::source::Sources;
+use daybook_connector_statements::sink::SinkDefinition;
+use daybook_connector_statements::source::SourceDefinition;
+use daybook_handle::{Services, ShardHandle};
 use daybook_session::SqlError;
-use daybook_shards::{Services, ShardHandle};
-use daybook_sink::SinkDefinition;
-use daybook_source::SourceDefinition;
 use daybook_types::{Lsn, RulesVersion};
 use daybook_world::Backoff;
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_distance::NodeLoad;
+use daybook_handle::ServiceHandle;
+use daybook_queues::share_group::ShareCoordinator;
 use daybook_sampler::{NodeFigures, SamplerOptions, SqlReaders};
 use daybook_settings::Settings;
-use daybook_shards::ServiceHandle;
-use daybook_share_coordinator::ShareCoordinator;
 use daybook_types::GroupId;
 use metrics_exporter_prometheus::PrometheusHandle;
 

@@ -10,10 +10,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use daybook_auth::Resource;
-use daybook_erasure::{EraseError, Request};
-use daybook_route::{Client, Json, Page, Paging, Path, Permission, Problem, Route, Routes, State, detached};
-use daybook_shards::{Erasure, LocationState, Selector, ShardHandle};
+use daybook_handle::{Erasure, LocationState, Selector, ShardHandle};
+use daybook_listen::route::{Client, Json, Page, Paging, Path, Permission, Problem, Route, Routes, State, detached};
 use daybook_types::{Offset, PartitionIndex};
+use daybook_upkeep::erasure::{EraseError, Request};
 use daybook_view::{ErasureRequest, ViewStates};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -139,7 +139,7 @@ impl ErasureApi {
         let selectors = request.selectors()?;
         let EraseRequest { topic, fields, rebuild, keep, now, dry_run, .. } = request;
         let mut plan =
-            daybook_erasure::plan(&self.shard, Request { topic, selectors, fields }).await.map_err(problem)?;
+            daybook_upkeep::erasure::plan(&self.shard, Request { topic, selectors, fields }).await.map_err(problem)?;
 
         let topics = plan.erasure.rules.iter().map(|rule| rule.topic).collect();
         let fields = plan.erasure.rules.iter().flat_map(|rule| rule.fields.clone()).collect();

@@ -3,9 +3,9 @@
 use daybook_event_api::http::{self, HttpOptions};
 use daybook_event_api::{grpc_methods, kurrent, umadb};
 use daybook_event_store::EventStore;
-use daybook_persistent_subscription::Subscriptions;
-use daybook_route::Routes;
-use daybook_shards::ServiceHandle;
+use daybook_handle::ServiceHandle;
+use daybook_listen::route::Routes;
+use daybook_queues::persistent_subscription::Subscriptions;
 use tokio::sync::watch;
 
 pub fn routes(
@@ -24,5 +24,5 @@ pub fn routes(
     Routes::grpc(kurrent.merge(persistent).merge(umadb), grpc_methods())
         .merge(http::routes(store.clone(), HttpOptions::new(stopping.clone())))
         .merge(http::persistent::routes(store.clone(), subscriptions))
-        .merge(daybook_ldes_api::routes(store.clone()))
+        .merge(daybook_event_api::ldes::routes(store.clone()))
 }

@@ -9,7 +9,6 @@ use std::path::Path;
 
 use bytes::Bytes;
 use daybook::{DataDir, SHARD};
-use daybook_member::{tier_directory, tier_options};
 use daybook_record::{BatchHeader, Marker, MarkerKind, Record, records, verify};
 use daybook_segment::PARTITIONS_DIR;
 use daybook_settings::TierSettings;
@@ -20,6 +19,7 @@ use daybook_wal::Salvage;
 use daybook_world::Disk;
 
 use crate::inspect::{Said, appended_batches, decode};
+use crate::member::{tier_directory, tier_options};
 use crate::stopped_shard::stored_data_shards;
 
 #[derive(Debug)]

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use daybook::{DataDir, SHARD};
-use daybook_apply::{DerivedState, ShardState};
+use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_command::{Command, Entry};
+use daybook_handle::Order;
 use daybook_kv::{Space, Store};
-use daybook_member::tier_options;
 use daybook_segment::{PartitionStore, ReadError};
 use daybook_settings::TierSettings;
 use daybook_shard::{OpenStorageError, Storage, record_kind};
-use daybook_shards::Order;
-use daybook_state_machine::{EntryId, StateMachine};
+use daybook_state::apply::{DerivedState, ShardState};
 use daybook_types::{Lsn, PartitionId, Position, ShardId, Term, TimestampMs};
 use daybook_wal::{Content, Record, scan};
 use daybook_world::{Disk, RealDisk};
 
+use crate::member::tier_options;
 use crate::stopped_shard::{StoppedShard, stored_data_shards};
 
 /// Summary of the data that was verified without finding damage.
@@ -205,7 +205,7 @@ pub(crate) fn apply(state: &mut ShardState, record: Record) -> anyhow::Result<Op
         state.apply_empty(at);
         return Ok(None);
     };
-    daybook_state_machine::catch_panic(|| state.apply(at, &entry)).flatten().with_context(context)?;
+    daybook_command::state_machine::catch_panic(|| state.apply(at, &entry)).flatten().with_context(context)?;
     Ok(Some(entry.time))
 }
 

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::{Context, ensure};
 use daybook_command::HostPort;
 use daybook_kafka_api::{Advertised, Server};
-use daybook_member::member_host;
 use daybook_settings::{Address, Settings};
 use daybook_types::RulesVersion;
+
+use crate::member::member_host;
 
 /// Binds the further listeners, and returns their advertised addresses by name. `rules` are those in force.
 pub(crate) async fn bind_extra(

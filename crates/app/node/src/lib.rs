@@ -14,6 +14,10 @@
 //! - A stopped node: `inspect` (verification), `repair`, `export`, `offline_user` and `stopped_shard`.
 //! - Restoring: `restore`, `restored_erasures`, and `follow` for a server that follows a bucket.
 //! - After the loss of a majority or a region: `recover`, `promotion`, `lost_writes` and `new_history`.
+//! - `member`: starts a node as a member of a cluster: connects its settings, engine, tier, membership service and member
+//!   port.
+
+pub mod member;
 
 mod access;
 mod backup_routes;
@@ -44,7 +48,7 @@ mod sql_process;
 mod stopped_shard;
 
 pub use daybook::FollowFile;
-pub use daybook_apply::{Mismatch, MismatchKind};
+pub use daybook_state::apply::{Mismatch, MismatchKind};
 pub use erasure_routes::{EraseAnswer, EraseRequest, ErasureReport, HeaderSelector, OffsetSelector};
 pub use follow::begin_following;
 pub use node::Node;

@@ -14,9 +14,9 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use daybook_record::Record;
-use daybook_snapshot::{seal, unseal};
+use daybook_shard::snapshot::{seal, unseal};
+use daybook_types::codec::{Codec, DecodeError, Reader, Writer};
 use daybook_types::{Lsn, PartitionId, TimestampMs};
 use serde::Serialize;
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::{DataDir, SHARD};
-use daybook_apply::{MEMBERS_KEY, Mismatch, NewTimeline, ShardState};
+use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_command::{Entry, Member};
 use daybook_kv::{Op, Space};
 use daybook_membership::Prefix;
 use daybook_shard::{MemberId, Storage, record_kind};
-use daybook_state_machine::{EntryId, StateMachine};
+use daybook_state::apply::{MEMBERS_KEY, Mismatch, NewTimeline, ShardState};
 use daybook_tier::TierOptions;
 use daybook_types::{Lsn, NodeId, ShardId, TimelineId, TimestampMs};
 use daybook_wal::{Record, Salvage};

@@ -7,19 +7,18 @@ use std::time::Duration;
 
 use anyhow::Context;
 use daybook::DataDir;
-use daybook_admin_api::{Addresses, HttpPort, McpOptions, OperatorOptions, PortOptions, ShardView};
-use daybook_capture::{NodeParts, Sources};
-use daybook_group_coordinator::{GroupService, MigrationPolicy};
+use daybook_connector_api::source::{NodeParts, Sources};
+use daybook_groups::{GroupService, MigrationPolicy};
+use daybook_handle::{ServiceHandle, Services, ShardHandle};
+use daybook_http_api::otlp::OtlpReceiver;
+use daybook_http_api::topic::{StoredTables, TopicApi};
+use daybook_http_api::{Addresses, HttpPort, McpOptions, OperatorOptions, PortOptions, ShardView};
 use daybook_kafka_api::Coordinators;
-use daybook_member::{Ending, LocalMember, Port};
-use daybook_otlp_api::OtlpReceiver;
-use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
+use daybook_queues::persistent_subscription::{SubscriptionService, Subscriptions};
+use daybook_queues::share_group::{ShareDelivery, ShareService};
 use daybook_sampler::{Sampler, SamplerParts};
 use daybook_settings::{GroupMigration, Settings, WalSync};
-use daybook_shards::{ServiceHandle, Services, ShardHandle};
-use daybook_share_coordinator::{ShareDelivery, ShareService};
 use daybook_sql_catalog::CatalogReader;
-use daybook_topic_api::{StoredTables, TopicApi};
 use daybook_upkeep::{Cleaner, TransactionTimeout};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
@@ -33,6 +32,7 @@ use crate::erasure_routes::ErasureApi;
 use crate::event_routes;
 use crate::follow::Follower;
 use crate::kafka_listeners;
+use crate::member::{Ending, LocalMember, Port};
 use crate::node_metrics::NodeMetrics;
 use crate::restored_erasures::{apply_pending, pending_path};
 use crate::retention_holds::ClusterHolds;
@@ -181,14 +181,14 @@ impl Node {
         };
         let routes = operator_routes(settings, &member, Some(addresses), move || node_metrics.render())
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
-            .merge(daybook_admin_api::access::routes())
-            .merge(daybook_registry_api::routes(member.engine().shards().of_metadata().clone()))
-            .merge(daybook_distance_api::routes(sampler.clone()))
+            .merge(daybook_http_api::access::routes())
+            .merge(daybook_http_api::registry::routes(member.engine().shards().of_metadata().clone()))
+            .merge(daybook_http_api::distance::routes(sampler.clone()))
             .merge(topics.routes())
             .merge(erasures.routes())
             .merge(OtlpReceiver::new(shards.clone(), new_topic_partitions).routes())
             .merge(sql_process.routes(settings));
-        let routes = daybook_admin_api::with_mcp(routes, mcp_options(settings)).with_openapi();
+        let routes = daybook_http_api::with_mcp(routes, mcp_options(settings)).with_openapi();
         let http = http.forwarding_to(member.share_routes(routes.clone(), access.clone()));
 
         services.add_local(|shard, stop| stop.cancel(crate::lost_writes::maintain(settings.data.clone(), shard)));
@@ -266,7 +266,7 @@ pub(crate) async fn catch_up(
         tracing::info!(http = %http.local_addr(), cluster = member.address(), "waiting to catch up with a leader");
         let metrics = metrics.clone();
         let routes =
-            operator_routes(settings, member, None, move || metrics.render()).while_starting(daybook_member::starting);
+            operator_routes(settings, member, None, move || metrics.render()).while_starting(crate::member::starting);
         let access = daybook_auth::Access::new(
             member.engine().shards().of_metadata().clone(),
             crate::access::options(settings)?,
@@ -291,7 +291,7 @@ async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<
         settings.http.allowed_hosts.iter().flat_map(|names| names.split(',')).map(|name| name.trim().to_owned());
     let host_names = addresses.into_iter().flatten().map(|address| address.host.clone()).chain(allowed).collect();
     let origins =
-        settings.http.allowed_origins.as_deref().unwrap_or_default().parse::<daybook_admin_api::AllowedOrigins>();
+        settings.http.allowed_origins.as_deref().unwrap_or_default().parse::<daybook_http_api::AllowedOrigins>();
     let options = PortOptions {
         host_names,
         origins: origins.context("can't use http.allowed_origins")?,
@@ -308,7 +308,7 @@ fn operator_routes(
     member: &LocalMember,
     addresses: Option<Addresses>,
     metrics: impl Fn() -> String + Send + Sync + 'static,
-) -> daybook_route::Routes {
+) -> daybook_listen::route::Routes {
     let local = member.local();
     let main = local.main.shard.clone();
     let shard_view = ShardView {
@@ -317,7 +317,7 @@ fn operator_routes(
         wal_sync: wal_sync_name(settings.wal.sync),
         waiting_for: Arc::new(move || local.awaited()),
     };
-    daybook_admin_api::routes(OperatorOptions { shards: vec![shard_view], metrics: Arc::new(metrics), addresses })
+    daybook_http_api::routes(OperatorOptions { shards: vec![shard_view], metrics: Arc::new(metrics), addresses })
         .merge(crate::console::routes())
         .merge(member.routes())
         .merge(crate::backup_routes::routes(member.engine(), member.local(), member.views()))
@@ -381,8 +381,8 @@ fn cleaner_options(settings: &Settings, holds: ClusterHolds) -> daybook_upkeep::
     }
 }
 
-fn coordinator_settings(settings: &Settings) -> daybook_group_coordinator::Settings {
-    daybook_group_coordinator::Settings {
+fn coordinator_settings(settings: &Settings) -> daybook_groups::Settings {
+    daybook_groups::Settings {
         initial_rebalance_delay_ms: settings.group.initial_rebalance_delay_ms.into(),
         session_timeout_min_ms: settings.group.session_timeout_min_ms as i32,
         session_timeout_max_ms: settings.group.session_timeout_max_ms as i32,
@@ -390,13 +390,13 @@ fn coordinator_settings(settings: &Settings) -> daybook_group_coordinator::Setti
         offsets_retention_ms: u64::from(settings.group.offsets_retention_minutes) * 60_000,
         offsets_retention_check_interval_ms: settings.group.offsets_retention_check_interval_ms.into(),
         consumer: consumer_settings(settings),
-        ..daybook_group_coordinator::Settings::default()
+        ..daybook_groups::Settings::default()
     }
 }
 
-fn consumer_settings(settings: &Settings) -> daybook_group_coordinator::ConsumerSettings {
+fn consumer_settings(settings: &Settings) -> daybook_groups::ConsumerSettings {
     let group = &settings.group;
-    daybook_group_coordinator::ConsumerSettings {
+    daybook_groups::ConsumerSettings {
         session_timeout_ms: group.consumer_session_timeout_ms.into(),
         heartbeat_interval_ms: group.consumer_heartbeat_interval_ms.into(),
         rebalance_heartbeat_interval_ms: group.consumer_rebalance_heartbeat_interval_ms.into(),
@@ -433,15 +433,15 @@ fn kafka_options(settings: &Settings, data: &DataDir) -> daybook_kafka_api::Opti
     }
 }
 
-fn share_settings(settings: &Settings) -> daybook_share_coordinator::Settings {
+fn share_settings(settings: &Settings) -> daybook_queues::share_group::Settings {
     let group = &settings.group;
-    daybook_share_coordinator::Settings {
+    daybook_queues::share_group::Settings {
         lock_ms: group.share_record_lock_duration_ms,
         lock_ms_min: group.share_record_lock_duration_min_ms,
         lock_ms_max: group.share_record_lock_duration_max_ms,
         delivery_count_limit: group.share_delivery_count_limit,
         members_max: group.share_size_max as usize,
-        ..daybook_share_coordinator::Settings::default()
+        ..daybook_queues::share_group::Settings::default()
     }
 }
 

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use daybook_capture::Sources;
+use daybook_connector_api::source::Sources;
+use daybook_connector_statements::source::SourceControl;
+use daybook_handle::{DefinitionKind, Shards};
 use daybook_sampler::Sampler;
-use daybook_shards::{DefinitionKind, Shards};
-use daybook_source::SourceControl;
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::formatting::sanitize_label_value;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::DataDir;
-use daybook_member::{StoppedMember, tier_options};
 use daybook_membership::{ChangeError, PROMOTIONS_MAX, PromotionId, TimelineChange};
 use daybook_settings::Settings;
 use daybook_types::ShardId;
 use tokio::task::spawn_blocking;
 
+use crate::member::{StoppedMember, tier_options};
 use crate::stopped_shard::StoppedShard;
 
 const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);

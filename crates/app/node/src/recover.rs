@@ -10,18 +10,18 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::{DataDir, MEMBER_FILE, SHARD, incoming_snapshot_dir, new_cluster_id};
-use daybook_apply::{Mismatch, ShardState};
 use daybook_kv::Store;
-use daybook_member::{tier_directory, tier_options};
 use daybook_membership::{MemberFile, Remembered, boot_id};
 use daybook_settings::TierSettings;
 use daybook_shard::Storage;
+use daybook_state::apply::{Mismatch, ShardState};
 use daybook_tier::{TierOptions, copy_to_cluster};
 use daybook_types::ShardId;
 use daybook_wal::{Record, Witness};
 use serde::Serialize;
 
 use crate::inspect::{Said, apply, decode};
+use crate::member::{tier_directory, tier_options};
 use crate::new_history;
 use crate::stopped_shard::{StoppedShard, WHOLE_LOG, stored_data_shards};
 

@@ -12,14 +12,15 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::{DAMAGED_PREFIX, DataDir, SHARD};
-use daybook_apply::{DerivedState, Mismatch, RestoreError, ShardState};
 use daybook_kv::{KvError, Op, Space, Store};
-use daybook_member::{tier_directory, tier_options};
 use daybook_segment::{FileEnds, PARTITIONS_DIR, PartitionStore};
 use daybook_settings::TierSettings;
 use daybook_shard::{OpenStorageError, Storage};
+use daybook_state::apply::{DerivedState, Mismatch, RestoreError, ShardState};
 use daybook_tier::{DamagedChunks, TierOptions, offline_disk};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ShardId};
+
+use crate::member::{tier_directory, tier_options};
 pub use daybook_wal::Loss;
 use daybook_wal::{Record, Salvage};
 use daybook_world::{Clock, Disk, RealClock};

@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use daybook::{DataDir, NODE_FILE, SHARD, create_private};
-use daybook_apply::{Mismatch, ShardState};
-use daybook_member::tier_directory;
 use daybook_shard::Storage;
-use daybook_snapshot::{Backup, Origin};
+use daybook_shard::snapshot::{Backup, Origin};
+use daybook_state::apply::{Mismatch, ShardState};
 use daybook_tier::{BucketRestore, RestoreTarget, RestoredShard, decode_entries};
 use daybook_types::{Lsn, ShardId};
 use daybook_world::RealDisk;
 
+use crate::member::tier_directory;
 use crate::new_history;
 use crate::restored_erasures::{ExportedErasures, RepeatedErasures};
 use crate::sql_process::VIEWS_DIR;

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use daybook::SHARD;
-use daybook_apply::DerivedState;
-use daybook_erasure::EraseError;
+use daybook_handle::{Erasure, LocationState, ShardHandle};
 use daybook_shard::Storage;
-use daybook_shards::{Erasure, LocationState, ShardHandle};
-use daybook_snapshot::{seal, unseal};
+use daybook_shard::snapshot::{seal, unseal};
+use daybook_state::apply::DerivedState;
+use daybook_upkeep::erasure::EraseError;
 
 const PENDING_FILE: &str = "pending-erasures";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -110,7 +110,7 @@ pub(crate) async fn apply_pending(data: &Path, shard: &ShardHandle) -> anyhow::R
 
     let mut reported = Instant::now();
     loop {
-        match daybook_erasure::reapply(shard, pending.erasures.clone()).await {
+        match daybook_upkeep::erasure::reapply(shard, pending.erasures.clone()).await {
             Ok(_) => break,
             // The data shards may not have started yet.
             Err(error @ (EraseError::Read(_) | EraseError::Propose(_))) => {

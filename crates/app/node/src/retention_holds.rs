@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_command::Role;
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{RulesVersion, TopicId};
 use daybook_upkeep::{HeldRecords, Holds, Removal, VoterCopies};
 use daybook_view::{Copies, RetentionHolds, StoredOffsets};

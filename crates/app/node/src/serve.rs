@@ -3,7 +3,6 @@
 use std::io::Write;
 
 use anyhow::{Context, bail};
-use daybook_member::{Ending, LocalMember};
 use daybook_session::STACK_BYTES;
 use daybook_settings::Settings;
 use futures::FutureExt;
@@ -12,6 +11,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
+use crate::member::{Ending, LocalMember};
 use crate::node::{Node, catch_up, install_metrics, open_member};
 
 /// macOS reports no hard limit of open files, but refuses a soft limit above this one; see its setrlimit(2).

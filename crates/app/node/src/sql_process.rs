@@ -24,21 +24,22 @@ use std::time::Duration;
 use anyhow::Context;
 use async_trait::async_trait;
 use daybook_auth::Access;
-use daybook_ipc::{Call, Link, SharedCounters};
-use daybook_member::{LocalMember, Port, QueryServer, SinkVerifier};
-use daybook_remote_shard::ShardServer;
+use daybook_connector_statements::sink::Verification;
+use daybook_connector_statements::source::SourceControl;
+use daybook_handle::ViewReport;
+use daybook_net::ipc::{Call, Link, SharedCounters};
+use daybook_remote::ShardServer;
 use daybook_sampler::{Sampler, SqlReaders};
 use daybook_session::SqlError;
 use daybook_settings::Settings;
-use daybook_shards::ViewReport;
-use daybook_sink::Verification;
-use daybook_source::SourceControl;
 use daybook_types::Lsn;
 use daybook_view::{DumpPages, ErasurePlan, ErasureRequest, PlacedCopy, RetentionHolds, ViewStates};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
+
+use crate::member::{LocalMember, Port, QueryServer, SinkVerifier};
 
 pub use self::child::run_sql_process;
 use self::child_requests::ToChild;

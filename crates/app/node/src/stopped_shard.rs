@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::DataDir;
-use daybook_apply::ShardState;
 use daybook_kv::Store;
-use daybook_member::tier_directory;
 use daybook_shard::{Replay, Storage};
+use daybook_state::apply::ShardState;
 use daybook_tier::{DamagedChunks, TierOptions, offline_disk};
 use daybook_types::{Lsn, ShardId, Term, TimestampMs};
 use daybook_wal::Record;
 use daybook_world::Disk;
 
 use crate::inspect::{Verified, read_log};
+use crate::member::tier_directory;
 
 /// A limit that includes every entry.
 pub(crate) const WHOLE_LOG: Lsn = Lsn(u64::MAX);

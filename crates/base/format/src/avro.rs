@@ -8,7 +8,6 @@ mod resolve;
 mod schema;
 mod write;
 
-use daybook_schema::avro_types;
 use daybook_types::{SchemaSource, SchemaType};
 use schema::Schema;
 
@@ -16,6 +15,7 @@ use crate::error::SchemaError;
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
 use crate::path::Step;
+use crate::schema::avro_types;
 use crate::shape::Shape;
 
 /// An attribute of a field in a derived schema: its strings contain JSON.

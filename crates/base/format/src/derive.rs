@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use daybook_codec::write_json_string;
+use daybook_types::codec::write_json_string;
 use daybook_types::{Schema, SchemaSource, SchemaType};
 use prost_reflect::MessageDescriptor;
 
@@ -36,8 +36,7 @@ pub fn derive_schema(
             )
         }
         SchemaType::Protobuf => {
-            let previous =
-                previous.and_then(|previous| daybook_schema::protobuf_file(previous).ok()?.messages().next());
+            let previous = previous.and_then(|previous| crate::schema::protobuf_file(previous).ok()?.messages().next());
             format!(
                 "syntax = \"proto3\";\npackage {space};\n\nimport \"google/protobuf/timestamp.proto\";\n\n{}\n\
                  message {JSON_MESSAGE} {{\n  string text = 1;\n}}\n",

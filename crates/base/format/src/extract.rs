@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use daybook_codec::write_json_string;
+use daybook_types::codec::write_json_string;
 
 use crate::error::Mismatch;
 use crate::json::{self, FieldSet, Kind, Slot, WantedPaths};

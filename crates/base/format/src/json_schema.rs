@@ -1,7 +1,7 @@
 //! The structure that a JSON Schema describes: types, properties and items. Other constraints are not checked.
 
-use daybook_codec::write_json_string;
 use daybook_types::SchemaSource;
+use daybook_types::codec::write_json_string;
 
 use crate::input::{Input, find, in_field, missing_field, unknown_field};
 use crate::json::Kind;

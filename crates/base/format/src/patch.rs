@@ -1,6 +1,6 @@
 //! Replaces one part of a JSON text. All other bytes stay as they are.
 
-use daybook_codec::write_json_string;
+use daybook_types::codec::write_json_string;
 
 use crate::error::Mismatch;
 use crate::input::Input;

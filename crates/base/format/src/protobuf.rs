@@ -8,7 +8,6 @@ pub(crate) mod wire;
 mod write;
 
 use convert::convert;
-use daybook_schema::{PROTOBUF_DEPTH_MAX, protobuf_file, standalone_protobuf};
 use daybook_types::SchemaSource;
 use schema::{MessageId, Schema};
 use wire::{Wire, put_zigzag, zigzag};
@@ -17,6 +16,7 @@ use crate::error::SchemaError;
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
 use crate::path::Step;
+use crate::schema::{PROTOBUF_DEPTH_MAX, protobuf_file, standalone_protobuf};
 use crate::shape::Shape;
 
 #[derive(Debug)]

@@ -19,6 +19,11 @@
 //! - `builder.rs`, `filter.rs`, `timestamp.rs`: making and changing batches.
 //! - `transaction_marker.rs`, `mirror.rs`, `partial.rs`: special batches and records.
 //! - `partitioner.rs`: the partition of a key.
+//! - `erasure_rule`: the rules of erasures, and their effect on records (decision 134).
+//! - `event`: an event as a record: CloudEvents' Kafka binding in binary mode, and what Daybook adds to it.
+
+pub mod erasure_rule;
+pub mod event;
 
 mod builder;
 mod check;

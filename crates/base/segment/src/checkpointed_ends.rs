@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{FaultKind, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use thiserror::Error;
 

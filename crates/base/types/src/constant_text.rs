@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Deserializer};
 
-/// A field of this type needs `#[serde(deserialize_with = "daybook_types::intern")]`. The alias keeps serde from borrowing it.
+/// A field of this type needs `#[serde(deserialize_with = "crate::intern")]`. The alias keeps serde from borrowing it.
 pub type ConstantText = &'static str;
 
 /// Far above the number of such constants in the program.

@@ -4,10 +4,11 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
-use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
+
+use crate::codec::{Codec, DecodeError, Reader, Writer};
 
 /// Number of a node in a cluster; Kafka's broker id. Not negative, so that it fits Kafka's `int32`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]

@@ -10,8 +10,13 @@
 //! - `rules_version.rs`: the version of the rules of apply.
 //! - `timeline.rs`, `node_role.rs`: the histories of a cluster, and the roles of its members.
 //! - `schema.rs`: schemas as the registry stores them.
+//! - `codec`: the byte encoding of commands and stored values.
+
+// The code that `#[derive(Codec)]` generates names this crate.
+extern crate self as daybook_types;
 
 pub mod calendar;
+pub mod codec;
 mod constant_text;
 mod fault;
 mod ident;

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
+
+use crate::codec::Codec;
 
 macro_rules! position {
     ($(#[$doc:meta])* $name:ident($int:ty)) => {

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use crate::codec::Codec;
 
 /// A version of the apply rules. Each version has a constant here that says what it changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]

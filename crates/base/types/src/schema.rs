@@ -3,9 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+use crate::codec::Codec;
 
 /// The number by which records name their schema. It is the same in all subjects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]

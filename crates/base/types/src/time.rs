@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
+
+use crate::codec::Codec;
 
 /// Milliseconds since the Unix epoch. `NONE` (-1) where Kafka has no timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]

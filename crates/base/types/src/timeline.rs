@@ -6,10 +6,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::codec::Codec;
 use crate::{Lsn, ProducerId, TimestampMs};
 
 /// The bits of a producer id that count. They hold a time in microseconds until the year 2255.

@@ -17,12 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use daybook_capture::{CaptureError, ComparisonReply};
+use daybook_connector_api::source::{CaptureError, ComparisonReply};
+use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, TableDifference};
 use daybook_format::NamedShape;
-use daybook_relation::RecordEncoder;
-use daybook_shards::{DefinitionKind, ShardClient};
-use daybook_source::{ComparisonReason, DatabaseSource, TableDifference};
+use daybook_handle::{DefinitionKind, ShardClient};
 use daybook_sql_catalog::CatalogReader;
+use daybook_table::RecordEncoder;
 use tokio::task::{block_in_place, yield_now};
 use tracing::{info, warn};
 

@@ -7,9 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use daybook_capture::{CaptureError, ComparisonReply, ComparisonRequest, ComparisonRequests, SourceContext};
-use daybook_shards::ShardHandle;
-use daybook_source::{ComparisonReason, DatabaseSource, TableName};
+use daybook_connector_api::source::{
+    CaptureError, ComparisonReply, ComparisonRequest, ComparisonRequests, SourceContext,
+};
+use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, TableName};
+use daybook_handle::ShardHandle;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::RowTemplate;

@@ -1,7 +1,7 @@
 //! Writes the changes of a database until an error occurs, and confirms the steps that are stored.
 
 use bytes::Bytes;
-use daybook_capture::{CaptureError, SourceContext, Upstream};
+use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use daybook_capture::{CaptureError, SourceContext, Upstream, ensure_table_topic};
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange};
-use daybook_shards::{DefinitionKind, Definitions, ShardClient};
-use daybook_source::{CapturedTable, CaughtUp, DatabaseSource, Polled, SourceTable, TableName, TableUsage};
+use daybook_connector_api::source::{CaptureError, SourceContext, Upstream, ensure_table_topic};
+use daybook_connector_statements::source::{
+    CapturedTable, CaughtUp, DatabaseSource, Polled, SourceTable, TableName, TableUsage,
+};
+use daybook_handle::{DefinitionKind, Definitions, ShardClient};
 use daybook_sql_catalog::{CatalogItem, CatalogReader, SqlCatalog};
 use daybook_types::{Lsn, RulesVersion};
 use tokio::sync::watch;

@@ -5,8 +5,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use daybook_capture::CaptureError;
-use daybook_source::{ComparisonReason, DatabaseSource, SnapshotMode, quote_identifier};
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, SnapshotMode, quote_identifier};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 

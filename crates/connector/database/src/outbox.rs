@@ -1,9 +1,9 @@
 //! Converts outbox rows, and logical messages with the same fields, to events.
 
 use bytes::Bytes;
-use daybook_capture::CaptureError;
-use daybook_event::{EVENT_BYTES_MAX, StreamName};
-use daybook_source::Outbox;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::Outbox;
+use daybook_record::event::{EVENT_BYTES_MAX, StreamName};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
 use serde::Deserialize;
 
 #[derive(Debug, Default)]

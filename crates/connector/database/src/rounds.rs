@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use daybook_capture::CatchUps;
-use daybook_source::SourceStatus;
+use daybook_connector_api::source::CatchUps;
+use daybook_connector_statements::source::SourceStatus;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 

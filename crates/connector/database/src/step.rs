@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_event::StreamName;
 use daybook_format::NamedShape;
+use daybook_record::event::StreamName;
 use tokio::sync::watch;
 
 use crate::ComparedTable;

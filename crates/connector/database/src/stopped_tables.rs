@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use daybook_capture::CaptureError;
-use daybook_source::{DatabaseSource, SnapshotMode, TableName, TableStop};
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{DatabaseSource, SnapshotMode, TableName, TableStop};
 use tokio::time::Instant;
 use tracing::{error, info};
 

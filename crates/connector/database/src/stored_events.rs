@@ -4,8 +4,8 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use daybook_event::StreamName;
 use daybook_event_store::{Direction, EventStore, ReadError, StreamFrom};
+use daybook_record::event::StreamName;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::OutboxEvent;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};
 use daybook_format::NamedShape;
-use daybook_source::{DatabaseSource, TableName, Treatment};
 use daybook_types::SchemaType;
 
 use crate::schema::{self, Field};

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use daybook_capture::{CaptureError, SourceContext, ensure_table_topic};
 use daybook_command::{ChangeDefinitions, CreateDefinition, DefinitionChange};
-use daybook_relation::TableDefinition;
-use daybook_shards::DefinitionKind;
-use daybook_source::{CapturedTable, DatabaseSource, TableName, UpstreamTable};
+use daybook_connector_api::source::{CaptureError, SourceContext, ensure_table_topic};
+use daybook_connector_statements::source::{CapturedTable, DatabaseSource, TableName, UpstreamTable};
+use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::SqlCatalog;
+use daybook_table::TableDefinition;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
 use tracing::info;
 

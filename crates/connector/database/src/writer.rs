@@ -6,18 +6,18 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_capture::{CaptureError, SourceContext, create_table_topics, ensure_table_topic};
 use daybook_catalog::Topic;
 use daybook_command::{
     AdvanceCopies, AdvanceRefusal, AdvanceSource, Advanced, AppendBatch, AppendEvents, AppendToTransaction,
     EndTransaction, InitProducer, Pending, ProducerIdAllocated, SOURCE_TRANSACTION_PREFIX, TransactionalProducer,
 };
+use daybook_connector_api::source::{CaptureError, SourceContext, create_table_topics, ensure_table_topic};
+use daybook_connector_statements::source::{DatabaseSource, SnapshotMode};
 use daybook_event_store::{Append, Expected, NewEvent, StreamAppend};
 use daybook_format::NamedShape;
+use daybook_handle::ShardHandle;
 use daybook_record::{BatchBuilder, Compression, PARTIAL_HEADER, partition_of_key};
-use daybook_relation::{RecordEncoder, refuse_validating_topic};
-use daybook_shards::ShardHandle;
-use daybook_source::{DatabaseSource, SnapshotMode};
+use daybook_table::{RecordEncoder, refuse_validating_topic};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TransactionalId};
 

@@ -1,7 +1,7 @@
 //! The options for TLS, SASL and the schema registry that sinks and sources have in common.
 
+use daybook_connector_api::sink::{TLS_OPTIONS, TargetError, TargetOptions};
 use daybook_registry::RegistryClient;
-use daybook_sink_target::{TLS_OPTIONS, TargetError, TargetOptions};
 
 use crate::{SaslCredentials, SaslMechanism, WireOptions};
 

@@ -3,8 +3,8 @@
 pub(crate) mod event;
 pub(crate) mod table_map;
 
-use daybook_capture::CaptureError;
-use daybook_source::SourceDefinition;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::SourceDefinition;
 use futures::{FutureExt, StreamExt};
 use mysql_async::binlog::BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32;
 use mysql_async::binlog::events::Event;

@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use daybook_capture::{CaptureError, SourceContext};
+use daybook_connector_api::source::{CaptureError, SourceContext};
+use daybook_connector_statements::source::{DatabaseSource, SourceStatus, TableName};
 use daybook_database::{ComparisonInputs, Rounds, StoppedTables};
-use daybook_source::{DatabaseSource, SourceStatus, TableName};
 use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};

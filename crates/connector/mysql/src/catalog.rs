@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_capture::CaptureError;
-use daybook_database::{Shape, fingerprint};
-use daybook_source::{
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{
     ColumnFacts, DatabaseSource, SourceColumn, TableFacts, TableName, TableOutline, UpstreamTable, check_selection,
 };
+use daybook_database::{Shape, fingerprint};
 
 use crate::charset::Charset;
 use crate::column_changes::ColumnAttributes;

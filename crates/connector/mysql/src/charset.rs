@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
 
 use crate::connection::{Connection, Flavor};
 

@@ -1,7 +1,7 @@
 //! Chooses how queries compare the text of a column (decision 197).
 
-use daybook_capture::SourceContext;
-use daybook_source::{DatabaseSource, TableName};
+use daybook_connector_api::source::SourceContext;
+use daybook_connector_statements::source::{DatabaseSource, TableName};
 use daybook_types::RulesVersion;
 use daybook_value::Collation;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_source::TableName;
+use daybook_connector_statements::source::TableName;
 
 use crate::catalog::{Catalog, CatalogColumn, CatalogTable};
 use crate::statement::ColumnClause;

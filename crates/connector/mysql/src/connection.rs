@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use daybook_bucket::{RdsError, RdsSignIn};
-use daybook_capture::CaptureError;
-use daybook_options::ConnectorOptions;
-use daybook_source::{ChosenServer, SourceDefinition, TableName};
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::options::ConnectorOptions;
+use daybook_connector_statements::source::{ChosenServer, SourceDefinition, TableName};
 use mysql_async::prelude::Queryable;
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, Opts, OptsBuilder, Row, SslOpts, Value};
 use tokio::time::timeout;

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use daybook_connector_statements::source::{DatabaseSource, SnapshotMode, TableName};
 use daybook_database::fingerprint;
-use daybook_source::{DatabaseSource, SnapshotMode, TableName};
 use daybook_value::Collation;
 
 use crate::catalog::{Catalog, CatalogTable};

@@ -3,8 +3,8 @@
 //! `information_schema` does not show the grants of roles. So the server is asked for a table or a column that does not
 //! exist: it says so only to a user who could select it.
 
-use daybook_capture::CaptureError;
-use daybook_source::TableName;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::TableName;
 use mysql_async::Error;
 use mysql_async::prelude::Queryable;
 

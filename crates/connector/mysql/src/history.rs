@@ -3,9 +3,9 @@
 //! A restored server gives the GTIDs of its lost transactions to new ones. So the last captured transaction is read
 //! again, and must have the same fingerprint. A fingerprint has only parts that a replica logs unchanged.
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{DatabaseSource, SnapshotMode};
 use daybook_database::{Loss, LostPosition, Recovery};
-use daybook_source::{DatabaseSource, SnapshotMode};
 use flate2::Crc;
 use mysql_async::binlog::events::Event;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
 
 /// An event that does not have the layout of its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! The names and options of `CREATE SOURCE … FROM MYSQL`.
 
-use daybook_capture::UpstreamKind;
-use daybook_source::{DATABASE_OPTIONS, SourceKind, TLS_OPTIONS};
+use daybook_connector_api::source::UpstreamKind;
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind, TLS_OPTIONS};
 
 use crate::MySqlUpstream;
 

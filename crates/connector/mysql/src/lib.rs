@@ -37,9 +37,9 @@ mod xa;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use daybook_capture::{CaptureError, SourceContext, Upstream};
+use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};
+use daybook_connector_statements::source::{DatabaseSource, UpstreamTable};
 use daybook_database::StepWriter;
-use daybook_source::{DatabaseSource, UpstreamTable};
 
 use crate::binlog::Binlog;
 use crate::capture::Capture;

@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{DatabaseSource, Outbox};
 use daybook_database::{
     CapturedTopics, Changes, ComparedTable, Keeper, Mark, Operation, OutboxEvent, Record, Step, Value, outbox_event,
 };
-use daybook_source::{DatabaseSource, Outbox};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{ComparisonReason, Lineage, TableName};
 use daybook_database::{Comparisons, TableState, TrackedTables, read_progress};
-use daybook_source::{ComparisonReason, Lineage, TableName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::gtid::GtidSet;

@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};
 use daybook_database::{
     ChangeOrigin, ColumnOf, Dialect, Envelope, Operation, Record, RowTemplate, Shape, Table, Value, fingerprint,
     json_string, json_text, put,
 };
-use daybook_source::{DatabaseSource, TableName, Treatment};
 
 use crate::input::{Input, Malformed};
 use crate::value::ColumnType;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
 
 use crate::catalog::Catalog;
 use crate::connection::{Connection, Flavor};

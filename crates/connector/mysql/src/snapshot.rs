@@ -7,8 +7,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_capture::CaptureError;
-use daybook_source::TableName;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::TableName;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Error, Row};
 

@@ -8,7 +8,7 @@ mod foreign_keys;
 mod names;
 mod tokens;
 
-use daybook_source::TableName;
+use daybook_connector_statements::source::TableName;
 
 pub(crate) use self::foreign_keys::foreign_keys;
 pub(crate) use self::names::Names;

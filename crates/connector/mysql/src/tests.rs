@@ -1,6 +1,6 @@
 //! The parts that need no server. `tests/sources` tests the source against MySQL and MariaDB.
 
-use daybook_source::TableName;
+use daybook_connector_statements::source::TableName;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use uuid::Uuid;

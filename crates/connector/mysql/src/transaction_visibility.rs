@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;

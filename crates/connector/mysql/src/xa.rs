@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use daybook_capture::CaptureError;
-use daybook_source::TableName;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::TableName;
 use mysql_async::Row;
 use mysql_async::binlog::events::Event;
 use mysql_async::prelude::Queryable;

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Copied, Rest};
+use daybook_types::codec::{Codec, Copied, Rest};
 use daybook_types::{TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 
 use crate::AccessRefusal;
 use crate::declare::EstimatedSize;
@@ -16,7 +16,7 @@ macro_rules! coded {
     ($(#[$doc:meta])* $type:ident { $($variant:ident = $code:literal $name:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
-        #[derive(daybook_codec::Codec)]
+        #[derive(daybook_types::codec::Codec)]
         #[codec(closed)]
         pub enum $type {
             $($variant = $code,)*

@@ -1,7 +1,7 @@
 //! Append one record batch to one partition.
 
 use bytes::Bytes;
-use daybook_codec::{Codec, DecodeError, Layout, Reader, Rest, Shared, Writer};
+use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Rest, Shared, Writer};
 use daybook_types::{Offset, PartitionId, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! Keep only the latest record of each key, up to an offset.
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

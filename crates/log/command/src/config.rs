@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

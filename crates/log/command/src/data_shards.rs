@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{BatchNumber, NodeId, Offset, PartitionId, ShardId, Term, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! What the main shard tells a data shard to do. The tags are part of the disk format: never change or reuse one.
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{
     BatchNumber, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
 };

@@ -63,8 +63,8 @@ macro_rules! commands {
         }
 
         /// The tag, the length of the fields, and the fields (`docs/formats/entry.md`).
-        impl daybook_codec::Codec for Command {
-            fn write(&self, out: &mut daybook_codec::Writer) {
+        impl daybook_types::codec::Codec for Command {
+            fn write(&self, out: &mut daybook_types::codec::Writer) {
                 match self {
                     $(Self::$command(command) => {
                         out.u8($tag);
@@ -75,12 +75,12 @@ macro_rules! commands {
 
             // A tag that is used twice does not compile.
             #[deny(unreachable_patterns)]
-            fn read(from: &mut daybook_codec::Reader) -> Result<Self, daybook_codec::DecodeError> {
+            fn read(from: &mut daybook_types::codec::Reader) -> Result<Self, daybook_types::codec::DecodeError> {
                 let tag = from.u8()?;
-                let mut body = daybook_codec::Reader::new(from.slice()?);
+                let mut body = daybook_types::codec::Reader::new(from.slice()?);
                 let command = match tag {
                     $($tag => Self::$command(body.get()?),)*
-                    _ => return Err(daybook_codec::DecodeError::UnknownTag { tag }),
+                    _ => return Err(daybook_types::codec::DecodeError::UnknownTag { tag }),
                 };
                 body.expect_end()?;
                 Ok(command)

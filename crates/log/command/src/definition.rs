@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use daybook_codec::Codec;
 use daybook_types::Lsn;
+use daybook_types::codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_codec::{Codec, DecodeError, Reader, Writer};
+use daybook_types::codec::{Codec, DecodeError, Reader, Writer};
 use daybook_types::{Lsn, TopicId};
 
 use crate::declare::EstimatedSize;

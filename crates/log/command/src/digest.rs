@@ -1,6 +1,6 @@
 //! The command that marks the point in the log at which members compare their states.
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 
 use crate::declare::EstimatedSize;
 

@@ -1,8 +1,8 @@
 //! The entry at one LSN: the commands that arrived together, and the time they were proposed.
 
 use bytes::Bytes;
-use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use daybook_types::TimestampMs;
+use daybook_types::codec::{Codec, DecodeError, Reader, Writer};
 
 use crate::Command;
 
@@ -27,7 +27,7 @@ impl Entry {
 
     /// Reads what `encode` wrote. Record batches are slices of `bytes`.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get)
+        daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get)
     }
 }
 

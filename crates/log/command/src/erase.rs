@@ -1,7 +1,7 @@
 //! Erase records or their fields (decision 134).
 
-use daybook_codec::{Codec, DecodeError, Reader, Writer};
-use daybook_erasure_rule::Erasure;
+use daybook_record::erasure_rule::Erasure;
+use daybook_types::codec::{Codec, DecodeError, Reader, Writer};
 
 use crate::declare::EstimatedSize;
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_codec::{Codec, DecodeError, Layout, Reader, Rest, Writer};
+use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Rest, Writer};
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,8 +1,8 @@
 //! Stores and deletes the membership of a group. Only the group coordinator interprets the bytes (`docs/formats/groups.md`).
 
 use bytes::Bytes;
-use daybook_codec::Codec;
 use daybook_types::GroupId;
+use daybook_types::codec::Codec;
 
 use crate::declare::EstimatedSize;
 

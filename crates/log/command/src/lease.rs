@@ -1,6 +1,6 @@
 //! The leases under which a member runs a sink, a changelog or a watermark (decision 216).
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{Lsn, NodeId};
 use serde::{Deserialize, Serialize};
 

@@ -13,6 +13,9 @@
 //! - `apply_gate.rs`: lets one shard wait for another.
 //! - `append.rs`, `topic.rs`, `transaction.rs`: examples of the other files, which each have the commands and refusals
 //!   of one subject.
+//! - `state_machine`: the contract between a shard and the state that is derived from its log.
+
+pub mod state_machine;
 
 mod access;
 mod acl;
@@ -69,8 +72,8 @@ pub use data_shards::{
     AbandonShard, DrainMember, LostOffsets, PlanShard, PutSpreadShare, REPLICAS, RecoverShard, ReportShard,
     ShardRefusal, SpreadShareRefusal,
 };
-pub use daybook_codec::DecodeError;
 pub use daybook_types::NodeRole;
+pub use daybook_types::codec::DecodeError;
 pub use decision::{Decision, Stamp};
 pub use declare::Proposable;
 pub use definition::{

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_codec::{Codec, DecodeError, Layout, Reader, Writer};
+use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{NodeId, RulesVersion};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{Lsn, NodeId};
 use serde::{Deserialize, Serialize};
 

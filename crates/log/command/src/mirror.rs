@@ -1,7 +1,7 @@
 //! Mirrored topics: read-only copies that keep the offsets of another cluster (decision 116).
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Shared};
+use daybook_types::codec::{Codec, Shared};
 use daybook_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! Commits and deletes the offsets of consumer groups.
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! Give an idempotent producer its id.
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{ProducerEpoch, ProducerId};
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The command that raises the version of the apply rules.
 
-use daybook_codec::Codec;
 use daybook_types::RulesVersion;
+use daybook_types::codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

@@ -1,6 +1,6 @@
 //! The counters of identity columns (decision 168). They need `RulesVersion::CLUSTER_OPERATIONS`.
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

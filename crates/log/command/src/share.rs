@@ -1,6 +1,6 @@
 //! Per-partition state of share groups (KIP-932), and group configs.
 
-use daybook_codec::{Codec, DecodeError, Layout, Reader, Writer};
+use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{GroupId, Lsn, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,7 +1,7 @@
 //! Changes to the progress and the parked rows of a sink (decision 94).
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Each};
+use daybook_types::codec::{Codec, Each};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

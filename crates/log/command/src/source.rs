@@ -1,7 +1,7 @@
 //! A source's next step. Its data and progress are in one command, so they are stored atomically.
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Each, Framed};
+use daybook_types::codec::{Codec, Each, Framed};
 use daybook_types::{PartitionId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

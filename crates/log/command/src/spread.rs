@@ -4,7 +4,7 @@
 //! Batches and decisions are numbered, so a repeated or late order or placement changes nothing.
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Rest};
+use daybook_types::codec::{Codec, Rest};
 use daybook_types::{BatchNumber, DecisionNumber, Lsn, PartitionId, ShardId, TransactionalId};
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{Schema, SchemaId, SchemaVersion};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,7 +1,7 @@
 //! Creates, changes and removes persistent (competing) subscriptions. Only their engine interprets the contents.
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Rest};
+use daybook_types::codec::{Codec, Rest};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

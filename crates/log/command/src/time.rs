@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Creates, changes and removes topics.
 
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

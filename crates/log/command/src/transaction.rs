@@ -6,7 +6,7 @@
 //! transaction, a command can carry `seen`: an entry that was applied before the client sent the request (decision 149).
 
 use bytes::Bytes;
-use daybook_codec::{Codec, DecodeError, Layout, Reader, Rest, Writer};
+use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Rest, Writer};
 use daybook_types::{GroupId, Lsn, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TransactionalId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

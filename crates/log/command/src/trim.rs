@@ -1,6 +1,6 @@
 //! Deletes a partition's oldest records, for retention and DeleteRecords.
 
-use daybook_codec::{Codec, DecodeError, Layout, Reader, Writer};
+use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! The commit of a SQL transaction: its definitions, topics and records in one step (decision 85).
 
-use daybook_codec::{Codec, Each, ToEnd};
+use daybook_types::codec::{Codec, Each, ToEnd};
 use daybook_types::{Lsn, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

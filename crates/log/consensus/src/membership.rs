@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_types::codec::{DecodeError, Reader, Writer};
 use daybook_types::{Lsn, Term};
 use openraft::impls::BasicNode;
 
@@ -13,7 +13,7 @@ use crate::config::{LogId, Membership, StoredMembership, Vote, log_id, lsn_of, t
 const FORMAT_VERSION: u8 = 1;
 
 pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| write_membership(out, membership))
+    daybook_types::codec::encode(FORMAT_VERSION, |out| write_membership(out, membership))
 }
 
 pub(crate) fn decode_membership(bytes: Bytes) -> io::Result<Membership> {
@@ -22,7 +22,7 @@ pub(crate) fn decode_membership(bytes: Bytes) -> io::Result<Membership> {
 
 /// Encodes the Raft metadata of a checkpoint: the last applied log id and the membership at that point.
 pub(crate) fn encode_meta(applied: Option<&LogId>, membership: &StoredMembership) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| {
+    daybook_types::codec::encode(FORMAT_VERSION, |out| {
         write_log_id(out, applied);
         write_log_id(out, membership.log_id().as_ref());
         write_membership(out, membership.membership());
@@ -38,7 +38,7 @@ pub(crate) fn decode_meta(bytes: Bytes) -> io::Result<(Option<LogId>, StoredMemb
 }
 
 pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| {
+    daybook_types::codec::encode(FORMAT_VERSION, |out| {
         out.u64(vote.leader_id().term);
         out.u64(vote.leader_id().voted_for);
         out.bool(vote.is_committed());

@@ -4,8 +4,8 @@
 //! that belong to their sender, and numbers that cannot overflow.
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_command::{Entry, Member, MemberId};
+use daybook_types::codec::{DecodeError, Reader, Writer};
 use daybook_types::{Lsn, Term};
 use daybook_wal::Record;
 use openraft::EntryPayload;
@@ -129,7 +129,7 @@ impl Message {
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         require(bytes.len() <= MESSAGE_BYTES_MAX)?;
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+        daybook_types::codec::decode(bytes, FORMAT_VERSION, |from| {
             let sender = from.u64()?;
             let address = from.text()?;
             let to = from.u64()?;

@@ -5,8 +5,8 @@ use std::io::{self, Cursor};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_command::state_machine::EntryId;
 use daybook_command::{Entry, Member, MemberId, Outcome};
-use daybook_state_machine::EntryId;
 use daybook_types::{Lsn, Term};
 use futures::{Stream, StreamExt};
 use openraft::impls::BasicNode;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use daybook_command::state_machine::EntryId;
 use daybook_command::{Entry, Outcome};
-use daybook_state_machine::EntryId;
 use daybook_wal::{Options, Wal, Witness};
 use daybook_world::RealDisk;
 use openraft::StorageError;

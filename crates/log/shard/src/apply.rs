@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
+use daybook_command::state_machine::{ApplyError, EntryId, StateMachine, catch_panic};
 use daybook_command::{Command, Entry, Outcome};
 use daybook_consensus::{ApplyTarget, BudgetShare, Checkpoint, CheckpointError, Consensus, Flush};
 use daybook_kv::Store;
-use daybook_state_machine::{ApplyError, EntryId, StateMachine, catch_panic};
 use daybook_types::Lsn;
 
 use crate::checkpoint;

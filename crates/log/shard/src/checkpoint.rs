@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use daybook_command::state_machine::CheckpointContent;
 use daybook_consensus::{Checkpoint, CheckpointError, RaftMeta};
 use daybook_kv::{Op, Space, Store};
 use daybook_segment::{FileEnds, PartitionFiles};
-use daybook_state_machine::CheckpointContent;
 use daybook_types::{Offset, PartitionId};
 
 use crate::flush::Flusher;

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use daybook_command::state_machine::PartitionAppend;
 use daybook_consensus::BudgetShare;
 use daybook_segment::{PartitionFiles, PartitionStore};
-use daybook_state_machine::PartitionAppend;
 use daybook_types::{Lsn, PartitionId};
 use daybook_wal::SyncPolicy;
 use daybook_world::DiskError;

@@ -17,6 +17,9 @@
 //! - `disk_space.rs`: what is refused on a full disk.
 //! - `repair_log.rs`: a damaged WAL.
 //! - `control.rs`, `publish.rs`: operations other than proposals, and the status.
+//! - `snapshot`: copies the checkpoint of a running shard to another member or to a backup.
+
+pub mod snapshot;
 
 mod apply;
 mod archived_log;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use daybook_codec::Reader;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_types::TimestampMs;
+use daybook_types::codec::Reader;
 
 use crate::storage::key;
 
@@ -22,7 +22,7 @@ impl LogTime {
     /// Reads the time of the last checkpoint; 0 if none is stored.
     pub fn restore(kv: &Store) -> Result<Self, KvError> {
         let Some(value) = kv.get(Space::Meta, key::TIME)? else { return Ok(Self::default()) };
-        let time_ms = daybook_codec::decode(value, FORMAT_VERSION, Reader::i64).map_err(|error| {
+        let time_ms = daybook_types::codec::decode(value, FORMAT_VERSION, Reader::i64).map_err(|error| {
             KvError::Malformed { space: Space::Meta, cause: format!("the time of the log: {error}") }
         })?;
         Ok(Self(Arc::new(AtomicI64::new(time_ms))))
@@ -38,7 +38,7 @@ impl LogTime {
 
     /// The change of the index store that records the current value.
     pub fn to_op(&self) -> Op {
-        let value = daybook_codec::encode(FORMAT_VERSION, |out| out.i64(self.get().0));
+        let value = daybook_types::codec::encode(FORMAT_VERSION, |out| out.i64(self.get().0));
         Op::Put { space: Space::Meta, key: Bytes::from_static(key::TIME), value }
     }
 }

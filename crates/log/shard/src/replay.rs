@@ -4,11 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_command::{Command, CompactedTo, Decision, Entry};
 use daybook_consensus::{ApplyTarget, BudgetShare, RaftMeta, record_kind};
 use daybook_kv::{Space, Store};
 use daybook_segment::PartitionStore;
-use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, Term, TimestampMs};
 use daybook_wal::{Record, SyncPolicy, Wal};
 use daybook_world::Disk;

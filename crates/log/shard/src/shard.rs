@@ -4,11 +4,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
 
+use daybook_command::state_machine::StateMachine;
 use daybook_command::{ProposalSender, ProposeError, ShardStatus, StatusWatch};
 use daybook_consensus::{
     ClusterOptions, Consensus, ControlError, Execution, Inbound, Parts, ShardClock, StartError, TaskGroup,
 };
-use daybook_state_machine::StateMachine;
 use daybook_types::Lsn;
 use daybook_world::Clock;
 use futures::future::BoxFuture;

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_command::state_machine::EntryId;
 use daybook_command::{Member, MemberId};
 use daybook_consensus::RaftMeta;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_segment::{FileEnds, PartitionStore, RestoreError};
-use daybook_state_machine::EntryId;
 use daybook_types::{FaultKind, Lsn, PartitionId, ShardId, Term, TimestampMs};
 use daybook_wal::{Damage, Options as WalOptions, Salvage, Wal, Witness};
 use daybook_world::{Disk, DiskError};

@@ -4,7 +4,7 @@
 //! verification fails, and a second index lookup distinguishes this from damage.
 
 use bytes::Bytes;
-use daybook_codec::Codec;
+use daybook_types::codec::Codec;
 use daybook_types::{Lsn, Term};
 use parking_lot::RwLock;
 

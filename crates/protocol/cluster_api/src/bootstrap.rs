@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use daybook_command::MemberId;
 use daybook_listen::Task;
-use daybook_peer::wire::Identity;
-use daybook_peer::{Host, Incoming, Network, PeerError, PeerPort};
 use futures::future::join_all;
+
+use crate::peer::wire::Identity;
+use crate::peer::{Host, Incoming, Network, PeerError, PeerPort};
 
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use daybook_codec::{Reader, Writer};
 use daybook_command::MemberInfo;
 use daybook_membership::{Change, ChangeError, Refusal, Switchover};
-use daybook_peer::wire::{self, Changed, Registration, Retry, change, change_answer};
-use daybook_peer::{Credentials, PeerError};
+use daybook_types::codec::{Reader, Writer};
 use daybook_types::{NodeId, ShardId};
 
+use crate::peer::wire::{self, Changed, Registration, Retry, change, change_answer};
+use crate::peer::{Credentials, PeerError};
 use crate::requests::ToMember;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);

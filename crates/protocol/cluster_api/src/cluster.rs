@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use daybook_handle::ServiceHandle;
 use daybook_membership::{Change, ChangeError, Leader, RETRY_PAUSE, Refusal};
-use daybook_peer::wire::{ChangeAnswer, Changed, Retry, change, change_answer};
-use daybook_shards::ServiceHandle;
 use daybook_types::NodeRole;
 use tokio::time::{sleep, timeout};
 
 use crate::change::{decode, registration, send};
 use crate::local::Local;
+use crate::peer::wire::{ChangeAnswer, Changed, Retry, change, change_answer};
 
 /// How often a member repeats its registration. This is also how it learns of a removal that it has missed.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(2);

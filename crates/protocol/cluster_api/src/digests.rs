@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use daybook_handle::Digest;
 use daybook_membership::{OtherDigest, differing_majority};
-use daybook_peer::wire::StateDigest;
-use daybook_shards::Digest;
 use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::local_shard::LocalShard;
+use crate::peer::wire::StateDigest;
 
 /// The pauses before the attempts to collect the digests. Other members can apply the command later.
 const ASK_PAUSES_MS: [u64; 4] = [100, 500, 5000, 30_000];

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use daybook_command::MemberId;
 use daybook_listen::Task;
-use daybook_peer::wire::{BatchRange, Description, Empty, HttpMessage, Report, Reports, SnapshotPart};
-use daybook_peer::{Host, Incoming, MemberStream, PeerError};
 use daybook_types::ShardId;
 
 use crate::cluster::Cluster;
 use crate::local::Local;
 use crate::local_shard::LocalShard;
+use crate::peer::wire::{BatchRange, Description, Empty, HttpMessage, Report, Reports, SnapshotPart};
+use crate::peer::{Host, Incoming, MemberStream, PeerError};
 use crate::requests::Received;
 use crate::snapshot::{SnapshotStream, TransferError, to_part};
 

@@ -10,9 +10,7 @@ use axum::body::to_bytes;
 use axum::response::Response;
 use daybook_auth::Access;
 use daybook_command::ProposeError;
-use daybook_peer::PeerError;
-use daybook_peer::wire::HttpMessage;
-use daybook_route::{ForwardedRequest, Leader, Problem, ResponseHead};
+use daybook_listen::route::{ForwardedRequest, Leader, Problem, ResponseHead};
 use daybook_shard::MESSAGE_BYTES_MAX;
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -20,6 +18,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::local::Local;
+use crate::peer::PeerError;
+use crate::peer::wire::HttpMessage;
 use crate::requests::ToMember;
 
 /// Each request uses one of the connections of the leader's member port, which consensus needs too.

@@ -6,12 +6,12 @@ use std::io;
 use std::sync::Weak;
 
 use async_trait::async_trait;
-use daybook_peer::wire::Empty;
-use daybook_peer::{MemberStream, PeerError};
 use daybook_types::NodeId;
 use tokio::net::UnixStream;
 
 use crate::local::Local;
+use crate::peer::wire::Empty;
+use crate::peer::{MemberStream, PeerError};
 use crate::requests::ToMember;
 
 /// The SQL process of this member.

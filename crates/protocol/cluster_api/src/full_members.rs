@@ -5,11 +5,11 @@
 
 use daybook_command::{MemberId, MemberStatus, Role};
 use daybook_membership::{ReplicaAction, replica_action};
-use daybook_peer::wire::Report;
 use daybook_types::{NodeId, NodeRole, ShardId};
 
 use crate::local::Local;
 use crate::local_shard::LocalShard;
+use crate::peer::wire::Report;
 
 impl Local {
     /// The shard and the incarnation of each open replica. Empty unless this member may be unable to apply a new plan:

@@ -1,8 +1,8 @@
 //! What `daybook cluster status` and the console say if data is not divided among the members.
 
 use daybook_command::REPLICAS;
+use daybook_handle::ShardHandle;
 use daybook_membership::placement_problems;
-use daybook_shards::ShardHandle;
 use daybook_types::NodeRole;
 
 /// With more than one shard for each member, a new member can take over a part of the load.
@@ -46,7 +46,7 @@ fn unspread_topics(main: &ShardHandle) -> usize {
         let settings = &topic.settings;
         let is_special = settings.streams || settings.internal || settings.mirror_of.is_some();
         let can_spread = !is_special && !settings.is_compacted() && !catalog.is_reserved(topic.name.as_str());
-        can_spread && !topic.configs.contains_key(daybook_shards::SPREAD_CONFIG)
+        can_spread && !topic.configs.contains_key(daybook_handle::SPREAD_CONFIG)
     });
     unspread.count()
 }

@@ -1,7 +1,7 @@
 //! The moves and removals that shard 0 has recorded, with their progress as the members last reported it.
 
+use daybook_handle::{Job, JobKind, JobState, ShardHandle};
 use daybook_membership::{Progress, job_progress};
-use daybook_shards::{Job, JobKind, JobState, ShardHandle};
 use daybook_types::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use daybook_command::MemberInfo;
 use daybook_listen::ServerTls;
 use daybook_membership::{ChangeError, MemberFile, MemberFileError, PromotionId, RETRY_PAUSE};
-use daybook_peer::wire::{Registration, change};
-use daybook_peer::{Credentials, Secret};
 use daybook_types::ShardId;
 use thiserror::Error;
 
 use crate::change::{registration, send};
+use crate::peer::wire::{Registration, change};
+use crate::peer::{Credentials, Secret};
 
 /// Long enough for machines that are started together, and for an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);

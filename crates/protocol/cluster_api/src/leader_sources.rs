@@ -3,14 +3,14 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use daybook_peer::PeerError;
-use daybook_peer::wire::SourceAnswer;
-use daybook_source::{CaughtUp, Polled, SourceControl, Verified, VerifyRequest};
+use daybook_connector_statements::source::{CaughtUp, Polled, SourceControl, Verified, VerifyRequest};
 use daybook_text::{SqlError, sqlstate};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::local::Local;
+use crate::peer::PeerError;
+use crate::peer::wire::SourceAnswer;
 use crate::requests::ToMember;
 
 /// A call of a method of `SourceControl`.

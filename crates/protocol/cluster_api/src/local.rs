@@ -33,7 +33,7 @@ pub struct Local {
     /// Set when the views have started.
     pub views: OnceLock<Arc<dyn ViewStates>>,
     pub sinks: OnceLock<Arc<dyn SinkVerifier>>,
-    pub sources: OnceLock<Weak<dyn daybook_source::SourceControl>>,
+    pub sources: OnceLock<Weak<dyn daybook_connector_statements::source::SourceControl>>,
     pub queries: OnceLock<Arc<dyn QueryServer>>,
     /// Set only on a server that follows a bucket.
     pub follower: OnceLock<Arc<dyn BucketFollower>>,
@@ -69,7 +69,7 @@ impl Local {
                     file.peers = peers;
                     self.note_standbys(file);
                 })
-                && daybook_shards::is_new_error(&error)
+                && daybook_handle::is_new_error(&error)
             {
                 tracing::warn!(%error, "cannot store the addresses of the other members");
             }

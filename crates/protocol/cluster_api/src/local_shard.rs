@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::{Member, MemberStatus};
-use daybook_peer::wire::Report;
-use daybook_peer::{Network, PeerError};
+use daybook_handle::ShardHandle;
+use daybook_shard::snapshot::Pins;
 use daybook_shard::{ShardControl, Storage};
-use daybook_shards::ShardHandle;
-use daybook_snapshot::Pins;
 use daybook_types::{NodeId, PartitionId, PartitionIndex, ShardId, TopicId};
 use daybook_wal::Wal;
 use parking_lot::Mutex;
 
+use crate::peer::wire::Report;
+use crate::peer::{Network, PeerError};
 use crate::repair::Repairs;
 use crate::reports::ReceivedReports;
 use crate::send_rate::SendRate;

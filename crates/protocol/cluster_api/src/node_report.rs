@@ -1,9 +1,9 @@
 //! What a member reports about itself as a whole: views, sources, scavenges and erasures. Shard 0 carries it.
 
-use daybook_peer::wire::Report;
 use parking_lot::Mutex;
 
 use crate::local::Local;
+use crate::peer::wire::Report;
 use crate::replica_reports::DiskUsage;
 use crate::report_encoding::{encode_location, encode_view};
 

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_apply::{RecoveryPlan, ShardState};
 use daybook_command::{LostOffsets, MemberId, RecoverShard};
+use daybook_handle::ShardInfo;
 use daybook_membership::ChangeError::{self, Refused, Retry};
 use daybook_membership::Refusal;
-use daybook_peer::wire::{BatchRange, Empty, RemainingReplica};
 use daybook_shard::{Replay, Storage};
-use daybook_shards::ShardInfo;
+use daybook_state::apply::{RecoveryPlan, ShardState};
 use daybook_types::{BatchNumber, NodeId, Offset, RulesVersion, ShardId, Term};
 use daybook_wal::Witness;
 use daybook_world::RealDisk;
@@ -24,6 +23,7 @@ use tokio::task::spawn_blocking;
 
 use crate::local::Local;
 use crate::local_shard::{LocalShard, partition_of};
+use crate::peer::wire::{BatchRange, Empty, RemainingReplica};
 use crate::requests::ToMember;
 
 /// A replica applies its log since the last checkpoint before it answers.

@@ -8,10 +8,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{Empty, ShardRead, SnapshotPart};
-use daybook_peer::{MemberStream, PeerError};
-use daybook_shards::{RemoteReplicas, ReplicaAnswer, ReplicaRead};
+use daybook_handle::{RemoteReplicas, ReplicaAnswer, ReplicaRead};
 use daybook_types::{NodeId, PartitionId, ShardId};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -22,6 +19,9 @@ use tokio::time::sleep;
 
 use crate::local::Local;
 use crate::local_shard::partition_of;
+use crate::peer::wire::snapshot_part::Kind;
+use crate::peer::wire::{Empty, ShardRead, SnapshotPart};
+use crate::peer::{MemberStream, PeerError};
 use crate::requests::ToMember;
 use crate::snapshot::{TransferError, receive, to_part};
 

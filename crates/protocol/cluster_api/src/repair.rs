@@ -10,9 +10,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_kv::Store;
-use daybook_peer::PeerError;
-use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{BatchRange, SnapshotPart};
 use daybook_segment::{DamageReport, OtherCopies, ReconstructError};
 use daybook_shard::LogHold;
 use daybook_types::{Offset, PartitionId};
@@ -22,6 +19,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::local_shard::{LocalShard, partition_of};
+use crate::peer::PeerError;
+use crate::peer::wire::snapshot_part::Kind;
+use crate::peer::wire::{BatchRange, SnapshotPart};
 use crate::requests::ToMember;
 use crate::snapshot::{TransferError, receive};
 
@@ -123,7 +123,7 @@ impl LocalShard {
             let mut attempts = earlier.remove(&path).unwrap_or_else(|| {
                 metrics::counter!("daybook_damage_found_total", "kind" => "segment").increment(1);
                 // The reader that has found the damage may have logged it.
-                let cause = daybook_shards::is_new_error(&report.cause).then_some(report.cause.as_str());
+                let cause = daybook_handle::is_new_error(&report.cause).then_some(report.cause.as_str());
                 tracing::warn!(%file, cause, "found a damaged segment; check the disk");
                 Attempts { next_at: Instant::now(), pause: RETRY_PAUSES.start, needs_snapshot: false }
             });

@@ -6,7 +6,6 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use daybook_peer::wire::{Report, ReportedReplica};
 use daybook_types::ShardId;
 use daybook_world::{Disk, RealDisk};
 use parking_lot::Mutex;
@@ -15,6 +14,7 @@ use tokio::time::sleep;
 
 use crate::local::Local;
 use crate::local_shard::StoredReplica;
+use crate::peer::wire::{Report, ReportedReplica};
 use crate::shard_status::sizes;
 
 const MEASURE_INTERVAL_MIN: Duration = Duration::from_millis(500);

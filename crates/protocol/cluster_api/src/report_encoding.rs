@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use daybook_peer::wire::{CompactedPartition, Report, ReportedLocation, ReportedReplica, ReportedView};
-use daybook_shards::{LocationReport, MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport};
+use daybook_handle::{LocationReport, MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport};
 use daybook_types::{Lsn, Offset, ShardId, TopicId};
 
 use crate::local_shard::partition_of;
+use crate::peer::wire::{CompactedPartition, Report, ReportedLocation, ReportedReplica, ReportedView};
 
 pub(crate) fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
     ReportedView {

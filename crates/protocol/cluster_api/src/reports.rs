@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::{MemberId, MemberStatus, ShardStatus};
 use daybook_membership::{LagHistory, RETRY_PAUSE};
-use daybook_peer::wire::{CompactedPartition, Empty, Report, Reports};
-use daybook_peer::{MemberStream, PeerError};
 use daybook_types::{Lsn, NodeId, PartitionId, Term};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::local_shard::LocalShard;
+use crate::peer::wire::{CompactedPartition, Empty, Report, Reports};
+use crate::peer::{MemberStream, PeerError};
 use crate::report_encoding::decode;
 use crate::requests::ToMember;
 

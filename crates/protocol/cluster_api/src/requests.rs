@@ -1,15 +1,16 @@
-//! What one member can ask of another. `proto/peer.proto` of `daybook-peer` defines the bytes, and `dispatch.rs` answers.
+//! What one member can ask of another. `proto/peer.proto` of `daybook-cluster-api` defines the bytes, and `dispatch.rs` answers.
 //!
 //! The caller and the handler get their message types from the same row, so they cannot disagree about a message.
 
 use bytes::Bytes;
-use daybook_ipc::{Call, Once};
-use daybook_peer::wire::request::Kind;
-use daybook_peer::wire::{
+use daybook_net::ipc::{Call, Once};
+
+use crate::peer::wire::request::Kind;
+use crate::peer::wire::{
     BatchRange, Change, ChangeAnswer, Description, Empty, HttpMessage, RemainingReplica, Report, Reports, ShardRead,
     SinkVerified, SnapshotPart, SourceAnswer, VerifySink,
 };
-use daybook_peer::{MemberStream, PeerStream};
+use crate::peer::{MemberStream, PeerStream};
 
 /// Has one function for each request, which builds the call.
 pub(crate) struct ToMember;

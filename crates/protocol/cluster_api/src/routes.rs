@@ -4,15 +4,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use daybook_auth::Operation;
+use daybook_listen::route::Permission::{self, Administrator};
+use daybook_listen::route::{Client, Json, Path, Problem, Route, Routes, State};
 use daybook_membership::{ChangeError, abandon_shard};
-use daybook_peer::wire::{Changed, Empty, Switchover, change};
-use daybook_route::Permission::{self, Administrator};
-use daybook_route::{Client, Json, Path, Problem, Route, Routes, State};
 use daybook_types::{NodeId, Offset, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::Cluster;
+use crate::peer::wire::{Changed, Empty, Switchover, change};
 use crate::{CanStop, ClusterStatus, PromoteRequest, PromotionReport};
 
 type ClusterParameter = State<Arc<Cluster>>;

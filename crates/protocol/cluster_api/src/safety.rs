@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use daybook_command::{MemberStatus, REPLICAS};
 use daybook_membership::{ChangeError, Refusal, ReplicaAnswer, Risk, Safety};
-use daybook_peer::wire::{Description, ReplicaDescription};
 use daybook_types::{Lsn, NodeId, NodeRole, PartitionId, ShardId};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -12,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
 use crate::local::Local;
+use crate::peer::wire::{Description, ReplicaDescription};
 use crate::shard_status::Descriptions;
 
 /// A replica that is in sync applies a committed entry within this time.
@@ -50,7 +50,7 @@ impl Local {
             if self.file.get().awaits_copies
                 && self.awaited().is_none()
                 && let Err(error) = self.file.update(|file| file.awaits_copies = false)
-                && daybook_shards::is_new_error(&error)
+                && daybook_handle::is_new_error(&error)
             {
                 tracing::warn!(%error, "cannot record that this member is ready");
             }

@@ -6,11 +6,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_peer::PeerError;
-use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{Empty, LogEntries, LogEntry, LsnRange, SnapshotPart};
+use daybook_shard::snapshot::PinId;
 use daybook_shard::{LogHold, Storage};
-use daybook_snapshot::PinId;
 use daybook_types::{Lsn, NodeId, ShardId, Term};
 use daybook_wal::Record;
 use tokio::task::spawn_blocking;
@@ -18,6 +15,9 @@ use tokio::time::timeout;
 
 use crate::local::Local;
 use crate::local_shard::LocalShard;
+use crate::peer::PeerError;
+use crate::peer::wire::snapshot_part::Kind;
+use crate::peer::wire::{Empty, LogEntries, LogEntry, LsnRange, SnapshotPart};
 use crate::requests::ToMember;
 use crate::snapshot::{SnapshotStream, TransferError, receive};
 
@@ -89,7 +89,7 @@ impl ShardPin {
         self.lsn
     }
 
-    /// Carries a request to [`daybook_snapshot::Pins::answer`].
+    /// Carries a request to [`daybook_shard::snapshot::Pins::answer`].
     pub async fn read(&mut self, request: Bytes) -> io::Result<Bytes> {
         match self.ask(Kind::Data(request)).await.map_err(io::Error::other)? {
             Kind::Data(answer) => Ok(answer),

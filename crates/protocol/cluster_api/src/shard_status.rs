@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use daybook_handle::{ShardHandle, ShardInfo, Stager};
 use daybook_membership::{Safety, is_moving};
-use daybook_peer::wire::{Description, PartitionSize, ReplicaDescription};
-use daybook_shards::{ShardHandle, ShardInfo, Stager};
 use daybook_types::{NodeId, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::local::Local;
 use crate::local_shard::StoredReplica;
+use crate::peer::wire::{Description, PartitionSize, ReplicaDescription};
 
 /// One data shard. Members are named by their node ids.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]

@@ -12,11 +12,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_command::{ProposeError, ShardStatus};
-use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{Empty, SnapshotPart};
-use daybook_peer::{Credentials, MemberStream, PeerError};
+use daybook_shard::snapshot::{HoldChunks, Meta, OldState, PinId, SnapshotError};
 use daybook_shard::{ControlError, Storage};
-use daybook_snapshot::{HoldChunks, Meta, OldState, PinId, SnapshotError};
 use daybook_tier::Tier;
 use daybook_types::{Lsn, ShardId};
 use daybook_world::{Disk, RealDisk};
@@ -27,6 +24,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::local_shard::LocalShard;
+use crate::peer::wire::snapshot_part::Kind;
+use crate::peer::wire::{Empty, SnapshotPart};
+use crate::peer::{Credentials, MemberStream, PeerError};
 use crate::requests::ToMember;
 
 const HOLD_AFTER_PULL_MAX: Duration = Duration::from_secs(600);
@@ -112,7 +112,7 @@ pub(crate) enum TransferError {
     #[error(transparent)]
     Index(#[from] daybook_kv::KvError),
     #[error(transparent)]
-    Read(#[from] daybook_shards::ReadError),
+    Read(#[from] daybook_handle::ReadError),
     #[error(transparent)]
     Log(#[from] daybook_wal::ReadError),
     #[error(transparent)]
@@ -395,7 +395,7 @@ async fn pull(
 
         let hold = hold.as_ref().map(|hold| hold as HoldChunks<'_>);
         let options = daybook_kv::Options::default();
-        let pulled = match daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&old), options, hold) {
+        let pulled = match daybook_shard::snapshot::pull(PinId(pin), &mut exchange, &to, Some(&old), options, hold) {
             Err(SnapshotError::OldStateInUse) => {
                 // Without an fsync: if the file is lost, the shard opens and asks again.
                 std::fs::write(to.join(IN_PLACE_FILE), format!("{} {address}", lsn.get().0))?;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role};
 use daybook_membership::{Safety, switching_shards};
-use daybook_peer::wire::{Description, Empty};
 use daybook_types::{NodeId, NodeRole};
 use daybook_world::{Disk, RealDisk};
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ use crate::hints::hints;
 use crate::job_status::{JobRow, job_rows};
 use crate::local::Local;
 use crate::local_shard::LocalShard;
+use crate::peer::wire::{Description, Empty};
 use crate::placement_status::PlacementRow;
 use crate::requests::ToMember;
 use crate::safety::{StopRisk, stop_risks};

@@ -3,13 +3,13 @@
 use std::sync::Weak;
 
 use async_trait::async_trait;
-use daybook_peer::PeerError;
-use daybook_peer::wire::{SinkVerified, VerifySink};
-use daybook_sink::Verification;
+use daybook_connector_statements::sink::Verification;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::NodeId;
 
 use crate::local::Local;
+use crate::peer::PeerError;
+use crate::peer::wire::{SinkVerified, VerifySink};
 use crate::requests::ToMember;
 
 /// The sinks that run on this member.

@@ -3,9 +3,6 @@
 use std::sync::Weak;
 
 use bytes::Bytes;
-use daybook_peer::wire::SnapshotPart;
-use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::{MemberStream, PeerError};
 use daybook_types::NodeId;
 use daybook_view::OtherMembers;
 use tokio::runtime::Handle;
@@ -13,6 +10,9 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use crate::local::Local;
+use crate::peer::wire::SnapshotPart;
+use crate::peer::wire::snapshot_part::Kind;
+use crate::peer::{MemberStream, PeerError};
 use crate::requests::ToMember;
 use crate::snapshot::{TransferError, receive};
 

@@ -1,8 +1,8 @@
 //! The gRPC methods and their permissions. Only administrators can call a method that is not declared here.
 
 use daybook_auth::Operation::Alter;
-use daybook_route::Permission::{ByHandler, Cluster, Public, SignedIn};
-use daybook_route::Route;
+use daybook_listen::route::Permission::{ByHandler, Cluster, Public, SignedIn};
+use daybook_listen::route::Route;
 
 const PERSISTENT: &str = "event_store.client.persistent_subscriptions.PersistentSubscriptions";
 const OPERATIONS: &str = "event_store.client.operations.Operations";

@@ -35,7 +35,7 @@ use std::time::Duration;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use daybook_event_store::EventStore;
-use daybook_route::{Input, Permission, RouteGroup, Routes};
+use daybook_listen::route::{Input, Permission, RouteGroup, Routes};
 use tokio::sync::{Semaphore, watch};
 
 const READ: Permission = Permission::ByHandler("READ on the category or its topic");

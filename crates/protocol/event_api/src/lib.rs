@@ -10,6 +10,9 @@
 //! - Who may call what: `grpc_methods.rs`, `caller.rs`.
 //! - The memory of requests: `uploads.rs`, `grpc_codec.rs`.
 //! - Generated messages: `proto.rs`.
+//! - `ldes`: publishes a category as a Linked Data Event Stream, LDES 1.0 (`docs/reference/ldes.md`, decision 131).
+
+pub mod ldes;
 
 mod caller;
 mod grpc_codec;

@@ -1,7 +1,7 @@
 //! A response is a list of pieces that are written to the socket in order: memory buffers and file ranges.
 
 use bytes::Bytes;
-use daybook_shards::FileSlice;
+use daybook_handle::FileSlice;
 
 /// A complete response with its length prefix.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,7 @@ use std::fmt::Display;
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
-use daybook_group_coordinator::assignment::TopicFilter;
+use daybook_groups::assignment::TopicFilter;
 use daybook_types::TopicId;
 
 use crate::broker::Caller;

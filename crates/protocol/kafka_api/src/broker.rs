@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use daybook_auth::{Access, Identity};
-use daybook_group_coordinator::{Coordinator, GroupError};
+use daybook_groups::{Coordinator, GroupError};
+use daybook_handle::{ServiceHandle, Shards};
 use daybook_listen::UploadBudget;
-use daybook_shards::{ServiceHandle, Shards};
-use daybook_share_coordinator::config::GroupSettings;
-use daybook_share_coordinator::{ShareCoordinator, ShareDelivery, ShareError};
+use daybook_queues::share_group::config::GroupSettings;
+use daybook_queues::share_group::{ShareCoordinator, ShareDelivery, ShareError};
 use daybook_types::GroupId;
 use daybook_upkeep::RemovalGuard;
 use tokio::sync::watch;

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role};
-use daybook_shards::{Members, ShardHandle};
+use daybook_handle::{Members, ShardHandle};
 use daybook_types::{LeaderEpoch, NodeId, NodeRole, PartitionId};
 
 use crate::arrival::Arrival;

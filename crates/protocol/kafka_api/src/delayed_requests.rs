@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::Lsn;
 
 /// Belongs to one connection, whose transactional requests are handled one at a time.

@@ -7,11 +7,11 @@ use daybook_auth::{AccessRefusal, ChangeError, ResourceType};
 use daybook_command::{
     AppendRefusal, ProposeError, ShareRefusal, SpreadConflict, TopicRefusal, TransactionRefusal, TrimRefusal,
 };
-use daybook_group_coordinator::GroupError;
+use daybook_groups::GroupError;
+use daybook_handle::ReadError;
+use daybook_queues::share_group::ShareError;
+use daybook_queues::share_group::core::{AckError, HeartbeatError, SessionError};
 use daybook_record::BatchError;
-use daybook_shards::ReadError;
-use daybook_share_coordinator::ShareError;
-use daybook_share_coordinator::core::{AckError, HeartbeatError, SessionError};
 use daybook_types::{FaultKind, LeaderEpoch};
 
 use crate::sasl::SaslError;

@@ -1,6 +1,6 @@
 //! Isolation levels as requests name them.
 
-use daybook_shards::Isolation;
+use daybook_handle::Isolation;
 
 const READ_COMMITTED: i8 = 1;
 

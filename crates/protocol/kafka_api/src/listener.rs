@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_auth::Access;
+use daybook_handle::Shards;
 use daybook_listen::{Connection, Limits, Listener, LogLimit, Protocol, Task, UploadBudget};
-use daybook_shards::Shards;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{debug, error, warn};

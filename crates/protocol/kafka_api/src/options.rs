@@ -53,9 +53,9 @@ pub struct Options {
     /// `offset.metadata.max.bytes`
     pub offset_metadata_bytes_max: usize,
     /// The settings of the group coordinator, which DescribeConfigs reports.
-    pub groups: daybook_group_coordinator::Settings,
+    pub groups: daybook_groups::Settings,
     /// `group.share.*`
-    pub share: daybook_share_coordinator::Settings,
+    pub share: daybook_queues::share_group::Settings,
     /// `transaction.max.timeout.ms`
     pub transaction_timeout_max_ms: i32,
     /// `transactional.id.expiration.ms`
@@ -85,8 +85,8 @@ impl Default for Options {
             fetch_bytes_max: 55 * 1024 * 1024,
             fetch_wait_max: Duration::from_secs(300),
             offset_metadata_bytes_max: 4096,
-            groups: daybook_group_coordinator::Settings::default(),
-            share: daybook_share_coordinator::Settings::default(),
+            groups: daybook_groups::Settings::default(),
+            share: daybook_queues::share_group::Settings::default(),
             transaction_timeout_max_ms: 900_000,
             transactional_id_expiration_ms: 604_800_000,
         }

@@ -1,7 +1,7 @@
 //! An error code with the text that explains it, as answers about topics, configs and coordinators carry them.
 
 use daybook_auth::ChangeError;
-use daybook_group_coordinator::GroupError;
+use daybook_groups::GroupError;
 
 use crate::error_code::{self, ErrorCode};
 use crate::wire::{StrBytes, text};

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use daybook_auth::Origin;
 use daybook_listen::{Remote, Stream, poll_sized, run_sized};
-use daybook_share_coordinator::core::ConnectionId;
+use daybook_queues::share_group::core::ConnectionId;
 use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::{Sleep, sleep_until};

@@ -5,8 +5,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::task::Poll;
 use std::time::Duration;
 
+use daybook_handle::FileSlice;
 use daybook_listen::Stream;
-use daybook_shards::FileSlice;
 use daybook_world::platform;
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;

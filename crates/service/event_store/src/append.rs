@@ -11,7 +11,7 @@ use daybook_command::{
     Acknowledged, ActualVersion, AppendCondition, AppendEvents, Applied, EventBatch, EventsAppended, EventsRefusal,
     ExpectedVersion, Pending, ProposeError, Stage, StreamCheck, StreamSpan,
 };
-use daybook_event::{IllegalStreamName, NewEvent, StreamName, StreamSettings, header, push, push_tombstone};
+use daybook_record::event::{IllegalStreamName, NewEvent, StreamName, StreamSettings, header, push, push_tombstone};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
 use daybook_types::{Lsn, PartitionId, Position, StreamVersion, TimestampMs, TopicId, TopicName};
 use thiserror::Error;

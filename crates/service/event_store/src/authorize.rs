@@ -4,7 +4,7 @@
 //! have the same name, because a Kafka producer can give a record any key. `docs/reference/security/http.md` lists the rules for users.
 
 use daybook_auth::{Denied, Identity, Operation};
-use daybook_event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, is_shared_topic};
+use daybook_record::event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, is_shared_topic};
 
 use crate::filter::Filter;
 use crate::placement::STREAMLESS_TOPIC;

@@ -7,8 +7,8 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_event::StreamName;
-use daybook_shards::{ShardHandle, StoreEpoch, Stream, StreamId};
+use daybook_handle::{ShardHandle, StoreEpoch, Stream, StreamId};
+use daybook_record::event::StreamName;
 use daybook_types::{Lsn, Offset, PartitionId, StreamVersion};
 use hashbrown::DefaultHashBuilder;
 use quick_cache::Weighter;

@@ -1,6 +1,6 @@
 //! Selects events of `$all`.
 
-use daybook_event::StreamName;
+use daybook_record::event::StreamName;
 use regex::Regex;
 
 use crate::query::Query;

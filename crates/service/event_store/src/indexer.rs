@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::IndexRecords;
+use daybook_handle::{Service, ShardHandle, StopSignal, report_invalid};
 use daybook_record::{BatchError, InvalidRecords, batches, filter_batch, records};
-use daybook_shards::{Service, ShardHandle, StopSignal, report_invalid};
 use daybook_types::{Offset, PartitionId};
 
 /// Bytes read and proposed per step.
@@ -43,7 +43,7 @@ async fn keep_indexing(shard: ShardHandle) {
             for (index, from) in found.pending {
                 let partition = PartitionId { topic, index };
                 if let Err(cause) = advance(&shard, partition, from).await {
-                    if daybook_shards::is_new_error(&cause) {
+                    if daybook_handle::is_new_error(&cause) {
                         tracing::warn!(%partition, offset = from.0, %cause, "can't build the index of streams; trying again");
                     }
                     tokio::time::sleep(RETRY_INTERVAL).await;

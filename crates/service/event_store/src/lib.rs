@@ -3,7 +3,7 @@
 //! All decisions that depend on state are made in apply. This crate converts events into record batches and commands,
 //! and records back into events.
 //!
-//! A stream `order-10491` is the records of key `order-10491` in topic `order`; see `daybook_event::StreamName`.
+//! A stream `order-10491` is the records of key `order-10491` in topic `order`; see `daybook_record::event::StreamName`.
 //!
 //! Where to look:
 //!
@@ -39,8 +39,8 @@ pub use append::{
 };
 pub use authorize::EventScope;
 pub use daybook_command::ProposeError;
-pub use daybook_event::{NewEvent, StreamName, StreamSettings};
-pub use daybook_shards::Token;
+pub use daybook_handle::Token;
+pub use daybook_record::event::{NewEvent, StreamName, StreamSettings};
 pub use filter::Filter;
 pub use indexer::IndexBuilder;
 pub use query::{Query, QueryItem};

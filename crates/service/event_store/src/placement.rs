@@ -1,6 +1,6 @@
 //! Which topic stores a stream (`docs/decisions/0066-standalone-streams.md`).
 
-use daybook_event::{STANDALONE_TOPIC, StreamName, can_be_standalone};
+use daybook_record::event::{STANDALONE_TOPIC, StreamName, can_be_standalone};
 use daybook_types::TopicId;
 
 use crate::store::EventStore;

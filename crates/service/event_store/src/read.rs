@@ -1,10 +1,10 @@
 //! The results of reads, reading `$all`, and listing streams.
 
 use daybook_auth::{Denied, Operation};
-use daybook_event::{Event, StreamName, StreamSettings, is_shared_topic};
+use daybook_handle::{Located, Order, PickedRecord, report_invalid};
 use daybook_kv::KvError;
 use daybook_record::Record;
-use daybook_shards::{Located, Order, PickedRecord, report_invalid};
+use daybook_record::event::{Event, StreamName, StreamSettings, is_shared_topic};
 use daybook_types::{FaultKind, Lsn, PartitionId, Position, StreamVersion};
 use thiserror::Error;
 use uuid::Uuid;
@@ -84,7 +84,7 @@ pub enum ReadError {
     #[error("this member has no leader and receives no new events; subscribe again on another member")]
     NoLeader,
     #[error(transparent)]
-    Log(#[from] daybook_shards::ReadError),
+    Log(#[from] daybook_handle::ReadError),
     #[error("{cause}")]
     Index { cause: String },
     #[error(transparent)]

@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use daybook_handle::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, PickedRecord, RecordPicker, on_decoding_thread};
 use daybook_record::EXPANDED_BYTES_MAX;
-use daybook_shards::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, PickedRecord, RecordPicker, on_decoding_thread};
 use daybook_types::{Offset, PartitionId};
 
 use crate::read::ReadError;

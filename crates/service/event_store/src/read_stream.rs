@@ -5,8 +5,8 @@
 use std::ops::Range;
 
 use daybook_auth::Operation;
-use daybook_event::{StreamName, StreamSettings};
-use daybook_shards::{EventLocation, InMemory, PickedRecord, Stream, StreamId};
+use daybook_handle::{EventLocation, InMemory, PickedRecord, Stream, StreamId};
+use daybook_record::event::{StreamName, StreamSettings};
 use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs, TopicId};
 
 use crate::append::StreamState;

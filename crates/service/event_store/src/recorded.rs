@@ -1,7 +1,7 @@
 //! An event as reads and subscriptions return it.
 
 use bytes::Bytes;
-use daybook_event::StreamName;
+use daybook_record::event::StreamName;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TimestampMs};
 
 /// An event with its version, position and offset.

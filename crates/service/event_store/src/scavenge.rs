@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use daybook_catalog::Topic;
 use daybook_command::ProposeError;
+use daybook_handle::{Scavenged, Service, ShardHandle, StopSignal};
 use daybook_kv::KvError;
 use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
-use daybook_shards::{Scavenged, Service, ShardHandle, StopSignal};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use daybook_upkeep::rewrite::{LocalStorage, Pace, Stop, Stopped, Takeover, TakeoverError, rewrite_when_idle};
 use daybook_upkeep::{NotOnVoters, Removal, RemovalGuard, VoterCopies};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use daybook_auth::Identity;
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 
 use crate::cache::StreamCache;
 use crate::scavenge::Scavenger;

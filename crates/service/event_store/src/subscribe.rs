@@ -5,9 +5,9 @@
 
 use std::collections::VecDeque;
 
-use daybook_event::StreamName;
+use daybook_handle::Watch;
+use daybook_record::event::StreamName;
 use daybook_record::partition_of_key;
-use daybook_shards::Watch;
 use daybook_types::{PartitionId, Position, StreamVersion};
 use tokio::sync::watch;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use daybook_catalog::DATA_SHARDS_MAX;
 use daybook_command::{AbandonShard, LostOffsets, MemberStatus, PlanShard, Role, ShardRefusal};
-use daybook_shards::{MemberReport, Service, ShardHandle, ShardInfo, StopSignal};
+use daybook_handle::{MemberReport, Service, ShardHandle, ShardInfo, StopSignal};
 use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId, TimestampMs};
 use tokio::time::{Instant, sleep};
 

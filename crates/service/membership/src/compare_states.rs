@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role, TakeDigest};
-use daybook_shards::{Digest, Service, ShardHandle, StopSignal};
+use daybook_handle::{Digest, Service, ShardHandle, StopSignal};
 use tokio::time::sleep;
 
 /// Proposes [`TakeDigest`] at intervals, while the log grows.

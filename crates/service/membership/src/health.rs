@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role, SetDownShards};
-use daybook_shards::{MemberReport, ShardHandle, ShardInfo, ShardMap};
+use daybook_handle::{MemberReport, ShardHandle, ShardInfo, ShardMap};
 use daybook_types::{NodeId, RulesVersion, ShardId};
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use daybook_command::{ExtendJob, StopJob};
-use daybook_shards::{JobKind, JobState, ShardHandle, ShardMap};
+use daybook_handle::{JobKind, JobState, ShardHandle, ShardMap};
 use daybook_types::{NodeId, RulesVersion, ShardId};
 
 use crate::balance::shard_bytes;

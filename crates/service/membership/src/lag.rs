@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use daybook_shards::MemberReport;
+use daybook_handle::MemberReport;
 use daybook_types::{Lsn, NodeId};
 
 /// When the history is full, old samples are merged.

@@ -12,8 +12,8 @@ use daybook_command::{
     DEFAULT_REGION, DrainMember, Member, MemberId, MemberInfo, MemberProfile, MemberStatus, PutMember, RemoveMember,
     Role, UpgradeRules,
 };
+use daybook_handle::{Service, ShardHandle, StopSignal};
 use daybook_shard::ShardControl;
-use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::{NodeId, NodeRole, RulesVersion};
 use tokio::sync::{Mutex, watch};
 

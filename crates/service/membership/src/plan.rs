@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use daybook_command::{MemberId, MemberStatus, Role};
-use daybook_shards::{MemberRoles, ShardMap};
+use daybook_handle::{MemberRoles, ShardMap};
 use daybook_types::NodeRole;
 
 /// Further members remain learners. More voters would slow down every write.

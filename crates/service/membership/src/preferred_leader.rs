@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_command::Role;
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{NodeId, NodeRole};
 use tokio::time::Instant;
 

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 
-use daybook_apply::ShardState;
-use daybook_codec::{Codec, Reader};
 use daybook_command::Entry;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_shard::{Replay, Storage, record_kind};
+use daybook_state::apply::ShardState;
+use daybook_types::codec::{Codec, Reader};
 use daybook_types::{DecisionNumber, Lsn, NodeId, ShardId, Term, TimestampMs};
 use daybook_wal::Record;
 use serde::{Deserialize, Serialize};
@@ -155,14 +155,14 @@ impl Prefix {
 
     /// Records in the index store of shard 0 that the current timeline continues this prefix.
     pub fn store(&self, kv: &Store) -> Result<(), KvError> {
-        let value = daybook_codec::encode(FORMAT_VERSION, |out| out.put(self));
+        let value = daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(self));
         kv.commit(vec![Op::Put { space: Space::Meta, key: PREFIX_KEY.into(), value }])
     }
 
     /// What [`Self::store`] has recorded. `None` in the first timeline.
     pub fn stored(kv: &Store) -> Result<Option<Self>, KvError> {
         let value = kv.get(Space::Meta, PREFIX_KEY.as_bytes())?;
-        let decoded = value.map(|value| daybook_codec::decode(value, FORMAT_VERSION, Reader::get)).transpose();
+        let decoded = value.map(|value| daybook_types::codec::decode(value, FORMAT_VERSION, Reader::get)).transpose();
         decoded.map_err(|error| KvError::Malformed { space: Space::Meta, cause: error.to_string() })
     }
 }

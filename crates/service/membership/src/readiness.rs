@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{NodeRole, ShardId};
 
 use crate::member_file::MemberFile;

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use daybook_command::{Member, MemberId, MemberStatus, PlanShard, ReportShard, Role, ShardStatus};
+use daybook_handle::{Service, ShardHandle, ShardInfo, StopSignal};
 use daybook_shard::ShardControl;
-use daybook_shards::{Service, ShardHandle, ShardInfo, StopSignal};
 use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId};
 use tokio::time::{Instant, sleep};
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_command::{MemberStatus, REPLICAS, Role};
-use daybook_shards::{MemberReport, MemberRoles, Presence, ShardHandle, ShardInfo};
+use daybook_handle::{MemberReport, MemberRoles, Presence, ShardHandle, ShardInfo};
 use daybook_types::{Lsn, NodeId, NodeRole, ShardId};
 
 use crate::replicas::is_moving;

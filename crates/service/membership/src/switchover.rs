@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_command::{MemberId, MemberStatus, REPLICAS, Role, SetPrimaryRegion};
+use daybook_handle::ShardHandle;
 use daybook_shard::ShardControl;
-use daybook_shards::ShardHandle;
 use daybook_types::{Lsn, NodeId, NodeRole, ShardId};
 
 use crate::change::ChangeError::{self, Refused};

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use daybook_distance::{FrequentKey, PartitionLoad, TopicLoad};
+use daybook_handle::{BLOCKING_BYTES_MAX, ShardHandle};
 use daybook_record::{batches, records_within};
-use daybook_shards::{BLOCKING_BYTES_MAX, ShardHandle};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
 const KEYS_MAX: usize = 20;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use daybook_catalog::{Catalog, Topic};
 use daybook_distance::{Distance, LossCause, Reader, ReaderKind, ReaderPartition, ReaderStatus, ReaderTopic, Stuck};
-use daybook_shards::Shards;
+use daybook_handle::Shards;
 use daybook_types::{Offset, PartitionId, TopicId};
 
 use crate::model::{

@@ -7,7 +7,7 @@ mod subscriptions;
 use std::time::Duration;
 
 use daybook_distance::{Flow, ReaderKind, Subject};
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{NodeRole, Offset, PartitionId, TimestampMs};
 use serde::{Deserialize, Serialize};
 

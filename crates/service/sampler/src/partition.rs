@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use daybook_catalog::TopicSettings;
 use daybook_distance::{LossCause, PartitionLoad};
-use daybook_shards::{PartitionLayout, ShardHandle};
+use daybook_handle::{PartitionLayout, ShardHandle};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::model::{Cycle, Loss, Rate, Retention, Segment, Shape, Timeline, Timing, seconds, until_loss_by_age};

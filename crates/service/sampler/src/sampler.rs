@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use daybook_catalog::Catalog;
+use daybook_connector_statements::source::SourceControl;
 use daybook_distance::{Flow, FrequentKey, NodeLoad, ReaderKind, Sample, TopicLoad};
 use daybook_event_store::EventStore;
-use daybook_persistent_subscription::{Subscriptions, backlogs};
-use daybook_shards::{DefinitionKind, ServiceHandle, Shards};
-use daybook_source::SourceControl;
+use daybook_handle::{DefinitionKind, ServiceHandle, Shards};
+use daybook_queues::persistent_subscription::{Subscriptions, backlogs};
 use daybook_types::{GroupId, Lsn, PartitionId, ShardId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

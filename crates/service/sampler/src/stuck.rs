@@ -2,7 +2,7 @@
 
 use daybook_catalog::Catalog;
 use daybook_distance::{ReaderKind, Stuck, StuckKind, Subject};
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{Offset, PartitionId};
 
 use crate::model::{Activity, Timing, seconds};

@@ -3,7 +3,7 @@
 //! A difference of offsets also counts transaction markers, aborted records and the gaps that compaction leaves. So the
 //! headers of the next batches are read, and only the rest is estimated. The result is kept until the reader moves.
 
-use daybook_shards::{BatchSummary, ShardHandle};
+use daybook_handle::{BatchSummary, ShardHandle};
 use daybook_types::{Offset, PartitionId};
 
 use crate::model::Lag;

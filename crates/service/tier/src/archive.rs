@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{Lsn, Term};
 use daybook_wal::Wal;
 

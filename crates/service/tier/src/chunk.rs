@@ -6,8 +6,8 @@ use std::{fs, io};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, Bytes};
 use daybook_bucket::{Bucket, BucketError};
-use daybook_codec::Codec;
-use daybook_snapshot::{seal, unseal};
+use daybook_shard::snapshot::{seal, unseal};
+use daybook_types::codec::Codec;
 
 pub(crate) const CHUNKS_DIR: &str = "chunks";
 

@@ -7,8 +7,8 @@
 use std::sync::atomic::Ordering;
 
 use daybook_bucket::{Bucket, BucketError};
-use daybook_shards::{Erasure, ShardHandle};
-use daybook_snapshot::seal;
+use daybook_handle::{Erasure, ShardHandle};
+use daybook_shard::snapshot::seal;
 use daybook_types::{Lsn, TimelineLsn, Timelines, TimestampMs};
 
 use crate::chunk::numbers;

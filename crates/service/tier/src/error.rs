@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use daybook_bucket::{BucketError, BucketUrl, ConnectError};
 use daybook_kv::KvError;
 use daybook_record::BatchError;
+use daybook_shard::snapshot::SnapshotError;
 use daybook_shard::{ControlError, OpenStorageError};
-use daybook_snapshot::SnapshotError;
 use daybook_types::{Lsn, ShardId, Term};
 use daybook_upkeep::rewrite::Stopped;
 use daybook_world::DiskError;
@@ -145,5 +145,5 @@ pub enum RestoreError {
     #[error(transparent)]
     Storage(#[from] OpenStorageError),
     #[error(transparent)]
-    State(#[from] daybook_apply::RestoreError),
+    State(#[from] daybook_state::apply::RestoreError),
 }

@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use daybook_bucket::{Bucket, BucketError};
-use daybook_codec::{DecodeError, Reader};
-use daybook_snapshot::{seal, unseal};
+use daybook_shard::snapshot::{seal, unseal};
+use daybook_types::codec::{DecodeError, Reader};
 use daybook_types::{Lsn, Term, TimestampMs};
 use daybook_wal::Record;
 

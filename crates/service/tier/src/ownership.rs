@@ -7,8 +7,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use daybook_codec::{DecodeError, Reader};
-use daybook_snapshot::{seal, unseal};
+use daybook_shard::snapshot::{seal, unseal};
+use daybook_types::codec::{DecodeError, Reader};
 
 use crate::error::TierError;
 use crate::local_files::{OWNERSHIP_FILES, TAKE_OVER_FILE, TIER_DIR, if_exists, replace};

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use daybook_bucket::{Bucket, BucketError};
-use daybook_codec::{Layout, ToEnd};
-use daybook_shards::ShardHandle;
-use daybook_snapshot::seal;
+use daybook_handle::ShardHandle;
+use daybook_shard::snapshot::seal;
+use daybook_types::codec::{Layout, ToEnd};
 use daybook_types::{Lsn, ShardId};
 
 use crate::history::{LogPart, Restorable};

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use daybook_bucket::{Bucket, BucketError};
-use daybook_codec::{Codec, Reader, ToEnd};
-use daybook_snapshot::seal;
+use daybook_shard::snapshot::seal;
+use daybook_types::codec::{Codec, Reader, ToEnd};
 use daybook_types::{Lsn, Term, TimestampMs};
 
 use crate::chunk::{Chunk, numbers};

@@ -6,14 +6,14 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use daybook_apply::{DerivedState, ShardState};
 use daybook_bucket::{Bucket, BucketUrl};
 use daybook_command::{Command, Entry};
+use daybook_handle::Erasure;
 use daybook_kv::Store;
 use daybook_segment::chunk_list_path;
+use daybook_shard::snapshot::{Import, Origin};
 use daybook_shard::{Replay, Storage, record_kind};
-use daybook_shards::Erasure;
-use daybook_snapshot::{Import, Origin};
+use daybook_state::apply::{DerivedState, ShardState};
 use daybook_types::{Lsn, ShardId, Term, TimestampMs};
 use daybook_wal::Record;
 use daybook_world::{Disk, RealDisk};

@@ -7,9 +7,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use daybook_bucket::Bucket;
+use daybook_handle::{ShardHandle, StopSignal};
+use daybook_shard::snapshot::Pins;
 use daybook_shard::{ArchivedLog, ShardControl, Storage};
-use daybook_shards::{ShardHandle, StopSignal};
-use daybook_snapshot::Pins;
 use daybook_types::{Lsn, ShardId, Term};
 use daybook_upkeep::rewrite::Stop;
 use daybook_view::ViewStates;

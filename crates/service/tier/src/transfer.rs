@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use daybook_bucket::{Bucket, BucketError};
-use daybook_codec::{DecodeError, Reader};
+use daybook_types::codec::{DecodeError, Reader};
 use parking_lot::Mutex;
 
 use crate::error::TierError;
@@ -14,13 +14,14 @@ pub(crate) const TRANSFERS_MAX: usize = 4;
 /// A reference list of this size describes about 250 TB. No entry of the log is as large.
 pub(crate) const SEALED_BYTES_MAX: u64 = 2 << 30;
 
-/// Reads an object that was encoded with [`daybook_snapshot::seal`].
+/// Reads an object that was encoded with [`daybook_shard::snapshot::seal`].
 pub(crate) fn get_sealed<T>(
     bucket: &Bucket,
     name: &str,
     read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<T, BucketError> {
-    let decoded = daybook_snapshot::unseal(bucket.get(name, SEALED_BYTES_MAX)?).and_then(|mut from| read(&mut from));
+    let decoded =
+        daybook_shard::snapshot::unseal(bucket.get(name, SEALED_BYTES_MAX)?).and_then(|mut from| read(&mut from));
     decoded.map_err(|error| bucket.damaged(name, &error.to_string()))
 }
 

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use daybook_bucket::{Bucket, BucketError};
 use daybook_segment::PARTITIONS_DIR;
-use daybook_snapshot::PINS_DIR;
+use daybook_shard::snapshot::PINS_DIR;
 use daybook_upkeep::rewrite::Stop;
 
 use crate::chunk::{Chunk, Content, positioned, read_list};

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_bucket::BucketError;
-use daybook_codec::Reader;
+use daybook_handle::ShardHandle;
+use daybook_shard::snapshot::{Pins, seal};
 use daybook_shard::{MemberId, ShardControl};
-use daybook_shards::ShardHandle;
-use daybook_snapshot::{Pins, seal};
+use daybook_types::codec::Reader;
 use daybook_types::{Lsn, NodeId, TimestampMs};
 use daybook_upkeep::rewrite::Stop;
 use tokio::runtime::Handle;

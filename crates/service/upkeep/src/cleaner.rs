@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use daybook_shards::{Definitions, ShardHandle, StopSignal};
+use daybook_handle::{Definitions, ShardHandle, StopSignal};
 use daybook_types::PartitionId;
 use daybook_world::Clock;
 use tokio::runtime::Handle;

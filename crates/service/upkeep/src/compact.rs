@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use daybook_catalog::Topic;
 use daybook_command::{CompactedTo, CompactionBounds};
-use daybook_partition::PartitionLog;
+use daybook_handle::{ReadError, ShardHandle};
 use daybook_record::{batches, decode};
 use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
-use daybook_shards::{ReadError, ShardHandle};
+use daybook_state::partition::PartitionLog;
 use daybook_types::{Offset, PartitionId};
 
 use crate::cleaner::Worker;
@@ -234,7 +234,7 @@ impl Worker {
                 if !header.is_control() && !is_aborted(log, &header) {
                     let decoded = decode(&batch)?;
                     if let Some(invalid) = &decoded.invalid {
-                        daybook_shards::report_invalid("compaction", files.id(), invalid);
+                        daybook_handle::report_invalid("compaction", files.id(), invalid);
                     }
 
                     for record in decoded.records {

@@ -2,9 +2,9 @@
 //! `delete.retention.ms`. Records of aborted transactions are removed; transaction markers are removed when they are no
 //! longer needed. A partial record does not supersede the records that have what it omits.
 
-use daybook_partition::{PartitionLog, TransactionOutcome};
 use daybook_record::{BatchHeader, Record};
 use daybook_segment::{BatchDecision, RewriteFilter};
+use daybook_state::partition::{PartitionLog, TransactionOutcome};
 use daybook_types::Offset;
 
 use crate::error::CleanerError;

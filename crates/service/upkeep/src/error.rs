@@ -1,8 +1,8 @@
 //! Errors that interrupt the cleaning of a partition.
 
 use daybook_command::ProposeError;
+use daybook_handle::ReadError;
 use daybook_record::BatchError;
-use daybook_shards::ReadError;
 use daybook_types::{Offset, PartitionId};
 use daybook_world::DiskError;
 use thiserror::Error;

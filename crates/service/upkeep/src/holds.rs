@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use daybook_catalog::Topic;
-use daybook_shards::DefinitionKind;
+use daybook_handle::DefinitionKind;
 use daybook_types::{Offset, PartitionId};
 
 use crate::cleaner::Worker;

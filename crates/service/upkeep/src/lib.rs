@@ -18,6 +18,9 @@
 //! - Records that tables and views still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
 //! - Rewriting segments, also for scavenges and erasures: `rewrite/`.
 //! - Transaction timeouts: `transaction_timeout.rs`.
+//! - `erasure`: erases records or their fields from the log (decisions 134 and 135).
+
+pub mod erasure;
 
 mod cleaner;
 mod compact;

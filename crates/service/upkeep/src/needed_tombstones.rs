@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use daybook_catalog::Topic;
+use daybook_handle::{ReadError, ShardHandle};
 use daybook_record::{Record, batches, decode};
-use daybook_shards::{ReadError, ShardHandle};
 use daybook_types::{Offset, PartitionId};
 
 use crate::cleaner::Worker;

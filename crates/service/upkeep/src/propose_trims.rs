@@ -1,7 +1,7 @@
 //! Proposes new starts for partitions that hold more than their topics' limits.
 
 use daybook_command::TrimPartition;
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{Offset, PartitionId, ShardId, TimestampMs};
 
 use crate::cleaner::Worker;

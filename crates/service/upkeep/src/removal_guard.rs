@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{NodeRole, TopicId};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout_at};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::SweepTransaction;
-use daybook_shards::{Service, ShardHandle, StopSignal};
+use daybook_handle::{Service, ShardHandle, StopSignal};
 use daybook_types::{TimestampMs, TransactionalId};
 use daybook_world::Clock;
 use tokio::time::{Instant, sleep};
@@ -55,7 +55,7 @@ async fn forget_unused(shard: &ShardHandle, timeout: &TransactionTimeout) {
     let mut after: Option<TransactionalId> = None;
     while let Some(now_ms) = timeout.clock.trusted_ms() {
         let unused_ms = timeout.id_expiration_ms;
-        let look = |all: &daybook_shards::Transactions| {
+        let look = |all: &daybook_handle::Transactions| {
             all.unused(TimestampMs(now_ms), unused_ms, after.as_ref(), IDS_LOOKED_MAX)
         };
         let (unused, looked_to) = shard.inspect_transactions(look);

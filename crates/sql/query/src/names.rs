@@ -90,7 +90,7 @@ pub trait Names: Debug + Send + Sync {
 /// The history of a keyed table.
 #[derive(Debug)]
 pub struct Versions {
-    /// A row for each change, with the columns that `crates/sql/relation/src/versions.rs` describes.
+    /// A row for each change, with the columns that `crates/sql/table/src/versions.rs` describes.
     pub changes: Arc<dyn TableProvider>,
     /// The columns of the primary key.
     pub key: Vec<usize>,

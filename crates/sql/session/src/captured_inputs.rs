@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use daybook_connector_statements::source::{CapturedTable, SourceState, SourceStatus};
 use daybook_query::SqlError;
-use daybook_source::{CapturedTable, SourceState, SourceStatus};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;

@@ -17,7 +17,7 @@ use daybook_query::{
     QueryContext, SqlError, context_of_rows, is_row_by_row, parse_expression, select_from_rows, to_sql_error,
     transform_plan, visit_expressions,
 };
-use daybook_relation::{Check, TableDefinition};
+use daybook_table::{Check, TableDefinition};
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
 use parking_lot::Mutex;
@@ -144,7 +144,8 @@ fn plan(context: &QueryContext, checks: &[Check]) -> Result<LogicalPlan, SqlErro
     }
 
     if let Some(field) = plan.schema().fields().iter().find(|field| *field.data_type() != DataType::Boolean) {
-        let message = format!("argument of CHECK must be type boolean, not type {}", daybook_write::type_name(field));
+        let message =
+            format!("argument of CHECK must be type boolean, not type {}", daybook_table::write::type_name(field));
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
     }
     context.optimize(&context.plan_query(query_of(checks, Expr::IsFalse)?, &[])?)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::Field;
-use daybook_write::{Encoded, RowError};
+use daybook_table::write::{Encoded, RowError};
 use futures::future::BoxFuture;
 
 use crate::execute::write::run::Run;

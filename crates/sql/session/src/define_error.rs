@@ -36,7 +36,11 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
             .with_hint(format!("DROP {} {name}", kind.to_string().to_uppercase())),
         DefinitionRefusal::Used { name, by } => {
             // The view of a sink is dropped with the sink, which is also listed.
-            let by = by.iter().filter(|user| daybook_sink::sink_of_view(user).is_none()).cloned().collect();
+            let by = by
+                .iter()
+                .filter(|user| daybook_connector_statements::sink::sink_of_view(user).is_none())
+                .cloned()
+                .collect();
             let shown = DefinitionRefusal::Used { name: name.clone(), by };
             SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, shown.to_string())
         }

@@ -13,8 +13,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use daybook_auth::{AccessState, Resource};
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 

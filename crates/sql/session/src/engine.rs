@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 use async_trait::async_trait;
 use datafusion::common::runtime::set_join_set_tracer;
 use daybook_auth::{Access, Identity};
+use daybook_connector_statements::sink::SinkDefinition;
 use daybook_distance::Distances;
-use daybook_sink::SinkDefinition;
 use daybook_types::NodeId;
 use tokio::net::UnixStream;
 

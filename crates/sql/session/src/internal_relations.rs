@@ -3,7 +3,7 @@
 //! They have names only so that they can be stored as definitions. The rules for those names say nothing about their rows,
 //! so no statement of any user finds them by name. The one exception is `DROP` of a replacement that a crash has left.
 
-use daybook_sink::sink_of_view;
+use daybook_connector_statements::sink::sink_of_view;
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::sqlstate;
 

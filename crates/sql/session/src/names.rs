@@ -7,13 +7,13 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_auth::Operation;
+use daybook_handle::DefinitionKind;
 use daybook_query::{
     CreateFunction, Extras, FileCall, Finality, Named, Names, QueryContext, SqlError, StoredQuery, Versions,
     WatermarkKey,
 };
-use daybook_relation::{Relation, watermark_id};
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
+use daybook_table::{Relation, watermark_id};
 use daybook_text::{SYSTEM_SCHEMAS, quoted, sqlstate};
 use daybook_view::{TableHandle, ViewHandle};
 use parking_lot::Mutex;

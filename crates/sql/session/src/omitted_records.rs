@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_query::SqlError;
-use daybook_relation::{RecordCounts, Rejected, ScanReport};
+use daybook_table::{RecordCounts, Rejected, ScanReport};
 use daybook_text::sqlstate;
 use daybook_view::{RejectedRecord, RejectedSummary};
 use futures::StreamExt;

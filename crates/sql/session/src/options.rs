@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use daybook_bucket::ObjectClient;
-use daybook_sink::{ConnectionKind, ConnectorPolicy};
-use daybook_source::SourceKind;
+use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy};
+use daybook_connector_statements::source::SourceKind;
 
 /// The configuration of the engine.
 #[derive(Clone, Debug)]

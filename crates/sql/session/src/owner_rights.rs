@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use daybook_auth::{Access, AccessState, Identity, Operation, Resource};
 use daybook_catalog::Catalog;
+use daybook_handle::{Definition, DefinitionId, DefinitionKind, Definitions};
 use daybook_query::SqlError;
-use daybook_shards::{Definition, DefinitionId, DefinitionKind, Definitions};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_view::{OwnerCheck, OwnerVerdict};
 use parking_lot::Mutex;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use daybook_handle::{Cut, NearestCut, PastPosition, ShardClient, Token};
 use daybook_query::SqlError;
-use daybook_shards::{Cut, NearestCut, PastPosition, ShardClient, Token};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::SnapshotError;

@@ -13,10 +13,10 @@ use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_auth::{Denied, Identity, Operation, Resource};
+use daybook_handle::DefinitionKind;
 use daybook_query::{SqlError, to_sql_error};
-use daybook_relation::schema_type_of_option;
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::CatalogItem;
+use daybook_table::schema_type_of_option;
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::PartitionId;
 use futures::TryStreamExt;
@@ -263,7 +263,7 @@ pub(crate) fn resource_of(definition: &CatalogItem) -> Resource<'_> {
     let name = final_name(definition);
     match definition.kind {
         DefinitionKind::Sink => Resource::sink(name),
-        _ => daybook_sink::sink_of_view(name).map_or(Resource::view(name), Resource::sink),
+        _ => daybook_connector_statements::sink::sink_of_view(name).map_or(Resource::view(name), Resource::sink),
     }
 }
 

@@ -12,11 +12,11 @@ use datafusion::arrow::array::RecordBatch;
 use daybook_account::{Account, Owner};
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Topic;
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_record::Record;
-use daybook_relation::{Relation, TableDefinition, UNCOMMITTED_OFFSET};
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_table::{Relation, TableDefinition, UNCOMMITTED_OFFSET};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId, PartitionIndex};
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use daybook_relation::{Relation, ScanReport, TableDefinition};
-use daybook_shards::{Cut, ShardClient};
+use daybook_handle::{Cut, ShardClient};
 use daybook_sql_catalog::SqlCatalog;
+use daybook_table::write::Writes;
+use daybook_table::{Relation, ScanReport, TableDefinition};
 use daybook_text::is_temporary;
 use daybook_types::Lsn;
 use daybook_view::{IndexKey, ViewHandle};
-use daybook_write::Writes;
 use parking_lot::Mutex;
 
 use crate::SqlError;

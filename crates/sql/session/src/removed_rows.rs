@@ -16,10 +16,10 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use daybook_query::SqlError;
-use daybook_relation::{Envelope, Relation, TableDefinition, Uncommitted};
 use daybook_sql_catalog::{UNCOMMITTED, conversion_of};
+use daybook_table::write::{OwnChanges, Table, in_background};
+use daybook_table::{Envelope, Relation, TableDefinition, Uncommitted};
 use daybook_types::Lsn;
-use daybook_write::{OwnChanges, Table, in_background};
 use futures::TryStreamExt;
 
 use crate::relations::TopicScan;

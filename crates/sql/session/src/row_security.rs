@@ -12,8 +12,8 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value};
 use daybook_auth::Identity;
 use daybook_command::Privilege;
+use daybook_handle::Definition;
 use daybook_query::{PolicyCommand, SqlError};
-use daybook_shards::Definition;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 

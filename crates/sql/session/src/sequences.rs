@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_command::{DefinitionChange, DefinitionId, ReserveValues, SequenceRefusal, SequenceValue};
+use daybook_handle::{DefinitionKind, ShardClient};
 use daybook_query::SqlError;
-use daybook_relation::ColumnIdentity;
-use daybook_shards::{DefinitionKind, ShardClient};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_table::ColumnIdentity;
 use daybook_text::{is_temporary, sqlstate};
 use parking_lot::Mutex;
 

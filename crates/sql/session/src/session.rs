@@ -12,7 +12,7 @@ use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_account::{Account, Owner};
-use daybook_sink::SinkDefinition;
+use daybook_connector_statements::sink::SinkDefinition;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Timelines};
 

@@ -6,8 +6,8 @@
 use std::sync::{Arc, Weak};
 
 use daybook_auth::Identity;
+use daybook_handle::Cut;
 use daybook_query::{Extras, QueryContext};
-use daybook_shards::Cut;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::Lsn;
 

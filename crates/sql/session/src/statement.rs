@@ -30,9 +30,9 @@ pub(crate) mod write;
 
 use std::sync::Arc;
 
+use daybook_connector_statements::sink::{ConnectionStatement, SinkStatement};
+use daybook_connector_statements::source::{SourceInquiry, SourceKind, SourceStatement};
 use daybook_query::{CreateFunction, CreateView, RoleName, SqlError};
-use daybook_sink::{ConnectionStatement, SinkStatement};
-use daybook_source::{SourceInquiry, SourceKind, SourceStatement};
 use daybook_text::{QualifiedName, SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
 pub(crate) use acl::AclStatement;

@@ -7,7 +7,7 @@ use datafusion::catalog::Session;
 use datafusion::common::Result;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::ExecutionPlan;
-use daybook_column_cache::ChunkScan;
+use daybook_table::column_cache::ChunkScan;
 use daybook_view::{ExplainError, ScanParts, ViewHandle};
 
 /// How a query sees a stored relation.

@@ -8,16 +8,16 @@ use datafusion::arrow::compute::concat;
 use datafusion::catalog::Session;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
+use daybook_handle::Cut;
 use daybook_query::SqlError;
-use daybook_relation::{Column, Relation, TableDefinition};
-use daybook_shards::Cut;
+use daybook_table::write::{
+    Destination, FindStored, Found, StoredKeys, TABLE_IS_BEHIND, Table, Writes, assign, in_background,
+};
+use daybook_table::{Column, Relation, TableDefinition};
 use daybook_text::sqlstate;
 use daybook_types::{TimestampMs, TopicId};
 use daybook_value::{NUMERIC, Numeric, Zone};
 use daybook_view::TableHandle;
-use daybook_write::{
-    Destination, FindStored, Found, StoredKeys, TABLE_IS_BEHIND, Table, Writes, assign, in_background,
-};
 
 use crate::engine_context::EngineContext;
 use crate::index_scan::combinations;
@@ -79,7 +79,7 @@ impl TableLookup {
         self.read(snapshot, move |writes, table, stored| writes.find(table, stored, &keys)).await
     }
 
-    /// See [`daybook_write::Writes::destinations`].
+    /// See [`daybook_table::write::Writes::destinations`].
     pub async fn destinations(
         &self,
         snapshot: Cut,

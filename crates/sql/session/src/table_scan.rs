@@ -16,12 +16,12 @@ use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use daybook_handle::Cut;
 use daybook_query::SqlError;
-use daybook_relation::{RelationTable, TableDefinition, Uncommitted};
-use daybook_shards::Cut;
+use daybook_table::write::{KeySet, Table};
+use daybook_table::{RelationTable, TableDefinition, Uncommitted};
 use daybook_text::sqlstate;
 use daybook_view::{ScanParts, SnapshotError, TableHandle};
-use daybook_write::{KeySet, Table};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::index_scan::read_range;

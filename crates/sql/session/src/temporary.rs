@@ -11,12 +11,12 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use datafusion::execution::memory_pool::MemoryReservation;
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition};
-use daybook_relation::{Format, OnCommit, TableDefinition};
-use daybook_shards::Erasures;
+use daybook_handle::Erasures;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_table::write::{TemporaryRows, TemporarySavepoint};
+use daybook_table::{Format, OnCommit, TableDefinition};
 use daybook_text::{TEMPORARY_PREFIX, sqlstate};
 use daybook_types::{TimestampMs, TopicName};
-use daybook_write::{TemporaryRows, TemporarySavepoint};
 use parking_lot::Mutex;
 
 use crate::SqlError;

@@ -8,8 +8,8 @@ pub(crate) mod written_table;
 use std::collections::BTreeMap;
 
 use daybook_auth::{Operation, Privilege};
-use daybook_shards::Cut;
-use daybook_source::CaughtUp;
+use daybook_connector_statements::source::CaughtUp;
+use daybook_handle::Cut;
 use daybook_text::sqlstate;
 
 use self::access_change::AccessChange;
@@ -60,8 +60,8 @@ pub(crate) struct Savepoint {
     pub name: String,
     pub pending: usize,
     pub inputs: usize,
-    pub writes: daybook_write::Savepoint,
-    pub temporary: daybook_write::TemporarySavepoint,
+    pub writes: daybook_table::write::Savepoint,
+    pub temporary: daybook_table::write::TemporarySavepoint,
     /// `None` if the transaction had not changed any setting.
     pub settings: Option<(Settings, Box<SettingsAtEnd>)>,
 }

@@ -12,7 +12,7 @@ use datafusion::datasource::TableType;
 use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::ExecutionPlan;
-use daybook_write::Table;
+use daybook_table::write::Table;
 
 use crate::read_at::ReadAt;
 

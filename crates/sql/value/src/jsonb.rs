@@ -7,7 +7,7 @@ mod write;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-pub use daybook_codec::write_json_string;
+pub use daybook_types::codec::write_json_string;
 
 /// Maximum nesting depth, to prevent stack overflow.
 const NESTING_MAX: usize = 128;

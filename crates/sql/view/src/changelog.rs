@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use daybook_catalog::Catalog;
 use daybook_command::{CreateTopic, ProposeError, TopicRefusal};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkMode};
+use daybook_handle::{DefinitionKind, PartitionCut, ShardClient, VisibleError};
 use daybook_query::SqlError;
 use daybook_record::Record;
-use daybook_shards::{DefinitionKind, PartitionCut, ShardClient, VisibleError};
-use daybook_sink::{SinkDefinition, SinkInput, SinkMode};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{Scope, parse_identifiers};
 use daybook_types::{Lsn, PartitionIndex, TopicId, TopicName};

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_codec::{Layout, Reader, ToEnd, Writer};
+use daybook_handle::MissedOffsets;
 use daybook_kv::{Table, Tables, TablesError, TablesOptions};
-use daybook_shards::MissedOffsets;
+use daybook_types::codec::{Layout, Reader, ToEnd, Writer};
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
 use crate::options::ViewOptions;

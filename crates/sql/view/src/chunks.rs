@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use daybook_column_cache::ColumnCache;
-use daybook_relation::Relation;
+use daybook_table::Relation;
+use daybook_table::column_cache::ColumnCache;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 

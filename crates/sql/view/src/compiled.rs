@@ -17,8 +17,8 @@ use daybook_dataflow::{
 use daybook_query::{
     Finality, Names, PlanFinality, QueryContext, SqlError, StoredQuery, WatermarkKey, awaited_watermarks, to_sql_error,
 };
-use daybook_relation::{Relation, TableDefinition};
 use daybook_sql_catalog::{Binding, InputTopics};
+use daybook_table::{Relation, TableDefinition};
 
 use crate::names::{DefinedNames, Input};
 use crate::row_codec::RowCodec;

@@ -1,7 +1,7 @@
 //! The maintenance options of `CREATE MATERIALIZED VIEW`.
 
 use daybook_query::{CreateView, SqlError};
-use daybook_relation::schema_type_of_option;
+use daybook_table::schema_type_of_option;
 use daybook_text::parse_identifiers;
 
 use crate::Retain;

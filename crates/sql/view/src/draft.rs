@@ -16,8 +16,8 @@ use std::sync::Arc;
 use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionChange, DefinitionId, DefinitionRefusal, DropDefinition,
 };
+use daybook_handle::{Definition, DefinitionKind};
 use daybook_query::SqlError;
-use daybook_shards::{Definition, DefinitionKind};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED, conversion_completion};
 use daybook_text::sqlstate;
 use daybook_types::TimestampMs;

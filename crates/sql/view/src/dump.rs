@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_types::PartitionId;
+use daybook_types::codec::{DecodeError, Reader, Writer};
 
 use crate::checkpoint::{META, POSITION};
 use crate::handle::ViewHandle;

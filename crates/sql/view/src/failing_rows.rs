@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_codec::{Codec, DecodeError, Reader, Trailing};
 use daybook_dataflow::{Failure, SourceId};
 use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_types::codec::{Codec, DecodeError, Reader, Trailing};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::run_error::{RunError, broken_invariant, state_failed};
@@ -61,7 +61,7 @@ pub(crate) struct FailingRows {
 impl FailingRows {
     pub fn open(tables: &Tables) -> Result<Self, RunError> {
         let table = tables.table(TABLE).map_err(state_failed)?;
-        let read = |bytes| daybook_codec::decode(bytes, FORMAT_VERSION, |from| Ok((from.i64()?, from.u64()?)));
+        let read = |bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, |from| Ok((from.i64()?, from.u64()?)));
         let counts = table.get(COUNTS).map_err(state_failed)?.map(read).transpose().map_err(malformed)?;
 
         let (count, permanent) = counts.unwrap_or_default();
@@ -105,7 +105,7 @@ impl FailingRows {
             written.map_err(state_failed)?;
         }
 
-        let counts = daybook_codec::encode(FORMAT_VERSION, |out| {
+        let counts = daybook_types::codec::encode(FORMAT_VERSION, |out| {
             out.i64(self.count);
             out.u64(self.permanent);
         });
@@ -144,11 +144,11 @@ impl FailingRows {
 
 impl FailingRow {
     fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| out.put(self))
+        daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(self))
     }
 
     fn decode(bytes: Bytes) -> Result<Self, RunError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get).map_err(malformed)
+        daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get).map_err(malformed)
     }
 }
 

@@ -7,8 +7,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Reader};
 use daybook_types::Lsn;
+use daybook_types::codec::{Codec, Reader};
 
 use crate::SnapshotError;
 use crate::failing_rows::{FailingRows, malformed};
@@ -33,14 +33,14 @@ struct Periods(BTreeMap<Lsn, Option<String>>);
 
 impl FailureHistory {
     pub fn open(stored: Option<Bytes>, skips_errors: bool) -> Result<Self, RunError> {
-        let read = |bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<(Periods, Periods)>);
+        let read = |bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<(Periods, Periods)>);
 
         let (own, inherited) = stored.map(read).transpose().map_err(malformed)?.unwrap_or_default();
         Ok(Self { own, inherited, skips_errors })
     }
 
     pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
+        daybook_types::codec::encode(FORMAT_VERSION, |out| {
             out.put(&self.own);
             out.put(&self.inherited);
         })

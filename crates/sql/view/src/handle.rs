@@ -233,7 +233,7 @@ impl ViewHandle {
 
     /// Whether this member keeps it, and it is not moving. Much faster than [`crate::Views::is_here`], which it implies.
     pub fn is_settled(&self) -> bool {
-        self.shared.presence() == daybook_shards::Presence::Kept
+        self.shared.presence() == daybook_handle::Presence::Kept
     }
 
     /// Whether only other members keep it. The handle then describes its columns, and refuses reads.

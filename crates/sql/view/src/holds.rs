@@ -123,7 +123,7 @@ impl SharedView {
         window.trim(now);
 
         if std::mem::take(&mut window.held.has_overflowed)
-            && daybook_shards::is_new_error(&format_args!("hold of {}", self.name()))
+            && daybook_handle::is_new_error(&format_args!("hold of {}", self.name()))
         {
             tracing::warn!(
                 relation = %self.name(),

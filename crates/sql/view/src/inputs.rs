@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_command::{Derivation, DerivedFrom};
-use daybook_shards::{NearestCut, PastPosition};
+use daybook_handle::{NearestCut, PastPosition};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::shared::SharedView;

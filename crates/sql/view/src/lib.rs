@@ -2,8 +2,8 @@
 //! subscriptions.
 //!
 //! [`Views`] runs every materialized view that is defined, on a pool of threads in which no view can stall another
-//! view. A view goes from cut to cut of the log ([`daybook_shards::Cut`]): it reads what became visible, decodes it
-//! ([`daybook_relation`]), steps its dataflow ([`daybook_dataflow`]) and keeps the result as rows with their multiplicity. A
+//! view. A view goes from cut to cut of the log ([`daybook_handle::Cut`]): it reads what became visible, decodes it
+//! ([`daybook_table`]), steps its dataflow ([`daybook_dataflow`]) and keeps the result as rows with their multiplicity. A
 //! [`ViewHandle`] reads the result as of an LSN and follows its changes.
 //!
 //! Invariants: a read at an LSN equals the batch query over the log at that LSN. State, result and their cut are

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use daybook_relation::Relation;
-use daybook_shards::{DefinitionId, Definitions};
+use daybook_handle::{DefinitionId, Definitions};
+use daybook_table::Relation;
 use daybook_types::Lsn;
 
 use crate::error::SnapshotError;

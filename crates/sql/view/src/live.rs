@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use daybook_shards::CLOCK_TOPIC;
+use daybook_handle::CLOCK_TOPIC;
 use daybook_types::{Lsn, TopicId};
 
 use self::input::LiveInput;

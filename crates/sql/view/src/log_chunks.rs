@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use daybook_account::{Account, Owner};
 use daybook_catalog::Topic;
-use daybook_column_cache::{CachedRelation, ColumnCache};
-use daybook_relation::{ChunkBuilder, Relation, ScannedRanges, TopicChunks};
-use daybook_shards::{Cut, DefinitionKind, ShardClient};
+use daybook_handle::{Cut, DefinitionKind, ShardClient};
 use daybook_sql_catalog::CatalogReader;
+use daybook_table::column_cache::{CachedRelation, ColumnCache};
+use daybook_table::{ChunkBuilder, Relation, ScannedRanges, TopicChunks};
 use daybook_types::{Lsn, Offset, TopicId};
 
 use crate::ViewOptions;

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_command::WatermarkId;
-use daybook_relation::{Relation, watermark_id};
-use daybook_shards::{Cut, PartitionCut, ShardClient};
+use daybook_handle::{Cut, PartitionCut, ShardClient};
 use daybook_sql_catalog::CatalogItem;
+use daybook_table::{Relation, watermark_id};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 

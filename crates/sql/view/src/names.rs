@@ -11,10 +11,10 @@ use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::{TableType, source_as_provider};
 use datafusion::logical_expr::{Expr, TableScan};
 use datafusion::physical_plan::ExecutionPlan;
+use daybook_handle::DefinitionKind;
 use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
-use daybook_relation::{Relation, RelationId};
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{Binding, BoundInput, Content, SqlCatalog};
+use daybook_table::{Relation, RelationId};
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 use parking_lot::Mutex;
 

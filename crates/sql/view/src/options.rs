@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_column_cache::ColumnCache;
 use daybook_kv::BlockCache;
+use daybook_table::column_cache::ColumnCache;
 use daybook_types::NodeId;
 use daybook_world::{Clock, RealClock};
 use tokio::sync::mpsc;

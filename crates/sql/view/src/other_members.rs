@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use daybook_handle::{MissedOffsets, Presence, ViewReport};
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
-use daybook_shards::{MissedOffsets, Presence, ViewReport};
 use daybook_types::{NodeId, NodeRole, RulesVersion};
 
 use crate::change_history::new_history;

@@ -5,7 +5,7 @@
 use std::sync::Weak;
 
 use daybook_command::DefinitionId;
-use daybook_shards::ShardClient;
+use daybook_handle::ShardClient;
 use parking_lot::RwLock;
 
 /// Knows the rights of owners.

@@ -12,8 +12,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use daybook_catalog::Topic;
-use daybook_shards::{DefinitionId, DefinitionKind, MemberRoles, ShardClient};
-use daybook_sink::sink_of_view;
+use daybook_connector_statements::sink::sink_of_view;
+use daybook_handle::{DefinitionId, DefinitionKind, MemberRoles, ShardClient};
 use daybook_sql_catalog::{Binding, CatalogItem, IndexDefinition, InputTopics, SqlCatalog, retain_of};
 use daybook_types::{Lsn, NodeId, NodeRole};
 

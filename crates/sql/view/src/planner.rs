@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::Query;
+use daybook_handle::DefinitionKind;
 use daybook_query::{QueryContext, SqlError, StoredQuery, check_expansion};
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{Binding, SqlCatalog};
 use parking_lot::Mutex;
 

@@ -129,7 +129,7 @@ impl Threads {
                 queue.threads += 1;
                 queue.idle_threads += 1;
             }
-            Err(error) if daybook_shards::is_new_error(&error) => {
+            Err(error) if daybook_handle::is_new_error(&error) => {
                 tracing::error!(%error, "cannot start a thread for views; they are delayed until resources are free");
             }
             Err(_) => {}

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
-use daybook_shards::{Cut, PartitionCut};
+use daybook_handle::{Cut, PartitionCut};
+use daybook_types::codec::DecodeError;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

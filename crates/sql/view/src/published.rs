@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use daybook_handle::ShardClient;
 use daybook_kv::Tables;
-use daybook_shards::ShardClient;
 use daybook_types::Lsn;
 
 use crate::change_history::{HeldStore, Window};

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Copied, DecodeError, Layout, Reader, Writer};
+use daybook_types::codec::{Codec, Copied, DecodeError, Layout, Reader, Writer};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 /// A record that isn't in the view, and why.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_catalog::Catalog;
-use daybook_shards::{MissedOffsets, PartitionCut, ShardClient};
+use daybook_handle::{MissedOffsets, PartitionCut, ShardClient};
 use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 

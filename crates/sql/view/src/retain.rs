@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daybook_command::DefinitionChange;
 use daybook_query::SqlError;
-use daybook_relation::TableDefinition;
+use daybook_table::TableDefinition;
 use daybook_text::is_temporary;
 
 /// The limits of a relation's history. Past changes are kept while they are within all of them.

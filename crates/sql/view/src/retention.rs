@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_catalog::{Catalog, Topic};
-use daybook_codec::{Codec, Reader};
-use daybook_shards::{DefinitionKind, Definitions, Presence};
+use daybook_handle::{DefinitionKind, Definitions, Presence};
 use daybook_sql_catalog::CatalogItem;
+use daybook_types::codec::{Codec, Reader};
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -171,7 +171,7 @@ impl RetentionHolds {
         let mut known = self.known.lock();
         change(&mut known);
         let report: Report = (known.own.clone(), known.in_bucket.clone());
-        known.report = daybook_codec::encode(FORMAT_VERSION, |out| out.put(&report));
+        known.report = daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&report));
     }
 }
 
@@ -191,7 +191,7 @@ impl Known {
         if node == copies.this_node {
             return (self.own.clone(), self.in_bucket.clone());
         }
-        let decode = |bytes: &Bytes| daybook_codec::decode(bytes.clone(), FORMAT_VERSION, Reader::get).ok();
+        let decode = |bytes: &Bytes| daybook_types::codec::decode(bytes.clone(), FORMAT_VERSION, Reader::get).ok();
         self.others.get(&node).and_then(decode).unwrap_or_default()
     }
 }

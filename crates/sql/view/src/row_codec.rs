@@ -63,7 +63,7 @@ impl RowCodec {
 
     /// Gives 1.0 and 1.00 the same storage key, as the primary key of a table needs.
     pub fn ignoring_scales(self) -> Self {
-        Self { comparable: daybook_relation::comparable, ..self }
+        Self { comparable: daybook_table::comparable, ..self }
     }
 
     pub fn schema(&self) -> &SchemaRef {

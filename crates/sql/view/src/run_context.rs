@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_relation::{Decoder, Rejected, Relation};
-use daybook_shards::ShardClient;
+use daybook_handle::ShardClient;
+use daybook_table::{Decoder, Rejected, Relation};
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 

@@ -2,7 +2,7 @@
 
 use daybook_dataflow::DataflowError;
 use daybook_kv::TablesError;
-use daybook_relation::RelationError;
+use daybook_table::RelationError;
 use daybook_types::NodeId;
 use thiserror::Error;
 

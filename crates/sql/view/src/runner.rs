@@ -149,7 +149,7 @@ impl Runner {
     }
 
     fn rest_blocked(&self, reason: &str) -> Result<(), RunError> {
-        if daybook_shards::is_new_error(&format_args!("{}: {reason}", self.context.shared.name())) {
+        if daybook_handle::is_new_error(&format_args!("{}: {reason}", self.context.shared.name())) {
             tracing::error!(view = %self.context.shared.name(), %reason, "view stalled; retrying");
         }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
-use daybook_shards::{Presence, ShardClient, ViewReport};
+use daybook_handle::{Presence, ShardClient, ViewReport};
 use daybook_sql_catalog::CatalogReader;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use daybook_world::Clock;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::Schema;
 use daybook_command::{AlterDefinition, ChangeDefinitions};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput, TableDescription};
 use daybook_query::{SqlError, StoredQuery};
-use daybook_sink::{SinkDefinition, SinkInput, TableDescription};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;

@@ -1,8 +1,8 @@
 //! What the parts of a running view pass to each other during a step.
 
 use daybook_dataflow::{Input, SourceId, ZBatch};
-use daybook_relation::Relation;
-use daybook_shards::Cut;
+use daybook_handle::Cut;
+use daybook_table::Relation;
 
 use crate::failing_rows::InputOffsets;
 use crate::memory_budget::LargeStep;

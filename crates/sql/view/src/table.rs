@@ -11,10 +11,10 @@ mod versions;
 
 use std::sync::Arc;
 
-use daybook_codec::{Codec, Reader};
+use daybook_handle::ShardClient;
 use daybook_kv::{Table, Tables};
-use daybook_relation::{LastRecords, RecordCounts, Rejected, TableDefinition};
-use daybook_shards::ShardClient;
+use daybook_table::{LastRecords, RecordCounts, Rejected, TableDefinition};
+use daybook_types::codec::{Codec, Reader};
 use daybook_types::{Lsn, TopicId};
 use parking_lot::Mutex;
 
@@ -122,12 +122,12 @@ impl TableIdentity {
 
     pub fn read(meta: &Table) -> Result<Option<Self>, RunError> {
         let stored = meta.get(IDENTITY).map_err(lost)?;
-        let decoded = stored.map(|bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<Self>));
+        let decoded = stored.map(|bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<Self>));
         decoded.transpose().map_err(|error| RunError::Rebuild(format!("the stored state is malformed: {error}")))
     }
 
     pub fn encode(&self) -> bytes::Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| out.put(self))
+        daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(self))
     }
 
     pub fn awaits_erasure(&self, shard: &ShardClient) -> bool {
@@ -153,5 +153,5 @@ fn open_records(
     tables: &Tables,
 ) -> Result<LastRecords, RunError> {
     let records = LastRecords::open(table, topic, shard, Some(tables)).map_err(relation_failed)?;
-    Ok(records.checking_keys(daybook_write::keys_of_rows(table, shard)))
+    Ok(records.checking_keys(daybook_table::write::keys_of_rows(table, shard)))
 }

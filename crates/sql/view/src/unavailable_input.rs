@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use daybook_handle::{VisibleError, VisibleRecords};
 use daybook_record::DecodedRecords;
-use daybook_shards::{VisibleError, VisibleRecords};
 
 use crate::run_error::RunError;
 

@@ -11,7 +11,7 @@ use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_dataflow::{Source, SourceId};
 use daybook_query::Finality;
-use daybook_relation::Relation;
+use daybook_table::Relation;
 
 use crate::columns::{key_names, nullable};
 use crate::names::StoredResult;

@@ -6,7 +6,7 @@ use crate::dump::DumpPages;
 #[async_trait::async_trait]
 pub trait ViewStates: std::fmt::Debug + Send + Sync {
     /// See [`crate::Views::reports`]. Does not block.
-    fn reports(&self) -> Vec<(String, daybook_shards::ViewReport)>;
+    fn reports(&self) -> Vec<(String, daybook_handle::ViewReport)>;
     /// Those of [`crate::Views::copies`] that have a label.
     async fn labeled_copies(&self) -> Result<Vec<crate::PlacedCopy>, String>;
     /// What retention waits for.

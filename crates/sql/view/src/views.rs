@@ -26,7 +26,7 @@ use std::time::Instant;
 
 use daybook_account::Account;
 use daybook_command::DefinitionId;
-use daybook_shards::{Erasures, ShardClient};
+use daybook_handle::{Erasures, ShardClient};
 use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog};
 use daybook_types::{Lsn, NodeId, RulesVersion};
 use parking_lot::Mutex;

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use daybook_shards::ShardClient;
+use daybook_handle::ShardClient;
 use daybook_types::{Lsn, TopicId};
 use futures::future::select;
 use parking_lot::Mutex;

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use datafusion::arrow::array::AsArray;
 use datafusion::arrow::datatypes::TimestampMicrosecondType;
 use daybook_command::AdvanceWatermark;
-use daybook_relation::{Decoder, RelationError, TableDefinition, Watermark};
-use daybook_shards::{
+use daybook_handle::{
     Definition, DefinitionKind, HeldLease, LeaseKeeper, PartitionCut, ShardClient, WatermarkId, is_new_error,
 };
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_table::{Decoder, RelationError, TableDefinition, Watermark};
 use daybook_types::{Lsn, Offset, PartitionId};
 use daybook_value::calendar::{DAY_MICROS, MINUTE_MICROS};
 use futures::future::join_all;

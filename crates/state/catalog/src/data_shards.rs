@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_codec::Codec;
 use daybook_command::{AbandonShard, MemberId, PlanShard, ReportShard, ShardRefusal};
+use daybook_types::codec::Codec;
 use daybook_types::{NodeId, NodeRole, ShardId, Term};
 
 use crate::{Jobs, MemberRoles};

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader};
 use daybook_command::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
+use daybook_types::codec::{DecodeError, Reader};
 use serde::{Deserialize, Serialize};
 
 const FORMAT_VERSION: u8 = 1;
@@ -76,12 +76,12 @@ impl DynamicConfigs {
     /// Encodes the configs for a checkpoint; `None` if the resource has none.
     pub fn encode(&self, resource: &ConfigResource) -> Option<Bytes> {
         let configs = self.resources.get(resource)?;
-        Some(daybook_codec::encode(FORMAT_VERSION, |out| out.put(configs)))
+        Some(daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(configs)))
     }
 
     /// Restores the output of [`Self::encode`].
     pub fn restore(&mut self, resource: ConfigResource, bytes: Bytes) -> Result<(), DecodeError> {
-        let configs: BTreeMap<String, String> = daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get)?;
+        let configs: BTreeMap<String, String> = daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get)?;
         if configs.is_empty() {
             return Err(DecodeError::Malformed);
         }

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use daybook_codec::Codec;
 use daybook_command::{ExtendJob, PlanShard, StopJob};
+use daybook_types::codec::Codec;
 use daybook_types::{NodeId, ShardId, TimestampMs};
 
 use crate::ShardMap;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
 use daybook_command::{DEFAULT_REGION, MemberInfo, MemberRefusal};
+use daybook_types::codec::DecodeError;
 use daybook_types::{Lsn, NodeId};
 
 use crate::MemberRoles;
@@ -101,7 +101,7 @@ impl Members {
 
     /// The value in the index store (`docs/formats/index.md`).
     pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
+        daybook_types::codec::encode(FORMAT_VERSION, |out| {
             out.put(&self.next_node);
             out.list(self.by_node.values());
 
@@ -116,7 +116,7 @@ impl Members {
     }
 
     pub fn decode(value: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(value, FORMAT_VERSION, |from| {
+        daybook_types::codec::decode(value, FORMAT_VERSION, |from| {
             let next_node = from.get()?;
             let members: Vec<MemberInfo> = from.get()?;
             let scavenge_requested = Lsn(if from.is_at_end() { 0 } else { from.u64()? });

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
 use daybook_command::{DerivedFrom, ReadOnlyTopic};
+use daybook_types::codec::DecodeError;
 use daybook_types::{PartitionId, PartitionIndex, TopicId, TopicName};
 
 use crate::TopicSettings;
@@ -71,7 +71,7 @@ impl Topic {
     }
 
     pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
+        daybook_types::codec::encode(FORMAT_VERSION, |out| {
             out.put(&self.name);
             out.put(&self.partitions);
             out.put(&self.configs);
@@ -80,7 +80,7 @@ impl Topic {
     }
 
     pub fn decode(id: TopicId, bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+        daybook_types::codec::decode(bytes, FORMAT_VERSION, |from| {
             let topic = Self::new(id, from.get()?, from.get()?, from.get()?);
             Ok(Self { derived_from: from.get()?, ..topic })
         })

@@ -7,8 +7,8 @@ mod reader;
 
 use daybook_client::leaders::wait_for_leaders;
 use daybook_client::session::Session;
-use daybook_event::{NewEvent, header, push};
 use daybook_kafka_client::{Acks, Cluster, NewTopic, TopicView};
+use daybook_record::event::{NewEvent, header, push};
 use daybook_record::{BatchBuilder, Compression};
 use rand::Rng;
 

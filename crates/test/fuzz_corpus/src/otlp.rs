@@ -1,7 +1,7 @@
 //! A request of OTLP, as each signal in each encoding.
 
 use bytes::Bytes;
-use daybook_otlp_api::{Encoding, Row, Signal, for_each_row};
+use daybook_http_api::otlp::{Encoding, Row, Signal, for_each_row};
 use daybook_types::TimestampMs;
 
 use crate::DecodeOutcome;

@@ -3,8 +3,8 @@
 //! Zero bytes separate the parts of an input: the type of the schemas, a writer's schema, a reader's schema, and a value.
 
 use daybook_format::json::{Slot, WantedPaths};
+use daybook_format::schema::ParsedSchema;
 use daybook_format::{Codec, JsonPath, Shape};
-use daybook_schema::ParsedSchema;
 use daybook_types::{Schema, SchemaId, SchemaSource, SchemaType};
 
 use crate::DecodeOutcome;

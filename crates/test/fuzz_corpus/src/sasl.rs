@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use daybook_auth::{Access, AccessOptions, Origin, SignInError};
+use daybook_handle::ShardHandle;
 use daybook_kafka_api::sasl::{Sasl, SaslError};
-use daybook_shards::ShardHandle;
 use daybook_test_shard::TestShard;
 use tokio::runtime::Runtime;
 

@@ -4,10 +4,10 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use daybook_catalog::Topic;
-use daybook_consumer_group::{decode_offset, encode_offset};
-use daybook_partition::{ProducerWindow, StoredPartition};
+use daybook_handle::{ReplicaAnswer, ReplicaRead};
 use daybook_segment::FileEnds;
-use daybook_shards::{ReplicaAnswer, ReplicaRead};
+use daybook_state::consumer_group::{decode_offset, encode_offset};
+use daybook_state::partition::{ProducerWindow, StoredPartition};
 use daybook_types::TopicId;
 
 use crate::DecodeOutcome;

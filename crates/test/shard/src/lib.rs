@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_apply::ShardState;
+use daybook_handle::{ShardHandle, Shards};
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::{ShardHandle, Shards};
+use daybook_state::apply::ShardState;
 use daybook_types::{NodeId, ShardId};
 use daybook_world::{Clock, Disk, RealClock, RealDisk};
 use tempfile::TempDir;

@@ -1,7 +1,7 @@
 //! A data shard with one replica, in the same process as its main shard.
 
 use daybook_command::{PlanShard, ReportShard};
-use daybook_shards::{Relay, Replica, Services, ShardHandle};
+use daybook_handle::{Relay, Replica, Services, ShardHandle};
 use daybook_types::ShardId;
 
 use crate::TestShard;

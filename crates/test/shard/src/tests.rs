@@ -7,7 +7,7 @@ mod spread_reads;
 mod spread_upkeep;
 
 use daybook_command::{AllocateProducerId, ProposeError};
-use daybook_shards::{Service, Services, ShardHandle, StopSignal};
+use daybook_handle::{Service, Services, ShardHandle, StopSignal};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::TestShard;

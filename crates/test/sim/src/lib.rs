@@ -1,5 +1,6 @@
-//! Simulated environments that inject faults. For tests only.
+//! Simulations of shards in one process, with disks that lose what was not fsynced (docs/contributing/simulation.md).
+//!
+//! - `history`: whole-shard histories: a random workload, power cuts and restarts in between, and what must hold
+//!   afterwards.
 
-pub mod fault_disk;
-
-pub use fault_disk::{FaultDisk, FaultPoint};
+pub mod history;

@@ -2,12 +2,12 @@
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use daybook_admin_api::access::{AclDocument, GrantDocument, RoleDocument};
 use daybook_auth::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 use daybook_client::http::Client;
 use daybook_client::output::Column::Text;
 use daybook_client::output::{Table, print_fields, print_json, print_line};
 use daybook_client::session::Session;
+use daybook_http_api::access::{AclDocument, GrantDocument, RoleDocument};
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]

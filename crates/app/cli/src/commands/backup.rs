@@ -10,7 +10,7 @@ use daybook_client::http::Client;
 use daybook_client::output::{counted, print_json, print_line, time_text};
 use daybook_client::progress::{ProgressDisplay, Unit};
 use daybook_client::session::Session;
-use daybook_snapshot::{Backup, BackupPins, Origin, PinId};
+use daybook_shard::snapshot::{Backup, BackupPins, Origin, PinId};
 use daybook_types::{Lsn, ShardId, TimestampMs};
 use serde::Deserialize;
 use serde_json::json;

@@ -18,7 +18,7 @@ use daybook_client::http::Client;
 use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{Table, print_json, print_line};
 use daybook_client::session::Session;
-use daybook_member::{ClusterStatus, MemberRole, join_token};
+use daybook_node::member::{ClusterStatus, MemberRole, join_token};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 

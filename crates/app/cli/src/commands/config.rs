@@ -10,8 +10,8 @@ use daybook_client::output::{Column, Table, print_json, print_line};
 use daybook_client::profiles::PROFILE_VARIABLE;
 use daybook_client::session::Session;
 use daybook_client::values::Pair;
+use daybook_connector_statements::source::shown_option;
 use daybook_settings::{Layers, Settings, SettingsError, TierSettings};
-use daybook_source::shown_option;
 use serde::Serialize;
 
 /// Path of the configuration file.

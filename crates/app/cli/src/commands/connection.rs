@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use daybook_client::output::Column::{self, Text};
 use daybook_client::session::Session;
-use daybook_source::quote_identifier;
+use daybook_connector_statements::source::quote_identifier;
 
 use super::definitions;
 use super::sql::Client;

@@ -1,11 +1,11 @@
 //! `daybook role`.
 
 use clap::{Args, Subcommand};
-use daybook_admin_api::access::RoleDocument;
 use daybook_client::http::Client;
 use daybook_client::output::Column::Text;
 use daybook_client::output::{Table, print_json, print_line};
 use daybook_client::session::Session;
+use daybook_http_api::access::RoleDocument;
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]

@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daybook_client::output::{Column, counted, print_json, print_line};
 use daybook_client::session::Session;
-use daybook_source::quote_identifier;
+use daybook_connector_statements::source::quote_identifier;
 use serde_json::{Value, json};
 
 use super::definitions::{self, print_outcome};

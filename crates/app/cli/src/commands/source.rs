@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daybook_client::output::{Column, counted, print_json, print_line};
 use daybook_client::session::Session;
-use daybook_source::{TableName, quote_identifier};
+use daybook_connector_statements::source::{TableName, quote_identifier};
 use serde_json::Value;
 
 use super::definitions::{self, print_outcome};

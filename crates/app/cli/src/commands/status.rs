@@ -8,7 +8,7 @@ use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{Column, Table, cell, counted, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_distance::{ContractCheck, ContractResult, duration_text};
-use daybook_member::{ClusterStatus, ShardRow};
+use daybook_node::member::{ClusterStatus, ShardRow};
 use indicatif::HumanBytes;
 use serde::Deserialize;
 use serde_json::Value;

@@ -12,7 +12,7 @@ use daybook_client::addresses::Protocol;
 use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{print_json, print_line};
 use daybook_client::session::Session;
-use daybook_relation::{Column, Envelope, Format, JsonPath, Step, TableDefinition};
+use daybook_table::{Column, Envelope, Format, JsonPath, Step, TableDefinition};
 use serde::Serialize;
 
 use super::definitions::{self, DeleteRelationArguments};

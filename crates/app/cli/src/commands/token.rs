@@ -2,11 +2,11 @@
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use daybook_admin_api::access::{TokenDocument, TokenRequest};
 use daybook_client::http::{Client, encoded};
 use daybook_client::output::Column::Text;
 use daybook_client::output::{Table, print_json, print_line, time_text};
 use daybook_client::session::Session;
+use daybook_http_api::access::{TokenDocument, TokenRequest};
 use serde_json::Value;
 
 #[derive(Debug, Args)]

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use console::Term;
-use daybook_admin_api::access::{UserChange, UserDocument};
 use daybook_client::http::Client;
 use daybook_client::output::Column::Text;
 use daybook_client::output::{Table, print_json, print_line};
 use daybook_client::session::{Session, block_on};
+use daybook_http_api::access::{UserChange, UserDocument};
 use serde_json::{Value, json};
 
 use crate::commands::config::{CONFIG_VARIABLE, SettingFlags};

@@ -1,6 +1,6 @@
 //! `daybook demo`, observed through profiles with `status`, `check` and `subscription`.
 
-use daybook_test_server::eventually;
+use daybook_test_harness::eventually;
 use rustix::process::Signal;
 
 use crate::harness::{HANG_TIMEOUT, Server, daybook, dir, output};

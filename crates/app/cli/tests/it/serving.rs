@@ -84,7 +84,7 @@ fn invalid_settings_are_reported_before_startup() {
 fn wrong_usage_is_exit_code_2_and_no_server_is_1() {
     assert_eq!(alone(&["topic"]).status.code(), Some(2));
     assert_eq!(alone(&["frobnicate"]).status.code(), Some(2));
-    let address = format!("127.0.0.1:{}", daybook_test_server::reserved_port());
+    let address = format!("127.0.0.1:{}", daybook_test_harness::reserved_port());
     let output = alone(&["topic", "list", "--bootstrap", &address]);
     assert_eq!(output.status.code(), Some(1));
     let message = String::from_utf8_lossy(&output.stderr).into_owned();

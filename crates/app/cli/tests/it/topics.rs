@@ -60,7 +60,7 @@ fn a_description_names_the_tables_that_keep_rows_and_status_reports_a_stalled_on
     }
 
     // A sample is reused for a short time.
-    let stuck = daybook_test_server::wait_until(std::time::Duration::from_secs(60), || {
+    let stuck = daybook_test_harness::wait_until(std::time::Duration::from_secs(60), || {
         server.json(&["status"])["stuck"]["items"].get(0).cloned()
     });
     let stuck = stuck.expect("a table that is not run is stuck");

@@ -7,10 +7,10 @@ use daybook::{Daybook, Lsn, Options, StreamName, StreamState};
 use daybook_command::{
     AppendBatch, CommitRefusal, CommitWrites, Erase, PutSharePartition, ShareRefusal, WriteDeadLetters,
 };
-use daybook_erasure::{EraseError, Plan, Request, Selector, reapply};
+use daybook_handle::{Erasure, ErasureRule, LocationState, PartitionCut, ShardClient, ShardHandle};
 use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
-use daybook_shards::{Erasure, ErasureRule, LocationState, PartitionCut, ShardClient, ShardHandle};
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs, TopicId, TopicName};
+use daybook_upkeep::erasure::{EraseError, Plan, Request, Selector, reapply};
 
 use crate::{PATIENCE, append, data_of};
 
@@ -36,7 +36,7 @@ async fn produce(shard: &ShardHandle, partition: PartitionId, codec: Compression
 
 async fn plan(shard: &ShardHandle, selector: Selector, field: Option<&str>) -> Result<Plan, EraseError> {
     let fields = Vec::from_iter(field.map(str::to_owned));
-    daybook_erasure::plan(shard, Request { topic: "t".into(), selectors: vec![selector], fields }).await
+    daybook_upkeep::erasure::plan(shard, Request { topic: "t".into(), selectors: vec![selector], fields }).await
 }
 
 async fn erase(shard: &ShardHandle, key: &'static str, field: Option<&str>) -> Lsn {
@@ -186,7 +186,8 @@ async fn the_keys_of_a_later_topic_with_the_same_name_are_erased_in_a_restored_o
     until(|| shard.erased_to() > Lsn(0)).await;
     assert_eq!(Vec::from_iter(stored(shard, id).into_iter().map(|record| record.value)), [Some("stays".into())]);
 
-    let again = daybook_erasure::plan(shard, Request { topic: "t".into(), selectors, fields: Vec::new() }).await;
+    let again =
+        daybook_upkeep::erasure::plan(shard, Request { topic: "t".into(), selectors, fields: Vec::new() }).await;
     assert_eq!(again.unwrap().warnings, ["no record matches 1 of 2 selectors: number 2"]);
     daybook.close().await;
 }

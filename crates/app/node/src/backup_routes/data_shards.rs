@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use daybook_member::{Local, ShardPin};
-use daybook_shards::ShardHandle;
-use daybook_snapshot::{DataPin, PinId, Pins};
+use daybook_handle::ShardHandle;
+use daybook_shard::snapshot::{DataPin, PinId, Pins};
 use daybook_types::{Lsn, ShardId};
 use futures::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::member::{Local, ShardPin};
 
 /// A pin waits while the other shards are copied, and must not expire as idle.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use daybook::{DataDir, FollowFile, MEMBER_FILE, SHARD};
-use daybook_apply::ShardState;
-use daybook_member::{tier_directory, tier_options};
+use daybook_command::state_machine::StateMachine;
 use daybook_membership::MemberFile;
 use daybook_settings::{BucketUrl, SettingValue, Settings};
 use daybook_shard::{MemberId, Storage};
-use daybook_state_machine::StateMachine;
+use daybook_state::apply::ShardState;
 use daybook_tier::{BucketRestore, LogReader, RestoreTarget, RestoredShard, TierOptions};
 use daybook_types::{Lsn, NodeId, ShardId, Term};
 use daybook_world::RealDisk;
 
+use crate::member::{tier_directory, tier_options};
 use crate::new_history;
 use crate::restored_erasures::ExportedErasures;
 use crate::sql_process::VIEWS_DIR;

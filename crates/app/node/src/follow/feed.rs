@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use daybook::{DataDir, SHARD};
 use daybook_command::{Command, OrderBatches};
-use daybook_member::{Local, StoredReplica};
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{BatchNumber, DecisionNumber, Lsn, ShardId, Term, TimestampMs};
 use tokio::runtime::Handle;
 
 use super::directory::Followed;
 use super::shard_log::{Downloaded, ShardLog, last_entry};
+use crate::member::{Local, StoredReplica};
 use crate::sql_process::SqlProcess;
 
 /// Objects are uploaded in parallel, so an entry counts as lost only if it is still missing after this time.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook_command::{Command, Decision, Entry};
-use daybook_member::LocalShard;
 use daybook_shard::{Replay, record_kind};
 use daybook_tier::LogReader;
 use daybook_types::{BatchNumber, DecisionNumber, Lsn, Term, TimestampMs};
@@ -13,6 +12,7 @@ use daybook_wal::Record;
 use tokio::runtime::Handle;
 
 use super::directory::Followed;
+use crate::member::LocalShard;
 
 /// No further part is downloaded while this much is waiting.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use daybook_apply::{DerivedState, Mismatch, MismatchKind};
-use daybook_codec::Codec;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_membership::{PROMOTIONS_MAX, Prefix, PromotionId};
 use daybook_record::BatchHeader;
+use daybook_state::apply::{DerivedState, Mismatch, MismatchKind};
+use daybook_types::codec::Codec;
 use daybook_types::{Offset, PartitionId, ProducerId};
 
 use super::facts::{Fingerprints, fingerprints};

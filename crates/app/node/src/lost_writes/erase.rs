@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_shards::{Erasure, ErasureRule, Erasures, LocationReport, ShardHandle};
+use daybook_handle::{Erasure, ErasureRule, Erasures, LocationReport, ShardHandle};
 use daybook_types::Offset;
 use tokio::task::spawn_blocking;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use daybook_apply::DerivedState;
-use daybook_codec::Codec;
 use daybook_command::{DefinitionKind, Permission};
-use daybook_shards::Definition;
+use daybook_handle::Definition;
 use daybook_sql_catalog::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY};
+use daybook_state::apply::DerivedState;
+use daybook_types::codec::Codec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::LostChange;

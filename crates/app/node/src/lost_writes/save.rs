@@ -3,20 +3,20 @@
 //! The member does not know which of its last entries were acknowledged, so it applies its whole logs first.
 
 use daybook::SHARD;
-use daybook_apply::{DerivedState, PartitionLog, ShardState, TransactionOutcome};
 use daybook_catalog::{AUDIT_TOPIC, Topic};
+use daybook_command::state_machine::EntryId;
+use daybook_handle::{Erasure, SelectorKind};
 use daybook_kv::Space;
-use daybook_member::StoppedMember;
 use daybook_membership::{Prefix, PromotionId};
 use daybook_record::{batches, decode};
 use daybook_segment::PartitionStore;
 use daybook_shard::Storage;
-use daybook_shards::{Erasure, SelectorKind};
-use daybook_state_machine::EntryId;
+use daybook_state::apply::{DerivedState, PartitionLog, ShardState, TransactionOutcome};
 use daybook_types::{NodeId, PartitionId, PartitionIndex, Term};
 
 use super::facts::changes_since;
 use super::{Baseline, DIRECTORY, EXTENSION, FileWriter, LostRecord, Summary};
+use crate::member::StoppedMember;
 use crate::new_history::{last_entry, store};
 use crate::promotion::{open_shard, usable_replica};
 use crate::stopped_shard::{StoppedShard, WHOLE_LOG};

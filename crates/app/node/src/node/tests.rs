@@ -11,12 +11,14 @@ use daybook_command::{
     AddToTransaction, AllocateProducerId, AlterTopicConfigs, InitProducer, ProposeError, TransactionalProducer,
 };
 use daybook_event_store::StartScavengeError;
+use daybook_handle::{ServiceHandle, ShardHandle};
 use daybook_kafka_client::{Acks, Cluster, ClusterOptions};
-use daybook_persistent_subscription::{Definition, Profile, Source, StartFrom, SubscriptionName, Subscriptions};
+use daybook_queues::persistent_subscription::{
+    Definition, Profile, Source, StartFrom, SubscriptionName, Subscriptions,
+};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_settings::Layers;
-use daybook_shards::{ServiceHandle, ShardHandle};
-use daybook_test_postgres::Postgres;
+use daybook_test_harness::postgres::Postgres;
 use daybook_test_requires::requires;
 use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, TimestampMs, TransactionalId};
 use daybook_world::{Clock, RealClock};
@@ -180,7 +182,7 @@ async fn start(data: &Path) -> Node {
     ] {
         layers.set_flag(key, value, key);
     }
-    Node::start(daybook_test_server::binary(), &layers.resolve_settings().unwrap()).await.unwrap()
+    Node::start(daybook_test_harness::binary(), &layers.resolve_settings().unwrap()).await.unwrap()
 }
 
 /// Returns whether the event was appended. An event that was refused and still written would be counted twice.
@@ -196,7 +198,7 @@ async fn append(node: &Node, n: usize) -> bool {
 }
 
 async fn create_subscription(service: &ServiceHandle<Subscriptions>) -> SubscriptionName {
-    let settings = daybook_persistent_subscription::Settings {
+    let settings = daybook_queues::persistent_subscription::Settings {
         start_from: StartFrom::Start,
         min_checkpoint_count: 1,
         max_checkpoint_count: 1,

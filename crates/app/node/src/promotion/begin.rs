@@ -4,15 +4,15 @@
 
 use anyhow::Context;
 use daybook::SHARD;
-use daybook_apply::{Mismatch, ShardState};
+use daybook_command::state_machine::EntryId;
 use daybook_command::{Member, MemberId};
-use daybook_member::StoppedMember;
 use daybook_membership::{Prefix, PromotionPlan};
-use daybook_state_machine::EntryId;
+use daybook_state::apply::{Mismatch, ShardState};
 use daybook_types::{Lsn, NodeId, ShardId};
 
 use super::{complete, open_shard, usable_replica};
 use crate::lost_writes::Baseline;
+use crate::member::StoppedMember;
 use crate::new_history::{last_entry, make_sole_voter, new_timeline, store};
 use crate::recover::remove_replication_files;
 use crate::stopped_shard::StoppedShard;

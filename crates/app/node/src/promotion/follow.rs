@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use daybook::{ReplicaFile, SHARD};
-use daybook_apply::ShardState;
-use daybook_member::{Later, StoppedMember};
 use daybook_membership::{ChangeError, PromotionId, TimelineChange};
+use daybook_state::apply::ShardState;
 use daybook_types::{Lsn, NodeId};
 
 use super::{complete, on_disk, open_shard};
 use crate::lost_writes::{self, Baseline};
+use crate::member::{Later, StoppedMember};
 use crate::new_history::empty_log;
 
 const JOIN_AGAIN: &str = "to add this machine again, use --join with an empty directory";

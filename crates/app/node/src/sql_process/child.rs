@@ -9,14 +9,14 @@ use std::time::Duration;
 use anyhow::Context;
 use daybook_account::ProcessLimits;
 use daybook_auth::Access;
-use daybook_column_cache::{CacheOptions, ColumnCache};
-use daybook_ipc::{Link, SharedCounters};
-use daybook_runtime::Sinks;
+use daybook_handle::ShardClient;
+use daybook_net::ipc::{Link, SharedCounters};
 use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
 use daybook_settings::{Settings, WalSync};
 use daybook_shard::Storage;
-use daybook_shards::ShardClient;
+use daybook_sink_runtime::Sinks;
 use daybook_sql_api::{Options, Server};
+use daybook_table::column_cache::{CacheOptions, ColumnCache};
 use daybook_view::{ViewOptions, Views};
 use daybook_world::platform;
 use daybook_world::spawn_detached;
@@ -77,7 +77,7 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
         .thread_stack_size(STACK_BYTES)
         .build()?;
     keep_awake(runtime.handle().clone(), heartbeat)?;
-    let shard = daybook_remote_shard::connect(shard_link.into(), runtime.handle().clone(), node_lost)?;
+    let shard = daybook_remote::connect(shard_link.into(), runtime.handle().clone(), node_lost)?;
     let served = runtime.block_on(serve(&settings, start, shard, link, listener.into()));
 
     // Dropping it would wait for queries that are still computing.
@@ -123,7 +123,7 @@ async fn serve(
 
     let policy = connector_policy(settings);
     let scratch = settings.data.join(SINKS_DIR);
-    let kinds = settings.node.run_sinks.then_some(daybook_sinks::KINDS);
+    let kinds = settings.node.run_sinks.then_some(crate::connector_settings::TARGET_KINDS);
     let outputs = Sinks::start(shard.clone(), views.clone(), policy, scratch, kinds);
     let sinks = settings.node.run_sinks.then(|| outputs.clone());
     let control =
@@ -147,7 +147,7 @@ async fn serve(
     sql.set_distances(node);
 
     let mut tls_tasks = JoinSet::new();
-    let transport = daybook_member::client_transport(settings, &mut tls_tasks)?;
+    let transport = crate::member::client_transport(settings, &mut tls_tasks)?;
     let server = Server::on(listener, Options { transport, ..listener_options(settings) }, sql.clone())?;
     let mut stopped = stopping.clone();
     let server = tokio::spawn(server.run(async move { drop(stopped.wait_for(|stopped| *stopped).await) }));
@@ -196,7 +196,7 @@ fn open_column_cache(settings: &Settings, shard: &ShardClient) -> anyhow::Result
 }
 
 fn scrub_views(views: Views, settings: &Settings) {
-    tokio::spawn(daybook_member::repeat_scrub(settings.scrub.clone(), move |paced| {
+    tokio::spawn(crate::member::repeat_scrub(settings.scrub.clone(), move |paced| {
         views.scrub(&mut |bytes| {
             metrics::counter!("daybook_scrub_view_bytes_total").increment(bytes);
             paced(bytes)

@@ -1,6 +1,6 @@
 //! The metrics of views and sinks, which the SQL process computes for each request.
 
-use daybook_sink::{SinkState, SinkStatus};
+use daybook_connector_statements::sink::{SinkState, SinkStatus};
 use daybook_view::{ViewState, ViewStatus, Views};
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::PrometheusBuilder;

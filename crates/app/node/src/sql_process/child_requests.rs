@@ -6,13 +6,13 @@ use std::time::Duration;
 use axum::Router;
 use bytes::Bytes;
 use daybook_auth::Access;
-use daybook_ipc::Stream;
-use daybook_route::ForwardedRequest;
-use daybook_runtime::Sinks;
+use daybook_connector_statements::sink::{SinkControl, SinkStatus, Verification};
+use daybook_handle::ShardClient;
+use daybook_listen::route::ForwardedRequest;
+use daybook_net::ipc::Stream;
 use daybook_sampler::SqlReaders;
 use daybook_session::{Sql, SqlError};
-use daybook_shards::ShardClient;
-use daybook_sink::{SinkControl, SinkStatus, Verification};
+use daybook_sink_runtime::Sinks;
 use daybook_types::Lsn;
 use daybook_view::{ErasurePlan, ErasureRequest, PlacedCopy, ViewState, Views};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -24,7 +24,7 @@ use super::http::{self, ResponsePart};
 use super::messages::{Page, send_pages};
 use super::{readers, sinks};
 
-daybook_ipc::requests! {
+daybook_net::ipc::requests! {
     pub(super) enum ToChild;
     child: &ChildServices;
 

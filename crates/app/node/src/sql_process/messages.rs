@@ -8,7 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 use daybook_auth::AccessOptions;
-use daybook_ipc::Stream;
+use daybook_net::ipc::Stream;
 use daybook_settings::{Layers, Settings, SettingsError};
 use serde::{Deserialize, Serialize};
 

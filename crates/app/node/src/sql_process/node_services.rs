@@ -7,16 +7,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_auth::{Access, AuditEvent};
-use daybook_distance::{Distances, FrequentKey, Sample};
-use daybook_ipc::{Call, Link, Stream};
-use daybook_member::{LeaderSources, OtherQueryServers, RemoteSinks};
-use daybook_sampler::Sampler;
-use daybook_session::{ConnectMember, SqlError};
-use daybook_shards::ViewReport;
-use daybook_sink::Verification;
-use daybook_source::{
+use daybook_connector_statements::sink::Verification;
+use daybook_connector_statements::source::{
     CaughtUp, Polled, SourceControl, SourceDefinition, SourceStatus, UpstreamTable, Verified, VerifyRequest,
 };
+use daybook_distance::{Distances, FrequentKey, Sample};
+use daybook_handle::ViewReport;
+use daybook_net::ipc::{Call, Link, Stream};
+use daybook_sampler::Sampler;
+use daybook_session::{ConnectMember, SqlError};
 use daybook_types::NodeId;
 use daybook_view::{OtherMembers, RetentionHolds, StoredOffsets};
 use parking_lot::Mutex;
@@ -27,8 +26,9 @@ use tokio::sync::mpsc;
 
 use super::messages::{Page, receive_pages, send_pages};
 use crate::connector_settings::source_kinds;
+use crate::member::{LeaderSources, OtherQueryServers, RemoteSinks};
 
-daybook_ipc::requests! {
+daybook_net::ipc::requests! {
     /// A source is sent as its `CREATE SOURCE` statement.
     pub(super) enum ToNode;
     node: &NodeServices;

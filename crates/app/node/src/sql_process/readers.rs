@@ -1,10 +1,10 @@
 //! Reports the positions of stored tables, views and sinks to the sampler of the node.
 
+use daybook_connector_statements::sink::{SinkState, SinkStatus, sink_of_view};
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
+use daybook_handle::ShardClient;
 use daybook_sampler::{Activity, Counted, Fault, Hold, Observation, Progress, ReaderPosition, SqlReaders};
 use daybook_session::Sql;
-use daybook_shards::ShardClient;
-use daybook_sink::{SinkState, SinkStatus, sink_of_view};
 use daybook_sql_catalog::has_row_security;
 use daybook_types::PartitionId;
 use daybook_view::{HeldBytes, ViewHandle, Views};

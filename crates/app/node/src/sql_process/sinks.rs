@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use daybook_runtime::Sinks;
+use daybook_connector_statements::sink::{ParkedRow, SinkControl, SinkDefinition, SinkStatus, Verification};
+use daybook_handle::ShardClient;
 use daybook_session::{Sql, SqlError};
-use daybook_shards::ShardClient;
-use daybook_sink::{ParkedRow, SinkControl, SinkDefinition, SinkStatus, Verification};
+use daybook_sink_runtime::Sinks;
 use daybook_types::Lsn;
 
 use super::node_services::{NodeClient, ToNode};

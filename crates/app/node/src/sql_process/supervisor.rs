@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use daybook_ipc::{Link, SharedCounters};
-use daybook_remote_shard::ShardServer;
+use daybook_net::ipc::{Link, SharedCounters};
+use daybook_remote::ShardServer;
 use tokio::sync::watch;
 
 use super::child_requests::ToChild;

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use daybook_schema::avro::{self as parsed, Attributes, Shape as Declared};
 use serde_json::Value;
 
 use super::JSON_ATTRIBUTE;
 use crate::derive::column_name;
+use crate::schema::avro::{self as parsed, Attributes, Shape as Declared};
 use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
 
 /// Deeper schemas are refused.

@@ -1,4 +1,4 @@
-//! Builds a [`Schema`] from the descriptor that `daybook-schema` has compiled.
+//! Builds a [`Schema`] from the descriptor that `daybook-format` has compiled.
 
 use std::collections::HashMap;
 

@@ -1,11 +1,11 @@
 #![allow(clippy::unwrap_used)]
 
-use daybook_schema::{PROTOBUF_DEPTH_MAX, standalone_protobuf};
 use proptest::prelude::*;
 
 use super::Protobuf;
 use crate::examples::protobuf::{SCHEMA, order};
 use crate::extract::{Extractor, Target};
+use crate::schema::{PROTOBUF_DEPTH_MAX, standalone_protobuf};
 
 impl Protobuf {
     fn to_json(&self, value: &[u8]) -> Result<String, String> {

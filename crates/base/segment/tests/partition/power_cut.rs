@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_segment::{FileEnds, PartitionStore, Roll};
-use daybook_sim::fault_disk::{FaultDisk, FaultPoint};
+use daybook_test_harness::disk::{FaultDisk, FaultPoint};
 use daybook_types::Offset;
 use daybook_world::Disk;
 use proptest::collection::vec;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_record::Record;
 use daybook_segment::{FileEnds, PartitionFiles, PartitionStore, RewriteError};
-use daybook_sim::fault_disk::{FaultDisk, FaultPoint};
+use daybook_test_harness::disk::{FaultDisk, FaultPoint};
 use daybook_types::Offset;
 use daybook_world::Disk;
 use proptest::collection::vec;

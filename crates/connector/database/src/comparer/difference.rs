@@ -2,7 +2,7 @@
 
 use std::io;
 
-use daybook_source::{RowDifference, TableDifference, TableName};
+use daybook_connector_statements::source::{RowDifference, TableDifference, TableName};
 use tokio::task::yield_now;
 
 use super::MISPLACED;

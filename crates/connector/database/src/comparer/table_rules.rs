@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_catalog::Topic;
+use daybook_connector_statements::source::{ComparisonReason, SkippedOperations};
+use daybook_handle::Erasures;
 use daybook_record::partition_of_key;
-use daybook_relation::RecordEncoder;
-use daybook_shards::Erasures;
-use daybook_source::{ComparisonReason, SkippedOperations};
+use daybook_table::RecordEncoder;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
 
 use super::difference::Rules;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use daybook_account::TemporaryFiles;
-use daybook_source::{RowDifference, TableName};
+use daybook_connector_statements::source::{RowDifference, TableName};
 use serde_json::{Value, json};
 
 use super::TRIMMED;

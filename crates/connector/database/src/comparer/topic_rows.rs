@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
 use daybook_format::{Codec, split_prefix};
-use daybook_shards::{PartitionCut, ShardClient, ShardHandle};
+use daybook_handle::{PartitionCut, ShardClient, ShardHandle};
 use daybook_types::{Offset, PartitionId, PartitionIndex, SchemaId, SchemaKey, SchemaType};
 
 use super::rows::{Change, Rows};

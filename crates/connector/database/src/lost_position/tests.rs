@@ -1,4 +1,4 @@
-use daybook_source::{DATABASE_OPTIONS, SourceKind};
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind};
 
 use super::*;
 

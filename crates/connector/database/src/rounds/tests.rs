@@ -1,7 +1,7 @@
 //! A round is reported after its position is reached and stored.
 
-use daybook_capture::CatchUps;
-use daybook_source::{Polled, SourceStatus};
+use daybook_connector_api::source::CatchUps;
+use daybook_connector_statements::source::{Polled, SourceStatus};
 use daybook_types::Lsn;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! When a stopped table is tried again, and when its reason disappears.
 
-use daybook_source::{DATABASE_OPTIONS, SourceKind};
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind};
 
 use super::*;
 

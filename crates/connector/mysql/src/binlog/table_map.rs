@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use daybook_source::TableName;
+use daybook_connector_statements::source::TableName;
 
 use crate::charset::Charset;
 use crate::connection::Flavor;

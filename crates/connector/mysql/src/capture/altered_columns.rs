@@ -1,6 +1,6 @@
 //! Compares a table with the database only if a statement that defines its columns can have changed their values.
 
-use daybook_source::{ComparisonReason, SnapshotMode};
+use daybook_connector_statements::source::{ComparisonReason, SnapshotMode};
 use tracing::info;
 
 use super::Capture;

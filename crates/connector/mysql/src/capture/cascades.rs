@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{ComparisonReason, KnownDifference, SnapshotMode, TableName};
 use daybook_database::{Cells, IndexKey, Record, RowIndex, RowSearch, Table, Value};
-use daybook_source::{ComparisonReason, KnownDifference, SnapshotMode, TableName};
 use tracing::{info, warn};
 
 use super::Capture;

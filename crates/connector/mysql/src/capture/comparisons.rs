@@ -2,8 +2,8 @@
 //!
 //! Such a copy is read like a first one, and all later changes go to it too. So it equals the table from its last chunk on.
 
-use daybook_capture::CaptureError;
-use daybook_source::{ComparisonReason, TableName};
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{ComparisonReason, TableName};
 
 use super::Capture;
 

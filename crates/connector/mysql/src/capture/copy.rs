@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::TableName;
 use daybook_database::{Destination, Operation, Record};
-use daybook_source::TableName;
 use mysql_async::prelude::Queryable;
 use tokio::time::Instant;
 

@@ -1,8 +1,8 @@
 //! Converts the row events of captured tables to records and to events of the outbox.
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};
 use daybook_database::{Destination, Operation, Record, Value, tombstone};
-use daybook_source::{DatabaseSource, TableName, Treatment};
 
 use super::Capture;
 use super::transactions::Transaction;

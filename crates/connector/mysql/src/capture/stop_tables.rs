@@ -2,9 +2,9 @@
 //!
 //! For a cause that the catalog shows, add an obstacle in `read_catalog`. For any other, call [`Capture::stop_table`].
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{ComparisonReason, SnapshotMode, TableName};
 use daybook_database::{Obstacles, can_stop_alone};
-use daybook_source::{ComparisonReason, SnapshotMode, TableName};
 use tokio::time::Instant;
 
 use super::Capture;

@@ -1,10 +1,10 @@
 //! Decides which tables are captured and which must be copied, and reports their state.
 
-use daybook_capture::CaptureError;
-use daybook_database::fingerprint;
-use daybook_source::{
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{
     ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceTable, TableName, TableStop,
 };
+use daybook_database::fingerprint;
 use tokio::time::Instant;
 use tracing::{info, warn};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_capture::CaptureError;
-use daybook_source::TableName;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::TableName;
 use mysql_async::binlog::events::Event;
 
 use super::Capture;

@@ -3,9 +3,9 @@
 //! Invariant: the lineage has the names of the position in the binlog. A chunk is read only when the binlog has reached its
 //! snapshot, so the same names apply to it.
 
-use daybook_capture::CaptureError;
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{NameChange, SnapshotMode, TableName, Treatment};
 use daybook_database::{Obstacles, Table};
-use daybook_source::{NameChange, SnapshotMode, TableName, Treatment};
 use tokio::time::Instant;
 
 use super::Capture;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_source::TableName;
+use daybook_connector_statements::source::TableName;
 
 use super::{ColumnAttributes, HarmlessChanges};
 use crate::catalog::{Catalog, CatalogColumn, CatalogTable};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_source::{DatabaseSource, TableName};
+use daybook_connector_statements::source::{DatabaseSource, TableName};
 
 use super::{Action, Cascades};
 use crate::KIND;

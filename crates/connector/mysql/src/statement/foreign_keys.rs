@@ -1,6 +1,6 @@
 //! Reads the foreign keys in the result of `SHOW CREATE TABLE`.
 
-use daybook_source::TableName;
+use daybook_connector_statements::source::TableName;
 
 use super::tokens::{Token, Tokens, tokenize};
 use crate::foreign_keys::{Action, ForeignKey};

@@ -1,6 +1,6 @@
 //! Finds the tables and columns that a statement in the binlog creates, renames and drops, and its changes of grants.
 
-use daybook_source::{NameChange, TableName};
+use daybook_connector_statements::source::{NameChange, TableName};
 
 use super::tokens::{Token, Tokens, tokenize};
 

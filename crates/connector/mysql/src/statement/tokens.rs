@@ -1,6 +1,6 @@
 //! The tokens of MySQL's SQL. A parameter named `keywords` lists alternatives, separated by spaces.
 
-use daybook_source::TableName;
+use daybook_connector_statements::source::TableName;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Token<'a> {

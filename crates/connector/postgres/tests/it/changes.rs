@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use daybook_source::{Alteration, SourceState, TableName, TableSelection};
-use daybook_test_postgres::Postgres;
+use daybook_connector_statements::source::{Alteration, SourceState, TableName, TableSelection};
+use daybook_test_harness::postgres::Postgres;
 use daybook_test_requires::requires;
 use serde_json::{Value, json};
 

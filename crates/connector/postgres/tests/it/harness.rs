@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_connector_statements::source::{DatabaseSource, SourceStatus, TableStop};
 use daybook_database::{Changes, Destination, Mark, Operation, OutboxEvent, Record, RowTemplate};
-use daybook_postgres::{Capture, CaptureError};
-use daybook_source::{DatabaseSource, SourceStatus, TableStop};
-use daybook_test_postgres::Postgres;
+use daybook_postgres::source::{Capture, CaptureError};
+use daybook_test_harness::postgres::Postgres;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -44,9 +44,12 @@ impl CaptureConsumer {
     pub fn new(postgres: &Postgres, options: &[(&str, &str)]) -> Self {
         let ours = [("connection", postgres.connection()), ("heartbeat_interval_ms", "100".to_owned())];
         let options = options.iter().map(|(name, value)| (*name, (*value).to_owned()));
-        let source =
-            DatabaseSource::from_options("shop", ours.into_iter().chain(options), &[daybook_postgres::KIND.source])
-                .unwrap();
+        let source = DatabaseSource::from_options(
+            "shop",
+            ours.into_iter().chain(options),
+            &[daybook_postgres::source::KIND.source],
+        )
+        .unwrap();
         let (status_out, status) = watch::channel(SourceStatus::default());
         let open = Vec::new();
         let records = Vec::new();

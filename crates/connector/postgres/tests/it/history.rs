@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use daybook_test_postgres::Postgres;
+use daybook_test_harness::postgres::Postgres;
 use daybook_test_requires::requires;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

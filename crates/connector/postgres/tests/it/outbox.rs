@@ -1,6 +1,6 @@
 //! An outbox's rows, and messages without a table, as events.
 
-use daybook_test_postgres::Postgres;
+use daybook_test_harness::postgres::Postgres;
 use daybook_test_requires::requires;
 
 use crate::harness::{CaptureConsumer, connect};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use daybook_source::{Alteration, DatabaseSource, TableName};
-use daybook_test_postgres::Postgres;
+use daybook_connector_statements::source::{Alteration, DatabaseSource, TableName};
+use daybook_test_harness::postgres::Postgres;
 use daybook_test_requires::requires;
 use tokio::time::timeout;
 use tokio_postgres::Client;

@@ -1,8 +1,8 @@
 //! Checks before a source is created, and cleanup after it is dropped.
 
-use daybook_postgres::{drop_upstream, examine};
-use daybook_source::{ConnectorPolicy, DatabaseSource};
-use daybook_test_postgres::Postgres;
+use daybook_connector_statements::source::{ConnectorPolicy, DatabaseSource};
+use daybook_postgres::source::{drop_upstream, examine};
+use daybook_test_harness::postgres::Postgres;
 use daybook_test_requires::requires;
 
 use crate::harness::{CaptureConsumer, connect, version};
@@ -12,7 +12,7 @@ fn source(postgres: &Postgres, options: &[(&str, &str)]) -> DatabaseSource {
     DatabaseSource::from_options(
         "shop",
         [("connection", postgres.connection())].into_iter().chain(options),
-        &[daybook_postgres::KIND.source],
+        &[daybook_postgres::source::KIND.source],
     )
     .unwrap()
 }

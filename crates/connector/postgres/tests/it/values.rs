@@ -1,6 +1,6 @@
 //! Every type, copied and changed: the same bytes, and nothing lost.
 
-use daybook_test_postgres::Postgres;
+use daybook_test_harness::postgres::Postgres;
 use daybook_test_requires::requires;
 use serde_json::{Value, json};
 

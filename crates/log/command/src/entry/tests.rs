@@ -496,7 +496,7 @@ fn commands_without_fields_consist_of_their_tags() {
 
 #[test]
 fn an_erasure_has_the_documented_bytes() {
-    use daybook_erasure_rule::{Erasure, ErasureRule, SelectorKind};
+    use daybook_record::erasure_rule::{Erasure, ErasureRule, SelectorKind};
 
     let rule = ErasureRule {
         topic: daybook_types::TopicId::from_bytes([0xaa; 16]),

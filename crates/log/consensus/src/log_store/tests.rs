@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use daybook_command::state_machine::EntryId;
 use daybook_command::{Outcome, PutSubscription, SubscriptionMustBe};
-use daybook_state_machine::EntryId;
 use daybook_types::TimestampMs;
 use daybook_wal::{Background, Options};
 use daybook_world::RealDisk;

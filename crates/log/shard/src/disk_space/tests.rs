@@ -1,7 +1,7 @@
 //! Several shards on one disk.
 
 use daybook_command::{PlaceDecisions, StageBatch};
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::{DecisionNumber, PartitionId, PartitionIndex, TopicId};
 
 use super::*;

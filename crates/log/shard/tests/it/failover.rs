@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use daybook_command::{ProposeError, Terms};
 use daybook_shard::ControlError;
-use daybook_sim::FaultPoint;
+use daybook_test_harness::disk::FaultPoint;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::group::{Group, MS, SECOND, id};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_command::state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
 use daybook_command::{
     Command, DeleteGroup, Entry, Outcome, Pending, ProducerIdAllocated, ProposeError, ShardStatus, Terms,
 };
@@ -14,8 +15,7 @@ use daybook_shard::{
     ClusterOptions, Execution, Inbound, Lane, Member, MemberId, Shard, ShardControl, ShardOptions, StartMode, Storage,
     Transport,
 };
-use daybook_sim::FaultDisk;
-use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::{GroupId, NodeId, ProducerEpoch, ProducerId, ShardId, TimestampMs};
 use daybook_wal::{SyncPolicy, Wal};
 use daybook_world::{Clock, Disk};

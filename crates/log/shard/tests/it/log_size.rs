@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use daybook_command::{DeleteGroup, ProposeError, Terms};
 use daybook_shard::Storage;
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::{GroupId, Lsn};
 use daybook_wal::{SyncPolicy, UNSYNCED_BYTES_MAX};
 use daybook_world::{Disk, RealDisk};

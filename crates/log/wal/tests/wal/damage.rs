@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::{FaultKind, Lsn};
 use daybook_wal::{Content, Damage, DamageReason, OpenError, ReadError, Record, scan};
 use daybook_world::Disk;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 
-use daybook_sim::{FaultDisk, FaultPoint};
+use daybook_test_harness::disk::{FaultDisk, FaultPoint};
 use daybook_types::{FaultKind, Lsn};
 use daybook_wal::{Failure, FailureCause, Wal};
 use daybook_world::{Disk, DiskError, DiskFile, Verb};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::{Lsn, Term};
 use daybook_wal::{Failure, OpenError, Options, Record, RecordRef, Recovered, SyncPolicy, Wal};
 use daybook_world::Disk;

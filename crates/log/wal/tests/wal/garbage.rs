@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_wal::{recover_bytes, scan};
 use proptest::prelude::*;
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::{Lsn, Term};
 use daybook_wal::{Failure, Options, Record, SyncPolicy, Wal};
 use proptest::prelude::*;
@@ -264,7 +264,7 @@ fn data_cached_after_a_failed_sync_is_not_considered_durable() {
         let disk = FaultDisk::new().power_cut(seed);
         let wal = open_without_spares(&disk);
         append_durably(&wal, &[record(1, 0, 100)]);
-        disk.fail_after(daybook_sim::FaultPoint::Sync, 0, std::io::ErrorKind::Other);
+        disk.fail_after(daybook_test_harness::disk::FaultPoint::Sync, 0, std::io::ErrorKind::Other);
         let (done, result) = std::sync::mpsc::channel();
         append(&wal, &[record(1, 1, 800), record(1, 2, 800)], move |result| done.send(result).unwrap()).unwrap();
         assert!(result.recv().unwrap().is_err());

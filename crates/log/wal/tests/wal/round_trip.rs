@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::{Lsn, Term};
 use daybook_wal::{Content, Options, PAYLOAD_BYTES_MAX, ReadError, SyncPolicy, Wal, scan};
 use daybook_world::RealDisk;

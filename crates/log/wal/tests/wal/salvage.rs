@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 use std::path::Path;
 
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::{Lsn, Term};
 use daybook_wal::{Content, Loss, Record, Salvage, scan};
 use daybook_world::Disk;

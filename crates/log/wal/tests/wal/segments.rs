@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use daybook_sim::{FaultDisk, FaultPoint};
+use daybook_test_harness::disk::{FaultDisk, FaultPoint};
 use daybook_types::{Lsn, Term};
 use daybook_wal::{Options, ReadError, Wal};
 use daybook_world::Disk;

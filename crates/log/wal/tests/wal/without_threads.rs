@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use daybook_sim::FaultDisk;
+use daybook_test_harness::disk::FaultDisk;
 use daybook_types::Lsn;
 use daybook_wal::{Background, Options, SyncPolicy, WAITING_APPENDS_MAX, Wal};
 

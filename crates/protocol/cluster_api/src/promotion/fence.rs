@@ -8,10 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use daybook_handle::Erasure;
 use daybook_membership::{ChangeError, PromotionId, Remembered, TimelineChange};
-use daybook_peer::wire::Identity;
-use daybook_peer::{Credentials, Network, PeerPort};
-use daybook_shards::Erasure;
 use daybook_types::{NodeId, NodeRole, ShardId};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -23,6 +21,8 @@ use super::PROBE_TIMEOUT;
 use super::questions::Question;
 use crate::bootstrap::EmptyNode;
 use crate::local::Local;
+use crate::peer::wire::Identity;
+use crate::peer::{Credentials, Network, PeerPort};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -114,7 +114,7 @@ impl Later {
     /// Whether the operator has removed this member since the promotion.
     pub async fn has_removed_caller(&self) -> bool {
         let network = Network::new(self.credentials.clone(), ShardId(0), Handle::current());
-        matches!(network.identify(&self.address).await, Err(daybook_peer::PeerError::Removed))
+        matches!(network.identify(&self.address).await, Err(crate::peer::PeerError::Removed))
     }
 
     /// A member that was removed must still be able to deliver its erasures.

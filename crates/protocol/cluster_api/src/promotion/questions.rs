@@ -6,16 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_apply::ShardState;
-use daybook_codec::{Codec, Reader, Writer};
+use daybook_handle::Erasure;
 use daybook_kv::{Space, Store};
 use daybook_membership::ChangeError::{self, Retry};
 use daybook_membership::{Prefix, PromotionId, PromotionPlan, ReplicaEnd, TimelineChange};
-use daybook_peer::wire::SnapshotPart;
-use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::{Credentials, PeerError};
 use daybook_shard::{Replay, Storage};
-use daybook_shards::Erasure;
+use daybook_state::apply::ShardState;
+use daybook_types::codec::{Codec, Reader, Writer};
 use daybook_types::{NodeId, ShardId, TimestampMs};
 use daybook_world::{Clock, RealClock};
 use tokio::task::spawn_blocking;
@@ -23,6 +20,9 @@ use tokio::task::spawn_blocking;
 use super::refused;
 use crate::local::Local;
 use crate::local_shard::{LocalShard, StoredReplica};
+use crate::peer::wire::SnapshotPart;
+use crate::peer::wire::snapshot_part::Kind;
+use crate::peer::{Credentials, PeerError};
 use crate::requests::ToMember;
 
 /// An erasure can have to read a whole topic. A lost connection is noticed much earlier.
@@ -86,7 +86,7 @@ impl Local {
             Question::Erase(erasure) => {
                 let erasure = Erasure::decode(erasure).map_err(retry)?;
                 let id = erasure.id;
-                if daybook_erasure::reapply(&self.main.shard, vec![erasure]).await.map_err(retry)? > 0 {
+                if daybook_upkeep::erasure::reapply(&self.main.shard, vec![erasure]).await.map_err(retry)? > 0 {
                     tracing::info!(%id, "applied an erasure again that was lost in a promotion");
                 }
                 Ok(Bytes::new())

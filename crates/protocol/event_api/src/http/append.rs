@@ -6,8 +6,8 @@ use axum::response::Response;
 use daybook_event_store::{
     Append, Appended, Condition, Expected, NewEvent, Query, QueryItem, StreamAppend, StreamAppended, StreamName,
 };
+use daybook_listen::route::{JSON, Parameter, Problem, Route};
 use daybook_listen::{poll_sized, run_sized};
-use daybook_route::{JSON, Parameter, Problem, Route};
 use daybook_types::{Lsn, Position, StreamVersion};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -5,7 +5,7 @@ use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Condition, Conflict, Direction, EventStore, Expected, Filter, ReadError,
     Recorded, StreamFrom, StreamState,
 };
-use daybook_route::Problem;
+use daybook_listen::route::Problem;
 use daybook_types::{Position, StreamVersion};
 
 use super::limits::{PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_SCANNED_EVENTS_MAX};

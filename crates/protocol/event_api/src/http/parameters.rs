@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use axum::extract::Query;
 use axum::http::Uri;
-use daybook_route::{Parameter, Problem};
+use daybook_listen::route::{Parameter, Problem};
 
 pub const CATEGORY: Parameter =
     Parameter::query::<String>("category", "Only streams whose name has this text before the first hyphen.");

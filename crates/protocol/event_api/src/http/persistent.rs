@@ -5,10 +5,12 @@ use std::fmt::Display;
 
 use daybook_auth::{Operation, Resource};
 use daybook_event_store::{AppendError, EventScope, EventStore};
-use daybook_persistent_subscription::{Info, ManageError, ParkedEvent, SubscriptionName, Subscriptions};
-use daybook_route::Permission::ByHandler;
-use daybook_route::{Client, Done, Json, Page, Paging, Path, Problem, Query, Route, Routes, State, blocking, detached};
-use daybook_shards::ServiceHandle;
+use daybook_handle::ServiceHandle;
+use daybook_listen::route::Permission::ByHandler;
+use daybook_listen::route::{
+    Client, Done, Json, Page, Paging, Path, Problem, Query, Route, Routes, State, blocking, detached,
+};
+use daybook_queues::persistent_subscription::{Info, ManageError, ParkedEvent, SubscriptionName, Subscriptions};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};

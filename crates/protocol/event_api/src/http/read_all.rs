@@ -6,7 +6,7 @@ use axum::response::Response;
 use daybook_event_store::{
     AllFrom, Direction, EventStore, Filter, FollowFrom, Page, Query, QueryItem, ReadError, Recorded, Target,
 };
-use daybook_route::{JSON, Parameter, Permission, Problem, Route};
+use daybook_listen::route::{JSON, Parameter, Permission, Problem, Route};
 use daybook_types::Position;
 use regex::{Regex, RegexBuilder};
 use serde::Serialize;

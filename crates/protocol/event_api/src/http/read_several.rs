@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_auth::Operation;
 use daybook_event_store::{EventScope, ReadError, StreamFrom, StreamName};
-use daybook_route::{JSON, Problem, ProblemDocument, Route};
+use daybook_listen::route::{JSON, Problem, ProblemDocument, Route};
 use daybook_types::StreamVersion;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use daybook_event_store::{
     Direction, EventStore, FollowFrom, ReadError, Recorded, StreamFrom, StreamInfo, StreamName, StreamState, Target,
 };
-use daybook_route::{JSON, Parameter, Problem, Route};
+use daybook_listen::route::{JSON, Parameter, Problem, Route};
 use daybook_types::StreamVersion;
 use serde::Serialize;
 use utoipa::ToSchema;

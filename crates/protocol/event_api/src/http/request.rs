@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use daybook_event_store::StreamName;
-use daybook_route::{Input, Problem};
+use daybook_listen::route::{Input, Problem};
 use futures::StreamExt;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use daybook_auth::Operation;
 use daybook_event_store::{ScavengeReport, ScavengeState};
-use daybook_route::{JSON, Permission, Problem, Route};
+use daybook_listen::route::{JSON, Permission, Problem, Route};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -6,9 +6,9 @@
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
-use daybook_event::header::METADATA_TYPE;
 use daybook_event_store::{Append, Direction, Expected, NewEvent, ReadError, StreamAppend, StreamFrom, StreamSettings};
-use daybook_route::{JSON, Problem, Route};
+use daybook_listen::route::{JSON, Problem, Route};
+use daybook_record::event::header::METADATA_TYPE;
 use daybook_types::StreamVersion;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

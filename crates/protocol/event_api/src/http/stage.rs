@@ -4,7 +4,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use daybook_command::Stage;
 use daybook_event_store::EventStore;
-use daybook_route::{Parameter, Problem};
+use daybook_listen::route::{Parameter, Problem};
 use serde::Serialize;
 use utoipa::ToSchema;
 

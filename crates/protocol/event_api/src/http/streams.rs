@@ -3,7 +3,7 @@
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_event_store::{Delete, DeleteKind, Expected, StreamInfo, StreamName, StreamSettings, StreamState};
-use daybook_route::{JSON, Parameter, Permission, Problem, Route};
+use daybook_listen::route::{JSON, Parameter, Permission, Problem, Route};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use daybook_auth::Operation;
 use daybook_event_store::{FollowFrom, Followed, ReadError, Subscription, Target};
-use daybook_route::Problem;
+use daybook_listen::route::Problem;
 use futures::{FutureExt, stream};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, watch};

@@ -3,7 +3,7 @@
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use daybook_event_store::{ProposeError, Token};
-use daybook_route::{Parameter, Problem};
+use daybook_listen::route::{Parameter, Problem};
 use daybook_types::Lsn;
 use tokio::time::timeout;
 

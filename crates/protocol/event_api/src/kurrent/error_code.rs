@@ -4,7 +4,7 @@
 
 use daybook_auth::Denied;
 use daybook_event_store::{AppendError, ProposeError, ReadError, StreamName};
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::FaultKind;
 use tonic::metadata::{Ascii, MetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Status};

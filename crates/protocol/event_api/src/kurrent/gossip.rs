@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use daybook_command::Role;
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use tonic::codegen::{Service as Tower, http};
 use tonic::server::NamedService;
 use tonic::service::Interceptor;

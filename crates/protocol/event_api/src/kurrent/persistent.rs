@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use daybook_auth::{Operation, Resource};
 use daybook_event_store::EventStore;
-use daybook_persistent_subscription::{ManageError, Source, SubscriptionName, Subscriptions};
-use daybook_shards::ServiceHandle;
+use daybook_handle::ServiceHandle;
+use daybook_queues::persistent_subscription::{ManageError, Source, SubscriptionName, Subscriptions};
 use futures::stream::BoxStream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming, async_trait};

@@ -1,6 +1,6 @@
 //! gRPC health checking. The server is serving unless its shard has crashed; individual calls report other failures.
 
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use tokio::sync::watch;

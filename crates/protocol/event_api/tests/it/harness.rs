@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use daybook_event_store::EventStore;
-use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
-use daybook_shards::{ServiceHandle, Services};
+use daybook_handle::{ServiceHandle, Services};
+use daybook_queues::persistent_subscription::{SubscriptionService, Subscriptions};
 use daybook_test_shard::TestShard;
 
 /// An upper bound on waits in tests, not a performance requirement.

@@ -2,7 +2,7 @@
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AddToTransaction, TransactionalProducer};
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::PartitionId;
 
 use crate::broker::{Broker, Caller};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use daybook_auth::{Operation, Resource};
-use daybook_share_coordinator::ShareError;
+use daybook_queues::share_group::ShareError;
 use daybook_types::{Offset, PartitionId};
 
 use super::member_ref::group_id;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
-use daybook_group_coordinator::{ConsumerDescription, ConsumerMemberDescription};
+use daybook_groups::{ConsumerDescription, ConsumerMemberDescription};
 use daybook_types::{PartitionId, TopicId};
 
 use super::member_ref::{group_id, instance_text, member_text};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_group_coordinator::{ConsumerHeartbeat, Generation, GroupError, HeartbeatAnswer};
+use daybook_groups::{ConsumerHeartbeat, Generation, GroupError, HeartbeatAnswer};
 use daybook_types::{GroupId, PartitionId, PartitionIndex, TopicId};
 
 use super::member_ref::{group_id, instance_id, member_id, member_text, word};

@@ -1,7 +1,7 @@
 //! DeleteShareGroupOffsets: deletes the progress of an empty share group in the given topics.
 
 use daybook_auth::{Operation, Resource};
-use daybook_share_coordinator::ShareError;
+use daybook_queues::share_group::ShareError;
 
 use super::member_ref::group_id;
 use crate::broker::{Broker, Caller};

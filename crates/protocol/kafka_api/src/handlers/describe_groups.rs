@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use daybook_auth::{Operation, Resource};
-use daybook_group_coordinator::{GroupDescription, GroupError, GroupKind, GroupState, MemberDescription};
+use daybook_groups::{GroupDescription, GroupError, GroupKind, GroupState, MemberDescription};
 
 use super::member_ref::{group_id, instance_text, member_text};
 use crate::broker::{Broker, Caller};

@@ -42,7 +42,7 @@ fn producers(broker: &Broker, caller: &Caller, topic: &TopicName, index: i32) ->
     let found =
         broker.shards.of_topic(partition.topic).producers(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let coordinator_epoch = broker.shards.of_topic(partition.topic).leader_epoch().0;
-    let state = |(id, window): (daybook_types::ProducerId, daybook_shards::ProducerWindow)| {
+    let state = |(id, window): (daybook_types::ProducerId, daybook_handle::ProducerWindow)| {
         ProducerState::default()
             .with_producer_id(ProducerId(id.0))
             .with_producer_epoch(window.epoch().0.into())

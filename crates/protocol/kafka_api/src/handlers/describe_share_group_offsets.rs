@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, BytesMut};
 use daybook_auth::{Operation, Resource};
-use daybook_share_coordinator::{ShareError, StoredShareOffset};
+use daybook_queues::share_group::{ShareError, StoredShareOffset};
 use daybook_types::PartitionId;
 use uuid::Uuid;
 

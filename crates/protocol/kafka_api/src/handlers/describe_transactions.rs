@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
-use daybook_shards::Transactional;
+use daybook_handle::Transactional;
 use daybook_types::TransactionalId;
 
 use crate::broker::{Broker, Caller};

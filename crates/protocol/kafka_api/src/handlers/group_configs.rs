@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::ConfigKind;
-use daybook_share_coordinator::ShareError;
-use daybook_share_coordinator::config::{self, Definition, Kind};
+use daybook_queues::share_group::ShareError;
+use daybook_queues::share_group::config::{self, Definition, Kind};
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};

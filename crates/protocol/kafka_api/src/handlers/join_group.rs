@@ -1,6 +1,6 @@
 //! JoinGroup: become a member and wait for the next generation.
 
-use daybook_group_coordinator::{GroupError, JoinRefused, JoinRequest, Joined, JoinedMember, MemberId, Protocol};
+use daybook_groups::{GroupError, JoinRefused, JoinRequest, Joined, JoinedMember, MemberId, Protocol};
 
 use super::member_ref::{group_id, instance_id, instance_text, member_id, member_text, word};
 use crate::broker::{Broker, Caller};

@@ -1,6 +1,6 @@
 //! LeaveGroup: removes members from a group.
 
-use daybook_group_coordinator::{GroupError, Leaver, Left};
+use daybook_groups::{GroupError, Leaver, Left};
 
 use super::member_ref::{group_id, instance_id, instance_text, member_id, member_text};
 use crate::broker::{Broker, Caller};

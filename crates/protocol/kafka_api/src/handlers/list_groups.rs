@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use daybook_auth::{Operation, Resource};
-use daybook_group_coordinator::{GroupError, GroupKind, GroupState, ListedGroup};
-use daybook_share_coordinator::GroupInfo;
+use daybook_groups::{GroupError, GroupKind, GroupState, ListedGroup};
+use daybook_queues::share_group::GroupInfo;
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};

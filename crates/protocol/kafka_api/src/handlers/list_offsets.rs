@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use daybook_auth::{Operation, Resource};
-use daybook_shards::{Isolation, ReadError, ShardHandle};
+use daybook_handle::{Isolation, ReadError, ShardHandle};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 use tracing::error;
 
@@ -158,7 +158,7 @@ async fn look_up(
         Ok(Ok(Some((offset, timestamp)))) => Ok(Found { offset: offset.0, timestamp: timestamp.0, leader_epoch }),
         Ok(Ok(None)) => Ok(NOTHING),
         Ok(Err(fault)) => {
-            if daybook_shards::is_new_error(&fault) {
+            if daybook_handle::is_new_error(&fault) {
                 error!(%partition, %fault, "an offset can't be looked up");
             }
             Err(error_code::of_read(&fault))

@@ -1,7 +1,7 @@
 //! ListTransactions: transactional ids by state, producer, duration and pattern (KIP-664, KIP-994, KIP-1152).
 
 use daybook_auth::Resource;
-use daybook_shards::Transactional;
+use daybook_handle::Transactional;
 use daybook_types::{TimestampMs, TransactionalId};
 use regex::{Regex, RegexBuilder};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_group_coordinator::{Generation, InstanceId, MemberClaim, MemberId};
+use daybook_groups::{Generation, InstanceId, MemberClaim, MemberId};
 use daybook_types::GroupId;
 
 use crate::wire::messages;

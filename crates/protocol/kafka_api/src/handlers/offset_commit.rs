@@ -1,7 +1,7 @@
 //! OffsetCommit: stores the offsets of a group.
 
 use daybook_command::CommitOffsets;
-use daybook_group_coordinator::{Generation, InstanceId, MemberClaim, MemberId};
+use daybook_groups::{Generation, InstanceId, MemberClaim, MemberId};
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};

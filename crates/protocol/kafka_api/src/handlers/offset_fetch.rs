@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_command::CommittedOffset;
-use daybook_group_coordinator::Generation;
-use daybook_shards::GroupOffsets;
+use daybook_groups::Generation;
+use daybook_handle::GroupOffsets;
 use daybook_types::{GroupId, PartitionId};
 
 use super::member_ref::member_id;

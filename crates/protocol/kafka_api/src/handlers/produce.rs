@@ -18,7 +18,7 @@ use daybook_command::{
     Acknowledged, AppendBatch, AppendRefusal, AppendToTransaction, Appended, Command, Outcome, Pending, ProposeError,
     Stage, StageBatch, StagedTransaction, TransactionRefusal,
 };
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{Lsn, PartitionId, TimestampMs, TransactionalId};
 
 use crate::answer::Answer;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use daybook_share_coordinator::{AcknowledgeAsk, ShareError};
+use daybook_queues::share_group::{AcknowledgeAsk, ShareError};
 use daybook_types::PartitionId;
 use uuid::Uuid;
 

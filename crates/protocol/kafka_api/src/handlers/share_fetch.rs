@@ -4,8 +4,8 @@ mod encode;
 
 use std::time::Duration;
 
-use daybook_share_coordinator::core::{ConnectionId, SessionAsk, SessionKey};
-use daybook_share_coordinator::{AcknowledgeAsk, FetchAsk, Fetched, MemberId, ShareDelivery, ShareError};
+use daybook_queues::share_group::core::{ConnectionId, SessionAsk, SessionKey};
+use daybook_queues::share_group::{AcknowledgeAsk, FetchAsk, Fetched, MemberId, ShareDelivery, ShareError};
 use daybook_types::{GroupId, PartitionId};
 use indexmap::IndexMap;
 

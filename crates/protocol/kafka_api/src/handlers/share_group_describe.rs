@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
-use daybook_share_coordinator::{Described, MemberInfo};
+use daybook_queues::share_group::{Described, MemberInfo};
 use daybook_types::TopicId;
 
 use super::member_ref::group_id;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_share_coordinator::core::{Assignment, Heartbeat, HeartbeatOutcome};
-use daybook_share_coordinator::{MemberId, ShareError};
+use daybook_queues::share_group::core::{Assignment, Heartbeat, HeartbeatOutcome};
+use daybook_queues::share_group::{MemberId, ShareError};
 use daybook_types::{GroupId, TopicId};
 
 use super::member_ref::word;

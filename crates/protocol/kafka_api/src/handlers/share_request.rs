@@ -1,8 +1,8 @@
 //! Shared by ShareFetch and ShareAcknowledge: the member's identity and its acknowledgements.
 
 use daybook_auth::{Operation, Resource};
-use daybook_share_coordinator::core::{AckError, AcknowledgeType, Acknowledgement};
-use daybook_share_coordinator::{AcknowledgeAsk, MemberId, ShareError};
+use daybook_queues::share_group::core::{AckError, AcknowledgeType, Acknowledgement};
+use daybook_queues::share_group::{AcknowledgeAsk, MemberId, ShareError};
 use daybook_types::{GroupId, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
-use daybook_group_coordinator::InstanceId;
-use daybook_group_coordinator::streams::{Member, Topology};
+use daybook_groups::InstanceId;
+use daybook_groups::streams::{Member, Topology};
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};

@@ -1,8 +1,8 @@
 //! StreamsGroupHeartbeat (KIP-1071): clients of Kafka Streams join, receive tasks and leave. Creates their internal topics.
 
 use daybook_auth::{Operation, Resource};
-use daybook_group_coordinator::GroupError;
-use daybook_group_coordinator::streams::{InternalTopics, NotReady, StreamsAnswer, StreamsConfigs, StreamsHeartbeat};
+use daybook_groups::GroupError;
+use daybook_groups::streams::{InternalTopics, NotReady, StreamsAnswer, StreamsConfigs, StreamsHeartbeat};
 use daybook_types::GroupId;
 
 use super::create_topics;

@@ -1,7 +1,7 @@
 //! SyncGroup: submits or waits for the assignment of a generation.
 
 use bytes::Bytes;
-use daybook_group_coordinator::{GroupError, SyncRequest, Synced};
+use daybook_groups::{GroupError, SyncRequest, Synced};
 
 use super::member_ref::{claim, group_id, member_id, word};
 use crate::broker::{Broker, Caller};

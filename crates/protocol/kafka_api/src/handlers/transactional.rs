@@ -4,7 +4,7 @@ use daybook_command::{
     Proposable, ProposeError, SOURCE_TRANSACTION_PREFIX, SQL_TRANSACTION_PREFIX, TransactionRefusal,
     TransactionalProducer,
 };
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
 use crate::broker::Caller;

@@ -1,7 +1,7 @@
 //! TxnOffsetCommit: offsets of a group that take effect when the transaction commits (KIP-98, KIP-447).
 
 use daybook_command::{CommitOffsets, CommitOffsetsInTransaction};
-use daybook_group_coordinator::{Generation, InstanceId, MemberClaim, MemberId};
+use daybook_groups::{Generation, InstanceId, MemberClaim, MemberId};
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use daybook_group_coordinator::streams::{Endpoint, Role, Tasks};
+use daybook_groups::streams::{Endpoint, Role, Tasks};
 
 use super::{ResponseEncoder, count};
 use crate::refusal::{Refusal, code_and_text};

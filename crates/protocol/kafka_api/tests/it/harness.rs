@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use daybook_auth::{Access, AccessOptions, Acl, PutUser, verifiers_of_password};
-use daybook_group_coordinator::GroupService;
+use daybook_groups::GroupService;
+use daybook_handle::Services;
 use daybook_kafka_api::{Coordinators, Options, Server};
+use daybook_queues::share_group::{ShareDelivery, ShareService};
 use daybook_record::{BatchBuilder, Compression};
-use daybook_shards::Services;
-use daybook_share_coordinator::{ShareDelivery, ShareService};
 use daybook_test_shard::TestShard;
 use daybook_types::{PartitionId, TimestampMs};
 use daybook_upkeep::TransactionTimeout;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use daybook_command::AppendBatch;
-use daybook_shards::Replica;
+use daybook_handle::Replica;
 use daybook_test_shard::TestShard;
 use daybook_types::ShardId;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;

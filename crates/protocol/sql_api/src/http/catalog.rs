@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use axum::Extension;
-use daybook_route::{Client, Json, Page, Paging, Problem, blocking};
-use daybook_shards::{Cut, NearestCut, PastPosition, ShardClient};
+use daybook_handle::{Cut, NearestCut, PastPosition, ShardClient};
+use daybook_listen::route::{Client, Json, Page, Paging, Problem, blocking};
 use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -14,7 +14,7 @@ use std::collections::HashSet;
 use axum::Extension;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use daybook_route::{Client, Json, Problem, Query};
+use daybook_listen::route::{Client, Json, Problem, Query};
 use daybook_session::SqlError;
 use daybook_types::Lsn;
 use futures::StreamExt;

@@ -1,7 +1,7 @@
 //! `WAIT FOR SINK` and `WAIT FOR SOURCE` over HTTP. The answer is the statement's row as a JSON object.
 
 use axum::Extension;
-use daybook_route::{Client, Json, Path, Problem, Query};
+use daybook_listen::route::{Client, Json, Path, Problem, Query};
 use daybook_text::quote_identifier;
 use serde::Deserialize;
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use daybook_event::{INDEX_ENTRIES_MAX, NewEvent, StreamSettings, header};
+use daybook_record::event::{INDEX_ENTRIES_MAX, NewEvent, StreamSettings, header};
 
 use super::{Append, AppendError, StreamAppend, new_event_id};
 

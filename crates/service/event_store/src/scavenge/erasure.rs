@@ -1,6 +1,6 @@
 //! The copies of events outside the segments: those that a scavenge removes, and those that it can only report.
 
-use daybook_shards::{DefinitionKind, ShardHandle};
+use daybook_handle::{DefinitionKind, ShardHandle};
 use daybook_upkeep::rewrite::LocalStorage;
 
 pub(super) const IN_INDEX_STORE: &str =

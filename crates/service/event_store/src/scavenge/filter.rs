@@ -9,10 +9,10 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use daybook_event::{Facts, METADATA_PREFIX};
+use daybook_handle::{ShardHandle, Stream, StreamIndex};
 use daybook_record::Record;
+use daybook_record::event::{Facts, METADATA_PREFIX};
 use daybook_segment::{LastBatch, RewriteFilter};
-use daybook_shards::{ShardHandle, Stream, StreamIndex};
 use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs};
 use daybook_upkeep::rewrite::Pace;
 

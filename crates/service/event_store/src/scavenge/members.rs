@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_command::{ProposeError, RequestScavenge};
-use daybook_shards::{Scavenged, ShardHandle};
+use daybook_handle::{Scavenged, ShardHandle};
 use daybook_types::Lsn;
 use daybook_upkeep::rewrite::TakeoverError;
 use daybook_world::Backoff;

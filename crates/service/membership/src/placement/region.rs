@@ -1,7 +1,7 @@
 //! Plans the data shards of a switchover (decision 213).
 
 use daybook_command::{PlanShard, REPLICAS};
-use daybook_shards::MemberRoles;
+use daybook_handle::MemberRoles;
 use daybook_types::{NodeId, NodeRole};
 
 use super::{Layout, PlacedShard};

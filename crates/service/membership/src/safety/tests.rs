@@ -1,7 +1,7 @@
 //! Which members the cluster can do without.
 
 use daybook_command::{MemberId, ReportShard};
-use daybook_shards::ViewReport;
+use daybook_handle::ViewReport;
 use daybook_types::Term;
 
 use super::*;

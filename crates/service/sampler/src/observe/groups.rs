@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use daybook_catalog::Catalog;
 use daybook_distance::{ReaderKind, Subject};
-use daybook_group_coordinator::subscribed_topics;
-use daybook_shards::{GroupOffsets, ShardHandle};
+use daybook_groups::subscribed_topics;
+use daybook_handle::{GroupOffsets, ShardHandle};
 use daybook_types::{GroupId, TimestampMs};
 
 use super::{Activity, Observation, Progress, ReaderPosition};

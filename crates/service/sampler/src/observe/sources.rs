@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use daybook_connector_statements::source::{SourceControl, SourceState};
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
-use daybook_shards::{DefinitionKind, Shards};
-use daybook_source::{SourceControl, SourceState};
+use daybook_handle::{DefinitionKind, Shards};
 
 use super::{Activity, Counted, Fault, Observation, Progress};
 

@@ -2,8 +2,8 @@
 
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_event_store::{EventScope, EventStore, StreamName};
-use daybook_persistent_subscription::{Backlog, Definition, Source};
-use daybook_shards::Order;
+use daybook_handle::Order;
+use daybook_queues::persistent_subscription::{Backlog, Definition, Source};
 use daybook_types::{PartitionId, Position, StreamVersion};
 
 use super::{Activity, Counted, Observation, Progress};

@@ -1,8 +1,8 @@
 use std::sync::mpsc;
 
+use daybook_command::state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
 use daybook_command::{Command, CompactedTo, Decision, Entry, Outcome, PlaceDecisions};
 use daybook_shard::record_kind;
-use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
 use daybook_types::{Offset, PartitionId};
 
 use super::*;

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use daybook_shards::{Erasures, LocationReport, LocationState, ShardHandle};
+use daybook_handle::{Erasures, LocationReport, LocationState, ShardHandle};
 use daybook_types::{Lsn, ShardId};
 
 use super::Worker;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_command::{Command, ProposeError};
+use daybook_handle::ShardHandle;
 use daybook_segment::PartitionFiles;
-use daybook_shards::ShardHandle;
 use thiserror::Error;
 use tokio::runtime::Handle;
 

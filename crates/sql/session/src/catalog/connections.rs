@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use daybook_shards::DefinitionKind;
+use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::CatalogItem;
 
 use super::system_table::{SystemTable, text, texts};

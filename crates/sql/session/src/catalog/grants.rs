@@ -1,7 +1,7 @@
 //! `daybook.grants` and `information_schema.table_privileges`: what the visible definitions allow.
 
 use daybook_auth::{Grantee, Operation, Privilege, Resource};
-use daybook_shards::Definition;
+use daybook_handle::Definition;
 
 use super::pg::Roles;
 use super::system_table::{Row, SystemTable, text, texts};

@@ -6,7 +6,7 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{PG_TYPE_KEY, SqlError};
-use daybook_relation::Generation;
+use daybook_table::Generation;
 
 use super::relations::{RelationInfo, default_of, modifier_of};
 use super::system_table::{Row, SystemTable, integer, text, texts};

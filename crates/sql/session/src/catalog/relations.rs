@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use daybook_auth::{Operation, Resource};
+use daybook_handle::DefinitionKind;
 use daybook_query::{Named, Names, QueryContext, SqlError};
-use daybook_relation::{Check, Column, ColumnIdentity, Generation, Relation};
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind};
+use daybook_table::{Check, Column, ColumnIdentity, Generation, Relation};
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
 
 use super::{DAYBOOK, daybook_schema};

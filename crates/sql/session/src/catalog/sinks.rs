@@ -7,9 +7,11 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
+use daybook_connector_statements::sink::{
+    SinkAction, SinkDefinition, SinkInput, SinkState, SinkStatus, Verification, WaitToken,
+};
+use daybook_handle::DefinitionKind;
 use daybook_query::{SqlError, StoredQuery, to_sql_error};
-use daybook_shards::DefinitionKind;
-use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkState, SinkStatus, Verification, WaitToken};
 use daybook_sql_catalog::{CatalogItem, query_of_sink};
 use daybook_types::Lsn;
 use daybook_view::Views;

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
+use daybook_connector_statements::source::{
+    CaughtUp, CopyingRows, InquiryAction, Promotion, SourceStatement, SourceStatus, UpstreamTable,
+};
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
-use daybook_source::{CaughtUp, CopyingRows, InquiryAction, Promotion, SourceStatement, SourceStatus, UpstreamTable};
 
 use super::sinks::result;
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};

@@ -15,8 +15,8 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
+use daybook_handle::Stream;
 use daybook_query::SqlError;
-use daybook_shards::Stream;
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_distance::ReaderKind;
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::CatalogItem;
 use daybook_view::{FailingRow, RejectedRecord, ViewHandle, ViewState, ViewStatus};
 

@@ -2,7 +2,7 @@
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
-use daybook_shards::DefinitionKind;
+use daybook_handle::DefinitionKind;
 
 use super::system_table::{SystemTable, text, texts, time};
 use crate::privileges::Privileges;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use daybook_connector_statements::sink::{
+    ConnectionDefinition, SinkDefinition, SinkInput, secret_names, secrets_in_files,
+};
+use daybook_connector_statements::source::{CapturedTable, DatabaseSource, Promotion, SourceDefinition};
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
-use daybook_sink::{ConnectionDefinition, SinkDefinition, SinkInput, secret_names, secrets_in_files};
-use daybook_source::{CapturedTable, DatabaseSource, Promotion, SourceDefinition};
 use daybook_sql_catalog::{
     CatalogItem, Commented, IndexKind, IndexPart, has_forced_row_security, has_row_security, retain_of,
 };

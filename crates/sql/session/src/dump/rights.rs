@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_auth::{Acl, Grantee, PatternType, Privilege, ResourceType, ScramMechanism, ScramVerifier};
-use daybook_shards::PUBLIC_SCHEMA;
+use daybook_handle::PUBLIC_SCHEMA;
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::quote_identifier;
 

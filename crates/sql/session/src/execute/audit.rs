@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use daybook_auth::{Identity, Resource};
 use daybook_command::{Command, DefinitionChange, DefinitionKind, Privilege};
-use daybook_shards::Definition;
+use daybook_handle::Definition;
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::Lsn;
 
@@ -59,7 +59,7 @@ pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<A
             vec![AuditedChange::with_detail("revoke", name, format!("{} FROM {grantee}", listed(&privileges)))]
         }
         DefinitionChange::SetProperty { key, .. }
-            if key == OWN_TOPIC_KEY || key == daybook_shards::SQL_ONLY_TOPIC_KEY =>
+            if key == OWN_TOPIC_KEY || key == daybook_handle::SQL_ONLY_TOPIC_KEY =>
         {
             vec![]
         }

@@ -4,9 +4,9 @@ pub(crate) mod inputs;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
+use daybook_connector_statements::source::InquiryAction;
+use daybook_handle::{DefinitionKind, Definitions};
 use daybook_query::{CreateFunction, SqlError};
-use daybook_shards::{DefinitionKind, Definitions};
-use daybook_source::InquiryAction;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 

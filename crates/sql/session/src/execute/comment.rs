@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal};
-use daybook_shards::{PUBLIC_SCHEMA, policy_name};
+use daybook_handle::{PUBLIC_SCHEMA, policy_name};
 use daybook_sql_catalog::{CatalogItem, Commented};
 use daybook_text::{PUBLIC, is_temporary, sqlstate};
 

@@ -9,11 +9,11 @@ use daybook_command::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
     DropDefinition, Privilege,
 };
-use daybook_query::SqlError;
-use daybook_shards::connection_name;
-use daybook_sink::{
+use daybook_connector_statements::sink::{
     ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, SinkDefinition, unknown_connection,
 };
+use daybook_handle::connection_name;
+use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;

@@ -9,8 +9,8 @@ use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition, Stage,
 };
 use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery};
-use daybook_relation::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_sql_catalog::{SqlCatalog, stored_text};
+use daybook_table::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
 use daybook_view::table_option_change;
@@ -297,7 +297,9 @@ async fn drop_each(session: &mut SessionState, drop: &Drop) -> Result<Answer, Sq
         match change_definition(session, Change::Drop(command)).await? {
             Ok(gone) => {
                 // The view of a sink is dropped with the sink, which is also listed.
-                let is_listed = |other: &&String| *other != name && daybook_sink::sink_of_view(other).is_none();
+                let is_listed = |other: &&String| {
+                    *other != name && daybook_connector_statements::sink::sink_of_view(other).is_none()
+                };
                 let others: Vec<_> = gone.iter().filter(is_listed).map(String::as_str).collect();
                 if !others.is_empty() {
                     notices.push(format!("drop cascades to {}", others.join(", ")));

@@ -19,7 +19,7 @@ pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
     if name.contains(" (policy ") {
         return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("the name \"{name}\" is reserved for a policy")));
     }
-    if name.ends_with(&daybook_shards::connection_name("")) {
+    if name.ends_with(&daybook_handle::connection_name("")) {
         return Err(SqlError::new(
             sqlstate::RESERVED_NAME,
             format!("the name \"{name}\" is reserved for a connection"),

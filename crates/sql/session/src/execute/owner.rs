@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind};
+use daybook_handle::Definition;
 use daybook_query::SqlError;
-use daybook_shards::Definition;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::is_temporary;
 use daybook_view::Draft;
@@ -144,7 +144,10 @@ pub(super) fn transfer_ownership(
     definition: &CatalogItem,
     owner: Option<&str>,
 ) -> Vec<DefinitionChange> {
-    let view = definition.uses.iter().filter(|used| daybook_sink::sink_of_view(used) == Some(&definition.name[..]));
+    let view = definition
+        .uses
+        .iter()
+        .filter(|used| daybook_connector_statements::sink::sink_of_view(used) == Some(&definition.name[..]));
     view.chain([&definition.name]).map(|name| set_owner(shared, name.clone(), owner.map(str::to_owned))).collect()
 }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use daybook_auth::{Acl, Operation, Resource};
 use daybook_command::{DefinitionChange, DefinitionKind, DropDefinition, Grantee};
+use daybook_handle::{Definition, connection_name};
 use daybook_query::{RoleName, SqlError};
-use daybook_shards::{Definition, connection_name};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::{is_temporary, quoted, sqlstate};
 

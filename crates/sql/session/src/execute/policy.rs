@@ -9,8 +9,8 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{Expr, Value};
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DropDefinition, Grantee, Privilege};
+use daybook_handle::{DefinitionKind, policy_name};
 use daybook_query::{CreatePolicy, PolicyClauses, RoleName, SqlError, build};
-use daybook_shards::{DefinitionKind, policy_name};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{PUBLIC, is_temporary, sqlstate};
 

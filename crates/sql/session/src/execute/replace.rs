@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DefinitionChange};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
+use daybook_handle::{DefinitionKind, ShardClient};
 use daybook_query::SqlError;
-use daybook_shards::{DefinitionKind, ShardClient};
-use daybook_sink::{SinkDefinition, SinkInput};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
@@ -106,7 +106,7 @@ pub(super) async fn refuse_dropped_loss(
         dropped_relations(&definitions, changes).into_iter().partition(|dropped| dropped.is_stored_table());
     for view in views {
         let name = view.name.clone();
-        let sink = daybook_sink::sink_of_view(&name);
+        let sink = daybook_connector_statements::sink::sink_of_view(&name);
         if sink.is_some_and(|sink| reads_no_query(sink, &definitions) || session.shared.views.copies_rows(&name)) {
             continue;
         }

@@ -1,7 +1,7 @@
 //! SHOW TABLES, SHOW VIEWS, SHOW CREATE and DESCRIBE. What the user may not describe does not exist for them.
 
+use daybook_handle::{DefinitionKind, connection_name};
 use daybook_query::SqlError;
-use daybook_shards::{DefinitionKind, connection_name};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{is_temporary, sqlstate, stored_name};
 

@@ -13,11 +13,11 @@ use daybook_command::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
     DropDefinition,
 };
-use daybook_query::{CreateView, SqlError, StoredQuery};
-use daybook_shards::connection_name;
-use daybook_sink::{
+use daybook_connector_statements::sink::{
     SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, WaitToken,
 };
+use daybook_handle::connection_name;
+use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, query_of_sink, stored_text, used_connection};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;

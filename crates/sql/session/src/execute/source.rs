@@ -13,10 +13,10 @@ use daybook_command::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
     DropDefinition,
 };
-use daybook_query::SqlError;
-use daybook_source::{
+use daybook_connector_statements::source::{
     Alteration, DatabaseSource, InquiryAction, Promotion, SourceDefinition, SourceInquiry, SourceState, SourceStatement,
 };
+use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, RulesVersion};

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use daybook_catalog::Topic;
 use daybook_command::{CreateDefinition, DefinitionKind, DropDefinition};
-use daybook_relation::TableDefinition;
-use daybook_shards::Definition;
+use daybook_handle::Definition;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_table::TableDefinition;
+use daybook_table::write::{ROW_BYTES_MAX, in_background};
 use daybook_text::{TEMPORARY_PREFIX, is_temporary};
 use daybook_types::{TopicId, TopicName};
-use daybook_write::{ROW_BYTES_MAX, in_background};
 
 use self::limits::{exceeds_temporary_bytes, temporary_usage};
 use super::pending::change_definition;

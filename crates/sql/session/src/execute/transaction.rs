@@ -2,8 +2,8 @@
 
 pub(crate) mod lifecycle;
 
+use daybook_table::write::Writes;
 use daybook_text::sqlstate;
-use daybook_write::Writes;
 
 use self::lifecycle::{discard_work, keep_default_modes, set_modes};
 use super::setting::{adopt_settings, change_setting, end_settings};

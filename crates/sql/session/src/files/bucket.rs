@@ -11,7 +11,7 @@ use std::time::Duration;
 use datafusion::object_store::path::Path;
 use datafusion::object_store::{self, GetOptions, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt};
 use daybook_bucket::{ObjectClient, ObjectError, PART_BYTES};
-use daybook_sink::SinkOptions;
+use daybook_connector_statements::sink::SinkOptions;
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
 use tokio::runtime::Handle;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use datafusion::arrow::array::StringArray;
 use daybook_query::FileFormat;
-use daybook_relation::{Column, CreateTable};
+use daybook_table::{Column, CreateTable};
 use daybook_text::sqlstate;
 use daybook_value::files::{Notation, common_type, type_of_text};
 use percent_encoding::percent_decode_str;

@@ -13,10 +13,10 @@ use datafusion::parquet::basic::Compression;
 use datafusion::parquet::file::properties::WriterProperties;
 use daybook_auth::{Identity, Resource};
 use daybook_query::to_sql_error;
+use daybook_table::write::in_background;
 use daybook_text::sqlstate;
 use daybook_value::files::{stored_rows, types_of_texts};
 use daybook_value::{Cells, CopyLines, EncodeError, Zone};
-use daybook_write::in_background;
 use futures::TryStreamExt;
 
 use super::failure::with_path;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use daybook_bucket::Provider;
 use daybook_command::DefinitionKind;
-use daybook_sink::{ConnectionDefinition, ConnectionKind, SinkDefinition};
+use daybook_connector_statements::sink::{ConnectionDefinition, ConnectionKind, SinkDefinition};
 use daybook_text::sqlstate;
 
 use super::bucket::Bucket;

@@ -1,7 +1,7 @@
 //! The options of `read_parquet`, `read_csv` and `read_json`. They have the names that DuckDB and PostgreSQL's COPY use.
 
+use daybook_connector_statements::sink::SinkOptions;
 use daybook_query::{FileCall, FileFormat};
-use daybook_sink::SinkOptions;
 
 use crate::SqlError;
 

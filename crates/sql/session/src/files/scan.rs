@@ -25,8 +25,8 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
 use daybook_query::FileFormat;
+use daybook_table::write::{RowError, assign};
 use daybook_text::sqlstate;
-use daybook_write::{RowError, assign};
 
 use super::columns::{apparent_type, check_fits, total_bytes};
 use super::failure::{Failure, with_path};

@@ -12,10 +12,10 @@ use datafusion::datasource::TableType;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown};
 use datafusion::physical_plan::ExecutionPlan;
 use daybook_query::FileCall;
-use daybook_relation::Column;
+use daybook_table::Column;
+use daybook_table::write::assign;
 use daybook_text::sqlstate;
 use daybook_value::Zone;
-use daybook_write::assign;
 
 use super::columns::{self, ColumnTypes};
 use super::location::{Access, FileLocation};

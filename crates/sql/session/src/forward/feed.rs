@@ -1,8 +1,8 @@
 //! The events of a subscription that runs on another member.
 
 use datafusion::arrow::datatypes::SchemaRef;
+use daybook_handle::ShardClient;
 use daybook_query::SqlError;
-use daybook_shards::ShardClient;
 
 use super::RemoteStatement;
 use super::connection::Call;

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use daybook_shards::DefinitionId;
+use daybook_handle::DefinitionId;
 use daybook_types::{Lsn, NodeId};
 use daybook_view::Location;
 use parking_lot::Mutex;

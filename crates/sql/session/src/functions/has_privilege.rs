@@ -9,8 +9,8 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarFunctionArgs;
 use daybook_auth::{Identity, Operation, Privilege, Resource, ResourceType};
+use daybook_handle::DefinitionKind;
 use daybook_query::{CreateFunction, SqlError};
-use daybook_shards::DefinitionKind;
 use daybook_text::parse_dotted;
 
 use super::{external, is_text};

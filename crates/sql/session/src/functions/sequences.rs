@@ -12,8 +12,8 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{Expr, LogicalPlan, ScalarFunctionArgs};
 use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DefinitionChange, Privilege, SequenceValue};
+use daybook_handle::DefinitionKind;
 use daybook_query::{SqlError, to_sql_error, visit_plan_expressions};
-use daybook_shards::DefinitionKind;
 use daybook_text::{is_temporary, parse_name, quoted, sqlstate};
 
 use super::external;

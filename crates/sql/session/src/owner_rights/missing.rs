@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use daybook_auth::{Identity, Operation, Resource};
 use daybook_command::Privilege;
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
+use daybook_handle::{Definition, DefinitionKind, Definitions};
 use daybook_query::{DirectInputs, FindFunction, SqlError};
-use daybook_relation::{TableDefinition, schema_type_of_option};
-use daybook_shards::{Definition, DefinitionKind, Definitions};
-use daybook_sink::{SinkDefinition, SinkInput};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_row_security};
+use daybook_table::{TableDefinition, schema_type_of_option};
 
 use super::described;
 use crate::internal_relations::is_replacement;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use daybook_auth::{Grantee, Privilege};
-use daybook_shards::{Definition, Definitions, property_key};
+use daybook_handle::{Definition, Definitions, property_key};
 
 use crate::statement::ObjectClass;
 

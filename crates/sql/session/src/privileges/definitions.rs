@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use daybook_auth::{Identity, Operation, Privilege, Resource, ResourceType};
+use daybook_handle::{Definition, DefinitionKind};
 use daybook_query::SqlError;
-use daybook_shards::{Definition, DefinitionKind};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::{PUBLIC, is_temporary, quoted};
 use daybook_view::Draft;

@@ -1,9 +1,9 @@
 //! The kinds of data for which a reader needs a right, and whether row policies restrict a reader.
 
 use daybook_auth::Identity;
-use daybook_relation::TableDefinition;
-use daybook_shards::Definition;
+use daybook_handle::Definition;
 use daybook_sql_catalog::{SqlCatalog, has_forced_row_security, has_row_security};
+use daybook_table::TableDefinition;
 
 /// Data that a statement reads.
 #[derive(Clone, Debug, PartialEq, Eq)]

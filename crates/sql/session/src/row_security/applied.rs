@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use daybook_auth::{AccessState, Identity};
-use daybook_shards::DefinitionKind;
+use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_row_security};
 
 use crate::names::SessionNames;

@@ -9,8 +9,8 @@ use datafusion::sql::sqlparser::ast::{
     DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectNamePart, Value,
 };
 use daybook_auth::Identity;
+use daybook_handle::DefinitionKind;
 use daybook_query::{Named, Names, PolicyCommand, RowFilter, SqlError, build};
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, has_row_security};
 use daybook_text::sqlstate;
 

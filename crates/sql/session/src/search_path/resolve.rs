@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use daybook_command::DefinitionKind;
+use daybook_connector_statements::sink::{SinkAction, SinkDefinition, SinkInput, SinkStatement};
 use daybook_query::{CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery};
-use daybook_relation::CreateTable;
-use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkStatement};
 use daybook_sql_catalog::scope_of_defaults;
+use daybook_table::CreateTable;
 use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, Scope, TEMPORARY, is_temporary, sqlstate, stored_name};
 
 use super::{SearchPath, schema_exists, unknown_schema};

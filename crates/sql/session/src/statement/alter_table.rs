@@ -1,8 +1,8 @@
 //! The actions of `ALTER TABLE` that change columns and constraints.
 
 use daybook_query::SqlError;
-use daybook_relation::UniqueConstraint;
 use daybook_sql_catalog::{IndexDefinition, IndexKind};
+use daybook_table::UniqueConstraint;
 use daybook_text::{Token, TokenCursor};
 
 use super::write::take;

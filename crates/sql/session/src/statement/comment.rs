@@ -1,8 +1,8 @@
 //! `COMMENT ON`.
 
 use daybook_command::DefinitionKind;
+use daybook_handle::connection_name;
 use daybook_query::{CreateFunction, SqlError};
-use daybook_shards::connection_name;
 use daybook_text::{QualifiedName, Token, TokenCursor, sqlstate};
 
 /// `COMMENT ON kind name IS 'text' | NULL`.

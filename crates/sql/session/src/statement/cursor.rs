@@ -1,7 +1,7 @@
 //! DECLARE, FETCH, MOVE and CLOSE.
 
+use daybook_connector_statements::source::SourceKind;
 use daybook_query::SqlError;
-use daybook_source::SourceKind;
 use daybook_text::{TokenCursor, sqlstate};
 
 use super::{Kind, Statement};

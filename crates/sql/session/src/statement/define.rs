@@ -1,7 +1,7 @@
 //! CREATE and DROP.
 
+use daybook_connector_statements::source::SourceKind;
 use daybook_query::{CreateFunction, CreateView, RoleName, SqlError};
-use daybook_source::SourceKind;
 use daybook_sql_catalog::IndexKind;
 use daybook_text::{QualifiedName, Token, TokenCursor, is_keyword};
 

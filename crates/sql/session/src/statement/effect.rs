@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use daybook_command::DefinitionKind;
-use daybook_sink::SinkAction;
-use daybook_source::InquiryAction;
+use daybook_connector_statements::sink::SinkAction;
+use daybook_connector_statements::source::InquiryAction;
 
 use super::{Alter, AlterAction, CursorStatement, Kind, RoleStatement, SettingStatement, Statement};
 

@@ -220,7 +220,7 @@ fn target(words: &mut TokenCursor<'_>, privileges: &[String], revokes: bool) -> 
         return Ok(GrantTarget::Objects(Objects { names, ..objects(ObjectClass::Schema)? }));
     }
     if accept_type(words, &["CONNECTION"]) {
-        let names = identifiers(words)?.iter().map(|name| daybook_shards::connection_name(name)).collect();
+        let names = identifiers(words)?.iter().map(|name| daybook_handle::connection_name(name)).collect();
         return Ok(GrantTarget::Objects(Objects { names, ..objects(ObjectClass::Connection)? }));
     }
     if accept_type(words, &["DATABASE"]) {

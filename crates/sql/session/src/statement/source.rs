@@ -1,7 +1,7 @@
 //! Statements for sources and for tables created from them.
 
+use daybook_connector_statements::source::{SourceKind, SourceStatement, TableName};
 use daybook_query::SqlError;
-use daybook_source::{SourceKind, SourceStatement, TableName};
 use daybook_text::{QualifiedName, Token, TokenCursor};
 
 use super::Kind;

@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 
 use daybook_auth::AccessState;
 use daybook_catalog::Catalog;
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_relation::TableDefinition;
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::SqlCatalog;
+use daybook_table::TableDefinition;
 use daybook_text::sqlstate;
 
 use crate::names::SessionNames;

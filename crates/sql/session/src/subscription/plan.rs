@@ -14,11 +14,11 @@ use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, TableScan};
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::optimize_for_maintenance;
+use daybook_handle::PastPosition;
 use daybook_query::{
     Names, QueryContext, SqlError, StoredQuery, TimeCondition, finish_view_plan, transform_plan, uses_clock,
     visit_plan_expressions,
 };
-use daybook_shards::PastPosition;
 use daybook_sql_catalog::Binding;
 use daybook_types::{Lsn, Timelines};
 use daybook_view::{TemporaryView, ViewHandle};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use daybook_command::DefinitionId;
 use daybook_sql_catalog::{CatalogItem, IndexPart};
-use daybook_write::Table;
+use daybook_table::write::Table;
 
 use crate::SqlError;
 use crate::execute::write::unique_claims::unique_indexes;

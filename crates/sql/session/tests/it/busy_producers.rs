@@ -6,7 +6,7 @@ use std::time::Duration;
 use daybook_auth::AccessState;
 use daybook_catalog::Catalog;
 use daybook_command::{Acknowledged, Command, Outcome};
-use daybook_shards::{Answer, Definitions, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection};
+use daybook_handle::{Answer, Definitions, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection};
 use daybook_types::{Lsn, RulesVersion, ShardId, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -55,7 +55,7 @@ impl ShardConnection for Gated {
         watch_definitions -> watch::Receiver<Arc<Definitions>>;
         erasures -> Arc<Erasures>;
         watch_erasures -> watch::Receiver<Arc<Erasures>>;
-        member_roles -> Arc<daybook_shards::MemberRoles>;
+        member_roles -> Arc<daybook_handle::MemberRoles>;
         applied -> Lsn;
         watch_applied -> watch::Receiver<Lsn>;
         trim_count -> u64;

@@ -1,6 +1,6 @@
 //! Conditions on every type give the same rows with and without the column cache, and skip chunks.
 
-use daybook_column_cache::CacheOptions;
+use daybook_table::column_cache::CacheOptions;
 
 use crate::changing_views::wait_for;
 use crate::harness::{Client, Node};

@@ -1,4 +1,4 @@
-//! Local files in queries and in `COPY … TO`. The crate `daybook-tables` tests them with S3 and with a sink.
+//! Local files in queries and in `COPY … TO`. The crate `daybook-test-system` tests them with S3 and with a sink.
 
 mod parquet;
 mod rights;
@@ -6,8 +6,8 @@ mod text;
 
 use std::path::PathBuf;
 
+use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy};
 use daybook_session::{FileOptions, SqlOptions};
-use daybook_sink::{ConnectionKind, ConnectorPolicy};
 use daybook_types::RulesVersion;
 use tempfile::TempDir;
 
@@ -55,7 +55,7 @@ impl Lake {
     async fn columns(&mut self, from: &str) -> String {
         let schema = self.client.schema(&format!("SELECT * FROM {from}")).await;
         let columns =
-            schema.fields().iter().map(|field| format!("{} {}", field.name(), daybook_write::type_name(field)));
+            schema.fields().iter().map(|field| format!("{} {}", field.name(), daybook_table::write::type_name(field)));
         Vec::from_iter(columns).join(", ")
     }
 

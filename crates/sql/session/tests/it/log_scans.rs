@@ -1,10 +1,10 @@
 //! Scans of tables that only grow: what their conditions omit, and what their chunks replace.
 
 use datafusion::scalar::ScalarValue;
-use daybook_column_cache::CacheOptions;
 use daybook_command::{AppendBatch, DeleteTopic, TrimPartition};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_session::SqlOptions;
+use daybook_table::column_cache::CacheOptions;
 use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId};
 
 use crate::harness::{Client, Node};

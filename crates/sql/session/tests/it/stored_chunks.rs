@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use daybook_column_cache::CacheOptions;
 use daybook_command::Erase;
-use daybook_shards::{Erasure, ErasureRule, Selector};
+use daybook_handle::{Erasure, ErasureRule, Selector};
+use daybook_table::column_cache::CacheOptions;
 
 use crate::changing_views::wait_for;
 use crate::harness::{Client, Node, ORDERS};

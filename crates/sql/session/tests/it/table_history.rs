@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use daybook_auth::PutUser;
 use daybook_command::{AppendBatch, CompactedTo, Erase, Outcome};
+use daybook_handle::{Erasure, ErasureRule, Selector};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_session::Answer;
-use daybook_shards::{Erasure, ErasureRule, Selector};
 use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId};
 
 use crate::changing_views::trim;

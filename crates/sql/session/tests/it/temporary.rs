@@ -2,8 +2,8 @@
 
 use daybook_auth::PutUser;
 use daybook_command::Erase;
+use daybook_handle::{Erasure, ErasureRule, Selector};
 use daybook_session::SqlOptions;
-use daybook_shards::{Erasure, ErasureRule, Selector};
 use daybook_types::RulesVersion;
 
 use crate::harness::{Node, ORDERS};

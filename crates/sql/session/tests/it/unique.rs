@@ -4,8 +4,8 @@ use daybook_command::{
     AppendBatch, AppendRefusal, AppendToTransaction, EndTransaction, Erase, InitProducer, ReadOnlyTopic,
     TransactionalProducer,
 };
+use daybook_handle::{Erasure, ErasureRule, Selector};
 use daybook_record::{BatchBuilder, Compression, join_transaction};
-use daybook_shards::{Erasure, ErasureRule, Selector};
 use daybook_types::{PartitionId, PartitionIndex, RulesVersion, TransactionalId};
 
 use crate::constraints::copy;

@@ -8,8 +8,8 @@ use datafusion::arrow::array::{AsArray, BooleanArray, BooleanBufferBuilder};
 use datafusion::arrow::buffer::{BooleanBuffer, Buffer};
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::Int32Type;
-use daybook_codec::Codec;
-use daybook_column_cache::{Batches, CacheError, Chunk, ChunkSet};
+use daybook_table::column_cache::{Batches, CacheError, Chunk, ChunkSet};
+use daybook_types::codec::Codec;
 use hashbrown::HashMap;
 use xxhash_rust::xxh3::xxh3_64;
 

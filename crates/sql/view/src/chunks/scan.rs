@@ -11,8 +11,8 @@ use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::stats::Precision;
 use datafusion::common::{ColumnStatistics, DataFusionError, ScalarValue};
-use daybook_column_cache::{Batches, CacheError, Chunk, ChunkSet, Part};
 use daybook_query::SqlError;
+use daybook_table::column_cache::{Batches, CacheError, Chunk, ChunkSet, Part};
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use daybook_column_cache::{CachedRelation, ChunkSet, Progress, SetIdentity};
+use daybook_table::column_cache::{CachedRelation, ChunkSet, Progress, SetIdentity};
 
 use super::RelationChunks;
 use super::range_chunks::ChunksById;

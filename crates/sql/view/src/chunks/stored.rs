@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use daybook_codec::{Codec, Reader};
-use daybook_column_cache::ColumnCache;
 use daybook_kv::{Table, TablesBatch};
-use daybook_relation::Relation;
+use daybook_table::Relation;
+use daybook_table::column_cache::ColumnCache;
 use daybook_types::Lsn;
+use daybook_types::codec::{Codec, Reader};
 
 use super::RelationChunks;
 use super::change_log::{ChangeLog, entries};
@@ -54,8 +54,8 @@ impl RelationChunks {
         erased: Option<Lsn>,
     ) -> Result<Arc<Self>, RunError> {
         let bytes = meta.get(CHUNKS).map_err(lost)?.filter(|_| cache.options().disk_bytes_max > 0);
-        let stored =
-            bytes.and_then(|bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredRanges>).ok());
+        let stored = bytes
+            .and_then(|bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredRanges>).ok());
 
         let ranges = match stored.filter(|stored| stored.lsn == lsn && stored.progress == progress.encode()) {
             Some(stored) => ChunkRanges::new(stored.ranges.into_iter().map(StoredRange::restore).collect()),
@@ -102,7 +102,9 @@ impl RelationChunks {
             return batch.remove(meta, CHUNKS).map_err(state_failed);
         }
         let stored = StoredRanges { lsn, progress: progress.encode().into(), ranges };
-        batch.put(meta, CHUNKS, daybook_codec::encode(FORMAT_VERSION, |out| out.put(&stored))).map_err(state_failed)
+        batch
+            .put(meta, CHUNKS, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&stored)))
+            .map_err(state_failed)
     }
 }
 

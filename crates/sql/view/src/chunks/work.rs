@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use datafusion::arrow::array::{Int32Array, RecordBatch};
-use daybook_column_cache::{CacheError, Chunk, ChunkSet, ChunkWriter, Progress};
+use daybook_table::column_cache::{CacheError, Chunk, ChunkSet, ChunkWriter, Progress};
 use daybook_types::Lsn;
 use hashbrown::HashSet;
 

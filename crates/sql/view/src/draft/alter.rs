@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_command::{DefinitionChange, DefinitionRefusal};
+use daybook_handle::{Definition, DefinitionKind, SQL_ONLY_TOPIC_KEY};
 use daybook_query::SqlError;
-use daybook_relation::{TableDefinition, refuse_renamed_fields};
-use daybook_shards::{Definition, DefinitionKind, SQL_ONLY_TOPIC_KEY};
 use daybook_sql_catalog::{
     Binding, CatalogItem, Commented, IndexDefinition, IndexPart, MEMBERS_OPTION, check_label, conversion_change,
     index_change, indexes_of, label_change, label_of_index,
 };
+use daybook_table::{TableDefinition, refuse_renamed_fields};
 use daybook_text::{is_temporary, sqlstate};
 
 use super::{Draft, DraftError};

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_command::{DefinitionChange, DefinitionId, DefinitionRefusal};
+use daybook_connector_statements::sink::SinkDefinition;
+use daybook_handle::DefinitionKind;
 use daybook_query::{SqlError, StoredQuery, relation_names};
-use daybook_shards::DefinitionKind;
-use daybook_sink::SinkDefinition;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{NewNames, sqlstate};
 

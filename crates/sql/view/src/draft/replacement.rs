@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
-use daybook_shards::DefinitionKind;
+use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::{Binding, CatalogItem, Origin, SqlCatalog, UNCOMMITTED};
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::Lsn;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use datafusion::sql::sqlparser::ast::{Expr, SelectItem, Value};
+use daybook_handle::DefinitionKind;
 use daybook_query::{SqlError, build};
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
@@ -26,7 +26,7 @@ impl Draft {
         let rows = build::subquery(select.tree()?, "input");
         let mut uses = self.planner().uses_of(build::select(list, vec![rows], None))?;
         uses.extend(stored.uses.iter().find(|used| **used == sink.view_name()).cloned());
-        uses.extend(sink.connection.as_deref().map(daybook_shards::connection_name));
+        uses.extend(sink.connection.as_deref().map(daybook_handle::connection_name));
         self.store(stored, stored.current_text().to_owned(), uses)
     }
 

@@ -3,8 +3,8 @@
 //! Invariant: a change for the log neither names a temporary object nor depends on one.
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange};
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
 use daybook_text::{is_temporary, sqlstate};
 
 /// False if only the session keeps the change. Fails if the change would connect the log to a temporary object.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_relation::TableDefinition;
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::UNCOMMITTED;
+use daybook_table::TableDefinition;
 use daybook_types::TopicId;
 
 use super::{Draft, DraftError};

@@ -27,9 +27,9 @@ use daybook_query::{
     select_from_rows, to_sql_error,
 };
 use daybook_sql_catalog::IndexPart;
+use daybook_table::write::{KeyHash, UniqueKey};
 use daybook_text::sqlstate;
 use daybook_value::{Cells, Zone, write_text};
-use daybook_write::{KeyHash, UniqueKey};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 

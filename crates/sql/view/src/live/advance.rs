@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use daybook_dataflow::{Input, SourceId, ZBatch};
+use daybook_handle::{VisibleError, VisibleRecords};
 use daybook_record::DecodedRecords;
-use daybook_relation::LastRecords;
-use daybook_shards::{VisibleError, VisibleRecords};
+use daybook_table::LastRecords;
 use daybook_types::{Lsn, Offset, PartitionId};
 use parking_lot::Mutex;
 

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use daybook_catalog::Catalog;
 use daybook_dataflow::{Input, KeyedChange, Origin, SourceId, ZBatch};
+use daybook_handle::{Cut, MissedOffsets, NearestCut, PartitionCut, PastPosition};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_record::DecodedRecords;
-use daybook_relation::{Decoder, Rejected, Relation};
-use daybook_shards::{Cut, MissedOffsets, NearestCut, PartitionCut, PastPosition};
+use daybook_table::{Decoder, Rejected, Relation};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
 use self::clock::RequestedTick;
@@ -284,7 +284,7 @@ impl<'a> LiveInput<'a> {
             }
             let changed = match decoded.changes {
                 Some(changes) => {
-                    let keyed = |change: daybook_relation::Change| KeyedChange {
+                    let keyed = |change: daybook_table::Change| KeyedChange {
                         key: change.key,
                         row: change.row,
                         partition: partition.index.0,

@@ -120,7 +120,7 @@ impl<'a> LiveOutput<'a> {
         drop(outbox);
 
         let shared = &self.context.shared;
-        if must_wait && !has_waited && daybook_shards::is_new_error(&format_args!("outbox of {}", shared.name())) {
+        if must_wait && !has_waited && daybook_handle::is_new_error(&format_args!("outbox of {}", shared.name())) {
             tracing::warn!(
                 view = %shared.name(),
                 "the rows that wait for a sink exceed sql.held_changes_bytes_max, so its query waits until they are delivered"

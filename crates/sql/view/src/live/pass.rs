@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use daybook_shards::{Cut, PartitionCut};
+use daybook_handle::{Cut, PartitionCut};
 use daybook_types::{Lsn, PartitionId, TopicId};
 
 use super::Live;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use daybook_dataflow::{CompileError, Dataflow, Failure, Input, KeyedChange, SourceId, StateTables, ZBatch};
 use daybook_kv::{Tables, TablesBatch};
 use daybook_query::WatermarkKey;
-use daybook_relation::LastRecords;
+use daybook_table::LastRecords;
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 

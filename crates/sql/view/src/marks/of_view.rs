@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_command::WatermarkId;
-use daybook_shards::{Cut, ShardClient};
+use daybook_handle::{Cut, ShardClient};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::Lsn;
 

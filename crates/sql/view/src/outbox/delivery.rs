@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_shards::ViewReport;
+use daybook_handle::ViewReport;
 use daybook_types::{Lsn, NodeId};
 
 use super::Outbox;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use daybook_shards::{DefinitionKind, MemberReport, Presence, ViewReport};
-use daybook_sink::sink_of_view;
+use daybook_connector_statements::sink::sink_of_view;
+use daybook_handle::{DefinitionKind, MemberReport, Presence, ViewReport};
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::NodeId;
 use serde::{Deserialize, Serialize};

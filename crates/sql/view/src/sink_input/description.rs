@@ -2,7 +2,7 @@
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::Schema;
-use daybook_sink::ColumnDescription;
+use daybook_connector_statements::sink::ColumnDescription;
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::Lsn;
 

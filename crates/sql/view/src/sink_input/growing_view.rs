@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::SqlError;
-use daybook_relation::Relation;
+use daybook_table::Relation;
 use daybook_types::Lsn;
 
 use super::keys::RowKeys;

@@ -1,8 +1,8 @@
 //! Chooses the key of a sink from its options and its query, and the indexes that this key needs.
 
 use datafusion::arrow::datatypes::SchemaRef;
+use daybook_connector_statements::sink::SinkDefinition;
 use daybook_query::SqlError;
-use daybook_sink::SinkDefinition;
 use daybook_sql_catalog::SqlCatalog;
 
 use super::RowKeys;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_account::{Account, Owner};
+use daybook_connector_statements::sink::SinkDefinition;
 use daybook_dataflow::{Dataflow, StateTables};
+use daybook_handle::{PartitionCut, ShardClient};
 use daybook_query::SqlError;
 use daybook_record::DecodedRecords;
-use daybook_relation::{ChunkReader, Decoded, Decoder, Relation};
-use daybook_shards::{PartitionCut, ShardClient};
-use daybook_sink::SinkDefinition;
+use daybook_table::{ChunkReader, Decoded, Decoder, Relation};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId};
 

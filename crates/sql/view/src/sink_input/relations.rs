@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use daybook_shards::DefinitionKind;
-use daybook_sink::{SinkDefinition, SinkInput, sink_of_view};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput, sink_of_view};
+use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 
 /// The sinks that read the rows of the view or the table `name` by their keys.

@@ -9,7 +9,7 @@ use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use daybook_dataflow::ZBatch;
 use daybook_kv::{Tables, TablesBatch};
-use daybook_relation::{Column, TableDefinition};
+use daybook_table::{Column, TableDefinition};
 use daybook_types::Lsn;
 use xxhash_rust::xxh3::xxh3_128;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
-use daybook_relation::{FoundKeys, RecordCounts};
+use daybook_table::{FoundKeys, RecordCounts};
 use daybook_types::Lsn;
 
 use crate::{SnapshotError, ViewHandle, ViewState};

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use daybook_kv::{Tables, TablesBatch};
-use daybook_relation::{LastRecords, TableDefinition};
+use daybook_table::{LastRecords, TableDefinition};
 
 use super::earlier_changes::CommonColumns;
 use super::{TableIdentity, open_records};

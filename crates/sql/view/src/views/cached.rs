@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_column_cache::{CachedRelation, ColumnCache, SetIdentity};
+use daybook_table::column_cache::{CachedRelation, ColumnCache, SetIdentity};
 
 use super::{Inner, Views};
 use crate::LogChunks;

@@ -71,7 +71,7 @@ impl Views {
         let mut topics = Vec::new();
         for input in &shape.all_inputs {
             // The entry that creates the table also creates its topic.
-            if let daybook_relation::Relation::Table { definition, .. } = &**input
+            if let daybook_table::Relation::Table { definition, .. } = &**input
                 && definition.own_topic.is_some()
                 && definition.created == UNCOMMITTED
                 && view.topic.as_ref().is_none_or(|(topic, _)| *topic != definition.topic)

@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use daybook_command::{ChangeDefinitions, Erase};
-use daybook_shards::{Erasures, LocationReport, ShardClient};
+use daybook_handle::{Erasures, LocationReport, ShardClient};
 use daybook_types::Lsn;
 use futures::future::{Either, select};
 use uuid::Uuid;

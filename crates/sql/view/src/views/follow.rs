@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_account::{Account, Owner};
+use daybook_handle::{DefinitionId, DefinitionKind, Definitions, Presence};
 use daybook_query::SqlError;
-use daybook_relation::{Relation, TableDefinition};
-use daybook_shards::{DefinitionId, DefinitionKind, Definitions, Presence};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, retain_of};
+use daybook_table::{Relation, TableDefinition};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, NodeId};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_shards::{Definition, DefinitionId, HeldLease, LeaseKeeper};
+use daybook_handle::{Definition, DefinitionId, HeldLease, LeaseKeeper};
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::{NodeId, NodeRole};
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
-use daybook_shards::{Definitions, ShardClient};
+use daybook_handle::{Definitions, ShardClient};
 use daybook_sql_catalog::CatalogReader;
 use futures::future::{Either, select};
 use parking_lot::Mutex;

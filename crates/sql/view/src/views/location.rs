@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_shards::{DefinitionKind, MemberReport, Presence, ViewReport};
+use daybook_handle::{DefinitionKind, MemberReport, Presence, ViewReport};
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::{NodeId, NodeRole};
 

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use daybook_shards::{DefinitionId, MemberReport, Presence, ViewReport};
+use daybook_handle::{DefinitionId, MemberReport, Presence, ViewReport};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::{Lsn, NodeId};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_shards::{DefinitionId, Presence};
+use daybook_handle::{DefinitionId, Presence};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 
 use super::{Inner, Running};

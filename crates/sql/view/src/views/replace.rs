@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use daybook_handle::{DefinitionKind, ViewReport};
 use daybook_query::Finality;
-use daybook_relation::Relation;
-use daybook_shards::{DefinitionKind, ViewReport};
 use daybook_sql_catalog::{Binding, SqlCatalog};
+use daybook_table::Relation;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::NodeId;
 

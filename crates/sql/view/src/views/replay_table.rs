@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use datafusion::arrow::array::RecordBatch;
+use daybook_handle::{Cut, PartitionCut};
 use daybook_kv::{Tables, TablesBatch, TablesOptions};
 use daybook_query::SqlError;
-use daybook_relation::{LastRecords, TableDefinition};
-use daybook_shards::{Cut, PartitionCut};
+use daybook_table::{LastRecords, TableDefinition};
 use daybook_text::sqlstate;
 
 use super::Views;

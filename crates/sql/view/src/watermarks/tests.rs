@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use daybook_relation::Watermark;
+use daybook_table::Watermark;
 
 use super::watermark_us;
 

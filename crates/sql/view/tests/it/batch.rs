@@ -6,10 +6,10 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::collect;
+use daybook_handle::{Cut, DefinitionKind, ShardClient, ShardHandle};
 use daybook_query::{Finality, Named, Names, QueryContext, SqlError, WatermarkKey};
-use daybook_relation::{Relation, RelationTable, watermark_id};
-use daybook_shards::{Cut, DefinitionKind, ShardClient, ShardHandle};
 use daybook_sql_catalog::SqlCatalog;
+use daybook_table::{Relation, RelationTable, watermark_id};
 
 #[derive(Debug)]
 struct AsOf {

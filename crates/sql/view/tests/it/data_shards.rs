@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use daybook_command::{AlterTopicConfigs, PlanShard};
-use daybook_shards::{RemoteReplicas, ReplicaAnswer, ReplicaRead};
+use daybook_handle::{RemoteReplicas, ReplicaAnswer, ReplicaRead};
 use daybook_types::{NodeId, PartitionId, ShardId};
 use tokio::sync::watch;
 

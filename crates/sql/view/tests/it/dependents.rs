@@ -4,7 +4,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_command::{
     AlterDefinition, AlterTopicConfigs, ChangeDefinitions, CompactedTo, DefinitionKind, TrimPartition, UpgradeRules,
 };
-use daybook_source::{CapturedTable, SourceColumn, TableName, UpstreamTable};
+use daybook_connector_statements::source::{CapturedTable, SourceColumn, TableName, UpstreamTable};
 use daybook_types::{Offset, RulesVersion};
 use daybook_view::{Draft, ViewOptions};
 

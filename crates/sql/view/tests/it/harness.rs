@@ -9,10 +9,10 @@ use daybook_command::{
     AppendBatch, AppendToTransaction, Applied, Command, CreateDefinition, CreateTopic, DefinitionKind, DropDefinition,
     EndTransaction, InitProducer, Outcome, TransactionalProducer, UpgradeRules,
 };
+use daybook_handle::ShardHandle;
 use daybook_query::CreateView;
 use daybook_record::{BatchBuilder, Compression};
-use daybook_relation::TableDefinition;
-use daybook_shards::ShardHandle;
+use daybook_table::TableDefinition;
 use daybook_test_shard::TestShard;
 use daybook_types::{
     Lsn, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, TopicName,

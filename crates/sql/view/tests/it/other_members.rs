@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_command::{MemberInfo, PutMember, TrimPartition};
-use daybook_shards::MemberReport;
+use daybook_handle::MemberReport;
 use daybook_types::{NodeId, Offset, RulesVersion};
 use daybook_view::{OtherMembers, ViewOptions};
 use tokio::sync::mpsc;

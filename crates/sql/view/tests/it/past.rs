@@ -1,7 +1,7 @@
 //! Reads as of an earlier LSN, in the retained window and out of it.
 
 use daybook_command::TrimPartition;
-use daybook_shards::{NearestCut, PastPosition};
+use daybook_handle::{NearestCut, PastPosition};
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::{SnapshotError, ViewOptions};
 

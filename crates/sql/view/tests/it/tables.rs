@@ -1,7 +1,7 @@
 //! Tables with keys as stored relations, and the changes that their views hold.
 
 use daybook_command::{AlterTopicConfigs, ChangeDefinitions, CompactedTo, TrimPartition};
-use daybook_shards::{PartitionCut, VisibleError};
+use daybook_handle::{PartitionCut, VisibleError};
 use daybook_types::{Lsn, Offset, TopicId};
 use daybook_view::{Copies, HeldOffsets, Retain, RetentionHolds, ViewOptions};
 
@@ -330,7 +330,7 @@ async fn a_cut_is_unreadable_after_a_compaction_of_its_open_transaction() {
     node.end(&producer, true).await;
     node.propose(CompactedTo { partition: id(topic, 0), to: Offset(2), done_to: Offset(0) }.into()).await;
 
-    let shard = daybook_shards::ShardClient::from(node.shard.clone());
+    let shard = daybook_handle::ShardClient::from(node.shard.clone());
     let cut = node.shard.cut_at(open).unwrap();
     let mut records = shard.visible(id(topic, 0), &PartitionCut::default(), cut.partition(id(topic, 0)).unwrap());
     assert!(matches!(records.next(), Some(Err(VisibleError::Compacted { .. }))));

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use daybook_test_server::{Launch, binary};
+use daybook_test_harness::{Launch, binary};
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub struct Server(daybook_test_server::Server);
+pub struct Server(daybook_test_harness::Server);
 
 impl Server {
     pub fn start(data: &Path) -> Self {

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_apply::ShardState;
+use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_command::{AppendBatch, Command, CreateTopic, Entry};
+use daybook_handle::ShardHandle;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::ShardHandle;
-use daybook_state_machine::{EntryId, StateMachine};
+use daybook_state::apply::ShardState;
 use daybook_types::{Lsn, NodeId, PartitionId, PartitionIndex, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_wal::{Options as WalOptions, SyncPolicy};
 use daybook_world::{Disk, RealClock, RealDisk};

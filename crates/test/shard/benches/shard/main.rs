@@ -2,7 +2,7 @@
 
 mod fixture;
 
-use daybook_state_machine::{EntryId, StateMachine};
+use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, Offset, Term};
 use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use daybook_command::{CreateTopic, Tick};
-use daybook_shards::ShardClient;
+use daybook_handle::ShardClient;
 use daybook_types::TopicName;
 use daybook_upkeep::{Options, Worker};
 use daybook_world::Clock;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::{AlterTopicConfigs, AppendBatch, CreateTopic};
+use daybook_handle::{PartitionCut, ShardClient, ShardHandle, VisibleError};
 use daybook_record::{BatchBuilder, Compression};
-use daybook_shards::{PartitionCut, ShardClient, ShardHandle, VisibleError};
 use daybook_types::{PartitionId, PartitionIndex, ShardId, TimestampMs, TopicId, TopicName};
 
 use crate::{TestReplica, TestShard};

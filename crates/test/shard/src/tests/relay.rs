@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use daybook_command::{AppendBatch, AppendRefusal, Inbox, ProposalSender, ProposeError, StageBatch};
-use daybook_shards::{ShardHandle, Staging};
+use daybook_handle::{ShardHandle, Staging};
 use daybook_types::{Offset, PartitionId};
 
 use super::harness::{DATA, SPREAD, batch, partition, placed, start, visible};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use daybook_command::{
     AppendToTransaction, CompactedTo, EndTransaction, InitProducer, PlanShard, TransactionalProducer, TrimPartition,
 };
-use daybook_record::{BatchBuilder, Compression};
-use daybook_shards::{
+use daybook_handle::{
     Isolation, QueryError, ReadError, RemoteReplicas, ReplicaAnswer, ReplicaRead, ShardClient, ShardHandle,
 };
+use daybook_record::{BatchBuilder, Compression};
 use daybook_types::{NodeId, Offset, PartitionId, ShardId, TimestampMs, TransactionalId};
 
 use super::harness::{DATA, SPREAD, append, configure, partition, placed, start, visible};

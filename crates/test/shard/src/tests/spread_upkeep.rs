@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_command::Command;
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::Offset;
 use daybook_upkeep::{HeldRecords, Options, Worker};
 use tokio::task::{JoinHandle, spawn_blocking};

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use daybook_client::http::Client;
 use daybook_client::output::{counted, print_json, print_line};
 use daybook_client::session::Session;
-use daybook_member::{CanStop, ClusterStatus};
+use daybook_node::member::{CanStop, ClusterStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

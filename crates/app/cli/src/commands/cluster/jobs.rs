@@ -6,7 +6,7 @@ use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{Table, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_distance::duration_text;
-use daybook_member::{JobRow, JobRowState};
+use daybook_node::member::{JobRow, JobRowState};
 use indicatif::HumanBytes;
 
 use super::cell;

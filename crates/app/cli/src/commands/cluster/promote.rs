@@ -7,7 +7,7 @@ use clap::Args;
 use daybook_client::http::Client;
 use daybook_client::output::{print_json, print_line, time_text};
 use daybook_client::session::Session;
-use daybook_member::{PromoteRequest, PromotionReport, PromotionState};
+use daybook_node::member::{PromoteRequest, PromotionReport, PromotionState};
 
 const ROUTE: &str = "/cluster/promote";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

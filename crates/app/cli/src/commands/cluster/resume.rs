@@ -2,7 +2,7 @@
 
 use daybook_client::output::{Column, print_json, print_line};
 use daybook_client::session::Session;
-use daybook_source::quote_identifier;
+use daybook_connector_statements::source::quote_identifier;
 use serde_json::json;
 
 use crate::commands::sql::Client;

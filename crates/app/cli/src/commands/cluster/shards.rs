@@ -12,7 +12,7 @@ use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{Table, counted, print_line};
 use daybook_client::session::Session;
 use daybook_command::REPLICAS;
-use daybook_member::{ClusterStatus, JobRowState, ShardRow};
+use daybook_node::member::{ClusterStatus, JobRowState, ShardRow};
 use indicatif::HumanBytes;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use daybook_client::http::Client;
 use daybook_client::session::Session;
-use daybook_member::{ClusterStatus, MemberRole};
+use daybook_node::member::{ClusterStatus, MemberRole};
 use serde_json::{Value, json};
 
 use super::shards::{down_text, nodes, wait};

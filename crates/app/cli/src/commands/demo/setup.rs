@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use anyhow::Context;
-use daybook_admin_api::access::AclDocument;
 use daybook_auth::{Operation, Resource, ResourceType};
 use daybook_client::http::Client;
 use daybook_client::session::Session;
 use daybook_format::Codec;
+use daybook_http_api::access::AclDocument;
 use daybook_kafka_client::{Cluster, NewTopic};
 use daybook_types::{Schema, SchemaKey, SchemaType};
 use serde_json::{Value, json};

@@ -18,7 +18,7 @@ use clap::Args;
 use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{Table, counted, print_json, print_line, printable};
 use daybook_client::session::Session;
-use daybook_member::tier_options;
+use daybook_node::member::tier_options;
 use daybook_settings::{BucketUrl, SettingValue};
 use serde::Serialize;
 

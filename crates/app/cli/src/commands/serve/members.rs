@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use daybook_client::output::print_line;
-use daybook_member::{NODE_FILE, Port, join_token, voters_of};
+use daybook_node::member::{NODE_FILE, Port, join_token, voters_of};
 use daybook_settings::{Address, SettingValue, Settings};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

@@ -1,7 +1,7 @@
 //! A table as a `CREATE TABLE` statement of Flink SQL.
 
 use arrow::datatypes::DataType;
-use daybook_relation::{Column, ColumnOrigin, Envelope, Format, TableDefinition, TimeUnit};
+use daybook_table::{Column, ColumnOrigin, Envelope, Format, TableDefinition, TimeUnit};
 
 use super::{Description, KEY_COLUMN, backquoted, general_notes, omitted, stored_type, top_level_field, type_name};
 use crate::commands::system_rows::literal;

@@ -1,7 +1,7 @@
 //! A table as a streaming DataFrame of Spark. The expression is the same in Python and in Scala.
 
 use arrow::datatypes::DataType;
-use daybook_relation::{Column, ColumnOrigin, Envelope, Format, TableDefinition, TimeUnit};
+use daybook_table::{Column, ColumnOrigin, Envelope, Format, TableDefinition, TimeUnit};
 use serde_json::json;
 
 use super::{Description, KEY_COLUMN, backquoted, general_notes, omitted, stored_type, top_level_field, type_name};

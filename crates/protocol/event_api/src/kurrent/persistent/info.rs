@@ -1,6 +1,6 @@
 //! Converts the statistics of a subscription to protocol messages.
 
-use daybook_persistent_subscription::{Connection, Info, Rate, StartFrom};
+use daybook_queues::persistent_subscription::{Connection, Info, Rate, StartFrom};
 
 use super::super::commit_position;
 use super::counts_in_all;

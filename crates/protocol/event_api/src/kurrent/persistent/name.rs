@@ -1,6 +1,6 @@
 //! Extracts the subscription name from each kind of request.
 
-use daybook_persistent_subscription::{ALL, SubscriptionName};
+use daybook_queues::persistent_subscription::{ALL, SubscriptionName};
 use tonic::Status;
 
 use super::super::error_code;

@@ -5,7 +5,7 @@
 
 use daybook_auth::{Denied, Identity, Operation, Resource};
 use daybook_event_store::{EventScope, EventStore, StreamName};
-use daybook_persistent_subscription::{FilterText, Item, Source, SubscriptionName};
+use daybook_queues::persistent_subscription::{FilterText, Item, Source, SubscriptionName};
 use tonic::Status;
 
 use super::super::error_code::denied;

@@ -6,7 +6,7 @@ use std::collections::{HashMap, VecDeque};
 
 use daybook_auth::{Identity, Operation};
 use daybook_event_store::StreamName;
-use daybook_persistent_subscription::{
+use daybook_queues::persistent_subscription::{
     ALL, Consumer, Ended, Item, ItemId, Nack, Profile, SubscriptionName, Subscriptions,
 };
 use futures::stream::{BoxStream, StreamExt};

@@ -1,6 +1,6 @@
 //! Errors of persistent subscriptions. Clients know them by code, by the metadata's `exception` and, one of them, by the text.
 
-use daybook_persistent_subscription::{Ended, JoinError, ManageError, SubscriptionName};
+use daybook_queues::persistent_subscription::{Ended, JoinError, ManageError, SubscriptionName};
 use tonic::{Code, Status};
 
 use super::super::error_code;

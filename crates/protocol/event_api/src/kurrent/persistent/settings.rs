@@ -1,6 +1,6 @@
 //! Converts client requests to subscription definitions.
 
-use daybook_persistent_subscription::{
+use daybook_queues::persistent_subscription::{
     ConsumerStrategy, Definition, FilterText, Settings, Source, StartFrom, SubscriptionName,
 };
 use tonic::Status;

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use daybook_persistent_subscription::{
+use daybook_queues::persistent_subscription::{
     ConsumerStrategy, Ended, FilterText, ItemId, JoinError, ManageError, Settings, Source, StartFrom, SubscriptionName,
 };
 use tonic::Code;

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use daybook_group_coordinator::{Generation, InstanceId, MemberId};
+use daybook_groups::{Generation, InstanceId, MemberId};
 
 use super::*;
 use crate::wire::encode;

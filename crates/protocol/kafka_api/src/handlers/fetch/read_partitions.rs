@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use daybook_auth::Operation;
 use daybook_catalog::Catalog;
-use daybook_shards::{AbortedTransaction, FileSlice, Isolation, Piece, ReadError, ShardHandle};
+use daybook_handle::{AbortedTransaction, FileSlice, Isolation, Piece, ReadError, ShardHandle};
 use daybook_types::{Offset, PartitionId};
 use daybook_world::{read_ahead, scan_step};
 use tokio::sync::oneshot;
@@ -231,7 +231,7 @@ fn read(
                     ReadError::UnknownPartition { .. }
                         | ReadError::OffsetOutOfRange { .. }
                         | ReadError::Unavailable { .. }
-                ) && daybook_shards::is_new_error(&fault)
+                ) && daybook_handle::is_new_error(&fault)
                 {
                     error!(%partition, offset = from.0, %fault, "cannot read records for a fetch");
                 }

@@ -1,7 +1,7 @@
 //! Decides for each partition of a fetch whether this member serves it, refuses it or names a nearer replica.
 
 use daybook_auth::Operation;
-use daybook_shards::ShardHandle;
+use daybook_handle::ShardHandle;
 use daybook_types::{NodeRole, Offset, PartitionId};
 
 use crate::broker::{Broker, Caller};

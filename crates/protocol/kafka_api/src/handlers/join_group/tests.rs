@@ -2,7 +2,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
 use daybook_auth::Access;
-use daybook_group_coordinator::{Generation, GroupError, InstanceId, MemberId};
+use daybook_groups::{Generation, GroupError, InstanceId, MemberId};
 use daybook_test_shard::TestShard;
 
 use super::*;

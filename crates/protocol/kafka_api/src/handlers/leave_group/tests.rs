@@ -1,4 +1,4 @@
-use daybook_group_coordinator::{InstanceId, MemberId};
+use daybook_groups::{InstanceId, MemberId};
 
 use super::*;
 use crate::wire::{encode, messages, text};

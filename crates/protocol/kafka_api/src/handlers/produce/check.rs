@@ -6,12 +6,12 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use daybook_catalog::{Catalog, TimestampKind, Topic, TopicSettings};
 use daybook_command::{AppendRefusal, Stage};
-use daybook_event::{BatchFactsFault, Facts, INDEX_ENTRIES_MAX};
+use daybook_handle::ShardHandle;
+use daybook_record::event::{BatchFactsFault, Facts, INDEX_ENTRIES_MAX};
 use daybook_record::{
     BatchHeader, CheckedRecords, Compression, EXPANDED_BYTES_MAX, Records, TimestampType, batches, check_records,
     check_records_with_heads, with_max_timestamp,
 };
-use daybook_shards::ShardHandle;
 use daybook_types::TimestampMs;
 
 use super::schema_ids::SchemaIds;

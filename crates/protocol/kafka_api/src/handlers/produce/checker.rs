@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_catalog::{Catalog, Topic};
+use daybook_handle::{INLINE_BYTES_MAX, ShardHandle, on_decoding_thread};
 use daybook_record::{BatchHeader, Compression, EXPANDED_BYTES_MAX};
-use daybook_shards::{INLINE_BYTES_MAX, ShardHandle, on_decoding_thread};
 use daybook_types::TimestampMs;
 
 use super::check::{CheckedBatch, Refusal, check, needs_records};

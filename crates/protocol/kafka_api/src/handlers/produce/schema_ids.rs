@@ -2,8 +2,8 @@
 
 use daybook_catalog::{SchemaSettings, Topic};
 use daybook_format::split_prefix;
+use daybook_handle::ShardHandle;
 use daybook_record::Head;
-use daybook_shards::ShardHandle;
 
 use super::check::Refusal;
 use crate::error_code::ErrorCode;

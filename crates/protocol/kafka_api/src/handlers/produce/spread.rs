@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use daybook_command::{AppendRefusal, Appended, ProposeError, StageBatch, StagedTransaction};
+use daybook_handle::{ShardHandle, Stager, Staging};
 use daybook_record::BatchHeader;
-use daybook_shards::{ShardHandle, Stager, Staging};
 use daybook_types::{PartitionId, ShardId, TransactionalId};
 
 type Answer = Result<Appended, AppendRefusal>;

@@ -5,7 +5,7 @@
 
 use daybook_auth::{Denied, Identity, Operation};
 use daybook_catalog::{Catalog, Topic};
-use daybook_event::{Facts, STANDALONE_TOPIC, StreamName, is_shared_topic};
+use daybook_record::event::{Facts, STANDALONE_TOPIC, StreamName, is_shared_topic};
 
 use super::check::Refusal;
 use crate::error_code::ErrorCode;

@@ -1,7 +1,7 @@
 //! Encodes the parts of a share fetch response around the records; versions 1 and 2 are the same.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use daybook_share_coordinator::core::Acquired;
+use daybook_queues::share_group::core::Acquired;
 use daybook_types::PartitionId;
 use indexmap::IndexMap;
 

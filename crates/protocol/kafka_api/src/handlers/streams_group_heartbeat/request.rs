@@ -3,10 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_group_coordinator::streams::{
-    Endpoint, InternalTopic, Role, StreamsHeartbeat, Subtopology, Task, Tasks, Topology,
-};
-use daybook_group_coordinator::{Generation, GroupError, InstanceId, MemberId};
+use daybook_groups::streams::{Endpoint, InternalTopic, Role, StreamsHeartbeat, Subtopology, Task, Tasks, Topology};
+use daybook_groups::{Generation, GroupError, InstanceId, MemberId};
 use daybook_types::GroupId;
 
 use crate::wire::BodyError;

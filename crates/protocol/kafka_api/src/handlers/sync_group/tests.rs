@@ -1,4 +1,4 @@
-use daybook_group_coordinator::{Generation, MemberId};
+use daybook_groups::{Generation, MemberId};
 
 use super::*;
 use crate::wire::messages::sync_group_request::SyncGroupRequestAssignment;

@@ -1,4 +1,4 @@
-use daybook_event::StreamName;
+use daybook_record::event::StreamName;
 
 use super::*;
 use crate::Expected;

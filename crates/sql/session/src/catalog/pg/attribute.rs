@@ -2,7 +2,7 @@
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
-use daybook_relation::{ColumnIdentity, Generation};
+use daybook_table::{ColumnIdentity, Generation};
 
 use super::oids::{Oids, hashed, int, name, oid, pg_type};
 use crate::catalog::relations::{default_of, relations};

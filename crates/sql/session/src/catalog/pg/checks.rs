@@ -2,7 +2,7 @@
 
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
-use daybook_relation::Check;
+use daybook_table::Check;
 
 use super::indexes::{constraint_row, numbers};
 use super::oids::{Oids, hashed, int};

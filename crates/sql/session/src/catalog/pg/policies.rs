@@ -2,8 +2,8 @@
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
+use daybook_handle::DefinitionKind;
 use daybook_query::{CreatePolicy, PolicyCommand, PolicyCondition};
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::PUBLIC;
 

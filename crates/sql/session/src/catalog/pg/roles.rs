@@ -9,7 +9,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{AccessState, Grantee, Operation, Privilege, Resource};
-use daybook_shards::{Definition, PUBLIC_SCHEMA};
+use daybook_handle::{Definition, PUBLIC_SCHEMA};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::stored_name;
 

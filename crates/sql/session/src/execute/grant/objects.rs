@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, PatternType, Privilege, Resource, ResourceType};
 use daybook_command::{DefinitionChange, DefinitionKind, DefinitionRefusal};
+use daybook_handle::{Definition, PUBLIC_SCHEMA};
 use daybook_query::SqlError;
-use daybook_shards::{Definition, PUBLIC_SCHEMA};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{is_temporary, sqlstate};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::DefinitionRefusal;
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;

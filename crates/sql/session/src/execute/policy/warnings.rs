@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use daybook_auth::{Acl, Operation, Permission, Resource, ResourceType};
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, ROW_SECURITY_KEY, SqlCatalog, has_row_security};
 use daybook_text::{sqlstate, written_name};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use daybook_auth::{Operation, Resource};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
+use daybook_connector_statements::source::SourceTable;
 use daybook_query::SqlError;
-use daybook_sink::{SinkDefinition, SinkInput};
-use daybook_source::SourceTable;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{PUBLIC, is_temporary, sqlstate};
 use tokio::time::{Instant, sleep};

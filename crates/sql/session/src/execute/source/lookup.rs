@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_connector_statements::source::{SourceControl, SourceDefinition, SourceState};
 use daybook_query::SqlError;
-use daybook_source::{SourceControl, SourceDefinition, SourceState};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 

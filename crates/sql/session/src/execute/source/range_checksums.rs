@@ -8,8 +8,8 @@ use std::hash::{DefaultHasher, Hasher};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::row::{RowConverter, SortField};
+use daybook_connector_statements::source::RowDifference;
 use daybook_query::{SqlError, to_sql_error};
-use daybook_source::RowDifference;
 use daybook_value::{JsonRows, JsonStyle, Zone};
 
 const RANGES: u64 = 16_384;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal};
+use daybook_connector_statements::source::{CapturedTable, DatabaseSource, SourceDefinition, TableName, UpstreamTable};
+use daybook_handle::ShardClient;
 use daybook_query::SqlError;
-use daybook_relation::TableDefinition;
-use daybook_shards::ShardClient;
-use daybook_source::{CapturedTable, DatabaseSource, SourceDefinition, TableName, UpstreamTable};
 use daybook_sql_catalog::SqlCatalog;
+use daybook_table::TableDefinition;
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 
 use super::Notices;

@@ -10,11 +10,11 @@ use std::sync::atomic::Ordering;
 use datafusion::physical_plan::execute_stream;
 use daybook_auth::Resource;
 use daybook_command::DefinitionKind;
-use daybook_query::{Named, SqlError, to_sql_error};
-use daybook_sink::SinkDefinition;
-use daybook_source::{
+use daybook_connector_statements::sink::SinkDefinition;
+use daybook_connector_statements::source::{
     Polled, RowDifference, SourceState, SourceTable, TableName, Verified, VerifiedTable, VerifyRequest,
 };
+use daybook_query::{Named, SqlError, to_sql_error};
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::sqlstate;
 use futures::TryStreamExt;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_connector_statements::source::{CaughtUp, Polled, SourceControl, SourceState, SourceTable};
 use daybook_query::SqlError;
-use daybook_source::{CaughtUp, Polled, SourceControl, SourceState, SourceTable};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;

@@ -9,8 +9,8 @@ use datafusion::arrow::array::RecordBatch;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal, SequenceValue};
 use daybook_query::to_sql_error;
-use daybook_relation::TableDefinition;
 use daybook_sql_catalog::{CatalogItem, IndexKind, SqlCatalog};
+use daybook_table::TableDefinition;
 use daybook_text::{is_temporary, sqlstate};
 use futures::TryStreamExt;
 

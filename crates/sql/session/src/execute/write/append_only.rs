@@ -1,8 +1,8 @@
 //! Which tables refuse UPDATE and DELETE.
 
-use daybook_relation::TableDefinition;
+use daybook_table::TableDefinition;
+use daybook_table::write::Table;
 use daybook_text::sqlstate;
-use daybook_write::Table;
 
 use crate::SqlError;
 

@@ -1,6 +1,6 @@
 //! Prepares a transaction for writes: its time, its snapshot and its buffer of rows.
 
-use daybook_shards::Cut;
+use daybook_handle::Cut;
 
 use crate::engine_context::EngineContext;
 use crate::execute::query::requested_position;

@@ -1,8 +1,8 @@
 //! The rows that a transaction has written and not yet committed.
 
-use daybook_relation::TableDefinition;
+use daybook_table::TableDefinition;
+use daybook_table::write::Writes;
 use daybook_text::is_temporary;
-use daybook_write::Writes;
 
 use crate::SqlError;
 use crate::engine_context::EngineContext;

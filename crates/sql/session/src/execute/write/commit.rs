@@ -2,7 +2,7 @@
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::Stage;
-use daybook_shards::DefinitionKind;
+use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::{SqlCatalog, UNCOMMITTED};
 
 use super::commit_rows::RowChanges;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DropDefinition};
-use daybook_shards::{Cut, DefinitionKind};
+use daybook_handle::{Cut, DefinitionKind};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_table::write::{Commit, CommitError, Writes};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId};
 use daybook_view::Draft;
-use daybook_write::{Commit, CommitError, Writes};
 
 use crate::SqlError;
 use crate::define_error::{propose, refusal};

@@ -6,9 +6,9 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::sql::sqlparser::ast::{Expr, Ident, SelectItem, SetExpr};
 use daybook_query::{parse_expression, select_from_rows, visit_expressions};
 use daybook_sql_catalog::IndexPart;
+use daybook_table::write::{Encoded, Found, KeySet, RowError, Table};
 use daybook_text::sqlstate;
 use daybook_view::IndexKey;
-use daybook_write::{Encoded, Found, KeySet, RowError, Table};
 
 use super::run::Run;
 use super::unique_claims::{Claims, UniqueIndex};

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use daybook_auth::Operation;
 use daybook_command::DefinitionRefusal;
+use daybook_handle::{DefinitionKind, SQL_ONLY_TOPIC_KEY};
 use daybook_record::Record;
-use daybook_relation::TableDefinition;
-use daybook_shards::{DefinitionKind, SQL_ONLY_TOPIC_KEY};
 use daybook_sql_catalog::{CatalogItem, UNCOMMITTED};
+use daybook_table::TableDefinition;
+use daybook_table::write::{Encoded, RowError, Table};
 use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
-use daybook_write::{Encoded, RowError, Table};
 
 use super::plan::{Source, WritePlan};
 use super::policies::is_restricted_in;

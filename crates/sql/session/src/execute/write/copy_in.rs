@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use datafusion::arrow::array::ArrayRef;
-use daybook_write::{RowError, in_background};
+use daybook_table::write::{RowError, in_background};
 
 use super::begin::begin_write;
 use super::commit::commit_implicit;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::{Topic, topic_config};
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal};
-use daybook_relation::{CreateTable, OwnTopic, TableDefinition};
 use daybook_sql_catalog::stored_text;
+use daybook_table::write::{ROW_BYTES_MAX, assign, type_name};
+use daybook_table::{CreateTable, OwnTopic, TableDefinition};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::{TopicId, TopicName};
-use daybook_write::{ROW_BYTES_MAX, assign, type_name};
 
 use super::buffer::with_writes;
 use super::commit_rows::{freed_topics, own_topic};

@@ -8,9 +8,9 @@ use datafusion::arrow::compute::concat_batches;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{build, to_sql_error};
-use daybook_relation::TableDefinition;
+use daybook_table::TableDefinition;
+use daybook_table::write::Found;
 use daybook_text::PUBLIC;
-use daybook_write::Found;
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;

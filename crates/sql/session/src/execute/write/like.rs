@@ -1,8 +1,8 @@
 //! `CREATE TABLE name (LIKE other)`: the columns of another relation become part of the new statement.
 
 use daybook_command::DefinitionChange;
-use daybook_relation::{ColumnIdentity, CreateTable, Generation};
 use daybook_sql_catalog::{Commented, IndexDefinition};
+use daybook_table::{ColumnIdentity, CreateTable, Generation};
 use daybook_text::{quote_identifier, stored_name};
 
 use crate::SqlError;

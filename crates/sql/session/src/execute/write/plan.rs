@@ -9,10 +9,10 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
 use daybook_auth::Privilege;
 use daybook_query::{apply_scope, build, parse_expression};
-use daybook_relation::{Column, Generation};
+use daybook_table::write::Table;
+use daybook_table::{Column, Generation};
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
-use daybook_write::Table;
 
 use super::append_only::check_removable;
 use super::conflicts::Arbiter;

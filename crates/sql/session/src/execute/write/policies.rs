@@ -3,8 +3,8 @@
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::to_sql_error;
 use daybook_sql_catalog::SqlCatalog;
+use daybook_table::write::Table;
 use daybook_text::sqlstate;
-use daybook_write::Table;
 use futures::TryStreamExt;
 
 use super::plan::{Query, without_position};

@@ -2,7 +2,7 @@
 
 use daybook_auth::Operation;
 use daybook_command::Derivation;
-use daybook_shards::DefinitionKind;
+use daybook_handle::DefinitionKind;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::ViewHandle;

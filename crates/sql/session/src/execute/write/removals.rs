@@ -10,14 +10,14 @@ use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::execute_stream;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_connector_statements::sink::SinkInput;
 use daybook_query::to_sql_error;
-use daybook_relation::{Column, Envelope, Relation, RelationTable, TableDefinition};
-use daybook_sink::SinkInput;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_table::write::Table;
+use daybook_table::{Column, Envelope, Relation, RelationTable, TableDefinition};
 use daybook_text::{is_temporary, sqlstate, written_name};
 use daybook_types::TimestampMs;
 use daybook_view::Views;
-use daybook_write::Table;
 use futures::TryStreamExt;
 
 use super::append_only::{append_only, check_removable};

@@ -6,11 +6,11 @@ use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray, String
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
 use daybook_query::to_sql_error;
-use daybook_relation::RecordEncoder;
+use daybook_table::RecordEncoder;
+use daybook_table::write::{Encoded, KeySet, RowError, assign, assigned_text};
 use daybook_text::is_temporary;
 use daybook_types::TimestampMs;
 use daybook_value::Zone;
-use daybook_write::{Encoded, KeySet, RowError, assign, assigned_text};
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;

@@ -8,11 +8,11 @@ use datafusion::arrow::datatypes::{DataType, Int64Type, SchemaRef};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_query::to_sql_error;
-use daybook_relation::RecordEncoder;
+use daybook_table::RecordEncoder;
+use daybook_table::write::{KeyHash, KeySet};
 use daybook_text::sqlstate;
 use daybook_value::Zone;
 use daybook_view::TableHandle;
-use daybook_write::{KeyHash, KeySet};
 
 use super::plan::{Changes, WritePlan};
 use crate::answer::done;

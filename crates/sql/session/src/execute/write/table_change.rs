@@ -1,6 +1,6 @@
 //! Adds the change of a table's definition to the open transaction.
 
-use daybook_relation::CreateTable;
+use daybook_table::CreateTable;
 
 use super::constraints::check_declaration;
 use crate::SqlError;

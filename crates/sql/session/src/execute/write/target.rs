@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Privilege, Resource};
-use daybook_shards::DefinitionKind;
+use daybook_handle::DefinitionKind;
+use daybook_table::write::Table;
 use daybook_text::sqlstate;
-use daybook_write::Table;
 
 use crate::SqlError;
 use crate::privileges::Privileges;

@@ -11,8 +11,8 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use datafusion::physical_plan::execute_stream;
 use daybook_query::{Named, to_sql_error};
+use daybook_table::write::{Encoded, KeyHash, KeySet, RowError, UniqueKey, in_background};
 use daybook_view::{IndexKey, KeyRange, SnapshotError};
-use daybook_write::{Encoded, KeyHash, KeySet, RowError, UniqueKey, in_background};
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, indexes_of};
+use daybook_table::write::{KeyHash, RowError, Table};
 use daybook_text::sqlstate;
 use daybook_view::IndexKey;
-use daybook_write::{KeyHash, RowError, Table};
 
 use crate::SqlError;
 

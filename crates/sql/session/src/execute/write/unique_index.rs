@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::to_sql_error;
-use daybook_relation::UniqueConstraint;
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind};
+use daybook_table::UniqueConstraint;
+use daybook_table::write::{ExistingValues, Table, UniqueKey};
 use daybook_text::sqlstate;
 use daybook_view::IndexKey;
-use daybook_write::{ExistingValues, Table, UniqueKey};
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;

@@ -11,12 +11,12 @@ use datafusion::arrow::datatypes::{DataType, Date32Type, Decimal128Type, Timesta
 use datafusion::parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 use datafusion::parquet::basic::{ColumnOrder, Type};
 use datafusion::parquet::file::statistics::Statistics;
-use daybook_relation::Column;
+use daybook_table::Column;
+use daybook_table::write::{RowError, assign};
 use daybook_text::sqlstate;
 use daybook_value::calendar::{DATES, TIMESTAMPS};
 use daybook_value::files::cells_of;
 use daybook_value::{EncodeError, Zone, write_json, write_text};
-use daybook_write::{RowError, assign};
 
 use super::ParquetFile;
 use crate::SqlError;

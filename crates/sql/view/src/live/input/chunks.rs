@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use daybook_dataflow::{Input, SourceId, ZBatch};
-use daybook_relation::{ChunkReader, ChunkRows, Decoded};
+use daybook_table::{ChunkReader, ChunkRows, Decoded};
 use daybook_types::Offset;
 
 use super::{LiveInput, NewRecords};

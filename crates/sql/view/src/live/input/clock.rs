@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use daybook_command::Tick;
 use daybook_query::WatermarkKey;
-use daybook_relation::watermark_id;
+use daybook_table::watermark_id;
 use daybook_types::{Lsn, TimestampMs};
 
 use super::LiveInput;

@@ -2,8 +2,8 @@
 //!
 //! `rebuild.rs` has the rules for building it again, and `other_members.rs` those for copying it.
 
-use daybook_relation::Rejected;
-use daybook_shards::{MissedOffsets, PartitionCut, QueryError, ViewReport, VisibleError};
+use daybook_handle::{MissedOffsets, PartitionCut, QueryError, ViewReport, VisibleError};
+use daybook_table::Rejected;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 use super::{LiveInput, NewRecords};

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
-use daybook_relation::Relation;
-use daybook_shards::{DefinitionKind, Erasure, Erasures, LocationReport};
+use daybook_handle::{DefinitionKind, Erasure, Erasures, LocationReport};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
+use daybook_table::Relation;
 use daybook_types::{Lsn, TopicId};
 
 use crate::Views;
@@ -225,7 +225,7 @@ pub(super) fn location_report(location: String, topics: Vec<TopicId>, done: Lsn,
 pub(super) fn erasures_of<'a>(
     erasures: &'a Erasures,
     topics: &'a BTreeSet<TopicId>,
-) -> impl Iterator<Item = &'a Arc<daybook_shards::Erasure>> {
+) -> impl Iterator<Item = &'a Arc<daybook_handle::Erasure>> {
     erasures.iter().rev().filter(move |erasure| erasure.rules.iter().any(|rule| topics.contains(&rule.topic)))
 }
 

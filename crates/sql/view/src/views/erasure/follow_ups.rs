@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use daybook_command::Erase;
-use daybook_shards::{Erasure, ErasureRule, Selector, ShardClient};
+use daybook_handle::{Erasure, ErasureRule, Selector, ShardClient};
 use daybook_types::{Lsn, TopicId};
 use uuid::Uuid;
 

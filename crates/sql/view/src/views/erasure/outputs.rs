@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_shards::{DefinitionKind, Erasure, LocationReport};
-use daybook_sink::{SinkDefinition, WrittenLocations};
+use daybook_connector_statements::sink::{SinkDefinition, WrittenLocations};
+use daybook_handle::{DefinitionKind, Erasure, LocationReport};
 use daybook_sql_catalog::{Binding, CatalogItem};
 use daybook_types::{Lsn, TopicId};
 use serde::Deserialize;

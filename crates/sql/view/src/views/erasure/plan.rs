@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use daybook_handle::{Erasure, ErasureLocation};
 use daybook_query::SqlError;
-use daybook_relation::TableDefinition;
-use daybook_shards::{Erasure, ErasureLocation};
 use daybook_sql_catalog::SqlCatalog;
+use daybook_table::TableDefinition;
 use daybook_types::{Lsn, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 

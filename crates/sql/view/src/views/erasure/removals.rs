@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use daybook_erasure_rule::ErasureRule;
+use daybook_handle::{PartitionCut, ShardClient};
 use daybook_query::SqlError;
-use daybook_relation::{Relation, RelationError, TableDefinition};
-use daybook_shards::{PartitionCut, ShardClient};
+use daybook_record::erasure_rule::ErasureRule;
+use daybook_table::{Relation, RelationError, TableDefinition};
 use daybook_text::sqlstate;
 use xxhash_rust::xxh3::xxh3_128;
 

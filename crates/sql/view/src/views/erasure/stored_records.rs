@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_erasure_rule::{ErasureRule, NotJson, Selector, with_null_fields};
 use daybook_query::SqlError;
 use daybook_record::Record;
-use daybook_relation::LastRecords;
+use daybook_record::erasure_rule::{ErasureRule, NotJson, Selector, with_null_fields};
+use daybook_table::LastRecords;
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionIndex};
 use parking_lot::Mutex;

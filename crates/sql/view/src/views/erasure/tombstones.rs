@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use daybook_command::Erase;
-use daybook_shards::{ErasureRule, LocationReport, Selector};
+use daybook_handle::{ErasureRule, LocationReport, Selector};
 use uuid::Uuid;
 
 use super::affected::{Survey, before, location_report};

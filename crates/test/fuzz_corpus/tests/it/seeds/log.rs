@@ -14,11 +14,11 @@ use daybook_command::{
     EndTransaction, Entry, InitProducer, OffsetToCommit, PutSharePartition, ResourceKind, SharePartitionState,
     ShareRun, SweepTransaction, TransactionalProducer, TrimPartition,
 };
-use daybook_consumer_group::encode_offset;
 use daybook_fuzz_corpus::StoredKind;
-use daybook_partition::StoredPartition;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_segment::{FileEnds, SegmentEnds};
+use daybook_state::consumer_group::encode_offset;
+use daybook_state::partition::StoredPartition;
 use daybook_types::{
     GroupId, Lsn, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
     TopicName, TransactionalId,

@@ -67,7 +67,7 @@ fn a_deleted_key_is_found_although_a_table_omits_its_beginning() {
     batch.remove(&table, b"customer-141-deleted").unwrap();
     tables.commit(batch, true).unwrap();
     tables.flush_buffer().unwrap();
-    daybook_test_server::wait_until(Duration::from_secs(60), || (tables.disk_bytes() > 0).then_some(())).unwrap();
+    daybook_test_harness::wait_until(Duration::from_secs(60), || (tables.disk_bytes() > 0).then_some(())).unwrap();
     drop((table, tables));
 
     let texts = &["customer-141-deleted", "customer-143", "customer-145"].map(str::to_owned);

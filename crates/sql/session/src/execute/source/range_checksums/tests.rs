@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
-use daybook_source::RowDifference;
+use daybook_connector_statements::source::RowDifference;
 
 use super::{RangeChecksums, RowDifferences, Side};
 

@@ -1,0 +1,79 @@
+//! What the owners and the grants of definitions allow (decision 168).
+//!
+//! Except for [`Identity::describes`], these methods do not read the rules.
+//! A caller also asks [`Identity::denies`], because a denial overrides every grant.
+
+use daybook_command::{DefinitionChange, Grantee, Operation, Privilege};
+use daybook_handle::Definition;
+use daybook_types::RulesVersion;
+
+use super::{Identity, Proof, Rights};
+use crate::Resource;
+
+impl Identity {
+    /// Whether `name` is the current user or one of its roles. True for an administrator.
+    pub fn has_role(&self, name: &str) -> bool {
+        self.decide(|rights| rights.include(name))
+    }
+
+    /// Whether the owner is the current user or one of its roles. True for an administrator.
+    pub fn owns(&self, definition: &Definition) -> bool {
+        self.decide(|rights| rights.own(definition))
+    }
+
+    /// Whether the client owns the definition, or the privilege is granted to it, to one of its roles or to `PUBLIC`.
+    pub fn has_privilege(&self, definition: &Definition, privilege: Privilege) -> bool {
+        self.decide(|rights| rights.own(definition) || rights.granted(definition).any(|each| each == privilege))
+    }
+
+    /// Like [`Self::has_privilege`], for at least one privilege.
+    pub fn has_any_privilege(&self, definition: &Definition) -> bool {
+        self.decide(|rights| rights.own(definition) || rights.granted(definition).next().is_some())
+    }
+
+    /// Like [`Self::has_privilege`], but owning the definition does not count.
+    pub fn is_granted(&self, definition: &Definition, privilege: Privilege) -> bool {
+        self.decide(|rights| rights.granted(definition).any(|each| each == privilege))
+    }
+
+    /// Whether the client may see the view or the sink with this name: by a rule, as its owner, or by any grant.
+    pub fn describes(&self, resource: Resource<'_>) -> bool {
+        if self.allows(Operation::Describe, resource) {
+            return true;
+        }
+        let definitions = self.access().definitions();
+        definitions.get(resource.name).is_some_and(|found| self.has_any_privilege(found))
+            && !self.denies(Operation::Describe, &[resource])
+    }
+
+    /// The change that gives a new definition to the current user. It belongs in the command that creates `name`. `None`
+    /// if the server is the owner: for the node itself, on an open node, and before the rules have owners.
+    pub fn ownership_of(&self, name: &str) -> Option<DefinitionChange> {
+        let state = self.access().state();
+        let is_acting = self.0.role.is_some();
+        let is_server = !is_acting && self.is_unrestricted_in(&state);
+        if is_server || self.access().0.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+            return None;
+        }
+
+        // The user can have been deleted since its statement was authorized.
+        let was_stored = is_acting || matches!(self.0.proof, Proof::Password { .. } | Proof::ApiToken { .. });
+        let must_exist = was_stored || state.knows(self.current_user());
+        Some(DefinitionChange::SetOwner {
+            name: name.to_owned(),
+            owner: Some(self.current_user().to_owned()),
+            must_exist,
+        })
+    }
+}
+
+impl Rights<'_> {
+    fn own(&self, definition: &Definition) -> bool {
+        definition.owner.as_deref().is_some_and(|owner| self.include(owner))
+    }
+
+    fn granted(&self, definition: &Definition) -> impl Iterator<Item = Privilege> {
+        let applies = move |grantee: &Grantee| grantee.name().is_none_or(|name| self.include(name));
+        definition.grants.iter().filter(move |(grantee, _)| applies(grantee)).flat_map(|(_, all)| all.iter().copied())
+    }
+}

@@ -1,0 +1,41 @@
+//! Sign-in, authorization and auditing for all protocols (`docs/reference/security.md`).
+//!
+//! A protocol gives a client's credentials to [`Access`] and receives an [`Identity`]. An identity holds no permissions: each
+//! decision reads the current users and rules, so a revocation also applies to open connections.
+//!
+//! Files:
+//! - `access.rs`: the options, and what all methods of signing in share.
+//! - `password.rs`, `scram.rs`, `api_token.rs`, `jwt.rs`: one method each.
+//! - `failure_limit.rs`: the limit on password guessing.
+//! - `identity.rs`, `resource.rs`, `roles.rs`, `rule_names.rs`, `topic_decisions.rs`: whether a request is allowed.
+//! - `change.rs`: who may change users and rules.
+//! - `audit.rs`: the topic `_audit`.
+
+mod access;
+mod api_token;
+mod audit;
+mod change;
+mod failure_limit;
+mod identity;
+mod jwt;
+mod password;
+mod resource;
+mod roles;
+mod rule_names;
+mod scram;
+mod topic_decisions;
+
+pub use access::{Access, AccessOptions, Origin, SignInError};
+pub use api_token::NewApiToken;
+pub use audit::AuditEvent;
+pub use change::ChangeError;
+pub use daybook_command::{
+    AccessRefusal, Acl, Grantee, Operation, PatternType, Permission, Privilege, PutUser, ResourceType, ScramMechanism,
+    ScramVerifier,
+};
+pub use daybook_state::access::{AccessState, User};
+pub use identity::{Denied, Identity, SignedIn};
+pub use jwt::{JwksError, JwtOptions};
+pub use password::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS, verifier_of_salted_password, verifiers_of_password};
+pub use resource::Resource;
+pub use scram::{ChannelBinding, ScramExchange};

@@ -1,0 +1,101 @@
+//! The connection to a shard in this process.
+
+use std::sync::Arc;
+
+use daybook_catalog::{Catalog, MemberRoles};
+use daybook_command::{Acknowledged, CheckLease, Command, LeaseId, Outcome, ProposeError, Stage};
+use daybook_state::access::AccessState;
+use daybook_state::definition::Definitions;
+use daybook_types::{Lsn, RulesVersion, ShardId};
+use tokio::sync::watch;
+
+use super::{Answer, ProposalTerms, Query, ShardConnection};
+use crate::handle::Proposed;
+use crate::{Erasures, ShardHandle};
+
+impl ShardConnection for ShardHandle {
+    fn id(&self) -> ShardId {
+        self.id()
+    }
+
+    fn catalog(&self) -> Arc<Catalog> {
+        self.catalog()
+    }
+
+    fn access(&self) -> Arc<AccessState> {
+        self.access()
+    }
+
+    fn watch_access(&self) -> watch::Receiver<Arc<AccessState>> {
+        self.watch_access()
+    }
+
+    fn definitions(&self) -> Arc<Definitions> {
+        self.definitions()
+    }
+
+    fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>> {
+        self.watch_definitions()
+    }
+
+    fn erasures(&self) -> Arc<Erasures> {
+        self.erasures()
+    }
+
+    fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>> {
+        self.watch_erasures()
+    }
+
+    fn applied(&self) -> Lsn {
+        self.applied()
+    }
+
+    fn watch_applied(&self) -> watch::Receiver<Lsn> {
+        self.watch_applied()
+    }
+
+    fn member_roles(&self) -> Arc<MemberRoles> {
+        self.member_roles()
+    }
+
+    fn trim_count(&self) -> u64 {
+        self.derived.trim_count()
+    }
+
+    fn query(&self, query: Query) -> Answer {
+        query.answer(self)
+    }
+
+    fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>> {
+        let shard = terms.term.map_or_else(|| self.clone(), |term| self.fenced(term)).acknowledging(terms.stage);
+        // Without other members, and in release 0.1, only leaders hold leases. The term is then enough.
+        if let Some(lease) = terms.lease
+            && (terms.term.is_none() || (self.is_replicated() && self.rules() >= RulesVersion::CLUSTER_OPERATIONS))
+        {
+            return Box::pin(propose_under(shard, lease, commands));
+        }
+
+        let answer_at = if terms.answers_early { terms.stage } else { Stage::Applied };
+        Box::pin(async move { shard.submit_all(commands).await?.reached(answer_at).await })
+    }
+
+    fn read_barrier(&self) -> Proposed<Lsn> {
+        let shard = self.clone();
+        Box::pin(async move { shard.read_barrier().await })
+    }
+}
+
+async fn propose_under(
+    shard: ShardHandle,
+    lease: LeaseId,
+    mut commands: Vec<Command>,
+) -> Result<Acknowledged<Vec<Outcome>>, ProposeError> {
+    let check = CheckLease { lease, commands: commands.len() as u32 };
+    commands.insert(0, check.into());
+
+    let mut applied = shard.submit_all(commands).await?.await?;
+    match applied.answer.remove(0) {
+        Outcome::CheckLease(true) => Ok(Acknowledged::Applied(applied)),
+        _ => Err(ProposeError::NotLeader),
+    }
+}

@@ -1,0 +1,111 @@
+//! The part of the log that is visible at one LSN.
+//!
+//! A record is visible at a cut if it is below its partition's end at that cut, is not a control record, and does not
+//! belong to a transaction that is aborted or open at the cut. A transaction therefore becomes fully visible at the LSN
+//! of its commit, even while an older one is open.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use daybook_state::apply::{Cuts, StepChanges};
+use daybook_state::partition::PartitionCut;
+use daybook_types::codec::Codec;
+use daybook_types::{Lsn, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+
+use crate::handle::ShardHandle;
+
+const FORMAT_VERSION: u8 = 1;
+
+/// Partitions as of one LSN. Clones are cheap.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
+#[codec(version = FORMAT_VERSION)]
+pub struct Cut {
+    pub lsn: Lsn,
+    /// The log's clock at this LSN (decision 79), if known.
+    pub time: TimestampMs,
+    partitions: Arc<Cuts>,
+}
+
+impl Cut {
+    /// The cut before the first entry.
+    pub fn empty() -> Self {
+        Self { lsn: Lsn(0), time: TimestampMs::NONE, partitions: Arc::default() }
+    }
+
+    pub fn new(lsn: Lsn, time: TimestampMs, partitions: BTreeMap<PartitionId, PartitionCut>) -> Self {
+        Self { lsn, time, partitions: Arc::new(partitions) }
+    }
+
+    /// One partition as of this cut, or `None` if it did not exist or is not part of the cut.
+    pub fn partition(&self, id: PartitionId) -> Option<&PartitionCut> {
+        self.partitions.get(&id)
+    }
+
+    /// Ascending by topic and number.
+    pub fn partitions(&self) -> impl Iterator<Item = (PartitionId, &PartitionCut)> {
+        self.partitions.iter().map(|(id, cut)| (*id, cut))
+    }
+
+    /// The partitions of one topic, ascending.
+    pub fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = (PartitionId, &PartitionCut)> {
+        let first = PartitionIndex(i32::MIN);
+        let last = PartitionIndex(i32::MAX);
+        let range = PartitionId { topic, index: first }..=PartitionId { topic, index: last };
+        self.partitions.range(range).map(|(id, cut)| (*id, cut))
+    }
+
+    /// The same cut, restricted to these partitions.
+    pub fn of(&self, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
+        let found = |id| self.partition(id).map(|cut| (id, cut.clone()));
+        Self::new(self.lsn, self.time, partitions.into_iter().filter_map(found).collect())
+    }
+}
+
+impl ShardHandle {
+    /// All partitions now, exactly as of one LSN.
+    pub fn cut(&self) -> Cut {
+        self.latest_cut(None)
+    }
+
+    /// The partitions of `topics` now, exactly as of one LSN.
+    pub fn cut_of(&self, topics: &[TopicId]) -> Cut {
+        self.latest_cut(Some(topics))
+    }
+
+    /// All partitions as of `lsn`. `None` if it isn't applied yet or no longer remembered.
+    pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
+        let (partitions, time) =
+            self.derived.inspect_steps(|steps| Some((steps.at(lsn, None)?, steps.time_at(lsn))))?;
+        Some(Cut::new(lsn, time, partitions))
+    }
+
+    /// All partitions as of the latest LSN whose entries were all proposed at `time` or before.
+    pub fn cut_at_time(&self, time: TimestampMs) -> Option<Cut> {
+        let lsn = self.derived.inspect_steps(|steps| steps.lsn_at_time(time))?;
+        self.cut_at(lsn)
+    }
+
+    /// Cuts of `topics` after `lsn`: one per LSN at which any of them changed, oldest first, at most `max`. `None` if
+    /// the history after `lsn` is no longer available; continue from [`Self::cut_of`].
+    pub fn cuts_after(&self, lsn: Lsn, topics: &[TopicId], max: usize) -> Option<Vec<Cut>> {
+        let (mut partitions, changes) = self.derived.inspect_steps(|steps| {
+            let (oldest, latest) = steps.range();
+            let before = steps.at(lsn.min(latest), Some(topics)).filter(|_| lsn >= oldest)?;
+            Some((before, steps.changes_after(lsn, topics, max)))
+        })?;
+        let cut = |StepChanges { lsn, time, partitions: changed }| {
+            partitions.extend(changed);
+            Cut::new(lsn, time, partitions.clone())
+        };
+        Some(changes.into_iter().map(cut).collect())
+    }
+
+    fn latest_cut(&self, topics: Option<&[TopicId]>) -> Cut {
+        let (lsn, time, partitions) = self.derived.inspect_steps(|steps| {
+            let (_, latest) = steps.range();
+            (latest, steps.time_at(latest), steps.at(latest, topics).unwrap_or_default())
+        });
+        Cut::new(lsn, time, partitions)
+    }
+}

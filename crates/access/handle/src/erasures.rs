@@ -1,0 +1,307 @@
+//! The erasures, and how far each location on each member has carried them out (decision 135).
+//!
+//! A location that must exist but has not reported counts as waiting, so an erasure never appears complete too early.
+//! The locations that an erasure cannot clean follow from what the topics are derived from (decision 144).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use daybook_catalog::{Catalog, Topic, UnreachedTopic};
+use daybook_command::Derivation;
+use daybook_record::erasure_rule::{Erasure, Erasures};
+use daybook_types::{Lsn, NodeId, ShardId, TopicId};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::{DefinitionKind, ShardHandle};
+
+/// The location that every report has, for what no server can know.
+const OUTSIDE: &str = "outside Daybook";
+/// The start of the location that only reminds the user of keys that the erasure may not have selected.
+const MOVED_ROWS: &str = "moved rows in topic ";
+/// The location with which the SQL process confirms that its other locations reflect an erasure.
+const VIEWS: &str = "views";
+
+/// The progress of one location on one member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocationReport {
+    /// The name of the location. SQL and the HTTP API show it as `place`.
+    pub place: String,
+    /// The topics from which it has data. If there are none, every erasure concerns it.
+    pub topics: Vec<TopicId>,
+    /// All erasures up to this one are done.
+    pub done: Lsn,
+    /// Why the later ones are not.
+    pub reason: String,
+    /// The later ones are not expected to be done.
+    pub is_out_of_reach: bool,
+    /// The topic whose rows it replaces for each erasure, if it is a changelog or a sink into a topic.
+    pub rewrites: Option<TopicId>,
+}
+
+/// The state of one erasure in one location.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErasureLocation {
+    pub node: Option<NodeId>,
+    /// The name of the location. SQL and the HTTP API show it as `place`.
+    pub place: String,
+    pub state: LocationState,
+    /// Empty if it is done.
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LocationState {
+    Done,
+    Waiting,
+    OutOfReach,
+}
+
+/// The progress of this member.
+#[derive(Debug, Default)]
+pub(crate) struct OwnErasures {
+    /// By reporter.
+    locations: Mutex<BTreeMap<String, Vec<LocationReport>>>,
+    erased_to: AtomicU64,
+    has_foreign_batches: AtomicBool,
+}
+
+impl LocationState {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Done => "done",
+            Self::Waiting => "waiting",
+            Self::OutOfReach => "out of reach",
+        }
+    }
+}
+
+impl ErasureLocation {
+    /// The location of the erased keys that stay in `topic`.
+    pub fn of_keys(topic: &Topic) -> Self {
+        let reason = match (topic.settings.streams, topic.settings.cleanup_compact) {
+            (true, _) => "the names of the erased streams stay permanently",
+            (false, true) => {
+                "erased keys stay in tombstones until compaction removes them, at least for delete.retention.ms"
+            }
+            (false, false) => "erased keys stay in their tombstones until retention removes them",
+        };
+        Self::out_of_reach(
+            format!("keys in topic {}", topic.name),
+            format!("{reason}; all readers of the topic get them"),
+        )
+    }
+
+    /// The note for an erased topic in which rows were copied to other keys. It does not make the erasure incomplete.
+    pub fn of_moved_rows(topic: &Topic) -> Self {
+        let reason = "a statement has changed keys or copied rows within this topic; if a row of the person has got \
+            another key in that way, erase that key too; if UPDATE has left it without a key, erase its offset";
+        Self::out_of_reach(format!("{MOVED_ROWS}{}", topic.name), reason.to_owned())
+    }
+
+    /// The location of a topic that an erasure does not clean.
+    pub fn of_topic(unreached: &UnreachedTopic) -> Self {
+        Self::out_of_reach(format!("topic {}", unreached.topic.name), unreached.reason.clone())
+    }
+
+    /// The location of a table, a view or a sink that reads `topics`, if one of those is `unreached`.
+    pub fn of_reader(name: &str, topics: &[TopicId], unreached: &[UnreachedTopic]) -> Option<Self> {
+        let topic = &unreached.iter().find(|found| topics.contains(&found.topic.id))?.topic;
+        Some(Self::out_of_reach(name.to_owned(), format!("it reads topic {}; erase the data there", topic.name)))
+    }
+
+    /// Whether the location is known to the server, and can keep erased data although nothing more is done there.
+    pub fn keeps_data(&self) -> bool {
+        self.state == LocationState::OutOfReach && self.place != OUTSIDE && !self.place.starts_with(MOVED_ROWS)
+    }
+
+    fn out_of_reach(name: String, reason: String) -> Self {
+        Self { node: None, place: name, state: LocationState::OutOfReach, reason }
+    }
+}
+
+impl LocationReport {
+    /// The segments, the WAL and the index store of a shard.
+    pub fn of_shard(shard: ShardId) -> Self {
+        Self { place: format!("shard {shard}"), ..Self::default() }
+    }
+
+    /// `None` if none of `erasures` concerns this location.
+    fn state_of(&self, node: NodeId, erasures: &[&Erasure]) -> Option<ErasureLocation> {
+        let concerns = |erasure: &Erasure| self.topics.is_empty() || self.topics.iter().any(|id| erasure.concerns(*id));
+        let last = erasures.iter().rfind(|erasure| concerns(erasure))?;
+
+        let (state, reason) = match self.is_out_of_reach {
+            _ if self.done >= last.lsn => (LocationState::Done, String::new()),
+            true => (LocationState::OutOfReach, self.reason.clone()),
+            false => (LocationState::Waiting, self.reason.clone()),
+        };
+        Some(ErasureLocation { node: Some(node), place: self.place.clone(), state, reason })
+    }
+}
+
+impl ShardHandle {
+    /// All erasures that have been applied. They are stored in the main shard, so a data shard has none.
+    pub fn erasures(&self) -> Arc<Erasures> {
+        self.derived.erasures()
+    }
+
+    /// Watches the list of erasures. A new one appears shortly before its entry counts as applied.
+    pub fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>> {
+        self.derived.watch_erasures()
+    }
+
+    /// The last erasure that is done in the local files of this shard, as an LSN of the main shard.
+    pub fn erased_to(&self) -> Lsn {
+        Lsn(self.log.erasures.erased_to.load(Ordering::Acquire))
+    }
+
+    pub fn set_erased_to(&self, lsn: Lsn) {
+        self.log.erasures.erased_to.store(lsn.0, Ordering::Release);
+    }
+
+    /// Sets whether a repair has copied batches that may predate an erasure. Returns the previous value.
+    pub fn set_foreign_batches(&self, has_some: bool) -> bool {
+        self.log.erasures.has_foreign_batches.swap(has_some, Ordering::AcqRel)
+    }
+
+    /// Replaces the locations that `reporter` has reported for this member. Call it on the main shard.
+    pub fn report_locations(&self, reporter: String, locations: Vec<LocationReport>) {
+        self.log.erasures.locations.lock().insert(reporter, locations);
+    }
+
+    /// The locations of all reporters on this member.
+    pub fn own_locations(&self) -> Vec<LocationReport> {
+        self.log.erasures.locations.lock().values().flatten().cloned().collect()
+    }
+
+    /// The state on all members of the erasure that was requested at `lsn`, including its follow-ups. Empty if there is none.
+    pub fn erasure_locations(&self, lsn: Lsn) -> Vec<ErasureLocation> {
+        self.locations_of_erasures(lsn, |erasure| erasure.parent.is_none())
+    }
+
+    /// Like [`Self::erasure_locations`], but also for the follow-ups of earlier erasures that are in the entry `lsn`.
+    pub fn erasure_locations_of_entry(&self, lsn: Lsn) -> Vec<ErasureLocation> {
+        self.locations_of_erasures(lsn, |_| true)
+    }
+
+    fn locations_of_erasures(&self, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<ErasureLocation> {
+        // In this order, because a location reports that it is done after it has derived its erasures.
+        let reports = self.all_locations();
+        let all = self.erasures();
+        let catalog = self.catalog();
+        let related = related(&all, &catalog, lsn, is_wanted);
+        if related.is_empty() {
+            return Vec::new();
+        }
+
+        let states = Vec::from_iter(reports.iter().map(|(node, report)| report.state_of(*node, &related)));
+        let is_waiting =
+            |state: &Option<ErasureLocation>| state.iter().any(|found| found.state == LocationState::Waiting);
+        let waiting = reports.iter().zip(&states).filter(|(_, state)| is_waiting(state));
+        let waiting = Vec::from_iter(waiting.map(|((_, report), _)| report));
+        let erased = erased_topics(&related);
+        let unreached = catalog.unreached_topics(&erased, |topic| {
+            related.iter().any(|erasure| erasure.rewritten_topic() == Some(topic.id))
+                || waiting.iter().any(|report| report.rewrites == Some(topic.id) || report.place == VIEWS)
+        });
+
+        let mut locations = Vec::new();
+        for ((node, report), state) in reports.iter().zip(states) {
+            let is_open = state.as_ref().is_some_and(|found| found.state != LocationState::Done);
+            let reader = ErasureLocation::of_reader(&report.place, &report.topics, &unreached).filter(|_| !is_open);
+            locations.extend(reader.map(|reader| ErasureLocation { node: Some(*node), ..reader }).or(state));
+        }
+
+        let with_keys = related.iter().flat_map(|erasure| &erasure.rules).filter(|rule| rule.keeps_keys);
+        locations.extend(with_keys.filter_map(|rule| Some(ErasureLocation::of_keys(catalog.topic_by_id(rule.topic)?))));
+        locations.extend(unreached.iter().map(ErasureLocation::of_topic));
+        locations
+            .extend(catalog.topics_with_moved_rows(&erased).iter().map(|topic| ErasureLocation::of_moved_rows(topic)));
+
+        let outside = "earlier backups, removed members, freed disk blocks, and the copies of consumers";
+        locations.push(ErasureLocation::out_of_reach(OUTSIDE.to_owned(), outside.to_owned()));
+        locations
+    }
+
+    fn all_locations(&self) -> Vec<(NodeId, LocationReport)> {
+        let mut nodes: BTreeSet<_> = self.members().iter().map(|member| member.id.node).collect();
+        nodes.extend(self.member_infos().iter().map(|member| member.node).chain([self.node()]));
+
+        let reports = self.member_reports();
+        let mut all = Vec::new();
+        for node in nodes {
+            let (mut locations, is_in_sync) = match reports.get(&node) {
+                _ if node == self.node() => (self.own_locations(), true),
+                Some(report) => (report.places.clone(), report.in_sync),
+                None => (Vec::new(), false),
+            };
+
+            let mut missing = self.required_locations(node);
+            missing.retain(|required| locations.iter().all(|reported| reported.place != required.place));
+            locations.append(&mut missing);
+
+            for mut location in locations {
+                if !is_in_sync && !location.is_out_of_reach {
+                    location.reason = "the member is down or behind; it continues when it has caught up".to_owned();
+                } else if location.reason.is_empty() {
+                    location.reason = "not started yet".to_owned();
+                }
+                all.push((node, location));
+            }
+        }
+        all
+    }
+
+    fn required_locations(&self, node: NodeId) -> Vec<LocationReport> {
+        let map = Arc::clone(&self.shard_map().borrow());
+        let definitions = self.definitions();
+        let held = map.active().filter(|(_, info)| info.replica_on(node).is_some());
+        let shards = [self.id()].into_iter().chain(held.map(|(id, _)| id)).map(LocationReport::of_shard);
+
+        // The SQL process names the rows of each table when it first reports this location.
+        let kinds = [DefinitionKind::Table, DefinitionKind::MaterializedView, DefinitionKind::Sink];
+        let has_views = kinds.into_iter().any(|kind| definitions.of_kind(kind).next().is_some());
+        shards
+            .chain(has_views.then(|| LocationReport { place: VIEWS.to_owned(), ..LocationReport::default() }))
+            .collect()
+    }
+}
+
+/// The wanted erasures at `lsn`, and the follow-ups that remove their data, in the order of the log.
+fn related<'a>(all: &'a Erasures, catalog: &Catalog, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<&'a Erasure> {
+    let mut related: Vec<&Erasure> = Vec::new();
+    for erasure in all.iter().skip_while(|erasure| erasure.lsn < lsn) {
+        let is_child = related.iter().any(|earlier| erasure.parent == Some(earlier.id));
+        if erasure.lsn == lsn && is_wanted(erasure) || is_child || replaces_follow_up(all, catalog, &related, erasure) {
+            related.push(erasure);
+        }
+    }
+    related
+}
+
+/// A changelog can handle an erasure together with a later one, and a new view can rewrite the topic of a dropped one. This
+/// returns whether `erasure` is the first to remove the rows that a topic has received before one of `related`.
+fn replaces_follow_up(all: &Erasures, catalog: &Catalog, related: &[&Erasure], erasure: &Erasure) -> bool {
+    let Some(topic) = erasure.rewritten_topic().and_then(|id| catalog.topic_by_id(id)) else { return false };
+    let Some(handled) = erasure.parent.and_then(|id| Some(all.get(id)?.lsn)) else { return false };
+    if related.iter().any(|earlier| earlier.rewritten_topic() == Some(topic.id)) {
+        return false;
+    }
+
+    let erased = erased_topics(related);
+    let is_handled = |from: &str, read_at: Lsn| erased.get(from).is_some_and(|lsn| read_at < *lsn && *lsn <= handled);
+    let mut derivations = topic.derived_from.iter();
+    derivations.any(|(from, derivation, read_at)| derivation == Derivation::Rows && is_handled(from, read_at))
+}
+
+/// The names of the topics in which `erasures` have rules, each with the LSN of the last one.
+fn erased_topics(erasures: &[&Erasure]) -> BTreeMap<String, Lsn> {
+    let mut topics = BTreeMap::new();
+    for erasure in erasures {
+        topics.extend(erasure.rules.iter().map(|rule| (rule.topic_name.clone(), erasure.lsn)));
+    }
+    topics
+}

@@ -1,0 +1,58 @@
+//! Copies the decisions of the main shard into the log of the data shard.
+
+use std::collections::VecDeque;
+
+use daybook_command::ProposeError;
+use daybook_state::apply::OrderProgress;
+use daybook_types::DecisionNumber;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::{Link, backoff};
+
+/// A command exceeds this by at most one decision.
+const COMMAND_BYTES_MAX: usize = 1024 * 1024;
+const IN_FLIGHT_MAX: usize = 8;
+
+impl Link {
+    /// Runs until it is cancelled, or the main shard no longer has this data shard.
+    pub(super) async fn place_decisions(&self, mut progress: watch::Receiver<OrderProgress>) {
+        let mut backoff = backoff();
+        while let Err(error) = self.place_until_failure(&mut progress).await {
+            tracing::debug!(shard = self.replica.id().0, %error, "placing decisions failed and will be repeated");
+            sleep(backoff.next_pause()).await;
+        }
+    }
+
+    async fn place_until_failure(&self, progress: &mut watch::Receiver<OrderProgress>) -> Result<(), ProposeError> {
+        let mut next = self.replica.stage_progress().borrow().placed;
+        let mut in_flight = VecDeque::new();
+
+        loop {
+            let decided = progress.borrow_and_update().decided;
+            while next < decided && in_flight.len() < IN_FLIGHT_MAX {
+                // They are missing only if a later leader has placed them.
+                let command = self.main.derived.decisions(self.replica.id(), next, COMMAND_BYTES_MAX);
+                let command = command.ok_or(ProposeError::NotLeader)?;
+                assert_eq!(command.from, next, "decisions are placed without gaps");
+                assert!(!command.decisions.is_empty(), "a command places at least one decision");
+
+                next = DecisionNumber(command.from.0 + command.decisions.len() as u64);
+                in_flight.push_back((next, self.replica.submit(command).await?));
+            }
+
+            let oldest = async {
+                let (end, pending) = in_flight.front_mut()?;
+                Some(pending.await.map(|applied| applied.answer >= *end))
+            };
+            tokio::select! {
+                biased;
+                Some(is_placed) = oldest => match is_placed? {
+                    true => drop(in_flight.pop_front()),
+                    false => return Err(ProposeError::Unknown),
+                },
+                changed = progress.changed() => if changed.is_err() { return Ok(()) },
+            }
+        }
+    }
+}

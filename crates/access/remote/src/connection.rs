@@ -1,0 +1,254 @@
+//! The client's side: copies of the metadata, and the threads that wake its watchers.
+
+use std::io;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use daybook_catalog::{Catalog, MemberRoles, Topic};
+use daybook_command::{Acknowledged, Command, Entry, Outcome, ProposeError};
+use daybook_handle::{
+    Answer, Definitions, Erasure, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection,
+};
+use daybook_net::ipc::{Call, Link, SharedCounters};
+use daybook_state::access::AccessState;
+use daybook_state::apply::{ChangeCounters, Metadata};
+use daybook_types::{Lsn, ShardId, TimestampMs, TopicId};
+use daybook_world::spawn_detached;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::server::ToShard;
+
+/// Limits the wake-ups that a busy log causes in both processes.
+const WAKE_INTERVAL_MIN: Duration = Duration::from_micros(250);
+
+#[derive(Debug)]
+struct Connection {
+    link: Arc<Link>,
+    lost: fn(io::Error) -> !,
+    runtime: Handle,
+    id: ShardId,
+    counters: ChangeCounters,
+    catalog: Copied<Catalog>,
+    access: Copied<AccessState>,
+    definitions: Copied<Definitions>,
+    erasures: Copied<Erasures>,
+    members: Copied<MemberRoles>,
+    applied: watch::Sender<Lsn>,
+    /// The applied LSN after the last change of a watched topic.
+    topics: watch::Sender<Lsn>,
+    /// Signals that `applied` has a new receiver.
+    is_watched: mpsc::SyncSender<()>,
+}
+
+#[derive(Debug, Default)]
+struct Copied<T> {
+    version: Mutex<Option<u64>>,
+    value: watch::Sender<Arc<T>>,
+}
+
+/// Connects to the [`crate::ShardServer`] at the other end of `link`, for the rest of the process's life. Proposals wait
+/// on the blocking threads of `runtime`. Most reads cannot report an error, so they call `lost` if the link fails.
+pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Result<ShardClient> {
+    let counters = ChangeCounters(SharedCounters::open(link.receive_descriptor()?)?.values);
+    let id = link.call(ToShard::id())?;
+    let (is_watched, watchers) = mpsc::sync_channel(1);
+    let (catalog, access, definitions, erasures, members, applied, topics) = Default::default();
+    let link = Arc::new(link);
+    let connection = Connection {
+        link,
+        lost,
+        runtime,
+        id,
+        counters,
+        catalog,
+        access,
+        definitions,
+        erasures,
+        members,
+        applied,
+        topics,
+        is_watched,
+    };
+    let connection = Arc::new(connection);
+
+    let for_metadata = Arc::clone(&connection);
+    let for_applied = Arc::clone(&connection);
+    spawn_detached("shard-metadata", move || for_metadata.follow_metadata().unwrap_or_else(|error| lost(error)))?;
+    spawn_detached("shard-applied", move || watchers.iter().for_each(|()| for_applied.follow_applied()))?;
+
+    let for_topics = Arc::clone(&connection);
+    spawn_detached("shard-topics", move || for_topics.follow_topics().unwrap_or_else(|error| lost(error)))?;
+    Ok(ShardClient::new(connection))
+}
+
+impl Connection {
+    fn follow_metadata(&self) -> io::Result<()> {
+        let mut changes = self.link.open(ToShard::watch_metadata())?;
+        loop {
+            changes.receive()?;
+            self.access();
+            self.definitions();
+            self.erasures();
+        }
+    }
+
+    fn follow_topics(&self) -> io::Result<()> {
+        let mut changes = self.link.open(ToShard::watch_topics())?;
+        loop {
+            let began = Instant::now();
+            changes.receive()?;
+            self.topics.send_replace(self.applied());
+
+            std::thread::sleep(WAKE_INTERVAL_MIN.saturating_sub(began.elapsed()));
+            changes.send(&())?;
+        }
+    }
+
+    /// Returns when no receiver is left, so that writes cost nothing here unless a statement waits for them.
+    fn follow_applied(&self) {
+        while self.applied.receiver_count() > 0 {
+            let began = Instant::now();
+            self.call(ToShard::wait_after(self.applied()));
+            self.applied();
+            std::thread::sleep(WAKE_INTERVAL_MIN.saturating_sub(began.elapsed()));
+        }
+    }
+
+    /// Returns the copy, after replacing it by the result of `fetch` if it is outdated.
+    fn current<T>(&self, part: Metadata, copy: &Copied<T>, fetch: impl FnOnce() -> Arc<T>) -> Arc<T> {
+        let needed = Some(self.counters.version(part));
+        let mut version = copy.version.lock();
+        if *version < needed {
+            let latest = self.counters.version(part);
+            copy.value.send_replace(fetch());
+            *version = Some(latest);
+        }
+        Arc::clone(&copy.value.borrow())
+    }
+
+    fn call<A: DeserializeOwned>(&self, call: Call<ToShard, A>) -> A {
+        self.link.call(call).unwrap_or_else(|error| (self.lost)(error))
+    }
+
+    fn call_async<A: DeserializeOwned + Send + 'static>(
+        &self,
+        call: Call<ToShard, Result<A, ProposeError>>,
+    ) -> Proposed<A> {
+        let link = Arc::clone(&self.link);
+        let answer = self.runtime.spawn_blocking(move || link.call(call).unwrap_or(Err(ProposeError::Unknown)));
+        Box::pin(async { answer.await.unwrap_or(Err(ProposeError::Unknown)) })
+    }
+}
+
+impl ShardConnection for Connection {
+    fn id(&self) -> ShardId {
+        self.id
+    }
+
+    fn catalog(&self) -> Arc<Catalog> {
+        self.current(Metadata::Catalog, &self.catalog, || {
+            let (configs, topics) = self.call(ToShard::catalog());
+            let mut catalog = Catalog::default();
+            catalog.restore_configs(configs);
+            for (id, topic) in topics {
+                catalog.restore(Topic::decode(id, topic).expect("the same program encoded it"));
+            }
+            Arc::new(catalog)
+        })
+    }
+
+    fn access(&self) -> Arc<AccessState> {
+        self.current(Metadata::Access, &self.access, || {
+            let mut access = AccessState::default();
+            for (key, value) in self.call(ToShard::access()) {
+                access.restore(key, value.unwrap_or_default()).expect("the same program encoded it");
+            }
+            Arc::new(access)
+        })
+    }
+
+    fn watch_access(&self) -> watch::Receiver<Arc<AccessState>> {
+        self.access();
+        self.access.value.subscribe()
+    }
+
+    fn definitions(&self) -> Arc<Definitions> {
+        self.current(Metadata::Definitions, &self.definitions, || self.call(ToShard::definitions()))
+    }
+
+    fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>> {
+        self.definitions();
+        self.definitions.value.subscribe()
+    }
+
+    fn erasures(&self) -> Arc<Erasures> {
+        self.current(Metadata::Erasures, &self.erasures, || {
+            let mut all = Erasures::clone(&self.erasures.value.borrow());
+            for new in self.call(ToShard::erasures(all.iter().len())) {
+                all.push(Erasure::decode(new).expect("the same program encoded it"));
+            }
+            Arc::new(all)
+        })
+    }
+
+    fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>> {
+        self.erasures();
+        self.erasures.value.subscribe()
+    }
+
+    fn member_roles(&self) -> Arc<MemberRoles> {
+        self.current(Metadata::Members, &self.members, || self.call(ToShard::members()))
+    }
+
+    /// Also wakes the watchers, because a caller often waits for a view to reach this LSN.
+    fn applied(&self) -> Lsn {
+        let lsn = self.counters.applied();
+        if *self.applied.borrow() < lsn {
+            self.applied.send_modify(|known| *known = lsn.max(*known));
+        }
+        lsn
+    }
+
+    fn watch_applied(&self) -> watch::Receiver<Lsn> {
+        self.applied();
+        let receiver = self.applied.subscribe();
+        // If the queue is full, the signal is already there.
+        let _ = self.is_watched.try_send(());
+        receiver
+    }
+
+    fn watch_topics(&self, topics: &[TopicId]) -> watch::Receiver<Lsn> {
+        self.counters.watch_only(topics);
+        self.topics.subscribe()
+    }
+
+    fn may_have_changed(&self, topic: TopicId, lsn: Lsn) -> bool {
+        self.counters.may_have_changed(topic, lsn)
+    }
+
+    fn trim_count(&self) -> u64 {
+        self.counters.trim_count()
+    }
+
+    fn query(&self, query: Query) -> Answer {
+        // An idle view asks this whenever a statement needs it at a later LSN.
+        if let Query::CutsAfter(lsn, topics, _) = &query
+            && !topics.iter().any(|topic| self.counters.may_have_changed(*topic, *lsn))
+        {
+            return Answer::CutsAfter(Some(Vec::new()));
+        }
+        self.call(ToShard::query(query))
+    }
+
+    fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>> {
+        let entry = Entry { time: TimestampMs::NONE, commands }.encode().concat();
+        self.call_async(ToShard::propose(entry.into(), terms))
+    }
+
+    fn read_barrier(&self) -> Proposed<Lsn> {
+        self.call_async(ToShard::read_barrier())
+    }
+}

@@ -1,0 +1,18 @@
+//! A shard for another process on the same machine.
+//!
+//! [`ShardServer`] runs beside the shard, and [`connect`] returns a [`daybook_handle::ShardClient`] for it. The client
+//! keeps copies of the metadata, and checks them against counters in shared memory before each use. So most calls need
+//! no message, and none returns state that is older than an acknowledged write.
+//!
+//! Files:
+//! - `server.rs`: the side of the shard.
+//! - `connection.rs`: the side of the other process.
+
+mod connection;
+mod server;
+
+pub use connection::connect;
+pub use server::ShardServer;
+
+#[cfg(test)]
+mod tests;

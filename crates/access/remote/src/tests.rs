@@ -1,0 +1,89 @@
+//! A client over a real link sees what the shard's own handle sees.
+
+use daybook_command::{AppendBatch, CreateDefinition, DefinitionKind, DefinitionRefusal, ProposeError};
+use daybook_handle::{ShardClient, ShardHandle};
+use daybook_net::ipc::Link;
+use daybook_record::{BatchBuilder, Compression};
+use daybook_test_shard::TestShard;
+use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicName};
+
+use crate::{ShardServer, connect};
+
+fn client_of(shard: &ShardHandle) -> ShardClient {
+    let server = ShardServer::new(shard.clone()).unwrap();
+    let (near, far) = Link::pair().unwrap();
+    daybook_world::spawn_detached("server", move || server.serve(near).unwrap()).unwrap();
+    connect(far.into(), tokio::runtime::Handle::current(), |error| panic!("{error}")).unwrap()
+}
+
+async fn append(shard: &ShardHandle, topic: &str) -> PartitionId {
+    let partition = shard.ensure_topic(&TopicName::new(topic).unwrap(), 1, &[]).await.unwrap().partition(0).unwrap();
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push(TimestampMs(1), None, Some(b"value"), &[]);
+    shard.propose(AppendBatch { partition, batch: batch.build().unwrap() }).await.unwrap().unwrap();
+    partition
+}
+
+fn table() -> CreateDefinition {
+    CreateDefinition { kind: DefinitionKind::Table, name: "t".to_owned(), text: "text".to_owned(), uses: vec![] }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acknowledged_write_is_visible_without_waiting() {
+    let log = TestShard::start().await;
+    let shard = log.handle();
+    let early = append(&shard, "early").await;
+    let client = client_of(&shard);
+    assert_eq!(client.cuts_after(Lsn(0), vec![early.topic], 9), shard.cuts_after(Lsn(0), &[early.topic], 9));
+
+    for number in 0..100 {
+        let before = client.applied();
+        let name = format!("topic-{number}");
+        let partition = append(&shard, &name).await;
+
+        assert_eq!(client.applied(), shard.applied());
+        assert_eq!(client.catalog().topic(&name), shard.catalog().topic(&name));
+        assert_eq!(client.cuts_after(before, vec![partition.topic], 9).unwrap().len(), 2);
+        assert_eq!(client.batches(partition, Offset(0)..Offset(1)).unwrap().next_offset, Offset(1));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watchers_wake_without_another_call() {
+    let log = TestShard::start().await;
+    let client = client_of(&log.handle());
+    let mut applied = client.watch_applied();
+    let mut definitions = client.watch_definitions();
+
+    let lsn = log.handle().submit(table()).await.unwrap().await.unwrap().lsn;
+    applied.wait_for(|applied| *applied >= lsn).await.unwrap();
+    definitions.wait_for(|definitions| definitions.get("t").is_some()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn proposals_keep_their_term_and_their_refusal() {
+    let log = TestShard::start().await;
+    let client = client_of(&log.handle());
+
+    assert_eq!(client.fenced(Term(99)).propose(table()).await, Err(ProposeError::NotLeader));
+    assert_eq!(client.propose(table()).await.unwrap().answer, Ok(()));
+    assert!(matches!(client.propose(table()).await.unwrap().answer, Err(DefinitionRefusal::Exists { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_writes_to_watched_topics_wake_the_client() {
+    let log = TestShard::start().await;
+    let shard = log.handle();
+    let client = client_of(&shard);
+    let partition = append(&shard, "input").await;
+
+    let wake_ups = shard.wake_ups();
+    append(&shard, "input").await;
+    assert!(!wake_ups.has_changed().unwrap());
+
+    let mut changes = client.watch_topics(&[partition.topic]);
+    let before = shard.applied();
+    append(&shard, "input").await;
+    assert!(wake_ups.has_changed().unwrap());
+    changes.wait_for(|lsn| *lsn > before).await.unwrap();
+}

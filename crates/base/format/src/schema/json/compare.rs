@@ -1,0 +1,214 @@
+//! Whether one JSON Schema accepts every value that another accepts.
+//!
+//! As in Confluent's registry, a required property with a default may be absent, and the branches of a `oneOf` are assumed not
+//! to overlap. Keywords that the graph does not contain, such as `if` and `format`, are not compared.
+
+use std::collections::{BTreeSet, HashMap};
+
+use regex::{Regex, RegexBuilder};
+
+use super::{ANYTHING, Graph, LIMITS, NOTHING, Node, NodeId, Typed};
+use crate::schema::incompatibility::{Incompatibility, Search, Verdict};
+
+const TYPE_CHANGED: &str = "TYPE_CHANGED";
+const REGEX_BYTES_MAX: usize = 256 * 1024;
+/// The cost of compiling a pattern. It also limits the memory of all patterns.
+const REGEX_STEPS: usize = 10_000;
+
+pub(crate) fn compare(reader: &Graph, writer: &Graph, is_lenient: bool) -> Verdict {
+    let (search, patterns) = Default::default();
+    let mut comparison = Comparison { reader, writer, is_lenient, search, patterns };
+    comparison.accepts(reader.root, writer.root)
+}
+
+struct Comparison<'g> {
+    reader: &'g Graph,
+    writer: &'g Graph,
+    is_lenient: bool,
+    search: Search,
+    patterns: HashMap<&'g str, Option<Regex>>,
+}
+
+impl<'g> Comparison<'g> {
+    fn accepts(&mut self, reader: NodeId, writer: NodeId) -> Verdict {
+        // Addresses identify the nodes, because `not` swaps the graphs.
+        let address = |node: &Node| std::ptr::from_ref(node).addr();
+        if !self.search.begin((address(&self.reader.nodes[reader]), address(&self.writer.nodes[writer])))? {
+            return Ok(());
+        }
+        let verdict = self.nodes(reader, writer);
+        self.search.end(verdict)
+    }
+
+    fn nodes(&mut self, reader: NodeId, writer: NodeId) -> Verdict {
+        match (&self.reader.nodes[reader], &self.writer.nodes[writer]) {
+            (Node::AllOf(parts), _) => parts.iter().try_for_each(|part| self.accepts(*part, writer)),
+            (_, Node::AllOf(parts)) if parts.len() == 1 => self.accepts(reader, parts[0]),
+            (Node::Union { is_exclusive: true, .. }, Node::Union { is_exclusive: false, .. }) if writer != NOTHING => {
+                fail("COMBINED_TYPE_CHANGED", "the data may match several branches of the reader's oneOf")
+            }
+            (_, Node::Union { branches, .. }) => branches.iter().try_for_each(|branch| self.accepts(reader, *branch)),
+            (Node::Union { branches, .. }, Node::AllOf(parts)) => {
+                let by_branch = branches.iter().map(|branch| (*branch, writer));
+                self.any(by_branch.chain(parts.iter().map(|part| (reader, *part))))
+            }
+            (Node::Union { branches, .. }, _) => self.any(branches.iter().map(|branch| (*branch, writer))),
+            (_, Node::AllOf(parts)) => self.any(parts.iter().map(|part| (reader, *part))),
+            (Node::Not(read), Node::Not(written)) => {
+                std::mem::swap(&mut self.reader, &mut self.writer);
+                let verdict = self.accepts(*written, *read);
+                std::mem::swap(&mut self.reader, &mut self.writer);
+                verdict.or_else(|_| fail("NOT_TYPE_EXTENDED", "the reader's \"not\" excludes more values"))
+            }
+            (Node::Values(read), Node::Values(written)) => {
+                self.search.spend(read.len() + written.len())?;
+                let Some(missing) = written.difference(read).next() else { return Ok(()) };
+                fail("ENUM_ARRAY_NARROWED", format!("the reader does not allow the value {missing:.200}"))
+            }
+            (Node::Typed(read), Node::Typed(written)) => self.typed(read, written),
+            _ => Err(allows_less()),
+        }
+    }
+
+    /// If no pair is compatible, reports one whose types match.
+    fn any(&mut self, pairs: impl Iterator<Item = (NodeId, NodeId)>) -> Verdict {
+        let mut closest = allows_less();
+        for (reader, writer) in pairs {
+            let Err(problem) = self.accepts(reader, writer) else { return Ok(()) };
+            self.search.spend(0)?;
+
+            if problem.rule != TYPE_CHANGED || !problem.field.is_empty() {
+                closest = problem;
+            }
+        }
+        Err(closest)
+    }
+
+    fn typed(&mut self, read: &'g Typed, written: &'g Typed) -> Verdict {
+        if read.name != written.name && (read.name, written.name) != ("number", "integer") {
+            if read.is_connect_bytes && written.is_connect_bytes {
+                return Ok(());
+            }
+            return fail(TYPE_CHANGED, format!("{} cannot be read as {}", written.name, read.name));
+        }
+        if let Some(keyword) = stricter_keyword(read, written) {
+            return fail("CONSTRAINT_NARROWED", format!("the data may violate the reader's {keyword}"));
+        }
+
+        match read.name {
+            "object" => self.objects(read, written),
+            "array" => self.arrays(read, written),
+            _ => Ok(()),
+        }
+    }
+
+    fn arrays(&mut self, read: &Typed, written: &Typed) -> Verdict {
+        for index in 0..read.first_items.len().max(written.first_items.len()) {
+            let item = |of: &Typed| of.first_items.get(index).copied().unwrap_or(of.others);
+            self.accepts(item(read), item(written)).map_err(|problem| problem.within(&format!("[{index}]")))?;
+        }
+        self.accepts(read.others, written.others).map_err(|problem| problem.within("[]"))
+    }
+
+    fn objects(&mut self, read: &'g Typed, written: &'g Typed) -> Verdict {
+        self.search.spend(read.required.len() + read.properties.len() + written.properties.len())?;
+        for (name, has_default) in &read.required {
+            if !has_default && !written.required.contains_key(name) {
+                let reason = "the property is required and has no default, but the data may lack it";
+                return Err(Incompatibility::new("REQUIRED_ATTRIBUTE_ADDED", reason).within(name));
+            }
+        }
+
+        for name in read.properties.keys().chain(written.properties.keys()).collect::<BTreeSet<_>>() {
+            self.property(name, read, written).map_err(|problem| problem.within(name))?;
+        }
+
+        for (name, condition) in &read.dependencies {
+            if self.accepts(*condition, written.dependencies.get(name).copied().unwrap_or(ANYTHING)).is_err() {
+                let reason = "the reader demands more of objects that have the property";
+                return Err(Incompatibility::new("DEPENDENCY_ADDED", reason).within(name));
+            }
+        }
+
+        for (pattern, schema) in &read.pattern_properties {
+            let verdict = self.accepts(*schema, written.pattern_properties.get(pattern).copied().unwrap_or(NOTHING));
+            verdict.map_err(|problem| problem.within(pattern))?;
+        }
+
+        match self.accepts(read.others, written.others) {
+            Err(problem) if read.others != NOTHING && written.others != ANYTHING => Err(problem.within("*")),
+            Err(_) if !self.is_lenient => {
+                fail("ADDITIONAL_PROPERTIES_REMOVED", "the reader allows fewer additional properties")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn property(&mut self, name: &str, read: &'g Typed, written: &'g Typed) -> Verdict {
+        let reader = self.schema_of(name, read)?;
+        let writer = self.schema_of(name, written)?;
+        let Err(problem) = self.accepts(reader, writer) else { return Ok(()) };
+
+        let is_added = writer == ANYTHING && !written.properties.contains_key(name);
+        let is_removed = reader == NOTHING && !read.properties.contains_key(name);
+        match (is_added, is_removed) {
+            (false, false) => Err(problem),
+            _ if self.is_lenient => Ok(()),
+            (true, _) => fail(
+                "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+                "the data may have any value, because its schema allows additional properties; \
+                 the compatibilityPolicy LENIENT accepts this",
+            ),
+            _ => fail("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", "the reader does not allow the property"),
+        }
+    }
+
+    fn schema_of(&mut self, property: &str, object: &'g Typed) -> Result<NodeId, Incompatibility> {
+        if let Some(declared) = object.properties.get(property) {
+            return Ok(*declared);
+        }
+
+        for (pattern, schema) in &object.pattern_properties {
+            let compiling = if self.patterns.contains_key(pattern.as_str()) { 0 } else { REGEX_STEPS };
+            self.search.spend(1 + compiling + pattern.len() + property.len())?;
+
+            let compile =
+                || RegexBuilder::new(pattern).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build().ok();
+            let Some(regex) = self.patterns.entry(pattern).or_insert_with(compile) else {
+                return Err(Incompatibility::new(
+                    "NOT_COMPARED",
+                    format!("the pattern {pattern:.200} is not supported"),
+                ));
+            };
+            if regex.is_match(property) {
+                return Ok(*schema);
+            }
+        }
+        Ok(object.others)
+    }
+}
+
+fn stricter_keyword(read: &Typed, written: &Typed) -> Option<&'static str> {
+    let limits = LIMITS.map(|(keyword, _, is_upper)| match (read.limits.get(keyword), written.limits.get(keyword)) {
+        (Some(read), Some(written)) => (keyword, if is_upper { read < written } else { read > written }),
+        (read, _) => (keyword, read.is_some()),
+    });
+
+    // Decimal fractions are not exact in binary.
+    let is_whole = |ratio: f64| (ratio - ratio.round()).abs() <= ratio.abs() * 1e-12;
+    let divides = |step| written.multiple_of.is_some_and(|written| written == step || is_whole(written / step));
+    let others = [
+        ("multipleOf", !read.multiple_of.is_none_or(divides)),
+        ("pattern", read.pattern.is_some() && read.pattern != written.pattern),
+        ("uniqueItems", read.has_unique_items && !written.has_unique_items),
+    ];
+    limits.into_iter().chain(others).find_map(|(keyword, is_stricter)| is_stricter.then_some(keyword))
+}
+
+fn allows_less() -> Incompatibility {
+    Incompatibility::new(TYPE_CHANGED, "the data may have a type or value that the reader does not allow")
+}
+
+fn fail(rule: &'static str, reason: impl Into<String>) -> Verdict {
+    Err(Incompatibility::new(rule, reason))
+}

@@ -1,0 +1,26 @@
+//! The rules of erasures, and their effect on records (decision 134).
+//!
+//! Reads and rewrites use the same function, [`Erasures::effect`]. It depends only on the record and the rules, and it
+//! keeps its own result. A reader therefore gets the same records before and after a member has rewritten its files.
+//!
+//! Files:
+//! - `erasures.rs`: what the erasures of a log remove from a record.
+//! - `erasure.rs`, `selector.rs`: one erasure, and the hashes by which it selects records.
+//! - `fields.rs`: erasing fields of a JSON value.
+//! - `letters.rs`: the origins of a dead letter.
+
+mod erasure;
+mod erasures;
+mod fields;
+mod letters;
+mod selector;
+
+pub use crate::RecordChange;
+pub use erasure::{Erasure, ErasureRule};
+pub use erasures::Erasures;
+pub use fields::{FIELD_STEPS_MAX, NotJson, with_null_fields};
+pub use letters::{earlier_origin_header, is_letter_of};
+pub use selector::{Selector, SelectorKind};
+
+#[cfg(test)]
+mod tests;

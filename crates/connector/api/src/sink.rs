@@ -1,0 +1,224 @@
+//! The interface between the runtime of sinks and the systems to which they write (decision 93).
+//!
+//! ```text
+//! connect → claim → ( write* → commit )*
+//!                   ( [scan*] → begin_load → ( write | commit )* → [remove*] → end_load → commit )
+//! ```
+//!
+//! After any error the runtime drops the target and connects again, so a target never retries. It also connects again
+//! when columns or options change. It can drop a target in the middle of a call.
+//!
+//! - What a target receives and returns: `batch`, `position`, `error`
+//! - Its options: `options`, `tls`
+//! - Which sink and which cluster may write to it: `ownership`
+//! - Sinks with several tables: `group`, `separate`
+//! - `row_text`: cells in PostgreSQL's text format, and keys as one text, for the targets that name rows by strings.
+//! - `target_names`: the names of targets that are compared with those that a connection allows.
+
+pub mod row_text;
+pub mod target_names;
+
+mod batch;
+mod error;
+mod group;
+mod options;
+mod ownership;
+mod position;
+mod separate;
+mod tls;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use uuid::Uuid;
+
+pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
+pub use daybook_connector_statements::sink::{ColumnDescription, SinkTableName, TableDescription};
+pub use daybook_net::http::{exchange, with_causes};
+pub use error::TargetError;
+pub use group::{Delivery, RefusedRows, TargetGroup};
+pub use options::TargetOptions;
+pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner};
+pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
+pub use separate::SeparateTargets;
+pub use tls::TLS_OPTIONS;
+
+/// The default of [`Target::load_commit_interval`].
+pub const LOAD_COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A connection that is being made.
+pub type Connecting = BoxFuture<'static, Result<Box<dyn TargetGroup>, TargetError>>;
+
+/// A kind of target, as in `INTO POSTGRES (…)`.
+#[derive(Clone, Copy, Debug)]
+pub struct TargetKind {
+    /// The name and its synonyms, in lower case.
+    pub names: &'static [&'static str],
+    /// The options that a sink with a connection can give, besides [`TAKE_OVER_OPTION`]. One that decides what is written
+    /// must be reflected in `targets`.
+    pub options: &'static [&'static str],
+    /// The options that decide which server is used, and as which user.
+    pub address_options: &'static [&'static str],
+    /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/connector_statements/src/options/hide.rs`).
+    pub secret_options: &'static [&'static str],
+    /// For a sink with several tables, changes the options of one table so that they name its own target. The runtime calls
+    /// it before the functions below, and refuses two tables that then have equal `targets`.
+    pub name_target: fn(&mut TargetOptions, sink: &str, &SinkTableName) -> Result<(), TargetError>,
+    /// The names of all that the sink writes, which its connection must allow. A name that ends with `*` is a prefix.
+    /// Fails if the system could understand a name as another target.
+    pub targets: fn(&TargetSpec) -> Result<Vec<String>, TargetError>,
+    /// Connects, checks the rights and the types, and creates a missing table or column. `CREATE SINK` also calls this, so
+    /// it must not change rows or disturb a running writer. It gets one spec for each table, and at least one.
+    pub connect: fn(Vec<TargetSpec>) -> Connecting,
+}
+
+impl TargetKind {
+    /// The options that belong to the connection, if the sink has one.
+    pub fn connection_options(&self) -> Vec<&'static str> {
+        [self.address_options, self.secret_options, TLS_OPTIONS].concat()
+    }
+}
+
+/// What a sink writes to one table, and where.
+#[derive(Clone, Debug)]
+pub struct TargetSpec {
+    /// Differs from that of an earlier sink with the same name.
+    pub id: Uuid,
+    pub name: String,
+    pub mode: SinkMode,
+    pub schema: SchemaRef,
+    /// For upserts, the columns that identify a row; without any, there is at most one row. For appends, the columns
+    /// whose rows must stay in order, if any. They can contain NULL.
+    pub key: Vec<usize>,
+    /// Whether the input of upserts has no key. `key` then has all columns, and [`SinkBatch::counts`] says how many copies
+    /// of a row the target must have.
+    pub is_multiset: bool,
+    pub table: TableDescription,
+    /// Whether the rows are the records of a topic, with the columns of [`record_schema`].
+    pub is_records: bool,
+    pub options: TargetOptions,
+    /// Local files must stay below this directory. `None` forbids them.
+    pub files_directory: Option<PathBuf>,
+    /// Whether S3 may be used with the server's own credentials.
+    pub may_use_aws_role: bool,
+    /// The names of the sinks of this cluster that are not paused.
+    pub active_sinks: Vec<String>,
+    pub cluster: SinkCluster,
+    /// For caches of this table on this member, until the sink is dropped. The target creates it if needed.
+    pub scratch_directory: PathBuf,
+}
+
+/// How rows change the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SinkMode {
+    /// A row replaces or deletes the row with its key.
+    Upsert,
+    /// Every row is added.
+    Append,
+}
+
+/// One connection of a sink to the target of one table.
+#[async_trait]
+pub trait Target: Send {
+    /// Makes the target refuse the writers of all lower epochs, and then returns the last committed position. Fails with
+    /// [`TargetError::Fenced`] if a higher epoch has claimed it. An epoch is repeated only if it has written nothing.
+    ///
+    /// Returns `None` if there is no position, or if the rows are known to be lost. The runtime then sends everything.
+    async fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>, TargetError>;
+
+    /// Writes all rows except those that it returns. They may become visible before the commit if writing them again is
+    /// harmless. A later batch of the same commit can have the same keys.
+    async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError>;
+
+    /// Makes the writes durable, and stores `position` with them or after them. There may be no writes.
+    async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError>;
+
+    /// For upserts: the writes up to [`Self::end_load`] are the whole contents, and can be of any size. All earlier writes
+    /// have a version below `version`. Parts of a load may become visible.
+    ///
+    /// Changes are sent in between, so keys repeat and are deleted. With [`Self::contents`], equal rows are left out.
+    async fn begin_load(&mut self, _version: WriteVersion) -> Result<(), TargetError> {
+        Ok(())
+    }
+
+    /// How often a running load should commit. After a fault, the load then continues at its last commit: the next connection
+    /// gets the remaining rows and [`Self::end_load`], but no [`Self::begin_load`]. Asked after each batch.
+    ///
+    /// `None` if a commit would now hide rows that readers need. A load that compares its rows with the [`Self::contents`] of
+    /// a target that was not empty commits only at its end.
+    fn load_commit_interval(&self) -> Option<Duration> {
+        Some(LOAD_COMMIT_INTERVAL)
+    }
+
+    /// Removes the rows that the load did not write. If the target has [`Self::contents`], the runtime has done that.
+    ///
+    /// `parked` has the keys whose current rows could not be written, and can be empty. These keep their earlier rows.
+    async fn end_load(&mut self, _version: WriteVersion, _parked: &SinkBatch) -> Result<(), TargetError> {
+        Ok(())
+    }
+
+    /// Checks that an idle target still has its data. Called about once a second while there is nothing to write or
+    /// commit. An error makes the runtime connect again, and so notice that the target has lost rows.
+    async fn check_idle(&mut self) -> Result<(), TargetError> {
+        Ok(())
+    }
+
+    /// Returns the interface that reads the target's rows, for loads and verifications, or `None` if the rows cannot be
+    /// read back.
+    fn contents(&mut self) -> Option<&mut dyn Contents> {
+        None
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery::default()
+    }
+
+    /// How long after its first write a commit is due. Asked after each write, so a full target can return zero.
+    fn commit_interval(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Whether a changelog must commit before it writes its next step, so that the step is not divided.
+    fn is_full(&self) -> bool {
+        false
+    }
+}
+
+/// Reads the rows of an upsert target, to verify them and to remove stale ones.
+#[async_trait]
+pub trait Contents: Send {
+    /// The next rows in any order, or `None` at the end. `restart` begins a new scan. If an id occurs again, its last
+    /// occurrence counts. All copies of a row in a multiset are one item, whose value includes their number. No other
+    /// method is called during a scan.
+    async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError>;
+
+    /// For each row, what a scan would return after it was written. `None` if the target cannot represent the row.
+    async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError>;
+
+    /// For each row, the id of the stored row that it would replace. Only its key is read. `None` if the target cannot
+    /// represent the key, and optionally if the row does not exist.
+    ///
+    /// This finds the earlier version of a row that [`Self::expected`] cannot describe, or whose key has another spelling.
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError>;
+
+    /// Deletes rows that a scan has returned. A commit follows.
+    async fn remove(&mut self, ids: &[Bytes], version: WriteVersion) -> Result<(), TargetError>;
+
+    /// Whether the target removes rows by itself after some time. A missing row is then not a difference.
+    fn rows_expire(&self) -> bool {
+        false
+    }
+}
+
+/// A row in a notation that the target chooses. Equal rows have equal bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredRow {
+    /// Shown to the user as text.
+    pub id: Bytes,
+    /// `None` for a tombstone.
+    pub value: Option<Bytes>,
+}

@@ -1,0 +1,44 @@
+//! Why a target cannot continue. A fault of one row is not an error, but a [`crate::sink::RefusedRow`].
+
+use std::fmt::Display;
+
+use daybook_net::http::RequestError;
+
+use crate::sink::Epoch;
+
+/// Why a call to a target has failed, which decides how the sink retries. The texts are shown to users and must not
+/// contain secrets.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TargetError {
+    /// An outage, an overload or an unknown result. The sink retries soon.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Someone must correct an option, a right or a type. The sink is shown as failed, and retries slowly.
+    #[error("{0}")]
+    Invalid(String),
+    /// A newer writer has claimed the target. `claim` must report its epoch; other calls may report the default.
+    #[error("a newer writer has claimed the target")]
+    Fenced(Epoch),
+}
+
+impl TargetError {
+    pub fn unavailable(cause: impl Display) -> Self {
+        Self::Unavailable(cause.to_string())
+    }
+
+    pub fn invalid(cause: impl Display) -> Self {
+        Self::Invalid(cause.to_string())
+    }
+}
+
+impl From<RequestError> for TargetError {
+    fn from(error: RequestError) -> Self {
+        if matches!(error, RequestError::Failed { .. }) { Self::unavailable(error) } else { Self::invalid(error) }
+    }
+}
+
+impl From<reqwest::Error> for TargetError {
+    fn from(error: reqwest::Error) -> Self {
+        RequestError::from(error).into()
+    }
+}

@@ -1,0 +1,104 @@
+//! The interface through which the runtime writes all tables of one sink (decision 198).
+//!
+//! A system that can commit several tables together implements it. Any other system implements [`crate::sink::Target`] for one
+//! table, and [`crate::sink::SeparateTargets`] combines those.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use crate::sink::{Contents, Epoch, RefusedRow, SinkBatch, SinkPosition, TargetError, WriteVersion};
+
+/// One connection of a sink to the targets of all its tables.
+///
+/// `table` is an index into the specs with which the group was connected. A method without a description does for that
+/// table what the same method of [`crate::sink::Target`] does.
+#[async_trait]
+pub trait TargetGroup: Send {
+    /// Claims all tables, and returns the last committed position of each.
+    async fn claim(&mut self, epoch: Epoch) -> Result<Vec<Option<SinkPosition>>, TargetError>;
+
+    /// The tables that `table` refers to by a constraint that the target enforces. Unless they form a cycle, the runtime
+    /// loads and writes them before `table`.
+    fn referenced_tables(&self, _table: usize) -> Vec<usize> {
+        Vec::new()
+    }
+
+    /// Accepts rows. It can return before they are written, so that the runtime reads the next batch meanwhile, and it can
+    /// delay rows until [`Self::flush`]. Of several rows with one key, the last one must take effect.
+    ///
+    /// Returns the refusals that have become known since the last call. They can belong to earlier batches.
+    async fn write(&mut self, table: usize, batch: &SinkBatch) -> Result<Vec<RefusedRows>, TargetError>;
+
+    /// Completes all writes and removals, and returns the remaining refusals. For upserts, it is called only when the rows
+    /// that were sent are those of one LSN. Further writes can follow before the commit.
+    async fn flush(&mut self) -> Result<Vec<RefusedRows>, TargetError> {
+        Ok(Vec::new())
+    }
+
+    /// Makes the flushed writes durable, and stores these positions. They include every table that was written.
+    async fn commit(&mut self, positions: &[(usize, SinkPosition)]) -> Result<(), TargetError>;
+
+    async fn begin_load(&mut self, table: usize, version: WriteVersion) -> Result<(), TargetError>;
+
+    async fn end_load(&mut self, table: usize, version: WriteVersion, parked: &SinkBatch) -> Result<(), TargetError>;
+
+    /// The same as [`crate::sink::Target::load_commit_interval`]. A group also returns `None` while it delays rows that refer to
+    /// rows that the load has not reached.
+    fn load_commit_interval(&self, table: usize) -> Option<Duration>;
+
+    async fn check_idle(&mut self) -> Result<(), TargetError>;
+
+    fn contents(&mut self, table: usize) -> Option<&mut dyn Contents>;
+
+    /// Prepares the tables for the writes of an application, as `ALTER SINK … FINISH` requests. It is called on a connection
+    /// without a claim. Returns notices for the user.
+    async fn finish(&mut self) -> Result<Vec<String>, TargetError> {
+        Ok(Vec::new())
+    }
+
+    /// What the user who creates or alters the sink should know about its target.
+    fn notices(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery::default()
+    }
+
+    fn commit_interval(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn is_full(&self) -> bool {
+        false
+    }
+}
+
+/// Rows of one table that the target has not written.
+#[derive(Clone, Debug)]
+pub struct RefusedRows {
+    pub table: usize,
+    /// A batch that was written, or a [selection](SinkBatch::select) of its rows.
+    pub batch: SinkBatch,
+    pub rows: Vec<RefusedRow>,
+}
+
+/// How a target wants to receive rows. It does not change during a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Delivery {
+    /// If false, the runtime ignores the result of a claim, and continues from the position in the log.
+    pub stores_position: bool,
+    /// The largest number of rows in a batch.
+    pub batch_rows_max: usize,
+    /// Whether the target gets only changes, and not the rows that exist when the sink begins.
+    pub skips_load: bool,
+    /// Whether the target gets the row of a key for each LSN at which it has changed, and not only the latest one.
+    pub needs_every_change: bool,
+}
+
+impl Default for Delivery {
+    fn default() -> Self {
+        Self { stores_position: true, batch_rows_max: 16_384, skips_load: false, needs_every_change: false }
+    }
+}

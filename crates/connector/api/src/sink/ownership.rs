@@ -1,0 +1,131 @@
+//! Protects data that a sink has not written (decisions 98 and 157).
+//!
+//! A load removes every row that is not in the view, so a wrong name in `CREATE SINK` could empty a table. The owner is a
+//! timeline and the name of a sink. It is not the sink's id, so that a sink can be dropped and created again.
+//!
+//! A target passes to another timeline only if that has a higher rank, so two clusters never take it in turns.
+
+use std::fmt;
+
+use daybook_types::{TimelineId, Timelines};
+
+use crate::sink::{SinkMode, TargetError, TargetSpec};
+
+/// The option with which a sink takes its target from another cluster. Its value is a rank.
+pub const TAKE_OVER_OPTION: &str = "take_over";
+/// Follows the name of an owner that appends. Such a sink accepts rows of unknown origin, so it does not own all rows.
+const APPENDS: &str = " (appends)";
+/// Begins the last part of an owner. Release 0.1 did not store that part.
+const TIMELINE: &str = " (timeline ";
+
+/// The cluster in which a sink runs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SinkCluster {
+    timeline: OwningTimeline,
+    /// The value of [`TAKE_OVER_OPTION`], or 0.
+    take_over: u64,
+    /// False while a member can run release 0.1, which would read the timeline as a part of the name.
+    pub stores_timeline: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct OwningTimeline {
+    id: TimelineId,
+    /// A cluster shares it with all that were restored from it.
+    first: TimelineId,
+    /// When the timeline began, or [`TAKE_OVER_OPTION`] if that is higher. A first timeline begins at 0.
+    rank: u64,
+}
+
+impl SinkCluster {
+    pub fn new(timelines: &Timelines, take_over: u64, stores_timeline: bool) -> Self {
+        let began = timelines.current_branch().map_or(0, |branch| branch.began.0.unsigned_abs());
+        let timeline = OwningTimeline { id: timelines.current(), first: timelines.first, rank: began.max(take_over) };
+        Self { timeline, take_over, stores_timeline }
+    }
+
+    /// Fails unless this cluster may write to a location that the sink `name` of `owner` has.
+    fn check(&self, location: &str, name: &str, owner: OwningTimeline) -> Result<(), TargetError> {
+        let is_related = owner.first == self.timeline.first;
+        let rank = if is_related { self.timeline.rank } else { self.take_over };
+        if owner.id == self.timeline.id || self.stores_timeline && rank > owner.rank {
+            return Ok(());
+        }
+
+        let cluster = if is_related { "another copy of this cluster, after a restore" } else { "another cluster" };
+        let upgrade = if self.stores_timeline { "" } else { "run `daybook cluster upgrade` and " };
+        Err(TargetError::Invalid(format!(
+            "{location} belongs to the sink {name} of {cluster} (timeline {}); choose another name, or {upgrade}set \
+             {TAKE_OVER_OPTION} = '{}' to stop that sink and write here instead",
+            owner.id,
+            owner.rank.saturating_add(1)
+        )))
+    }
+}
+
+impl TargetSpec {
+    /// The text that a target stores as its owner, and later passes to [`check_owner`].
+    pub fn owner(&self) -> String {
+        let appends = if self.mode == SinkMode::Append { APPENDS } else { "" };
+        let timeline = if self.cluster.stores_timeline { self.cluster.timeline.to_string() } else { String::new() };
+        format!("{}{appends}{timeline}", self.name)
+    }
+}
+
+/// Fails if `location` belongs to another sink or cluster, or has rows of unknown origin. `has_rows` is awaited only if it
+/// matters.
+pub async fn check_owner(
+    spec: &TargetSpec,
+    location: &str,
+    owner: Option<&str>,
+    has_rows: impl Future<Output = Result<bool, TargetError>>,
+) -> Result<(), TargetError> {
+    let with_timeline = owner.and_then(OwningTimeline::split_off);
+    let owner = with_timeline.map(|(sink, _)| sink).or(owner);
+    let owns_all_rows = owner == Some(spec.name.as_str());
+    let owner = owner.map(|owner| owner.strip_suffix(APPENDS).unwrap_or(owner));
+
+    if let Some((name, (_, timeline))) = owner.zip(with_timeline) {
+        spec.cluster.check(location, name, timeline)?;
+    }
+
+    // The option stays in the definition, so two sinks that have it would take the location from each other endlessly.
+    if let Some(owner) = spec.active_sinks.iter().find(|name| Some(name.as_str()) == owner && **name != spec.name) {
+        return Err(TargetError::Invalid(format!(
+            "{location} belongs to the sink {owner}; choose another name, or drop or pause that sink and set overwrite = 'true'"
+        )));
+    }
+
+    if spec.options.parsed("overwrite")? == Some(true) {
+        return Ok(());
+    }
+
+    match owner {
+        Some(owner) if owner != spec.name => Err(TargetError::Invalid(format!(
+            "{location} belongs to the sink {owner}, which does not run here; choose another name, or set overwrite = 'true'"
+        ))),
+        _ if spec.mode == SinkMode::Upsert && !owns_all_rows && has_rows.await? => Err(TargetError::Invalid(format!(
+            "{location} has data that this sink would delete; choose another name, or set overwrite = 'true'"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+impl OwningTimeline {
+    /// Divides an owner into its sink and its timeline. `None` if it has no timeline.
+    fn split_off(owner: &str) -> Option<(&str, Self)> {
+        let (sink, rest) = owner.strip_suffix(')')?.rsplit_once(TIMELINE)?;
+        let (id, rest) = rest.split_once(" of ")?;
+        let (first, rank) = rest.split_once(", rank ")?;
+        Some((sink, Self { id: id.parse().ok()?, first: first.parse().ok()?, rank: rank.parse().ok()? }))
+    }
+}
+
+impl fmt::Display for OwningTimeline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{TIMELINE}{} of {}, rank {})", self.id, self.first, self.rank)
+    }
+}
+
+#[cfg(test)]
+mod tests;

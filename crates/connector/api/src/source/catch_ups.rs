@@ -1,0 +1,97 @@
+//! Connects the clients that wait for a source with its run (decision 193).
+//!
+//! The run works in rounds: it asks the database where its log ends, and reports when everything before that is stored.
+//! A round answers all clients that asked before it began, so the load on the database does not depend on their number.
+
+use std::time::Duration;
+
+use daybook_connector_statements::source::{CaughtUp, Polled, SourceState, SourceStatus, SourceTable};
+use daybook_types::Lsn;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+/// How long one request waits. A client repeats it, so a cancelled statement leaves no work behind.
+pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// The rounds that clients need, and the last complete one. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct CatchUps {
+    asked: watch::Sender<Option<Instant>>,
+    completed: watch::Sender<Option<Round>>,
+    /// Whether records are omitted without the capture having stopped their table, and when that last ended.
+    omission: watch::Sender<(bool, Option<Instant>)>,
+}
+
+#[derive(Debug)]
+struct Round {
+    began: Instant,
+    unfinished: Vec<SourceTable>,
+}
+
+impl CatchUps {
+    /// The latest time at which a client has asked.
+    pub fn asked(&self) -> watch::Receiver<Option<Instant>> {
+        self.asked.subscribe()
+    }
+
+    /// Reports that the log has everything that the database had committed at `began`, except in the `unfinished` tables.
+    pub fn complete(&self, began: Instant, unfinished: Vec<SourceTable>) {
+        // The list can lack a table whose records were omitted, so the round is repeated.
+        let (is_omitting, omitted_until) = *self.omission.borrow();
+        if is_omitting || omitted_until >= Some(began) {
+            return self.ask(Instant::now());
+        }
+
+        self.completed.send_if_modified(|last| {
+            let is_later = last.as_ref().is_none_or(|last| last.began < began);
+            if is_later {
+                *last = Some(Round { began, unfinished });
+            }
+            is_later
+        });
+    }
+
+    /// Says whether the writer omits the records of a table that the capture has not stopped yet. Call it before a step
+    /// that omits any is confirmed.
+    pub fn set_omitting(&self, is_omitting: bool) {
+        if self.omission.borrow().0 != is_omitting {
+            self.omission.send_replace((is_omitting, Some(Instant::now())));
+        }
+    }
+
+    /// Waits briefly for a round that began after the client first asked, which was `age` ago.
+    pub async fn wait(
+        &self,
+        age: Duration,
+        status: &watch::Sender<SourceStatus>,
+        applied: impl FnOnce() -> Lsn,
+    ) -> Polled<CaughtUp> {
+        let state = || status.borrow().state.clone();
+        if matches!(state(), SourceState::Paused | SourceState::Stopped { .. }) {
+            return Polled::NotYet(state());
+        }
+
+        // Another member can have measured the age, with a clock that is slightly faster.
+        let now = Instant::now();
+        let asked = now.checked_sub(age - age / 100).unwrap_or(now);
+        self.ask(asked);
+
+        let mut completed = self.completed.subscribe();
+        let unfinished = async {
+            let round = completed.wait_for(|round| round.as_ref().is_some_and(|round| round.began >= asked)).await;
+            Some(round.ok()?.as_ref()?.unfinished.clone())
+        };
+        match timeout(REQUEST_TIME_MAX, unfinished).await {
+            Ok(Some(unfinished)) => Polled::Reached(CaughtUp { lsn: applied(), unfinished }),
+            _ => Polled::NotYet(state()),
+        }
+    }
+
+    fn ask(&self, at: Instant) {
+        self.asked.send_if_modified(|latest| {
+            let is_later = *latest < Some(at);
+            *latest = Some(at).max(*latest);
+            is_later
+        });
+    }
+}

@@ -1,0 +1,265 @@
+//! Answers the statements about sources, and reports their status to the other members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange};
+use daybook_connector_statements::source::{
+    CaughtUp, ConnectorPolicy, DatabaseSource, Polled, Promotion, SourceControl, SourceDefinition, SourceKind,
+    SourceState, SourceStatus, SqlError, UpstreamTable, Verified, VerifyRequest,
+};
+use daybook_event_store::EventStore;
+use daybook_handle::{Definition, DefinitionKind, ShardHandle, StopSignal, connection_name};
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::lifecycle::{Supervisor, block_on};
+use crate::source::runner::{Environment, OwnerLoss};
+use crate::source::verifications::Verifications;
+use crate::source::{
+    CaptureError, NodeParts, SourceContext, Upstream, UpstreamKind, create_table_topics, ensure_table_topic,
+};
+
+/// For the tasks that sources start. Each source also has a thread of its own.
+const THREADS: usize = 4;
+/// How long a source may take to end. A query can block it until upstream transactions end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the status that other members show is renewed.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The sources of a shard. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct Sources {
+    supervisor: Arc<Supervisor<Environment>>,
+    threads: Arc<Threads>,
+    verifications: Verifications,
+}
+
+#[derive(Debug)]
+struct Threads {
+    handle: Handle,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+impl Sources {
+    /// Runs the defined sources whenever this node leads. Unless `is_enabled`, nothing connects to another system.
+    pub fn start(
+        store: EventStore,
+        is_enabled: bool,
+        policy: ConnectorPolicy,
+        kinds: &'static [UpstreamKind],
+        parts: NodeParts,
+        owner_loss: OwnerLoss,
+    ) -> std::io::Result<Self> {
+        let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().thread_name("source").build()?;
+        let threads = Arc::new(Threads { handle: runtime.handle().clone(), runtime: Some(runtime) });
+
+        let shard = store.shard().clone().into();
+        let environment = Environment { store, is_enabled, policy, kinds, parts, owner_loss };
+        let supervisor = Supervisor::start(shard, environment, threads.handle.clone());
+        Ok(Self { supervisor, threads, verifications: Verifications::default() })
+    }
+
+    /// Reports to the other members until the node stops, and then ends all sources.
+    pub async fn serve(self, stop: StopSignal) {
+        stop.cancel(self.keep_reporting()).await;
+        if timeout(STOP_TIMEOUT, self.supervisor.close()).await.is_err() {
+            tracing::error!("a source did not stop in time");
+        }
+    }
+
+    /// Creates the sources of the configuration file, or gives the existing ones their options. Fails if one has
+    /// changed after `since`, which can be `None` while no statement can run.
+    pub async fn declare(
+        shard: &ShardHandle,
+        sources: Vec<SourceDefinition>,
+        kinds: &[SourceKind],
+        since: Option<Lsn>,
+    ) -> Result<(), SqlError> {
+        for source in sources {
+            // The file can have the name from before a rename.
+            let kind = DefinitionKind::Source;
+            let definitions = shard.definitions();
+            let is_meant = |stored: &&Arc<Definition>| {
+                SourceDefinition::read_first_name(&stored.text).is_ok_and(|first| first == source.first_name())
+            };
+            let named = definitions.get(&source.name).filter(|stored| stored.kind == kind);
+            let stored = named.or_else(|| definitions.of_kind(kind).find(is_meant));
+
+            let name = stored.map_or(&source.name, |stored| &stored.name).clone();
+            let uses = Vec::from_iter(source.connection().map(connection_name));
+            let (expected, change) = match stored {
+                Some(stored) => {
+                    let old = SourceDefinition::parse(&stored.text, kinds)?.renamed(&name);
+                    let text = old.with_options_of(&source)?.text();
+                    if text == old.text() {
+                        continue;
+                    }
+                    (
+                        vec![(name.clone(), stored.altered)],
+                        DefinitionChange::Alter(AlterDefinition { kind, name, text, uses }),
+                    )
+                }
+                None => (vec![], DefinitionChange::Create(CreateDefinition { kind, name, text: source.text(), uses })),
+            };
+
+            let condition = since.map(|since| DefinitionChange::ExpectUnchanged { name: change.name().clone(), since });
+            let answer = shard
+                .propose(ChangeDefinitions { expected, changes: condition.into_iter().chain([change]).collect() })
+                .await
+                .map_err(CaptureError::from)?;
+            answer.map_err(|refusal| SqlError::invalid_parameter(format!("source {}: {refusal}", source.name)))?;
+        }
+        Ok(())
+    }
+
+    fn shard(&self) -> &ShardHandle {
+        self.supervisor.environment.store.shard()
+    }
+
+    async fn keep_reporting(&self) {
+        let mut watched = self.shard().watch_definitions();
+        let mut has_reported = false;
+        loop {
+            let definitions = Arc::clone(&watched.borrow_and_update());
+            if self.shard().is_replicated() {
+                let report =
+                    |stored: &Arc<Definition>| Some((report_key(stored), self.local_status(&stored.name)?.to_json()));
+                let reports: BTreeMap<_, _> = definitions.of_kind(DefinitionKind::Source).filter_map(report).collect();
+                if std::mem::replace(&mut has_reported, !reports.is_empty()) || has_reported {
+                    self.shard().report_sources(reports);
+                }
+            }
+
+            let has_sources = definitions.of_kind(DefinitionKind::Source).next().is_some();
+            tokio::select! {
+                changed = watched.changed() => if changed.is_err() { return },
+                () = sleep(REPORT_INTERVAL), if has_sources => {}
+            }
+        }
+    }
+
+    fn local_status(&self, name: &str) -> Option<SourceStatus> {
+        self.supervisor.api_of(name).map(|run| run.status.borrow().clone())
+    }
+
+    /// Runs `work` on a thread of its own, until it ends or the caller no longer waits.
+    async fn call<T: Send + 'static, F: Future<Output = Result<T, CaptureError>>>(
+        &self,
+        source: &SourceDefinition,
+        work: impl FnOnce(Box<dyn Upstream>, SourceContext) -> F + Send + 'static,
+    ) -> Result<T, SqlError> {
+        let environment = &self.supervisor.environment;
+        let upstream = environment
+            .upstream(source.kind)
+            .map_err(|error| SqlError { sqlstate: sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, ..error.into() })?;
+        let context = environment.context(source, self.shard().clone());
+
+        let (mut answer, answered) = oneshot::channel();
+        self.threads.handle.spawn_blocking(move || {
+            block_on(async {
+                let done = tokio::select! {
+                    done = work(upstream, context.clone()) => done,
+                    () = answer.closed() => return,
+                };
+                let _ = answer.send(done.map_err(|error| context.redact(error)));
+            });
+        });
+        Ok(answered.await.map_err(|_| SqlError::internal("the call to the upstream system was interrupted"))??)
+    }
+}
+
+#[async_trait]
+impl SourceControl for Sources {
+    async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SqlError> {
+        self.call(source, move |upstream, context| async move { upstream.examine(&context, is_new).await }).await
+    }
+
+    async fn tables(&self, source: &SourceDefinition) -> Result<Vec<UpstreamTable>, SqlError> {
+        let progress = self.shard().source_progress(&source.name).body;
+        self.call(source, |upstream, context| async move { upstream.tables(&context, &progress).await }).await
+    }
+
+    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError> {
+        let source = DatabaseSource::of(source)?;
+        create_table_topics(self.shard(), &source, &topics).await?;
+        for (topic, has_key) in topics {
+            ensure_table_topic(self.shard(), &source, &topic, has_key).await?;
+        }
+        Ok(())
+    }
+
+    async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError> {
+        self.call(source, |upstream, context| async move { upstream.map_position(&context, &position).await }).await
+    }
+
+    async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {
+        if !self.supervisor.environment.is_enabled {
+            let kept =
+                |objects: &str| format!("its {objects} were kept, because this node was started without sources");
+            return Ok(Vec::from_iter(source.kind.upstream_objects.map(kept)));
+        }
+
+        // The source uses these objects until its run has ended.
+        let _ = timeout(STOP_TIMEOUT, self.supervisor.ended(&source.name)).await;
+        self.call(source, |upstream, context| async move { upstream.remove(&context).await }).await
+    }
+
+    async fn catch_up(&self, name: &str, age: Duration) -> Result<Polled<CaughtUp>, SqlError> {
+        let Some(run) = self.supervisor.api_of(name) else { return Ok(Polled::NotYet(SourceState::Connecting)) };
+        Ok(run.catch_ups.wait(age, &run.status, || self.shard().applied()).await)
+    }
+
+    async fn verify(&self, request: &VerifyRequest) -> Result<Polled<Verified>, SqlError> {
+        match self.supervisor.api_of(&request.source) {
+            Some(run) => self.verifications.poll(&run, request, &self.threads.handle).await,
+            None => Ok(Polled::NotYet(SourceState::Connecting)),
+        }
+    }
+
+    fn status(&self, name: &str) -> Option<SourceStatus> {
+        let shard = self.shard();
+        let definitions = self.shard().definitions();
+        let stored = definitions.get(name).filter(|stored| stored.kind == DefinitionKind::Source)?;
+        let Some(source) = self.supervisor.environment.parse(stored) else {
+            let reason = "this version of Daybook cannot read the definition".to_owned();
+            let state = SourceState::Stopped { reason, remedy: Some("Upgrade this member.".to_owned()) };
+            return Some(SourceStatus { state, ..SourceStatus::default() });
+        };
+
+        let mut status = if shard.follows() {
+            SourceStatus::from_json(
+                shard.member_reports().get(&shard.leader()?.node)?.sources.get(&report_key(stored))?,
+            )?
+        } else {
+            self.local_status(name)?
+        };
+
+        let is_working =
+            matches!(status.state, SourceState::Connecting | SourceState::Copying | SourceState::Streaming);
+        if is_working && source.promotion != Promotion::None {
+            status.state = SourceState::Promoting;
+        }
+        Some(status)
+    }
+}
+
+/// A runtime cannot be waited for from inside another runtime, so it shuts down in the background.
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            daybook_world::drop_in_background(runtime);
+        }
+    }
+}
+
+/// The LSN keeps a source from showing the status of an earlier definition.
+fn report_key(stored: &Definition) -> String {
+    format!("{}-{}", stored.name, stored.altered.0)
+}

@@ -1,0 +1,183 @@
+//! What a kind of source implements, and what it can use.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use daybook_account::TemporaryFiles;
+use daybook_catalog::Topic;
+use daybook_command::{AdvanceSource, CreateTopic};
+use daybook_connector_statements::source::{
+    DatabaseSource, Lineage, SourceDefinition, SourceKind, SourceStatus, UpstreamTable,
+};
+use daybook_event_store::EventStore;
+use daybook_handle::{ServiceHandle, ShardHandle};
+use daybook_queues::persistent_subscription::Subscriptions;
+use daybook_state::definition::Progress;
+use daybook_types::{TopicId, TopicName};
+use metrics::counter;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::source::{CaptureError, CatchUps, ComparisonRequests};
+
+/// The log applies nothing else meanwhile.
+const TOPICS_PER_ENTRY_MAX: usize = 500;
+
+/// The declaration of a kind of source.
+#[derive(Clone, Copy, Debug)]
+pub struct UpstreamKind {
+    /// Its names and options.
+    pub source: SourceKind,
+    /// Creates the implementation, without connecting.
+    pub upstream: fn(&NodeParts) -> Box<dyn Upstream>,
+}
+
+/// The services of the node that only some kinds need.
+pub struct NodeParts {
+    pub subscriptions: ServiceHandle<Subscriptions>,
+    pub temporary_files: TemporaryFiles,
+}
+
+/// A kind of system that a source reads. Each call has a thread of its own, and can be cancelled at any wait.
+#[async_trait]
+pub trait Upstream: Send + Sync {
+    /// Checks that the source can work as defined, and returns warnings. Creates nothing. With `is_new`, the objects
+    /// that it would create must not exist yet.
+    async fn examine(&self, context: &SourceContext, is_new: bool) -> Result<Vec<String>, CaptureError>;
+
+    /// Connects, reports the state `Copying` or `Streaming`, and writes to the log from the stored progress on. Returns
+    /// `Ok` only if a promotion is requested and everything up to the upstream end is applied.
+    async fn run(&self, context: &SourceContext) -> Result<(), CaptureError>;
+
+    /// The captured tables of a database, with SQL types that hold the values up to `progress`.
+    async fn tables(&self, _context: &SourceContext, _progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
+        Ok(Vec::new())
+    }
+
+    /// Renews the figures in the status of a source that is paused, stopped or about to retry.
+    async fn observe(&self, _context: &SourceContext) -> Result<(), CaptureError> {
+        Ok(())
+    }
+
+    /// The position here that replaces a checkpoint of an upstream reader.
+    async fn map_position(&self, context: &SourceContext, _position: &str) -> Result<u64, CaptureError> {
+        Err(CaptureError::new(format!("a source FROM {} has no map of positions", context.source.kind)))
+    }
+
+    /// Removes the upstream objects of a dropped source, and describes each action.
+    async fn remove(&self, _context: &SourceContext) -> Result<Vec<String>, CaptureError> {
+        Ok(Vec::new())
+    }
+}
+
+/// One source on this node.
+#[derive(Clone, Debug)]
+pub struct SourceContext {
+    pub source: SourceDefinition,
+    /// In [`Upstream::run`], it is fenced to one term.
+    pub store: EventStore,
+    pub status: watch::Sender<SourceStatus>,
+    /// The clients that wait until the source has caught up with its database.
+    pub catch_ups: CatchUps,
+    /// Only [`Upstream::run`] of a database answers them.
+    pub comparisons: ComparisonRequests,
+    pub temporary_files: TemporaryFiles,
+}
+
+impl SourceContext {
+    pub fn shard(&self) -> &ShardHandle {
+        self.store.shard()
+    }
+
+    /// The options of a source that reads a database, with the lineage of its stored progress.
+    pub fn database(&self) -> Result<DatabaseSource, CaptureError> {
+        let lineage = Lineage::of_progress(&self.shard().source_progress(&self.source.name).body);
+        Ok(DatabaseSource::of(&self.source)?.with_lineage(lineage))
+    }
+
+    /// The stored progress, after all steps that an earlier connection has proposed.
+    pub async fn progress(&self) -> Result<Progress, CaptureError> {
+        // Step 0 is always refused, but only after those steps.
+        let _ = self
+            .shard()
+            .propose(AdvanceSource { source: self.source.name.clone(), ..AdvanceSource::default() })
+            .await?;
+        Ok(self.shard().source_progress(&self.source.name))
+    }
+
+    /// Adds to the metrics of what the source has written.
+    pub fn count(&self, records: u64, events: u64) {
+        counter!("daybook_source_records_total", "source" => self.source.name.clone()).increment(records);
+        counter!("daybook_source_events_total", "source" => self.source.name.clone()).increment(events);
+    }
+
+    /// Hides the secrets of the source.
+    pub(crate) fn redact(&self, error: CaptureError) -> CaptureError {
+        let Ok(options) = self.source.resolve() else { return error };
+        CaptureError { what: options.redact(&error.what), ..error }
+    }
+}
+
+/// The part of each declaration that is needed to parse statements and definitions.
+pub fn source_kinds(kinds: &[UpstreamKind]) -> Vec<SourceKind> {
+    kinds.iter().map(|kind| kind.source).collect()
+}
+
+/// Returns the source's topic of that name, creating it if necessary. A new topic never deletes the record of a current row:
+/// it is compacted if its table `has_key`, and otherwise keeps everything.
+pub async fn ensure_table_topic(
+    shard: &ShardHandle,
+    source: &DatabaseSource,
+    name: &str,
+    has_key: bool,
+) -> Result<Arc<Topic>, CaptureError> {
+    if shard.catalog().is_reserved(name) {
+        let error = CaptureError::new(format!("the name {name} is reserved for an internal topic"));
+        return Err(error.remedy("Change the source's option \"topic\".").of_table());
+    }
+    if let Some(topic) = shard.catalog().topic(name) {
+        return Ok(Arc::clone(topic));
+    }
+
+    let refused = |cause: String| {
+        let error = CaptureError::new(format!("cannot create the topic {name}: {cause}"));
+        error.remedy("Check the source's options \"topic\" and \"partitions\".").of_table()
+    };
+
+    let legal = TopicName::new(name).map_err(|error| refused(error.to_string()))?;
+    let answer = shard.propose(creation(source, legal, has_key)).await?;
+    // Another caller can have created it first.
+    let created = shard.catalog().topic(name).cloned();
+    created.ok_or_else(|| refused(answer.err().map_or("it was deleted".to_owned(), |refusal| refusal.to_string())))
+}
+
+/// Creates many topics in few entries, because each change of the catalog costs its readers in proportion to its size.
+/// Each name comes with whether its table has a key. Only [`ensure_table_topic`] reports a refusal.
+pub async fn create_table_topics(
+    shard: &ShardHandle,
+    source: &DatabaseSource,
+    topics: &[(String, bool)],
+) -> Result<(), CaptureError> {
+    for topics in topics.chunks(TOPICS_PER_ENTRY_MAX) {
+        let commands = {
+            let catalog = shard.catalog();
+            let missing = topics.iter().filter(|(name, _)| catalog.topic(name).is_none() && !catalog.is_reserved(name));
+            Vec::from_iter(
+                missing.filter_map(|(name, has_key)| Some(creation(source, TopicName::new(name).ok()?, *has_key))),
+            )
+        };
+        if !commands.is_empty() {
+            shard.propose_all(commands).await?;
+        }
+    }
+    Ok(())
+}
+
+fn creation(source: &DatabaseSource, name: TopicName, has_key: bool) -> CreateTopic {
+    let partitions = if name.as_str() == source.description_topic() { 1 } else { source.partitions as i32 };
+    let policy = if has_key { "compact" } else { "delete" };
+    let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+    let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    CreateTopic { id: TopicId(Uuid::new_v4()), name, partitions, configs }
+}

@@ -1,0 +1,99 @@
+//! Sends records in order. A batch that the broker refuses is halved until the record that causes it is found.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use daybook_connector_api::sink::{RefusedRow, TargetError};
+use daybook_record::{BatchBuilder, Compression, Record};
+use daybook_types::PartitionIndex;
+
+use super::Kafka;
+use super::records::OutgoingRecord;
+
+/// Half of Kafka's default limit, because the last record of a batch can exceed this size.
+const BATCH_BYTES: usize = 512 * 1024;
+/// By default, a broker closes the connection without an answer if a request exceeds 100 MiB.
+const RECORD_BYTES_MAX: usize = 64 << 20;
+
+/// The unsent records of a partition, each with the index of its row.
+struct Queue {
+    records: VecDeque<(usize, Record)>,
+    /// The limit for the next batch, or the length of the batch in flight.
+    batch_records: usize,
+}
+
+impl Kafka {
+    pub(super) async fn send(&mut self, records: Vec<OutgoingRecord>) -> Result<Vec<RefusedRow>, TargetError> {
+        let mut queues = BTreeMap::<PartitionIndex, Queue>::new();
+        let mut refused = Vec::new();
+        for (row, OutgoingRecord { partition, record }) in records.into_iter().enumerate() {
+            match record.and_then(check_size) {
+                Ok(record) => queues.entry(partition).or_insert_with(Queue::new).records.push_back((row, record)),
+                Err(reason) => refused.push(RefusedRow { row, reason }),
+            }
+        }
+
+        let mut session = self.session.lock().await;
+        while !queues.is_empty() {
+            let batches =
+                queues.iter_mut().map(|(partition, queue)| (*partition, queue.next_batch(self.compression))).collect();
+            let errors = session.send(&self.topic.name, batches).await?;
+
+            for (partition, queue) in &mut queues {
+                match errors.get(partition) {
+                    None => queue.acknowledge(),
+                    Some(_) if queue.batch_records > 1 => queue.batch_records /= 2,
+                    Some(error) => {
+                        queue.refuse_first(error.sentence_with_code(), !self.spec.key.is_empty(), &mut refused)
+                    }
+                }
+            }
+            queues.retain(|_, queue| !queue.records.is_empty());
+        }
+
+        session.commit_long_load().await?;
+        refused.sort_by_key(|refused| refused.row);
+        Ok(refused)
+    }
+}
+
+impl Queue {
+    fn new() -> Self {
+        Self { records: VecDeque::new(), batch_records: usize::MAX }
+    }
+
+    fn next_batch(&mut self, compression: Compression) -> BatchBuilder {
+        let mut batch = BatchBuilder::new(compression);
+        for (_, record) in self.records.iter().take(self.batch_records) {
+            if batch.push_record(record).bytes() >= BATCH_BYTES {
+                break;
+            }
+        }
+
+        self.batch_records = batch.len();
+        batch
+    }
+
+    fn acknowledge(&mut self) {
+        self.records.drain(..self.batch_records);
+        self.batch_records *= 2;
+    }
+
+    fn refuse_first(&mut self, reason: String, keeps_key_order: bool, refused: &mut Vec<RefusedRow>) {
+        let Some((row, first)) = self.records.pop_front() else { return };
+        refused.push(RefusedRow { row, reason });
+
+        self.records.retain(|(row, later)| {
+            let waits = keeps_key_order && first.key.is_some() && later.key == first.key;
+            refused.extend(waits.then(|| RefusedRow { row: *row, reason: RefusedRow::WAITING.to_owned() }));
+            !waits
+        });
+    }
+}
+
+fn check_size(record: Record) -> Result<Record, String> {
+    let bytes: usize = record.key.iter().chain(&record.value).map(|part| part.len()).sum();
+    if bytes > RECORD_BYTES_MAX {
+        return Err(format!("the record has {bytes} bytes, but the limit is {RECORD_BYTES_MAX}"));
+    }
+    Ok(record)
+}

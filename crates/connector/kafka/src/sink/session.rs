@@ -1,0 +1,82 @@
+//! The connections and the transaction that all tables of a sink share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use daybook_connector_api::sink::TargetError;
+use daybook_kafka_client::{ClientError, Cluster, TransactionalProducer};
+use daybook_record::BatchBuilder;
+use daybook_types::PartitionIndex;
+
+use super::failure;
+
+/// Readers wait this long for the transaction of a sink that has no successor. It is Kafka's default.
+const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+/// A quarter of the timeout, which leaves time for a slow batch.
+const LOAD_TRANSACTION_AGE_MAX: Duration = Duration::from_secs(15);
+
+pub(super) struct Session {
+    pub cluster: Cluster,
+    pub transactional_id: String,
+    /// The topics whose load has not ended.
+    pub loading_topics: BTreeSet<String>,
+    /// Whether the open transaction of an earlier writer has hidden a position, so that other tables need not wait too.
+    pub has_hidden_position: bool,
+    producer: Option<TransactionalProducer>,
+    transaction_began: Option<Instant>,
+}
+
+impl Session {
+    pub fn new(cluster: Cluster, transactional_id: String) -> Self {
+        Self {
+            cluster,
+            transactional_id,
+            loading_topics: BTreeSet::new(),
+            has_hidden_position: false,
+            producer: None,
+            transaction_began: None,
+        }
+    }
+
+    /// Takes the transactional id, unless another table has done that.
+    pub async fn start(&mut self) -> Result<(), TargetError> {
+        if self.producer.is_none() {
+            let id = self.transactional_id.clone();
+            self.producer = Some(self.fence(&id).await?);
+        }
+        Ok(())
+    }
+
+    /// Stops the producer that has this id, and returns its successor.
+    pub async fn fence(&mut self, id: &str) -> Result<TransactionalProducer, TargetError> {
+        TransactionalProducer::start(&mut self.cluster, id, TRANSACTION_TIMEOUT_MS).await.map_err(failure)
+    }
+
+    /// Returns the batches that were refused because of their records.
+    pub async fn send(
+        &mut self,
+        topic: &str,
+        batches: BTreeMap<PartitionIndex, BatchBuilder>,
+    ) -> Result<BTreeMap<PartitionIndex, ClientError>, TargetError> {
+        let producer = self.producer.as_mut().ok_or_else(not_claimed)?;
+        self.transaction_began.get_or_insert_with(Instant::now);
+        producer.send(&mut self.cluster, topic, batches).await.map_err(failure)
+    }
+
+    pub async fn commit(&mut self) -> Result<(), TargetError> {
+        let producer = self.producer.as_mut().ok_or_else(not_claimed)?;
+        self.transaction_began = None;
+        producer.commit(&mut self.cluster).await.map_err(failure)
+    }
+
+    /// Commits the records of a load before the broker aborts them. The runtime commits a load into a topic that has
+    /// records only at its end, which can be later than a transaction may last.
+    pub async fn commit_long_load(&mut self) -> Result<(), TargetError> {
+        let is_old = self.transaction_began.is_some_and(|began| began.elapsed() >= LOAD_TRANSACTION_AGE_MAX);
+        if is_old && !self.loading_topics.is_empty() { self.commit().await } else { Ok(()) }
+    }
+}
+
+fn not_claimed() -> TargetError {
+    TargetError::unavailable("the sink has not claimed its transactional id")
+}

@@ -1,0 +1,34 @@
+//! The names and options of `CREATE SOURCE … FROM KAFKA`.
+
+use daybook_connector_api::source::UpstreamKind;
+use daybook_connector_statements::source::{MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
+
+use crate::source::mirror::KafkaUpstream;
+
+const OPTIONS: &[&str] = &[
+    "brokers",
+    "topics",
+    "exclude_topics",
+    "groups",
+    "exclude_groups",
+    "skip_lost_records",
+    "tls",
+    "sasl_mechanism",
+    "user",
+    "password",
+    "token",
+    "registry_url",
+    "registry_user",
+    "registry_password",
+];
+
+pub const KIND: UpstreamKind = UpstreamKind {
+    source: SourceKind {
+        names: &["kafka"],
+        address: ("brokers", "host:9092"),
+        options: &[OPTIONS, TLS_OPTIONS, MIRROR_OPTIONS],
+        is_mirror: true,
+        upstream_objects: None,
+    },
+    upstream: |_| Box::new(KafkaUpstream),
+};

@@ -1,0 +1,37 @@
+//! What a mirror stores about the upstream topics. It rarely changes, so most steps omit it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use daybook_types::codec::{Codec, DecodeError, Reader, ToEnd};
+use daybook_types::{LeaderEpoch, PartitionIndex, TopicId};
+
+const FORMAT_VERSION: u8 = 1;
+
+/// By the id of the local topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
+pub(crate) struct Origins(#[codec(with = ToEnd)] pub BTreeMap<TopicId, Origin>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
+pub(crate) struct Origin {
+    /// Zero if the cluster has no topic ids.
+    pub id: TopicId,
+    /// The last upstream values of `COPIED_CONFIGS`. A local change stays until the upstream value changes.
+    pub configs: Vec<Option<String>>,
+    /// The upstream leader epoch of the last batch. With it, the broker detects that its log was truncated.
+    pub epochs: BTreeMap<PartitionIndex, LeaderEpoch>,
+}
+
+impl Origins {
+    pub fn encode(&self) -> Bytes {
+        daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(self))
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+
+        daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get)
+    }
+}

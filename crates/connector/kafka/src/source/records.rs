@@ -1,0 +1,255 @@
+//! Fetches committed batches from each upstream leader, and appends them at their offsets without decoding them.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::fmt;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_command::{AdvanceMirror, MirrorAppend};
+use daybook_connector_api::source::CaptureError;
+use daybook_kafka_client::{
+    ClientError, CommittedBatches, CommittedFetch, CommittedPosition, FetchLimits, FetchPosition, KafkaCode,
+    TopicPartition, Wire,
+};
+use daybook_record::{BatchError, copy_without_producer};
+use daybook_types::{LeaderEpoch, Offset};
+use futures::future::try_join_all;
+
+use crate::source::failure::{diverged, kafka_failed};
+use crate::source::mirror::Mirror;
+use crate::source::progress::Origins;
+use crate::source::topics::{Layout, MirroredPartition};
+use crate::source::writer::PendingStep;
+
+/// One response becomes one entry of the log.
+const LIMITS: FetchLimits =
+    FetchLimits { wait_ms_max: 500, bytes_min: 1, bytes_max: 4 << 20, partition_bytes_max: 1 << 20 };
+/// For each broker.
+const STEPS_IN_FLIGHT_MAX: usize = 3;
+/// A broker answers at once if a partition has an error.
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
+
+/// The next offset to fetch.
+struct Cursor<'a> {
+    of: &'a MirroredPartition,
+    offset: Offset,
+    /// The leader epoch of the last batch, if that ends at `offset`.
+    epoch: LeaderEpoch,
+}
+
+impl Mirror<'_> {
+    pub async fn follow_records(&self, layout: &Layout) -> Result<Infallible, CaptureError> {
+        // The steps of earlier fetchers must be applied before the ends are read.
+        self.writer.write(AdvanceMirror::default()).await?;
+        let origins = self.writer.origins().await;
+
+        let mut fetchers = Vec::new();
+        for (leader, partitions) in layout {
+            let cursors = partitions.iter().map(|of| Cursor {
+                of,
+                offset: self.context.shard().partition(of.local).map_or(Offset(0), |ends| ends.end_offset),
+                epoch: origins
+                    .0
+                    .get(&of.local.topic)
+                    .and_then(|origin| origin.epochs.get(&of.local.index))
+                    .copied()
+                    .unwrap_or(NO_EPOCH),
+            });
+            fetchers.extend(leader.as_ref().map(|address| self.follow_leader(address, cursors.collect())));
+        }
+
+        try_join_all(fetchers).await?;
+        pending().await
+    }
+
+    async fn follow_leader(&self, address: &str, mut cursors: Vec<Cursor<'_>>) -> Result<Infallible, CaptureError> {
+        let mut wire = Wire::connect(address, self.options.wire.clone()).await.map_err(kafka_failed)?;
+        let mut in_flight = VecDeque::new();
+
+        loop {
+            let positions: Vec<_> = cursors.iter().map(Cursor::position).collect();
+            let fetched = wire.fetch_committed(LIMITS, &positions).await.map_err(kafka_failed)?;
+            let has_error = fetched.is_empty() || fetched.iter().any(|(_, row)| row.code != KafkaCode::NONE);
+
+            let step = self.append_fetched(&mut cursors, fetched).await?;
+            let allowed = if step.is_some() { STEPS_IN_FLIGHT_MAX } else { 0 };
+            in_flight.extend(step);
+            while in_flight.len() > allowed
+                && let Some(oldest) = in_flight.pop_front()
+            {
+                oldest.applied().await?;
+            }
+
+            if has_error {
+                self.outdated.notify_one();
+                tokio::time::sleep(ERROR_PAUSE).await;
+            }
+        }
+    }
+
+    async fn append_fetched(
+        &self,
+        cursors: &mut [Cursor<'_>],
+        fetched: Vec<(usize, CommittedFetch)>,
+    ) -> Result<Option<PendingStep>, CaptureError> {
+        let mut step = AdvanceMirror::default();
+        let mut epochs = Vec::new();
+        let mut served = 0;
+        for (at, row) in fetched {
+            let cursor = &mut cursors[at];
+            let epoch = cursor.epoch;
+
+            if let Some(append) = self.advance(cursor, row).await? {
+                step.appends.push(append);
+                epochs.extend((cursor.epoch != epoch).then_some((cursor.of.local, cursor.epoch)));
+                served = served.max(at + 1);
+            }
+        }
+        if step.appends.is_empty() {
+            return Ok(None);
+        }
+
+        // The broker fills a response in the order of the request, so the other partitions come first next time.
+        cursors.rotate_left(served);
+        if let Some(schemas) = &self.schemas {
+            schemas.copy_used(&step.appends).await?;
+        }
+
+        let update = |origins: &mut Arc<Origins>| {
+            for (partition, epoch) in epochs {
+                Arc::make_mut(origins).0.entry(partition.topic).or_default().epochs.insert(partition.index, epoch);
+            }
+        };
+        self.writer.submit(step, update).await.map(Some)
+    }
+
+    /// Moves the cursor past the response for its partition, and returns what extends the local one as far.
+    async fn advance(
+        &self,
+        cursor: &mut Cursor<'_>,
+        row: CommittedFetch,
+    ) -> Result<Option<MirrorAppend>, CaptureError> {
+        self.observed.lock().note_fetch(cursor.of.local, &row);
+        if let Some(end) = row.diverges_at {
+            return Err(cursor.truncated(end));
+        }
+
+        let offset = cursor.offset;
+        let batches = match row.code {
+            KafkaCode::NONE => self.copy_batches(cursor, row.batches)?.into(),
+            KafkaCode::OFFSET_OUT_OF_RANGE => return self.skip_to_start(cursor).await,
+            code if code.is_retriable() => return Ok(None),
+            code => return Err(cursor.refused(code)),
+        };
+        Ok((cursor.offset > offset).then_some(MirrorAppend { batches, ..cursor.append() }))
+    }
+
+    fn copy_batches(&self, cursor: &mut Cursor<'_>, batches: CommittedBatches) -> Result<Vec<u8>, CaptureError> {
+        let mut copy = Vec::with_capacity(batches.bytes());
+        let mut records = 0;
+        for batch in batches {
+            let (header, committed) = batch.map_err(|error| cursor.unreadable(error))?;
+            if header.next_offset() <= cursor.offset {
+                continue;
+            }
+            if header.base_offset < cursor.offset && cursor.epoch != NO_EPOCH {
+                return Err(cursor.truncated(header.base_offset));
+            }
+
+            if let Some(batch) = committed.filter(|_| header.record_count > 0) {
+                copy_without_producer(&header, &batch, &mut copy);
+                records += u64::from(header.record_count.unsigned_abs());
+            }
+            cursor.offset = header.next_offset();
+            cursor.epoch = header.leader_epoch;
+        }
+
+        if records > 0 {
+            self.context.count(records, 0);
+        }
+        // The partition keeps the buffer until the next checkpoint, and most of the response can be aborted records.
+        copy.shrink_to_fit();
+        Ok(copy)
+    }
+
+    /// Handles a position that the upstream partition does not have.
+    async fn skip_to_start(&self, cursor: &mut Cursor<'_>) -> Result<Option<MirrorAppend>, CaptureError> {
+        let upstream = TopicPartition::new(cursor.of.topic.as_str(), cursor.of.local.index);
+        let held = self.options.connect().await?.offset_range(&upstream).await.map_err(kafka_failed)?;
+        let is_newer = cursor.of.leader_epoch != NO_EPOCH && cursor.epoch > cursor.of.leader_epoch;
+        if cursor.offset > held.end || is_newer {
+            return Err(cursor.truncated(held.end.min(cursor.offset)));
+        }
+        if cursor.offset >= held.start {
+            return Err(cursor.refused(KafkaCode::OFFSET_OUT_OF_RANGE));
+        }
+
+        let lost = format!(
+            "offsets {} to {} of {cursor} were deleted before they were copied",
+            cursor.offset,
+            held.start.0 - 1
+        );
+        if !self.options.skips_lost_records {
+            let remedy = "Set skip_lost_records = true to continue without them, \
+                          or delete the local topic to copy it from the start. Then resume the source.";
+            return Err(CaptureError::lost(lost, remedy));
+        }
+
+        tracing::warn!(source = self.context.source.name, reason = lost, "the mirror skips lost records");
+        self.observed.lock().last_loss = Some(lost);
+
+        // The first remaining batch can begin before the start, so the local partition is extended together with it.
+        cursor.offset = held.start;
+        cursor.epoch = NO_EPOCH;
+        Ok(held.is_empty().then(|| cursor.append()))
+    }
+}
+
+impl<'a> Cursor<'a> {
+    fn position(&self) -> CommittedPosition<'a> {
+        let MirroredPartition { local, topic, upstream_id, leader_epoch } = self.of;
+        let at = FetchPosition {
+            topic: topic.as_str(),
+            topic_id: *upstream_id,
+            partition: local.index,
+            offset: self.offset,
+        };
+        CommittedPosition { at, leader_epoch: *leader_epoch, last_epoch: self.epoch }
+    }
+
+    fn append(&self) -> MirrorAppend {
+        MirrorAppend { partition: self.of.local, end: self.offset, ..MirrorAppend::default() }
+    }
+
+    fn truncated(&self, end: Offset) -> CaptureError {
+        let what =
+            format!("{self} was truncated to offset {end} or earlier, after it was copied up to {}", self.offset);
+        diverged(self.of.topic.as_str(), what)
+    }
+
+    fn refused(&self, code: KafkaCode) -> CaptureError {
+        let topic = self.of.topic.to_string();
+        let partition = self.of.local.index;
+        kafka_failed(ClientError::Partition { topic, partition, code, message: None })
+    }
+
+    fn unreadable(&self, error: BatchError) -> CaptureError {
+        let what = format!("the batch at offset {} of {self} cannot be read: {error}", self.offset);
+        match error {
+            BatchError::Magic { .. } => CaptureError::lost(
+                what,
+                "Records in the formats before Kafka 0.11 cannot be mirrored. Add the topic to exclude_topics.",
+            ),
+            _ => CaptureError::new(what),
+        }
+    }
+}
+
+impl fmt::Display for Cursor<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "partition {} of upstream topic {}", self.of.local.index, self.of.topic)
+    }
+}

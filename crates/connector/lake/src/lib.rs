@@ -1,0 +1,46 @@
+//! The targets of sinks that write files, and what they share: storage, column types, partitions and Parquet.
+//!
+//! All of this code blocks. [`blocking`] runs it outside the threads of the asynchronous runtime.
+//!
+//! - `files`: `INTO FILES`: Parquet, JSON Lines or CSV, in a local directory or in a bucket.
+//! - `iceberg`: `INTO ICEBERG`: a table of format version 2 in a REST catalog.
+
+pub mod files;
+pub mod iceberg;
+
+mod blocking;
+mod bucket;
+mod columns;
+mod parquet_file;
+mod partitioning;
+mod spool;
+mod storage;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Display;
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use daybook_connector_api::sink::TargetError;
+
+pub use crate::bucket::{connect_bucket, http_url};
+
+pub(crate) type Result<T> = std::result::Result<T, TargetError>;
+
+/// Each commit creates files, and many small files make readers slow.
+pub(crate) const COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
+
+/// A file without a name, which the operating system removes even after a crash.
+pub(crate) fn temporary_file(directory: &Path) -> Result<File> {
+    std::fs::create_dir_all(directory).and_then(|()| tempfile::tempfile_in(directory)).map_err(scratch_failed)
+}
+
+pub(crate) fn scratch_failed(cause: impl Display) -> TargetError {
+    TargetError::Unavailable(format!("cannot use a temporary file: {cause}; check the disk of the data directory"))
+}
+
+pub(crate) fn unreadable(url: &str, cause: impl Display) -> TargetError {
+    TargetError::Invalid(format!("cannot read {url}: {cause}; restore the file, or give the sink a new target"))
+}

@@ -1,0 +1,282 @@
+//! An index in OpenSearch or Elasticsearch (docs/reference/sinks/opensearch.md).
+//!
+//! External versions order the writes of a document, but the server forgets the version of a deleted one. So each epoch
+//! writes through its own alias, which the next epoch removes. The position is stored after the documents, in another index.
+
+mod bulk;
+mod client;
+mod index;
+mod position;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use daybook_connector_api::sink::row_text::RowText;
+use daybook_connector_api::sink::target_names::fill_template;
+use daybook_connector_api::sink::{
+    Contents, Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, SinkTableName,
+    StoredRow, Target, TargetError, TargetGroup, TargetKind, TargetOptions, TargetSpec, WriteVersion,
+};
+use daybook_value::JsonRows;
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use self::bulk::{Action, Bulk};
+use self::client::{Client, Shards};
+use self::index::Index;
+use self::position::PositionDocument;
+
+pub const KIND: TargetKind = TargetKind {
+    names: &["opensearch", "elasticsearch"],
+    options: &["index", "refresh", "overwrite"],
+    address_options: &["url", "user", "position_index"],
+    secret_options: &["password", "api_key", "token"],
+    name_target,
+    targets,
+    connect: |specs| Box::pin(connect(specs)),
+};
+
+/// The name of an index cannot have capital letters.
+fn name_target(options: &mut TargetOptions, sink: &str, name: &SinkTableName) -> Result<(), TargetError> {
+    let name = SinkTableName { schema: name.schema.to_ascii_lowercase(), table: name.table.to_ascii_lowercase() };
+    fill_template(options, "index", &format!("{}-{{table}}", sink.to_lowercase()), &name)
+}
+
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    Ok(vec![index_name(spec)?])
+}
+
+fn index_name(spec: &TargetSpec) -> Result<String, TargetError> {
+    index::name_in(spec, "index", &spec.name.to_lowercase())
+}
+
+/// A longer id fails the whole request.
+const ID_BYTES_MAX: usize = 512;
+const BATCH_ROWS_MAX: usize = 4096;
+const SCAN_ROWS_MAX: usize = 500;
+const SCROLL_LIFETIME: &str = "2m";
+
+struct OpenSearchTarget {
+    spec: TargetSpec,
+    client: Client,
+    index: Index,
+    document: PositionDocument,
+    refreshes: bool,
+    has_uncommitted_writes: bool,
+    scroll_id: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    _scroll_id: Option<String>,
+    _shards: Shards,
+    timed_out: bool,
+    hits: Hits,
+}
+
+#[derive(Deserialize)]
+struct Hits {
+    hits: Vec<Hit>,
+}
+
+#[derive(Deserialize)]
+struct Hit {
+    _id: String,
+    /// The bytes that were written, unless the index does not store them.
+    _source: Option<Box<RawValue>>,
+}
+
+async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    let client = Client::connect(&specs[0].options, &index_name(&specs[0])?).await?;
+    SeparateTargets::connect(specs, move |spec| connect_table(spec, client.clone())).await
+}
+
+async fn connect_table(spec: TargetSpec, client: Client) -> Result<Box<dyn Target>, TargetError> {
+    let refreshes = spec.options.parsed("refresh")?.unwrap_or(false);
+    let name = index_name(&spec)?;
+    let positions = index::name_in(&spec, "position_index", "daybook-sinks")?;
+    if name == positions {
+        return Err(TargetError::Invalid(format!("{name} stores the positions of sinks; choose another index")));
+    }
+
+    let document = PositionDocument::open(&client, &positions, &name).await?;
+    let index = Index::prepare(&client, &spec, name, document.state.sink.as_deref()).await?;
+
+    Ok(Box::new(OpenSearchTarget {
+        spec,
+        client,
+        index,
+        document,
+        refreshes,
+        has_uncommitted_writes: false,
+        scroll_id: None,
+    }))
+}
+
+#[async_trait]
+impl Target for OpenSearchTarget {
+    async fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>, TargetError> {
+        self.document.read(&self.client).await?;
+        let writers = self.index.writers(&self.client).await?;
+        let state = &mut self.document.state;
+        let highest = writers.iter().copied().fold(state.epoch, Epoch::max);
+        if highest > epoch {
+            return Err(TargetError::Fenced(highest));
+        }
+
+        // The position does not describe an index that was created again or restored from a snapshot.
+        if state.history != self.index.history {
+            state.position = None;
+        }
+        state.sink = Some(self.spec.owner());
+        state.epoch = epoch;
+        state.history = self.index.history.clone();
+
+        // If two writers claim at once, both can add their alias. The second store ends one before it writes.
+        self.document.store(&self.client).await?;
+        self.index.replace_writers(&self.client, &writers, epoch).await?;
+        self.document.store(&self.client).await?;
+        self.document.state.position.as_deref().map(SinkPosition::decode).transpose()
+    }
+
+    async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
+        let mut text = RowText::of(batch)?;
+        let json = batch.json()?;
+        let mut bulk = Bulk::default();
+        let mut refused = Vec::new();
+        let action = if self.spec.mode == SinkMode::Upsert { Action::Index(batch.version) } else { Action::Create };
+
+        for (row, is_delete) in batch.deletes.iter().enumerate() {
+            let id = self.id(batch, &mut text, row);
+            if *is_delete {
+                // A key without a valid id was never written.
+                id.iter().for_each(|id| bulk.add(row, Action::Delete(batch.version), id, None));
+                continue;
+            }
+            match (id, source(&json, row)) {
+                (Ok(id), Ok(source)) => bulk.add(row, action, &id, Some(&source)),
+                (Err(reason), _) | (_, Err(reason)) => refused.push(RefusedRow { row, reason }),
+            }
+        }
+
+        refused.extend(self.send(bulk).await?);
+        refused.sort_by_key(|refused| refused.row);
+        Ok(refused)
+    }
+
+    async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
+        if std::mem::take(&mut self.has_uncommitted_writes) && self.refreshes {
+            self.index.refresh(&self.client).await?;
+        }
+        self.index.check_history(&self.client).await?;
+
+        self.document.state.position = Some(position.encode());
+        self.document.store(&self.client).await
+    }
+
+    async fn check_idle(&mut self) -> Result<(), TargetError> {
+        self.index.check_history(&self.client).await
+    }
+
+    fn contents(&mut self) -> Option<&mut dyn Contents> {
+        if self.spec.mode == SinkMode::Upsert { Some(self) } else { None }
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery { batch_rows_max: BATCH_ROWS_MAX, ..Delivery::default() }
+    }
+}
+
+#[async_trait]
+impl Contents for OpenSearchTarget {
+    async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError> {
+        let (path, request) = if restart {
+            self.end_scroll().await;
+            self.index.refresh(&self.client).await?;
+            let path =
+                format!("{}/_search?scroll={SCROLL_LIFETIME}&allow_partial_search_results=false", self.index.name);
+            (path, json!({"size": SCAN_ROWS_MAX, "sort": ["_doc"]}))
+        } else {
+            ("_search/scroll".to_owned(), json!({"scroll": SCROLL_LIFETIME, "scroll_id": self.scroll_id}))
+        };
+
+        let page: Page = self.client.send(Method::POST, &path, &request).await?.json()?;
+        self.scroll_id = page._scroll_id;
+        page._shards.check()?;
+        if page.timed_out {
+            return Err(TargetError::unavailable("reading the index timed out on the server"));
+        }
+        if page.hits.hits.is_empty() {
+            self.end_scroll().await;
+            return Ok(None);
+        }
+
+        let rows = page.hits.hits.into_iter().map(|hit| {
+            let source = hit._source.as_deref().map_or("", RawValue::get);
+            StoredRow { value: Some(Bytes::copy_from_slice(source.as_bytes())), id: hit._id.into() }
+        });
+        Ok(Some(rows.collect()))
+    }
+
+    async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
+        let mut text = RowText::of(batch)?;
+        let json = batch.json()?;
+        let rows = (0..batch.rows.num_rows()).map(|row| {
+            let id = self.id(batch, &mut text, row).ok()?;
+            let source = source(&json, row).ok()?;
+            Some(StoredRow { id: id.into(), value: Some(source.into()) })
+        });
+        Ok(rows.collect())
+    }
+
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError> {
+        let mut text = RowText::of(batch)?;
+        Ok((0..batch.rows.num_rows()).map(|row| self.id(batch, &mut text, row).ok().map(Bytes::from)).collect())
+    }
+
+    async fn remove(&mut self, ids: &[Bytes], version: WriteVersion) -> Result<(), TargetError> {
+        let mut bulk = Bulk::default();
+        for (row, id) in ids.iter().enumerate() {
+            bulk.add(row, Action::Delete(version), &String::from_utf8_lossy(id), None);
+        }
+        self.send(bulk).await?.pop().map_or(Ok(()), |refused| Err(TargetError::Invalid(refused.reason)))
+    }
+}
+
+impl OpenSearchTarget {
+    fn id(&self, batch: &SinkBatch, text: &mut RowText, row: usize) -> Result<String, String> {
+        if let Some(origin) = batch.append_id(row) {
+            return Ok(format!("{}-{origin}", self.spec.id.simple()));
+        }
+
+        let key = text.key(row, &self.spec.key)?;
+        match key.len() {
+            // An id cannot be empty, and no key has this text.
+            0 => Ok("\\E".to_owned()),
+            1..=ID_BYTES_MAX => Ok(key),
+            bytes => {
+                Err(format!("the key has {bytes} bytes, but an id can have {ID_BYTES_MAX}; use a hash as the key"))
+            }
+        }
+    }
+
+    async fn send(&mut self, bulk: Bulk) -> Result<Vec<RefusedRow>, TargetError> {
+        self.has_uncommitted_writes = true;
+        bulk.send(&self.client, &self.index.bulk_path(self.document.state.epoch)).await
+    }
+
+    /// A failure is harmless, since a scroll also expires.
+    async fn end_scroll(&mut self) {
+        if let Some(id) = self.scroll_id.take() {
+            let request = json!({"scroll_id": id});
+            let _ = self.client.send(Method::DELETE, "_search/scroll", &request).await;
+        }
+    }
+}
+
+/// A document must be on one line. In JSON, a line break can only be white space.
+fn source(json: &JsonRows, row: usize) -> Result<String, String> {
+    let object = json.object(row).map_err(|error| error.to_string())?;
+    Ok(if object.contains('\n') { object.replace('\n', " ") } else { object })
+}

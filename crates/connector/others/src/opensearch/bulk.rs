@@ -1,0 +1,145 @@
+//! Bulk requests. An answer with status 200 can contain failed items, so each item is judged.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use daybook_connector_api::sink::{RefusedRow, TargetError, WriteVersion};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::client::{Client, failure, reason};
+
+/// A larger document is sent alone.
+const REQUEST_BYTES_MAX: usize = 5 << 20;
+
+/// Status 429 is the server's normal way to slow a writer down. If it were an error, a long load might never finish.
+const OVERLOAD_RETRIES_MAX: u32 = 8;
+const OVERLOAD_FIRST_WAIT: Duration = Duration::from_millis(50);
+
+/// The errors that a document causes. All others concern the index, and must not park rows.
+const DOCUMENT_ERRORS: [&str; 5] = [
+    "mapper_parsing_exception",
+    "mapper_exception",
+    "document_parsing_exception",
+    "strict_dynamic_mapping_exception",
+    "illegal_argument_exception",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Index(WriteVersion),
+    Delete(WriteVersion),
+    /// Adds a document unless an earlier attempt has added it.
+    Create,
+}
+
+/// Changes of different documents, so their order does not matter.
+#[derive(Default)]
+pub(super) struct Bulk(Vec<Item>);
+
+struct Item {
+    row: usize,
+    action: Action,
+    lines: String,
+}
+
+#[derive(Deserialize)]
+struct Outcomes {
+    /// Each has one entry, under the name of its action.
+    items: Vec<BTreeMap<String, Outcome>>,
+}
+
+#[derive(Clone, Deserialize)]
+struct Outcome {
+    status: u16,
+    error: Option<Value>,
+}
+
+impl Bulk {
+    pub fn add(&mut self, row: usize, action: Action, id: &str, source: Option<&str>) {
+        let id = Value::from(id);
+        let versioned = |name, WriteVersion(version)| {
+            format!("{{\"{name}\":{{\"_id\":{id},\"version\":{version},\"version_type\":\"external_gte\"}}}}\n")
+        };
+        let mut lines = match action {
+            Action::Index(version) => versioned("index", version),
+            Action::Delete(version) => versioned("delete", version),
+            Action::Create => format!("{{\"create\":{{\"_id\":{id}}}}}\n"),
+        };
+
+        if let Some(source) = source {
+            lines.extend([source, "\n"]);
+        }
+        self.0.push(Item { row, action, lines });
+    }
+
+    pub async fn send(self, client: &Client, path: &str) -> Result<Vec<RefusedRow>, TargetError> {
+        let mut items = self.0;
+        let mut refused = Vec::new();
+        let mut retries = 0;
+        loop {
+            let outcomes = send_in_parts(client, path, &items).await?;
+            for (item, Outcome { status, error }) in std::mem::take(&mut items).into_iter().zip(outcomes) {
+                let Some(error) = error else { continue };
+                let is_about_document = DOCUMENT_ERRORS.iter().any(|name| error["type"] == *name)
+                    && !reason(&error).contains("no write index");
+
+                match status {
+                    409 if item.action == Action::Create => {}
+                    429 if retries < OVERLOAD_RETRIES_MAX => items.push(item),
+                    _ if status == 413 || is_about_document => {
+                        refused.push(RefusedRow { row: item.row, reason: reason(&error) })
+                    }
+                    _ => return Err(failure(status, &error)),
+                }
+            }
+
+            if items.is_empty() {
+                return Ok(refused);
+            }
+            tokio::time::sleep(OVERLOAD_FIRST_WAIT * (1 << retries)).await;
+            retries += 1;
+        }
+    }
+}
+
+/// Returns one outcome per item. A request that is too large for the server is halved.
+async fn send_in_parts(client: &Client, path: &str, items: &[Item]) -> Result<Vec<Outcome>, TargetError> {
+    let path = format!("{path}&filter_path=error,items.*.status,items.*.error");
+    let mut outcomes = Vec::new();
+    let mut bytes_max = REQUEST_BYTES_MAX;
+    while outcomes.len() < items.len() {
+        let mut body = String::new();
+        let mut count = 0;
+        for item in &items[outcomes.len()..] {
+            if count > 0 && body.len() + item.lines.len() > bytes_max {
+                break;
+            }
+            body.push_str(&item.lines);
+            count += 1;
+        }
+
+        let bytes = body.len();
+        let answer = client.post_lines(&path, body.into()).await?;
+        match answer.status {
+            413 if count > 1 => bytes_max = bytes / 2,
+            413 => {
+                let error = format!("the server refuses a request of {bytes} bytes; raise its http.max_content_length");
+                outcomes.push(Outcome { status: 413, error: Some(error.into()) });
+            }
+            429 => outcomes.extend(vec![Outcome { status: 429, error: Some(answer.error()) }; count]),
+            _ => {
+                let found =
+                    Vec::from_iter(answer.json::<Outcomes>()?.items.into_iter().flat_map(BTreeMap::into_values));
+                if found.len() != count {
+                    return Err(TargetError::Unavailable(format!(
+                        "the server answered {} of {count} items",
+                        found.len()
+                    )));
+                }
+                outcomes.extend(found);
+            }
+        }
+    }
+    Ok(outcomes)
+}

@@ -1,0 +1,190 @@
+//! The index: its creation, its mapping, and the aliases of its writers.
+
+use arrow::datatypes::Field;
+use daybook_connector_api::sink::{Epoch, SinkMode, TargetError, TargetSpec, check_owner};
+use daybook_value::type_of_field;
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::client::{Client, Shards};
+
+const INTEGER_TYPES: [&str; 5] = ["byte", "short", "integer", "long", "unsigned_long"];
+
+pub(super) struct Index {
+    pub name: String,
+    /// Changes when the index is created or restored. `None` for a data stream or an alias, whose indexes change. They
+    /// take only appends, which an earlier writer can repeat without harm.
+    pub history: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Summary {
+    _shards: Shards,
+    #[serde(default)]
+    count: u64,
+}
+
+impl Index {
+    /// Creates the index, or adds the fields that its mapping lacks.
+    pub async fn prepare(
+        client: &Client,
+        spec: &TargetSpec,
+        name: String,
+        owner: Option<&str>,
+    ) -> Result<Self, TargetError> {
+        let mut index = Self { name, history: None };
+        let name = &index.name;
+        let mut properties =
+            Map::from_iter(spec.schema.fields().iter().map(|field| (field.name().clone(), mapping(field))));
+
+        // The fields are added afterwards, so that those of an index template take precedence.
+        let path = format!("{name}/_mapping");
+        let mut answer = client.get(&path).await?;
+        let is_missing = answer.status == 404;
+        let has_rows = async { Ok(!is_missing && index.has_rows(client).await?) };
+        check_owner(spec, &format!("the index {name}"), owner, has_rows).await?;
+        if is_missing {
+            create(client, name, &json!({})).await?;
+            answer = client.get(&path).await?;
+        }
+
+        let indexes: Map<String, Value> = answer.json()?;
+        if spec.mode == SinkMode::Upsert && !indexes.contains_key(name) {
+            return Err(TargetError::Invalid(format!(
+                "{name} is an alias or a data stream; name an index, or use mode = 'append'"
+            )));
+        }
+        for existing in indexes.values() {
+            properties = unmapped(properties, &existing["mappings"])?;
+        }
+        if !properties.is_empty() {
+            client.send(Method::PUT, &path, &json!({"properties": properties})).await?.check()?;
+        }
+
+        index.history = index.read_history(client).await?;
+        Ok(index)
+    }
+
+    /// A snapshot also restores the alias, so writes alone would not reveal the loss.
+    pub async fn check_history(&self, client: &Client) -> Result<(), TargetError> {
+        match self.history.is_none() || self.read_history(client).await? == self.history {
+            true => Ok(()),
+            false => Err(TargetError::Unavailable(format!("the index {} was replaced or restored", self.name))),
+        }
+    }
+
+    /// The epochs that have an alias.
+    pub async fn writers(&self, client: &Client) -> Result<Vec<Epoch>, TargetError> {
+        if self.history.is_none() {
+            return Ok(Vec::new());
+        }
+
+        let found: Value = client.get(&format!("{}/_alias", self.name)).await?.json()?;
+        let aliases = found[&self.name]["aliases"].as_object().into_iter().flat_map(Map::keys);
+        let prefix = self.alias("");
+        Ok(aliases.filter_map(|alias| alias.strip_prefix(&prefix)?.parse().ok().map(Epoch)).collect())
+    }
+
+    pub async fn replace_writers(&self, client: &Client, earlier: &[Epoch], epoch: Epoch) -> Result<(), TargetError> {
+        if self.history.is_none() {
+            return Ok(());
+        }
+
+        let remove =
+            |old: &Epoch| json!({"remove": {"index": self.name, "alias": self.alias(old.0), "must_exist": true}});
+        let mut actions = Vec::from_iter(earlier.iter().filter(|old| **old != epoch).map(remove));
+        actions.push(json!({"add": {"index": self.name, "alias": self.alias(epoch.0), "is_write_index": true}}));
+
+        let answer: Value = client.send(Method::POST, "_aliases", &json!({"actions": actions})).await?.json()?;
+        match answer["acknowledged"] == true {
+            true => Ok(()),
+            false => Err(TargetError::unavailable("not all nodes of the search server confirmed the sink's new alias")),
+        }
+    }
+
+    pub fn bulk_path(&self, epoch: Epoch) -> String {
+        match self.history {
+            Some(_) => format!("{}/_bulk?require_alias=true", self.alias(epoch.0)),
+            None => format!("{}/_bulk?require_alias=false", self.name),
+        }
+    }
+
+    /// Makes all writes visible to searches.
+    pub async fn refresh(&self, client: &Client) -> Result<(), TargetError> {
+        client.get(&format!("{}/_refresh", self.name)).await?.json::<Summary>()?._shards.check()
+    }
+
+    /// A delete ignores `require_alias` and would create an index. The capital letter makes the name invalid for an index.
+    fn alias(&self, epoch: impl std::fmt::Display) -> String {
+        format!("daybook-{}-E{epoch}", self.name)
+    }
+
+    async fn has_rows(&self, client: &Client) -> Result<bool, TargetError> {
+        self.refresh(client).await?;
+        let summary: Summary = client.get(&format!("{}/_count", self.name)).await?.json()?;
+        summary._shards.check().map(|()| summary.count > 0)
+    }
+
+    async fn read_history(&self, client: &Client) -> Result<Option<String>, TargetError> {
+        let path = format!("{}/_settings/index.uuid,index.history.uuid?flat_settings=true", self.name);
+        let found: Value = client.get(&path).await?.json()?;
+
+        let settings = &found[&self.name]["settings"];
+        let restore = settings["index.history.uuid"].as_str().unwrap_or_default();
+        Ok(settings["index.uuid"].as_str().map(|id| format!("{id}{restore}")))
+    }
+}
+
+/// The index that `option` names. It becomes part of a URL, and must not be a pattern.
+pub(super) fn name_in(spec: &TargetSpec, option: &str, default: &str) -> Result<String, TargetError> {
+    let name = spec.options.get(option).unwrap_or(default);
+    let is_allowed = |character: char| character.is_alphanumeric() || "-_.".contains(character);
+    if !name.starts_with(char::is_alphanumeric) || !name.chars().all(is_allowed) {
+        return Err(TargetError::Invalid(format!(
+            "{name} is not a valid index name; set the option {option} to letters and digits, with -, _ or . between them"
+        )));
+    }
+    Ok(name.to_owned())
+}
+
+/// Also succeeds if another sink has just created the index.
+pub(super) async fn create(client: &Client, name: &str, definition: &Value) -> Result<(), TargetError> {
+    let answer = client.send(Method::PUT, name, definition).await?;
+    if answer.error()["type"] == "resource_already_exists_exception" { Ok(()) } else { answer.check() }
+}
+
+/// The `properties` that `mappings` lacks. Fails if the server would truncate fractions, which it does without an error.
+fn unmapped(properties: Map<String, Value>, mappings: &Value) -> Result<Map<String, Value>, TargetError> {
+    let mut missing = Map::new();
+    for (name, wanted) in properties {
+        let existing = name.split('.').fold(mappings, |parent, part| &parent["properties"][part]);
+        let has_fractions = wanted["type"] == "double" || wanted["type"] == "float";
+        if has_fractions && INTEGER_TYPES.iter().any(|integer| existing["type"] == *integer) {
+            return Err(TargetError::Invalid(format!(
+                "the column {name} can have fractions, but its field has the type {}; cast it to bigint, or use a new index",
+                existing["type"]
+            )));
+        }
+
+        if existing.is_null() {
+            missing.insert(name, wanted);
+        }
+    }
+    Ok(missing)
+}
+
+fn mapping(field: &Field) -> Value {
+    // The name of an array type is that of its element after an underscore. Every field can hold an array.
+    match type_of_field(field).name().trim_start_matches('_') {
+        "bool" => json!({"type": "boolean"}),
+        "int2" | "int4" | "int8" | "oid" => json!({"type": "long"}),
+        "float4" => json!({"type": "float"}),
+        "float8" | "numeric" => json!({"type": "double"}),
+        "date" | "timestamp" | "timestamptz" => json!({"type": "date", "format": "strict_date_optional_time"}),
+        "uuid" | "time" | "interval" => json!({"type": "keyword"}),
+        // Stored but not indexed: documents of different shapes would conflict.
+        "json" | "jsonb" | "bytea" => json!({"type": "object", "enabled": false}),
+        _ => json!({"type": "text", "fields": {"keyword": {"type": "keyword", "ignore_above": 256}}}),
+    }
+}

@@ -1,0 +1,191 @@
+//! HTTP webhooks: one signed request for each change, at least once (`docs/reference/sinks/webhook.md`, decision 97).
+//!
+//! An appended row always has the same id. An upsert gets a new id with each version: a receiver that ignored a repeated
+//! upsert could keep an older value that was sent between the two.
+
+mod endpoint;
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use daybook_connector_api::sink::target_names::fill_template;
+use daybook_connector_api::sink::{
+    Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, SinkTableName, Target, TargetError,
+    TargetGroup, TargetKind, TargetOptions, TargetSpec, WriteVersion,
+};
+use daybook_types::PartitionIndex;
+use daybook_value::{EncodeError, JsonRows};
+use futures::{StreamExt, TryStreamExt, stream};
+use serde_json::json;
+use uuid::Uuid;
+
+use self::endpoint::{Endpoint, Message};
+
+pub const KIND: TargetKind = TargetKind {
+    names: &["webhook"],
+    options: &["path", "concurrency", "timeout", "load", "changes"],
+    address_options: &["url"],
+    secret_options: &["secret", "authorization"],
+    name_target,
+    targets,
+    connect: |specs| Box::pin(connect(specs)),
+};
+
+/// Each event names its table, so all tables can share a path.
+fn name_target(options: &mut TargetOptions, _sink: &str, name: &SinkTableName) -> Result<(), TargetError> {
+    let is_template = options.get("path").is_some_and(|path| path.contains('{'));
+    if is_template { fill_template(options, "path", "", name) } else { Ok(()) }
+}
+
+/// The URL itself is always allowed.
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    Ok(Vec::from_iter(endpoint::path_in(&spec.options)?.map(str::to_owned)))
+}
+
+/// A failure repeats the whole batch.
+const BATCH_ROWS_MAX: usize = 256;
+
+struct Webhook {
+    spec: TargetSpec,
+    endpoint: Endpoint,
+    delivery: Delivery,
+}
+
+/// Rows that must arrive in order, each with its index in the batch.
+type Sequence = Vec<(usize, Result<Message, String>)>;
+
+/// What the rows of a sequence have in common. A refused row delays only those with its key.
+#[derive(PartialEq, Eq, Hash)]
+enum SequenceId {
+    Key(String),
+    Partition(PartitionIndex),
+}
+
+async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    let TargetSpec { name, options, .. } = &specs[0];
+    let endpoint = Endpoint::new(options)?;
+    let delivery = Delivery {
+        stores_position: false,
+        batch_rows_max: BATCH_ROWS_MAX,
+        skips_load: options.parsed("load")? == Some(false),
+        needs_every_change: options.choice("changes", &["latest", "all"])? == "all",
+    };
+
+    let ping = Message::new(Uuid::new_v4(), "sink.ping", name, "");
+    endpoint.with_path(options)?.ping(&ping).await?;
+
+    let connect_table = move |spec: TargetSpec| {
+        let endpoint = endpoint.with_path(&spec.options);
+        async move { Ok(Box::new(Webhook { spec, endpoint: endpoint?, delivery }) as Box<dyn Target>) }
+    };
+    SeparateTargets::connect(specs, connect_table).await
+}
+
+#[async_trait]
+impl Target for Webhook {
+    async fn claim(&mut self, _epoch: Epoch) -> Result<Option<SinkPosition>, TargetError> {
+        Ok(None)
+    }
+
+    async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
+        let sending =
+            Vec::from_iter(self.sequences(batch)?.into_iter().map(|(id, rows)| self.send_in_order(batch, id, rows)));
+        let mut refused = stream::iter(sending).buffer_unordered(self.endpoint.concurrency).try_concat().await?;
+
+        refused.sort_by_key(|refused| refused.row);
+        Ok(refused)
+    }
+
+    async fn commit(&mut self, _position: &SinkPosition) -> Result<(), TargetError> {
+        Ok(())
+    }
+
+    async fn end_load(&mut self, version: WriteVersion, parked: &SinkBatch) -> Result<(), TargetError> {
+        let keys = parked.json_of(&self.spec.key)?;
+        let kept = Vec::from_iter((0..parked.rows.num_rows()).filter_map(|row| keys.object(row).ok()));
+
+        let identity = version_field(version);
+        let fields = format!(r#"{identity},"kept":[{}]"#, kept.join(","));
+        self.endpoint.deliver_notice(&self.message("load.completed", &identity, &fields)).await
+    }
+
+    fn load_commit_interval(&self) -> Option<Duration> {
+        Some(Duration::ZERO)
+    }
+
+    fn delivery(&self) -> Delivery {
+        self.delivery
+    }
+}
+
+impl Webhook {
+    /// By key or, without one, by the partition that the rows come from.
+    ///
+    /// Their order is random. Rows that fail often have adjacent keys, and many failures in succession count as an outage.
+    fn sequences(&self, batch: &SinkBatch) -> Result<HashMap<SequenceId, Sequence>, TargetError> {
+        let keys = batch.json_of(&self.spec.key)?;
+        let rows = batch.json()?;
+
+        let mut sequences = HashMap::<_, Sequence>::new();
+        for row in 0..batch.rows.num_rows() {
+            let has_key = self.spec.key.iter().any(|column| batch.rows.column(*column).is_valid(row));
+            let sequence = match batch.origins.get(row).filter(|_| !has_key) {
+                Some(origin) => SequenceId::Partition(origin.partition),
+                None => SequenceId::Key(keys.object(row).unwrap_or_default()),
+            };
+            let message = self.change(batch, &keys, &rows, row).map_err(|error| error.to_string());
+            sequences.entry(sequence).or_default().push((row, message));
+        }
+        Ok(sequences)
+    }
+
+    fn change(&self, batch: &SinkBatch, keys: &JsonRows, rows: &JsonRows, row: usize) -> Result<Message, EncodeError> {
+        let data = || rows.object(row).map(|object| format!(r#","data":{object}"#));
+        if let Some(origin) = batch.append_id(row) {
+            return Ok(self.message("row.appended", &origin, &data()?));
+        }
+
+        let identity = format!(r#"{},"key":{}"#, version_field(batch.version), keys.object(row)?);
+        Ok(match batch.deletes[row] {
+            true => self.message("row.deleted", &identity, &identity),
+            false => self.message("row.upserted", &identity, &format!("{identity}{}", data()?)),
+        })
+    }
+
+    /// Each of `fields` starts with a comma.
+    fn message(&self, event_type: &str, identity: &str, fields: &str) -> Message {
+        let table_fields = match &self.spec.table.name {
+            Some(name) => format!(r#","schema":{},"table":{}"#, json!(name.schema), json!(name.table)),
+            None => String::new(),
+        };
+        let id = Uuid::new_v5(&self.spec.id, format!("{table_fields}{identity}").as_bytes());
+        Message::new(id, event_type, &self.spec.name, &format!("{table_fields}{fields}"))
+    }
+
+    async fn send_in_order(
+        &self,
+        batch: &SinkBatch,
+        id: SequenceId,
+        rows: Sequence,
+    ) -> Result<Vec<RefusedRow>, TargetError> {
+        let shares_key = matches!(id, SequenceId::Key(_));
+
+        let mut refused = Vec::new();
+        for (row, message) in rows {
+            let is_parked = batch.is_parked.get(row) == Some(&true);
+            let reason = match message {
+                Err(reason) => Some(reason),
+                Ok(_) if shares_key && !refused.is_empty() => Some(RefusedRow::WAITING.to_owned()),
+                Ok(message) => self.endpoint.deliver_row(&message, is_parked).await?,
+            };
+            refused.extend(reason.map(|reason| RefusedRow { row, reason }));
+        }
+        Ok(refused)
+    }
+}
+
+/// A string, because JavaScript rounds such numbers. Its fixed length lets a receiver compare it as text.
+fn version_field(version: WriteVersion) -> String {
+    format!(r#","version":"{:019}""#, version.0)
+}

@@ -1,0 +1,217 @@
+//! Signs and sends requests as in Standard Webhooks 1.0, and interprets the answers.
+//!
+//! The status 500 can mean a fault of one row, or an outage. Such rows are parked while the receiver accepts others. If
+//! too many fail without an accepted row between them, it is an outage (decision 201).
+
+use std::num::NonZeroU8;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, UNIX_EPOCH};
+
+use aws_lc_rs::hmac;
+use base64::Engine;
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
+use bytes::Bytes;
+use daybook_connector_api::sink::{TargetError, TargetOptions};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{Client, Response, Url};
+use uuid::Uuid;
+
+/// The minimum of the specification.
+const SECRET_BYTES_MIN: usize = 24;
+const DEFAULT_CONCURRENCY: usize = 8;
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pauses between the attempts for one message. Without them, a receiver that fails one request in a hundred would
+/// rarely complete a batch, and never a load.
+const PAUSES_MS: [u64; 4] = [50, 250, 1000, 3000];
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// How much of a refusal is stored with the parked row.
+const REASON_BYTES_MAX: usize = 500;
+/// How many rows can be parked for the status 500 after an accepted row, besides those that were being sent with it.
+const FAILED_ROWS_MAX: usize = 8;
+/// The same before the first accepted row. It is low because a sink connects repeatedly during an outage.
+const FIRST_FAILED_ROWS_MAX: usize = 1;
+
+/// Clones share their connections, and their count of failed rows.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub concurrency: usize,
+    /// How many more rows can be parked for the status 500.
+    failed_rows_left: Arc<AtomicUsize>,
+    client: Client,
+    url: Url,
+    /// Several while a secret is being replaced.
+    keys: Vec<hmac::Key>,
+    authorization: Option<String>,
+    timeout: Duration,
+}
+
+pub(super) struct Message {
+    id: String,
+    body: Bytes,
+}
+
+/// An answer that can depend on the message.
+enum Answer {
+    Accepted,
+    Refused(String),
+    /// The status 500, with the reason.
+    Failed(String),
+}
+
+impl Message {
+    /// Builds the id and the JSON body of an event. Each of `fields` starts with a comma. The name of a sink needs no
+    /// escapes.
+    pub fn new(id: Uuid, event_type: &str, sink: &str, fields: &str) -> Self {
+        let body = format!(r#"{{"type":"{event_type}","sink":"{sink}"{fields}}}"#);
+        Self { id: format!("msg_{}", id.simple()), body: body.into() }
+    }
+}
+
+impl Answer {
+    /// For a message without a row. A receiver may refuse the types that it does not know.
+    fn check_available(self) -> Result<(), TargetError> {
+        if matches!(self, Self::Failed(_)) { Err(outage()) } else { Ok(()) }
+    }
+}
+
+impl Endpoint {
+    pub fn new(options: &TargetOptions) -> Result<Self, TargetError> {
+        let url = Url::parse(options.required("url")?).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url = url
+            .ok_or_else(|| TargetError::invalid("the option url must be a URL that starts with https:// or http://"))?;
+
+        let keys: Option<Vec<_>> = options.required("secret")?.split_whitespace().map(key_of).collect();
+        let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
+            TargetError::Invalid(format!(
+                "the option secret must be whsec_ and at least {SECRET_BYTES_MIN} bytes in base64; \
+                 create one with: echo whsec_$(openssl rand -base64 32)"
+            ))
+        })?;
+
+        let concurrency = options.parsed::<NonZeroU8>("concurrency")?;
+        Ok(Self {
+            concurrency: concurrency.map_or(DEFAULT_CONCURRENCY, |count| count.get().into()),
+            failed_rows_left: Arc::new(AtomicUsize::new(FIRST_FAILED_ROWS_MAX)),
+            client: options.http_client()?,
+            url,
+            keys,
+            authorization: options.get("authorization").map(str::to_owned),
+            timeout: options.duration("timeout")?.unwrap_or(DEFAULT_TIMEOUT),
+        })
+    }
+
+    /// A clone whose URL ends with the option `path`.
+    pub fn with_path(&self, options: &TargetOptions) -> Result<Self, TargetError> {
+        let mut endpoint = self.clone();
+        if let Some(path) = path_in(options)? {
+            endpoint.url.set_path(&format!("{}/{path}", self.url.path().trim_end_matches('/')));
+        }
+        Ok(endpoint)
+    }
+
+    pub async fn ping(&self, message: &Message) -> Result<(), TargetError> {
+        answer_in(self.post(message).await).await?.check_available()
+    }
+
+    /// Sends a message that has no row, and so cannot be parked.
+    pub async fn deliver_notice(&self, message: &Message) -> Result<(), TargetError> {
+        self.deliver(message, false).await?.check_available()
+    }
+
+    /// Returns the reason if the row must be parked.
+    pub async fn deliver_row(&self, message: &Message, is_parked: bool) -> Result<Option<String>, TargetError> {
+        match self.deliver(message, is_parked).await? {
+            Answer::Accepted => {
+                self.failed_rows_left.store(self.concurrency + FAILED_ROWS_MAX, Relaxed);
+                Ok(None)
+            }
+            Answer::Refused(reason) => Ok(Some(reason)),
+            Answer::Failed(reason) if is_parked => Ok(Some(reason)),
+            Answer::Failed(reason) => {
+                let counted = self.failed_rows_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+                if counted.is_ok() { Ok(Some(reason)) } else { Err(outage()) }
+            }
+        }
+    }
+
+    /// Makes a few more attempts after a failure. A parked row that fails again gets none, because they delay other rows.
+    async fn deliver(&self, message: &Message, is_parked: bool) -> Result<Answer, TargetError> {
+        for pause in PAUSES_MS.map(Duration::from_millis) {
+            let response = self.post(message).await;
+            let requested = response.as_ref().ok().and_then(retry_after).unwrap_or_default();
+
+            match answer_in(response).await {
+                Ok(Answer::Failed(_)) if !is_parked => {}
+                Err(TargetError::Unavailable(_)) => {}
+                other => return other,
+            }
+            tokio::time::sleep(requested.clamp(pause, RETRY_AFTER_MAX)).await;
+        }
+        answer_in(self.post(message).await).await
+    }
+
+    async fn post(&self, Message { id, body }: &Message) -> reqwest::Result<Response> {
+        let timestamp = UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs());
+        let signed = [format!("{id}.{timestamp}.").as_bytes(), &body[..]].concat();
+        let signatures = Vec::from_iter(
+            self.keys.iter().map(|key| format!("v1,{}", BASE64_STANDARD.encode(hmac::sign(key, &signed)))),
+        );
+
+        let mut request = (self.client.post(self.url.clone()).timeout(self.timeout))
+            .header(CONTENT_TYPE, "application/json")
+            .header("webhook-id", id)
+            .header("webhook-timestamp", timestamp)
+            .header("webhook-signature", signatures.join(" "));
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        request.body(body.clone()).send().await
+    }
+}
+
+/// The option `path`, which continues the path of the URL.
+pub(super) fn path_in(options: &TargetOptions) -> Result<Option<&str>, TargetError> {
+    options
+        .get("path")
+        .map(|path| daybook_connector_api::sink::target_names::check_path("path", path).map(|()| path))
+        .transpose()
+}
+
+fn key_of(secret: &str) -> Option<hmac::Key> {
+    let encoded = secret.strip_prefix("whsec_").unwrap_or(secret).trim_end_matches('=');
+    let bytes = BASE64_STANDARD_NO_PAD.decode(encoded).ok().filter(|bytes| bytes.len() >= SECRET_BYTES_MIN)?;
+    Some(hmac::Key::new(hmac::HMAC_SHA256, &bytes))
+}
+
+fn retry_after(response: &Response) -> Option<Duration> {
+    response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
+}
+
+/// Omits the body of the answer, which can quote a row.
+fn outage() -> TargetError {
+    TargetError::unavailable("the receiver answered 500 Internal Server Error")
+}
+
+async fn answer_in(response: reqwest::Result<Response>) -> Result<Answer, TargetError> {
+    // The connection is used again only if the body was read.
+    let mut response = response?;
+    let mut body = Vec::new();
+    while body.len() < REASON_BYTES_MAX
+        && let Ok(Some(chunk)) = response.chunk().await
+    {
+        body.extend(chunk.iter().filter(|byte| !byte.is_ascii_control()).take(REASON_BYTES_MAX - body.len()));
+    }
+
+    let answered = format!("the receiver answered {}", response.status());
+    let reason = || format!("{answered}: {}", String::from_utf8_lossy(&body));
+    match response.status().as_u16() {
+        200..300 => Ok(Answer::Accepted),
+        400 | 413 | 422 => Ok(Answer::Refused(reason())),
+        500 => Ok(Answer::Failed(reason())),
+        408 | 409 | 425 | 429 | 501.. => Err(TargetError::Unavailable(answered)),
+        401 | 403 => Err(TargetError::Invalid(format!("{answered}; check the options secret and authorization"))),
+        _ => Err(TargetError::Invalid(format!("{answered}; check the option url"))),
+    }
+}

@@ -1,0 +1,210 @@
+//! Tables in PostgreSQL, written over one connection (docs/reference/sinks/postgres.md, decision 200).
+//!
+//! A task writes each batch while the runtime reads and encodes the next one. At most one such task runs, and every other
+//! use of the connection waits for it.
+
+mod catalog;
+mod connection;
+mod constraints;
+mod contents;
+mod copy;
+mod delayed;
+mod migrate;
+mod names;
+mod positions;
+mod prepare;
+mod rows;
+mod sequences;
+mod session;
+mod statements;
+mod table;
+mod types;
+mod write;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use daybook_connector_api::sink::{
+    Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRows, SinkBatch, SinkMode, SinkPosition, TargetError, TargetGroup,
+    TargetKind, TargetSpec, WriteVersion,
+};
+use futures::future::try_join_all;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::task::JoinSet;
+
+use self::session::Session;
+use self::table::Table;
+use self::write::Encoded;
+
+pub const KIND: TargetKind = TargetKind {
+    names: &["postgres", "postgresql"],
+    options: &["table", "schema", "overwrite", "constraints", "allow_triggers"],
+    address_options: &["connection", "auth", "region"],
+    secret_options: &["password", "access_key_id", "secret_access_key", "session_token"],
+    name_target: names::name_target,
+    targets,
+    connect: |specs| Box::pin(connect(specs)),
+};
+
+struct PostgresTarget {
+    session: Arc<Mutex<Session>>,
+    /// The same as those of the session.
+    tables: Arc<[Table]>,
+    notices: Vec<String>,
+    /// The task that has the session. Dropping the set ends it.
+    writing: JoinSet<Result<RefusedRows, TargetError>>,
+    /// The refusals that the runtime has not received yet.
+    refused: Vec<RefusedRows>,
+    /// The tables whose load has not ended.
+    loading: BTreeSet<usize>,
+    /// Those of them that were complete but empty at the claim. Readers already rely on them, so they load in one transaction.
+    refilling: BTreeSet<usize>,
+    /// The tables with rows since the last flush that are delayed, or may still be.
+    possibly_delayed: BTreeSet<usize>,
+    /// Whether a [provisional](Table::is_provisional) table was loaded since the last commit.
+    can_complete_migration: bool,
+    /// The table that [`Contents`] reads.
+    selected: usize,
+}
+
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    Ok(vec![daybook_connector_api::sink::target_names::postgres_table(spec.options.get("table").unwrap_or_default())?])
+}
+
+async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    let session = Session::open(&specs).await?;
+    Ok(Box::new(PostgresTarget {
+        tables: session.tables.clone(),
+        notices: session.enforcement.notices(&session.tables),
+        session: Arc::new(Mutex::new(session)),
+        writing: JoinSet::new(),
+        refused: Vec::new(),
+        loading: BTreeSet::new(),
+        refilling: BTreeSet::new(),
+        possibly_delayed: BTreeSet::new(),
+        can_complete_migration: false,
+        selected: 0,
+    }))
+}
+
+#[async_trait]
+impl TargetGroup for PostgresTarget {
+    async fn claim(&mut self, epoch: Epoch) -> Result<Vec<Option<SinkPosition>>, TargetError> {
+        let mut session = self.session().await?;
+        let mut positions = session.claim(epoch).await?;
+
+        let connection = &session.connection;
+        let upserts = Vec::from_iter(self.tables.iter().filter(|table| table.spec.mode == SinkMode::Upsert));
+        let have_rows = try_join_all(upserts.iter().map(|table| table.name.has_rows(connection))).await?;
+        for (table, has_rows) in upserts.into_iter().zip(have_rows) {
+            let position = &mut positions[table.number];
+            let is_complete = position.as_ref().is_some_and(|found| found.sink == table.spec.id && !found.is_loading);
+            if !is_complete || !has_rows {
+                self.loading.insert(table.number);
+            }
+
+            // The table may have been truncated. If the input is empty too, a load costs little.
+            if !has_rows {
+                *position = None;
+                self.refilling.extend(is_complete.then_some(table.number));
+            }
+        }
+        Ok(positions)
+    }
+
+    fn referenced_tables(&self, table: usize) -> Vec<usize> {
+        self.tables[table].parents.iter().copied().filter(|parent| *parent != table).collect()
+    }
+
+    async fn write(&mut self, table: usize, batch: &SinkBatch) -> Result<Vec<RefusedRows>, TargetError> {
+        let all = Vec::from_iter(0..batch.rows.num_rows());
+        for rows in all.chunks(write::rows_per_statement(batch)) {
+            let part = batch.select(rows)?;
+            let encoded = Encoded::new(&self.tables[table], &part)?;
+
+            let mut session = self.session().await?;
+            self.possibly_delayed = session.delayed.tables().clone();
+            self.possibly_delayed.insert(table);
+            self.writing.spawn(async move { session.write(table, part, encoded).await });
+        }
+
+        // Whether the load can commit depends on the result.
+        if self.refers_to_loading_table(table) {
+            self.possibly_delayed = self.session().await?.delayed.tables().clone();
+        }
+        Ok(std::mem::take(&mut self.refused))
+    }
+
+    async fn flush(&mut self) -> Result<Vec<RefusedRows>, TargetError> {
+        let refused = self.session().await?.flush().await?;
+        self.refused.extend(refused);
+        self.possibly_delayed.clear();
+        Ok(std::mem::take(&mut self.refused))
+    }
+
+    async fn commit(&mut self, positions: &[(usize, SinkPosition)]) -> Result<(), TargetError> {
+        let mut session = self.session().await?;
+        assert!(self.refused.is_empty() && session.delayed.tables().is_empty(), "a flush precedes each commit");
+        session.commit(positions).await?;
+
+        if std::mem::take(&mut self.can_complete_migration) {
+            session.complete_migrations().await?;
+            self.tables = session.tables.clone();
+        }
+        Ok(())
+    }
+
+    async fn begin_load(&mut self, table: usize, _version: WriteVersion) -> Result<(), TargetError> {
+        self.loading.insert(table);
+        Ok(())
+    }
+
+    async fn end_load(&mut self, table: usize, _version: WriteVersion, _parked: &SinkBatch) -> Result<(), TargetError> {
+        self.loading.remove(&table);
+        self.refilling.remove(&table);
+        self.can_complete_migration |= self.tables[table].is_provisional;
+        Ok(())
+    }
+
+    fn load_commit_interval(&self, _table: usize) -> Option<Duration> {
+        let waits_for_rows = self.possibly_delayed.iter().any(|table| self.refers_to_loading_table(*table));
+        (!waits_for_rows && self.refilling.is_empty()).then_some(LOAD_COMMIT_INTERVAL)
+    }
+
+    async fn check_idle(&mut self) -> Result<(), TargetError> {
+        self.session().await?.check_idle().await
+    }
+
+    fn contents(&mut self, table: usize) -> Option<&mut dyn Contents> {
+        self.selected = table;
+        if self.tables[table].spec.mode == SinkMode::Upsert { Some(self) } else { None }
+    }
+
+    async fn finish(&mut self) -> Result<Vec<String>, TargetError> {
+        let session = self.session().await?;
+        sequences::advance(&session.connection, &session.tables).await
+    }
+
+    fn notices(&self) -> Vec<String> {
+        self.notices.clone()
+    }
+}
+
+impl PostgresTarget {
+    /// Waits until the last batch is written.
+    async fn session(&mut self) -> Result<OwnedMutexGuard<Session>, TargetError> {
+        if let Some(ended) = self.writing.join_next().await {
+            let refused = ended.map_err(TargetError::unavailable)??;
+            if !refused.rows.is_empty() {
+                self.refused.push(refused);
+            }
+        }
+        Ok(self.session.clone().lock_owned().await)
+    }
+
+    fn refers_to_loading_table(&self, table: usize) -> bool {
+        !self.tables[table].parents.is_disjoint(&self.loading)
+    }
+}

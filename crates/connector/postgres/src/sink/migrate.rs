@@ -1,0 +1,334 @@
+//! Creates tables, and keeps those that a sink has created like their inputs. Other tables only get missing columns.
+//!
+//! A migration never changes or removes a value. If the old rows prevent a type or a constraint, the table gets a looser one,
+//! and the migration runs again after the load that replaces those rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use daybook_connector_api::sink::{SinkMode, TargetError, TargetSpec};
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Definition, StoredColumn};
+use super::connection::{Connection, MIGRATION_TIMEOUT, ask_owner, field};
+use super::names::{TableName, list, literal, quoted};
+use super::positions;
+use super::types::{ColumnType, InputColumn};
+
+/// Begins the comment of a table that a sink has created. The JSON of a [`Mark`] follows.
+const MARK: &str = "Managed by a Daybook sink: ";
+
+const MARKED_TABLES: &str = "SELECT nspname::text, relname::text, description, c.oid
+    FROM pg_description JOIN pg_class c ON c.oid = objoid JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE classoid = 'pg_class'::regclass AND objsubid = 0 AND starts_with(description, $1) AND pg_has_role(relowner, 'USAGE')";
+
+/// What a table was last migrated for (docs/formats/sinks.md).
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct Mark {
+    sink: String,
+    input_id: String,
+    input_name: Option<String>,
+    key: BTreeSet<String>,
+}
+
+/// One table and its input. The connection is in a transaction.
+pub(super) struct Migration<'a> {
+    pub connection: &'a Connection,
+    pub spec: &'a TargetSpec,
+    pub name: &'a TableName,
+    pub columns: &'a [InputColumn],
+    /// Whether the server has `NULLS NOT DISTINCT`.
+    pub has_equal_nulls: bool,
+}
+
+struct Rename<'a> {
+    old: TableName,
+    /// Tables can exchange their names, so each has this one in between.
+    interim: String,
+    new: &'a TableName,
+    is_taken: bool,
+}
+
+/// Renames the tables that the sink has created for inputs that now have other names.
+pub(super) async fn rename_tables(
+    connection: &Connection,
+    specs: &[TargetSpec],
+    names: &[TableName],
+) -> Result<(), TargetError> {
+    let mut renames = find_renames(connection, specs, names).await?;
+
+    // If a table that stays has the new name, the sink loads that table instead.
+    let is_blocked =
+        |rename: &Rename, all: &[Rename]| rename.is_taken && all.iter().all(|other| other.old != *rename.new);
+    while let Some(at) = renames.iter().position(|rename| is_blocked(rename, &renames)) {
+        renames.swap_remove(at);
+    }
+
+    let mut last_steps = Vec::new();
+    for Rename { old, interim, new, .. } in &renames {
+        let renamed = TableName { schema: old.schema.clone(), table: interim.clone() };
+        let moved = TableName { schema: new.schema.clone(), table: interim.clone() };
+        connection.run(&format!("ALTER TABLE {old} RENAME TO {interim}")).await?;
+        connection.run(&format!("ALTER TABLE {renamed} SET SCHEMA {}", quoted(&new.schema))).await?;
+        connection.run(&positions::rename(old, &moved)).await?;
+
+        last_steps.push(format!("ALTER TABLE {moved} RENAME TO {}", quoted(&new.table)));
+        last_steps.push(positions::rename(&moved, new));
+    }
+    connection.run(&last_steps.join(";")).await
+}
+
+async fn find_renames<'a>(
+    connection: &Connection,
+    specs: &[TargetSpec],
+    names: &'a [TableName],
+) -> Result<Vec<Rename<'a>>, TargetError> {
+    let mut inputs = BTreeMap::new();
+    for (spec, name) in specs.iter().zip(names) {
+        if spec.table.name.is_some() && !spec.table.id.is_empty() {
+            inputs.insert(spec.table.id.clone(), (Mark::of(spec), name));
+        }
+    }
+
+    let mut renames = BTreeMap::new();
+    for row in connection.query(MARKED_TABLES, &[MARK]).await? {
+        let Some(mark) = Mark::parse(&field::<String>(&row, 2)?) else { continue };
+        let Some((wanted, new)) = inputs.get(&mark.input_id) else { continue };
+        let old = TableName { schema: field(&row, 0)?, table: field(&row, 1)? };
+
+        let is_renamed = mark.input_name.is_some() && mark.input_name != wanted.input_name;
+        if mark.sink == wanted.sink && is_renamed && old != **new {
+            let interim = format!("daybook_renamed_{}", field::<u32>(&row, 3)?);
+            let is_taken = new.exists(connection).await?;
+            renames.insert(mark.input_id, Rename { old, interim, new, is_taken });
+        }
+    }
+    Ok(renames.into_values().collect())
+}
+
+impl Migration<'_> {
+    pub async fn create(&self) -> Result<(), TargetError> {
+        let columns = self.columns.iter().map(|column| {
+            let constraint = if column.is_required { " NOT NULL" } else { "" };
+            format!("{} {}{constraint}", quoted(&column.name), column.wanted_type.name)
+        });
+        let mut statements = vec![
+            format!("CREATE TABLE {} ({})", self.name, list(columns.chain(self.key_constraint()))),
+            self.comment(),
+            positions::set(self.name, "sink", &self.spec.owner()),
+            positions::set(self.name, "position", ""),
+        ];
+
+        // Without an identity, PostgreSQL refuses updates of a table that a publication includes.
+        if self.spec.mode == SinkMode::Upsert && !self.wants_primary_key() {
+            statements.push(format!("ALTER TABLE {} REPLICA IDENTITY FULL", self.name));
+        }
+        self.connection.run(&statements.join(";")).await
+    }
+
+    /// Alters the table to match its input. A table that no sink has created only gets missing columns. Returns false
+    /// if the old rows have prevented a part of the migration.
+    pub async fn migrate(&self, mut found: Definition) -> Result<bool, TargetError> {
+        let Some(mark) = found.comment.as_deref().and_then(Mark::parse) else {
+            return self.add_columns(&found).await.map(|()| true);
+        };
+
+        let mut old_key = mark.key.clone();
+        self.rename_columns(&mut found, &mut old_key).await?;
+        self.add_columns(&found).await?;
+        let has_key = self.drop_other_key(&found, &old_key).await?;
+
+        let mut is_complete = self.follow_nullability(&found).await?;
+        for column in self.columns {
+            if let Some(stored) = found.column(&column.name) {
+                is_complete &= self.follow_type(column, stored).await?;
+            }
+        }
+        if !has_key {
+            is_complete &= self.add_key(found.oid).await?;
+        }
+
+        if mark != Mark::of(self.spec) {
+            self.connection.run(&self.comment()).await?;
+        }
+        if self.spec.table.name.is_some() && mark.input_id != self.spec.table.id {
+            self.request_load().await?;
+        }
+        Ok(is_complete)
+    }
+
+    /// Changes `found` and `old_key` in the same way.
+    async fn rename_columns(&self, found: &mut Definition, old_key: &mut BTreeSet<String>) -> Result<(), TargetError> {
+        for column in self.columns {
+            let is_left = |name: &&String| found.column(name).is_some() && self.input(name).is_none();
+            let Some(former) = column.former_names.iter().find(is_left) else { continue };
+            if found.column(&column.name).is_some() {
+                continue;
+            }
+            self.alter(&format!("RENAME {} TO {}", quoted(former), quoted(&column.name))).await?;
+
+            for stored in found.columns.iter_mut().filter(|stored| stored.name == *former) {
+                stored.name = column.name.clone();
+            }
+            for names in found.unique_indexes.iter_mut().map(|index| &mut index.columns).chain([&mut *old_key]) {
+                if names.remove(former) {
+                    names.insert(column.name.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_columns(&self, found: &Definition) -> Result<(), TargetError> {
+        for column in self.columns {
+            if found.column(&column.name).is_none() {
+                self.alter(&format!("ADD COLUMN IF NOT EXISTS {} {}", quoted(&column.name), column.wanted_type.name))
+                    .await?;
+
+                // If the column was dropped from the table, the input is unchanged, and nothing else would cause a load.
+                self.request_load().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the constraint of the earlier key unless it still fits. Returns whether the table has a fitting one.
+    async fn drop_other_key(&self, found: &Definition, old_key: &BTreeSet<String>) -> Result<bool, TargetError> {
+        let key = Mark::of(self.spec).key;
+        let mut fitting = found.indexes_on(&key).len();
+        for index in found.indexes_on(old_key) {
+            let forbids_null = index.is_primary && !self.wants_primary_key();
+            let Some(constraint) = index.constraint.as_ref().filter(|_| key != *old_key || forbids_null) else {
+                continue;
+            };
+
+            self.alter(&format!("DROP CONSTRAINT {}, REPLICA IDENTITY FULL", quoted(constraint))).await?;
+            fitting -= usize::from(key == *old_key);
+        }
+        Ok(fitting > 0)
+    }
+
+    async fn add_key(&self, oid: u32) -> Result<bool, TargetError> {
+        let Some(constraint) = self.key_constraint() else { return Ok(true) };
+        let index = TableName { schema: self.name.schema.clone(), table: format!("daybook_key_{oid}") };
+        if self.try_alter(&format!("ADD {constraint}")).await? {
+            return self.connection.run(&format!("DROP INDEX IF EXISTS {index}")).await.map(|()| true);
+        }
+
+        let create = format!("CREATE INDEX IF NOT EXISTS {} ON {} ({})", index.table, self.name, self.key_list());
+        self.connection.define(&create).await.map(|()| false)
+    }
+
+    async fn follow_nullability(&self, found: &Definition) -> Result<bool, TargetError> {
+        for stored in &found.columns {
+            let gets_value = self.input(&stored.name).map_or(stored.has_default, |column| column.is_required);
+            if stored.is_required && !gets_value {
+                self.alter(&format!("ALTER {} DROP NOT NULL", quoted(&stored.name))).await?;
+            }
+        }
+
+        // No load fills a new column in rows that were appended.
+        let mut is_complete = true;
+        for column in self.columns {
+            let is_required = found.column(&column.name).is_some_and(|stored| stored.is_required);
+            if column.is_required && !is_required && self.spec.mode == SinkMode::Upsert {
+                is_complete &= self.try_alter(&format!("ALTER {} SET NOT NULL", quoted(&column.name))).await?;
+            }
+        }
+        Ok(is_complete)
+    }
+
+    /// Gives the column the best type that holds both its old and its new values. Returns whether that is the wanted one.
+    async fn follow_type(&self, column: &InputColumn, stored: &StoredColumn) -> Result<bool, TargetError> {
+        let text = ColumnType::text();
+        let last_choice = if self.spec.mode == SinkMode::Upsert { &text } else { &stored.column_type };
+        for candidate in [&column.wanted_type, &column.own_type, last_choice] {
+            if *candidate == stored.column_type || self.try_convert(stored, candidate).await? {
+                return Ok(*candidate == column.wanted_type);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn try_convert(&self, stored: &StoredColumn, new: &ColumnType) -> Result<bool, TargetError> {
+        let column = quoted(&stored.name);
+        let old = &stored.column_type;
+        let are_numbers = old.is_number() && new.is_number();
+
+        // A direct cast lets PostgreSQL widen a column without rewriting the table.
+        let is_direct = are_numbers || old.is_string();
+        let converted = format!("{column}{}::{}", if is_direct { "" } else { "::text" }, new.name);
+        let differs = match are_numbers {
+            true => format!("{converted}::{} <> {column}", old.name),
+            false => format!("concat(concat({converted})::{}) <> concat({column})", old.name),
+        };
+
+        let query =
+            format!("SELECT 1 FROM {} WHERE CASE WHEN {column} IS NOT NULL THEN {differs} END LIMIT 1", self.name);
+        let changed = self.connection.attempt(self.connection.client.query_typed(&query, &[])).await?;
+        let keeps_values = changed.is_ok_and(|rows| rows.is_empty());
+        Ok(keeps_values && self.try_alter(&format!("ALTER {column} TYPE {} USING {converted}", new.name)).await?)
+    }
+
+    async fn request_load(&self) -> Result<(), TargetError> {
+        match self.spec.mode {
+            SinkMode::Upsert => self.connection.run(&positions::set(self.name, "position", "")).await,
+            SinkMode::Append => Ok(()),
+        }
+    }
+
+    async fn alter(&self, action: &str) -> Result<(), TargetError> {
+        self.connection.define(&format!("ALTER TABLE {} {action}", self.name)).await
+    }
+
+    /// Returns false if a row prevents it.
+    async fn try_alter(&self, action: &str) -> Result<bool, TargetError> {
+        let statement = format!("ALTER TABLE {} {action}", self.name);
+        let tried =
+            self.connection.attempt_within(MIGRATION_TIMEOUT, self.connection.client.batch_execute(&statement)).await;
+        Ok(tried.map_err(|error| ask_owner(error, &statement))?.is_ok())
+    }
+
+    fn input(&self, name: &str) -> Option<&InputColumn> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    fn key_constraint(&self) -> Option<String> {
+        let unique = if self.has_equal_nulls { "UNIQUE NULLS NOT DISTINCT" } else { "UNIQUE" };
+        let kind = if self.wants_primary_key() { "PRIMARY KEY" } else { unique };
+        (!unique_key(self.spec).is_empty()).then(|| format!("{kind} ({})", self.key_list()))
+    }
+
+    fn key_list(&self) -> String {
+        list(self.spec.key.iter().map(|at| quoted(&self.columns[*at].name)))
+    }
+
+    fn wants_primary_key(&self) -> bool {
+        let key = unique_key(self.spec);
+        !key.is_empty() && key.iter().all(|at| self.columns[*at].is_required)
+    }
+
+    fn comment(&self) -> String {
+        let mark = serde_json::to_string(&Mark::of(self.spec)).expect("a mark has only strings");
+        format!("COMMENT ON TABLE {} IS {}", self.name, literal(&format!("{MARK}{mark}")))
+    }
+}
+
+impl Mark {
+    fn of(spec: &TargetSpec) -> Self {
+        Self {
+            sink: spec.owner(),
+            input_id: spec.table.id.clone(),
+            input_name: spec.table.name.as_ref().map(ToString::to_string),
+            key: unique_key(spec).iter().map(|at| spec.schema.field(*at).name().clone()).collect(),
+        }
+    }
+
+    fn parse(comment: &str) -> Option<Self> {
+        serde_json::from_str(comment.strip_prefix(MARK)?).ok()
+    }
+}
+
+/// The columns that need a unique index, if any.
+fn unique_key(spec: &TargetSpec) -> &[usize] {
+    if spec.mode == SinkMode::Upsert && !spec.is_multiset { &spec.key } else { &[] }
+}

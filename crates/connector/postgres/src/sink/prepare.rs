@@ -1,0 +1,126 @@
+//! Finds, creates and migrates the tables of a sink, and checks that it can write them.
+//!
+//! It is one transaction, so a failed check leaves nothing behind. The number of round trips grows only with the tables that
+//! need a migration.
+
+use std::collections::BTreeMap;
+
+use daybook_connector_api::sink::{TargetError, TargetSpec, check_owner};
+use futures::future::join_all;
+
+use super::catalog::Definition;
+use super::connection::{BEGIN, Connection, field};
+use super::constraints::Enforcement;
+use super::migrate::{Migration, rename_tables};
+use super::names::TableName;
+use super::rows::TextRows;
+use super::table::{Method, Table};
+use super::types::input_columns;
+use super::{positions, statements};
+
+pub(super) async fn prepare(
+    connection: &Connection,
+    specs: &[TargetSpec],
+    enforcement: Enforcement,
+) -> Result<Vec<Table>, TargetError> {
+    let names = pipeline(specs.iter().map(|spec| TableName::resolve(connection, spec)).collect()).await?;
+    let inputs = input_columns(connection, specs).await?;
+    let version = connection.one("SELECT current_setting('server_version_num')::int >= 150000", &[]).await?;
+    let has_equal_nulls = field(&version, 0)?;
+
+    // The timeout is short, because readers queue behind a waiting ALTER TABLE.
+    connection.run(&format!("{BEGIN}; SET LOCAL lock_timeout = '3s'")).await?;
+    let schemas = BTreeMap::from_iter(names.iter().map(|name| (&name.schema, name)));
+    for name in schemas.values() {
+        positions::prepare(connection, name, &specs[0]).await?;
+    }
+    rename_tables(connection, specs, &names).await?;
+
+    let migrations = Vec::from_iter((0..specs.len()).map(|at| Migration {
+        connection,
+        spec: &specs[at],
+        name: &names[at],
+        columns: &inputs[at],
+        has_equal_nulls,
+    }));
+    let found = Definition::read_all(connection, &names, enforcement).await?;
+    pipeline((0..specs.len()).map(|at| create_or_check_owner(&migrations[at], found[at].is_some())).collect()).await?;
+
+    let mut are_provisional = vec![false; specs.len()];
+    for (at, definition) in found.into_iter().enumerate() {
+        if let Some(definition) = definition {
+            are_provisional[at] = !migrations[at].migrate(definition).await?;
+        }
+    }
+
+    let mut tables = Vec::new();
+    for (at, definition) in Definition::read_all(connection, &names, enforcement).await?.into_iter().enumerate() {
+        let definition =
+            definition.ok_or_else(|| TargetError::Unavailable(format!("{} was just dropped", names[at])))?;
+        let table = Table::new(at, &specs[at], &names[at], &inputs[at], definition, are_provisional[at])?;
+        tables.push(table);
+    }
+    enforcement.check(&tables)?;
+    refuse_overlap(&tables)?;
+    find_parents(&mut tables);
+
+    // The role decides which rules apply. It is set only now, because it also disables event triggers.
+    connection.run(enforcement.setting()).await?;
+    pipeline(tables.iter().map(|table| check_rights(connection, table)).collect()).await?;
+    connection.run("COMMIT").await?;
+    Ok(tables)
+}
+
+/// Sends all requests at once. After a failure the others only report an aborted transaction, so it looks for the cause.
+async fn pipeline<T>(requests: Vec<impl Future<Output = Result<T, TargetError>>>) -> Result<Vec<T>, TargetError> {
+    let results = join_all(requests).await;
+    match results.iter().find(|result| matches!(result, Err(TargetError::Invalid(_)))) {
+        Some(Err(cause)) => Err(cause.clone()),
+        _ => results.into_iter().collect(),
+    }
+}
+
+async fn create_or_check_owner(migration: &Migration<'_>, exists: bool) -> Result<(), TargetError> {
+    if !exists {
+        return migration.create().await;
+    }
+
+    let Migration { connection, spec, name, .. } = migration;
+    let owner = positions::owner(connection, name).await?;
+    check_owner(spec, &format!("the table {name}"), owner.as_deref(), name.has_rows(connection)).await
+}
+
+/// A table includes the rows of its descendants, so their writes would duplicate or delete each other's rows.
+fn refuse_overlap(tables: &[Table]) -> Result<(), TargetError> {
+    let names = BTreeMap::from_iter(tables.iter().map(|table| (table.definition.oid, &table.name)));
+    for table in tables {
+        if let Some(ancestor) = table.definition.ancestors.iter().find_map(|oid| names.get(oid)) {
+            return Err(TargetError::Invalid(format!(
+                "{ancestor} includes the rows of {}, so the sink cannot write both; omit one with the option exclude_tables",
+                table.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn find_parents(tables: &mut [Table]) {
+    let mut numbers = BTreeMap::new();
+    for table in tables.iter() {
+        numbers.extend(table.definition.tree.iter().map(|oid| (*oid, table.number)));
+    }
+
+    for table in tables {
+        let outgoing = table.definition.foreign_keys.iter().filter(|key| key.is_outgoing);
+        table.parents = outgoing.filter_map(|key| numbers.get(&key.parent).copied()).collect();
+    }
+}
+
+async fn check_rights(connection: &Connection, table: &Table) -> Result<(), TargetError> {
+    let no_rows = TextRows::new(table);
+    no_rows.explain(connection, &statements::write(table)).await?;
+    if table.method != Method::Append {
+        no_rows.explain(connection, &statements::delete(table)).await?;
+    }
+    Ok(())
+}

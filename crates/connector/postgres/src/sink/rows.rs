@@ -1,0 +1,203 @@
+//! Sends many rows with one statement, as one array of texts per column, and finds the rows that make it fail.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use bytes::Bytes;
+use daybook_connector_api::sink::row_text::RowText;
+use daybook_connector_api::sink::{RefusedRow, SinkBatch, TargetError};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Error, Row};
+
+use super::connection::{Connection, depends_on_other_rows, failure, field, message, with_timeout};
+use super::table::{Column, Table};
+
+/// Some rows of a batch, as the parameters of [`super::statements::parameters`].
+#[derive(Default)]
+pub(super) struct TextRows {
+    width: usize,
+    text: String,
+    /// Parts of `text`, `width` for each row.
+    cells: Vec<Option<Range<usize>>>,
+    /// In the order of the batch.
+    rows: Vec<TextRow>,
+    pub refused: Vec<RefusedRow>,
+}
+
+#[derive(Clone, Copy)]
+struct TextRow {
+    /// The index in the batch.
+    row: usize,
+    /// How many rows with this key the table must have.
+    copies: usize,
+    first_cell: usize,
+}
+
+#[derive(Default)]
+struct Outcome {
+    /// Each result, with the index in the batch that its column `ordinal` has.
+    results: Vec<(usize, Row)>,
+    blocked: Vec<TextRow>,
+}
+
+impl TextRows {
+    pub fn new(table: &Table) -> Self {
+        Self { width: table.columns.len(), ..Self::default() }
+    }
+
+    pub fn of(table: &Table, batch: &SinkBatch, rows: &[usize]) -> Result<Self, TargetError> {
+        let mut all = Self::of_columns(table, batch, rows, &Vec::from_iter(&table.columns))?;
+        for row in &mut all.rows {
+            row.copies = batch.counts.get(row.row).copied().filter(|_| table.spec.is_multiset).unwrap_or(1);
+        }
+        Ok(all)
+    }
+
+    /// Converts the key columns of the selected rows to text. The other columns are NULL.
+    pub fn of_keys(table: &Table, batch: &SinkBatch, rows: &[usize]) -> Result<Self, TargetError> {
+        Self::of_columns(table, batch, rows, &Vec::from_iter(table.key()))
+    }
+
+    /// The keys that a scan has returned.
+    pub fn of_ids(table: &Table, ids: &[Bytes]) -> Result<Self, TargetError> {
+        let mut all = Self::new(table);
+        for (row, id) in ids.iter().enumerate() {
+            let texts: Vec<Option<String>> = serde_json::from_slice(id).map_err(TargetError::invalid)?;
+            all.begin_row(row);
+            for (column, text) in table.key().zip(texts) {
+                if let Some(text) = text {
+                    all.set_cell(column, &text);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// An index in the batch that is above those of all rows.
+    pub fn end(&self) -> usize {
+        self.rows.last().map_or(0, |last| last.row + 1)
+    }
+
+    /// Refuses the rows for which `query` fails or returns a `reason`.
+    pub async fn refuse_changed(&mut self, connection: &Connection, query: Option<String>) -> Result<(), TargetError> {
+        let Some(query) = query else { return Ok(()) };
+        for (row, found) in self.query(connection, &query).await? {
+            self.refused.push(RefusedRow { row, reason: field(&found, "reason")? });
+        }
+
+        let refused = BTreeSet::from_iter(self.refused.iter().map(|refused| refused.row));
+        self.rows.retain(|cells| !refused.contains(&cells.row));
+        Ok(())
+    }
+
+    /// Returns each result with the index of its row in the batch.
+    pub async fn query(&mut self, connection: &Connection, query: &str) -> Result<Vec<(usize, Row)>, TargetError> {
+        Ok(self.execute(connection, query, false).await?.results)
+    }
+
+    /// Removes the rows that it writes or refuses. With `can_delay`, those remain that may succeed after other rows.
+    pub async fn write(
+        &mut self,
+        connection: &Connection,
+        statement: &str,
+        can_delay: bool,
+    ) -> Result<(), TargetError> {
+        self.rows = self.execute(connection, statement, can_delay).await?.blocked;
+        Ok(())
+    }
+
+    /// Lets PostgreSQL check the rights and columns that `statement` needs, without running it.
+    pub async fn explain(&self, connection: &Connection, statement: &str) -> Result<(), TargetError> {
+        with_timeout(self.send(connection, &format!("EXPLAIN {statement}"), &[])).await?.map(drop).map_err(failure)
+    }
+
+    /// Runs `statement` inside a transaction. If a row makes it fail, both halves are tried in order, until that row is alone
+    /// and can be refused.
+    async fn execute(
+        &mut self,
+        connection: &Connection,
+        statement: &str,
+        can_delay: bool,
+    ) -> Result<Outcome, TargetError> {
+        let mut outcome = Outcome::default();
+        let mut parts = Vec::from_iter((!self.rows.is_empty()).then_some(&self.rows[..]));
+        while let Some(part) = parts.pop() {
+            match connection.attempt(self.send(connection, statement, part)).await? {
+                Ok(found) => {
+                    for result in found {
+                        let row = field::<i64>(&result, "ordinal")? as usize;
+                        outcome.results.extend((row < self.end()).then_some((row, result)));
+                    }
+                }
+                Err(error) if can_delay && depends_on_other_rows(&error) => outcome.blocked.extend(part),
+                Err(error) => match part {
+                    [only] => self.refused.push(RefusedRow { row: only.row, reason: message(&error) }),
+                    _ => parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]),
+                },
+            }
+        }
+        Ok(outcome)
+    }
+
+    async fn send(&self, connection: &Connection, statement: &str, rows: &[TextRow]) -> Result<Vec<Row>, Error> {
+        let cell = |row: &TextRow, at: usize| self.cells[row.first_cell + at].clone().map(|range| &self.text[range]);
+        let arrays = Vec::from_iter((0..self.width).map(|at| Vec::from_iter(rows.iter().map(|row| cell(row, at)))));
+        let ordinals = Vec::from_iter(rows.iter().map(|row| row.row as i64));
+        let copies = Vec::from_iter(rows.iter().map(|row| row.copies as i64));
+
+        let mut parameters =
+            Vec::from_iter(arrays.iter().map(|array| (array as &(dyn ToSql + Sync), Type::TEXT_ARRAY)));
+        parameters.push((&ordinals, Type::INT8_ARRAY));
+        parameters.push((&copies, Type::INT8_ARRAY));
+        connection.client.query_typed(statement, &parameters).await
+    }
+
+    fn of_columns(table: &Table, batch: &SinkBatch, rows: &[usize], columns: &[&Column]) -> Result<Self, TargetError> {
+        let mut all = Self::new(table);
+        if rows.is_empty() {
+            return Ok(all);
+        }
+
+        let mut source = RowText::of(batch)?;
+        all.cells.reserve(rows.len() * all.width);
+        for &row in rows {
+            all.begin_row(row);
+            if let Err(reason) = all.set_cells(&mut source, row, columns) {
+                all.rows.pop();
+                all.refused.push(RefusedRow { row, reason });
+            }
+        }
+        Ok(all)
+    }
+
+    fn begin_row(&mut self, row: usize) {
+        let first_cell = self.cells.len();
+        self.cells.resize(first_cell + self.width, None);
+        self.rows.push(TextRow { row, copies: 0, first_cell });
+    }
+
+    fn set_cells(&mut self, source: &mut RowText, row: usize, columns: &[&Column]) -> Result<(), String> {
+        for column in columns {
+            match source.cell(row, column.at)? {
+                Some(text) if text.contains('\0') => return Err("PostgreSQL cannot store a zero byte in a text".into()),
+                Some(text) if !column.fits(text.as_bytes()) => return Err(column.refusal()),
+                Some(text) => self.set_cell(column, text),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets a cell of the last row.
+    fn set_cell(&mut self, column: &Column, text: &str) {
+        let start = self.text.len();
+        self.text.push_str(text);
+
+        let first_cell = self.cells.len() - self.width;
+        self.cells[first_cell + column.at] = Some(start..self.text.len());
+    }
+}

@@ -1,0 +1,172 @@
+//! The transaction in which the rows of all tables and their positions are committed.
+//!
+//! Before it writes a table, it locks that table and its row in `daybook_sinks`. It commits only if the row has this writer's
+//! epoch and last position, and if the table is still defined as it was at the start.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_connector_api::sink::{Epoch, RefusedRows, SinkBatch, SinkPosition, TargetError, TargetSpec};
+use futures::future::join;
+
+use super::connection::Connection;
+use super::constraints::Enforcement;
+use super::delayed::Delayed;
+use super::names::list;
+use super::positions;
+use super::prepare::prepare;
+use super::table::Table;
+use super::write::{Encoded, LockedTableWriter};
+
+/// An idle sink checks this many tables at a time, in rotation.
+const IDLE_TABLES_MAX: usize = 64;
+
+pub(super) struct Session {
+    pub connection: Connection,
+    pub enforcement: Enforcement,
+    pub tables: Arc<[Table]>,
+    pub delayed: Delayed,
+    transaction: Transaction,
+    next_idle_table: usize,
+}
+
+struct Transaction {
+    begin: String,
+    is_open: bool,
+    /// A transaction without any has only read.
+    locked_tables: BTreeSet<usize>,
+    epoch: Epoch,
+    /// For each table, the text that the last commit stored, or an empty one.
+    positions: Vec<String>,
+}
+
+impl Session {
+    pub async fn open(specs: &[TargetSpec]) -> Result<Self, TargetError> {
+        let connection = Connection::open(&specs[0].options, specs[0].may_use_aws_role).await?;
+        let enforcement = Enforcement::choose(&connection, specs).await?;
+        let tables = prepare(&connection, specs, enforcement).await?.into();
+
+        let transaction = Transaction {
+            begin: enforcement.begin(),
+            is_open: false,
+            locked_tables: BTreeSet::new(),
+            epoch: Epoch::default(),
+            positions: vec![String::new(); specs.len()],
+        };
+        Ok(Self { connection, enforcement, tables, delayed: Delayed::default(), transaction, next_idle_table: 0 })
+    }
+
+    pub async fn claim(&mut self, epoch: Epoch) -> Result<Vec<Option<SinkPosition>>, TargetError> {
+        self.begin_reading().await?;
+        self.transaction.positions = positions::claim(&self.connection, &self.tables, epoch).await?;
+        self.transaction.epoch = epoch;
+        self.end_reading().await?;
+
+        let texts = self.transaction.positions.iter();
+        texts.map(|text| (!text.is_empty()).then(|| SinkPosition::decode(text)).transpose()).collect()
+    }
+
+    pub async fn write(
+        &mut self,
+        number: usize,
+        batch: SinkBatch,
+        encoded: Encoded,
+    ) -> Result<RefusedRows, TargetError> {
+        let table = &self.tables[number];
+        let writer = LockedTableWriter { connection: &self.connection, table, delayed: &mut self.delayed };
+
+        // The rows are sent without waiting for the check. If that fails, they are never committed.
+        let lock = self.transaction.lock(&self.connection, vec![table]);
+        let (locked, written) = join(lock, writer.write(&batch, encoded)).await;
+        locked?;
+        Ok(RefusedRows { table: number, batch, rows: written? })
+    }
+
+    pub async fn remove(&mut self, number: usize, ids: &[Bytes]) -> Result<(), TargetError> {
+        let table = &self.tables[number];
+        self.transaction.lock(&self.connection, vec![table]).await?;
+        LockedTableWriter { connection: &self.connection, table, delayed: &mut self.delayed }.remove(ids).await
+    }
+
+    pub async fn flush(&mut self) -> Result<Vec<RefusedRows>, TargetError> {
+        std::mem::take(&mut self.delayed).write(&self.connection, &self.tables).await
+    }
+
+    pub async fn commit(&mut self, new: &[(usize, SinkPosition)]) -> Result<(), TargetError> {
+        let tables = Vec::from_iter(new.iter().map(|(number, _)| &self.tables[*number]));
+        self.transaction.lock(&self.connection, tables).await?;
+        if !self.transaction.is_open {
+            return Ok(());
+        }
+
+        let mut statements = Vec::new();
+        for (number, position) in new {
+            let text = position.encode();
+            statements.push(positions::set(&self.tables[*number].name, "position", &text));
+            self.transaction.positions[*number] = text;
+        }
+        statements.push("COMMIT".into());
+
+        self.transaction.is_open = false;
+        self.transaction.locked_tables.clear();
+        self.connection.run(&statements.join(";")).await
+    }
+
+    /// Gives provisional tables the types and constraints that their rows now allow. It must follow a commit.
+    pub async fn complete_migrations(&mut self) -> Result<(), TargetError> {
+        // New definitions would hide that a table was truncated meanwhile.
+        self.check(&self.tables).await?;
+
+        let specs = Vec::from_iter(self.tables.iter().map(|table| table.spec.clone()));
+        self.tables = prepare(&self.connection, &specs, self.enforcement).await?.into();
+        Ok(())
+    }
+
+    pub async fn check_idle(&mut self) -> Result<(), TargetError> {
+        let first = self.next_idle_table;
+        let end = self.tables.len().min(first + IDLE_TABLES_MAX);
+        self.next_idle_table = end % self.tables.len();
+        self.check(&self.tables[first..end]).await
+    }
+
+    pub async fn begin_reading(&mut self) -> Result<(), TargetError> {
+        if !self.transaction.is_open {
+            self.connection.run(&self.transaction.begin).await?;
+            self.transaction.is_open = true;
+        }
+        Ok(())
+    }
+
+    pub async fn end_reading(&mut self) -> Result<(), TargetError> {
+        if self.transaction.is_open && self.transaction.locked_tables.is_empty() {
+            self.connection.run("COMMIT").await?;
+            self.transaction.is_open = false;
+        }
+        Ok(())
+    }
+
+    async fn check(&self, tables: &[Table]) -> Result<(), TargetError> {
+        let Transaction { epoch, positions, .. } = &self.transaction;
+        positions::check(&self.connection, &Vec::from_iter(tables), *epoch, positions, "").await
+    }
+}
+
+impl Transaction {
+    /// Begins if necessary. After the lock, the definitions of the tables cannot change until the commit.
+    async fn lock(&mut self, connection: &Connection, mut tables: Vec<&Table>) -> Result<(), TargetError> {
+        tables.retain(|table| self.locked_tables.insert(table.number));
+        if tables.is_empty() {
+            return Ok(());
+        }
+
+        let begin = if self.is_open { "" } else { &self.begin };
+        let names = list(tables.iter().map(|table| format!("ONLY {}", table.name)));
+        let lock = format!("{begin}; LOCK TABLE {names} IN ROW EXCLUSIVE MODE");
+        self.is_open = true;
+
+        let check = positions::check(connection, &tables, self.epoch, &self.positions, "FOR UPDATE");
+        let (locked, checked) = join(connection.run(&lock), check).await;
+        locked.and(checked)
+    }
+}

@@ -1,0 +1,55 @@
+//! Changes of a PostgreSQL database as records and events, step by step.
+//!
+//! [`Capture`] produces steps, and the caller confirms stored steps through
+//! its keeper; only then may the database discard their WAL. After a restart, a capture resumes from the progress in
+//! the last stored step.
+//!
+//! Existing rows are copied in pieces while changes continue. Each piece is read in a snapshot, and changes visible in
+//! that snapshot are skipped. No row is lost or duplicated, and no upstream transaction stays open
+//! (`docs/decisions/0017-copying-beside-the-changes.md`).
+//!
+//! - Options, creating and dropping a source: `kind`, `upstream`, `setup_and_cleanup`
+//! - The server: `connection`, `error`, `slot`, `publication`, `replication_stream`
+//! - One run: `capture`, `assemble_transactions`, `progress`, `stop_tables`
+//! - Tables: `catalog`, `table`; which may be published in `identity`; grants in `table_facts`
+//! - `ALTER TABLE`: `layout`; second copies in `assemble_transactions/comparisons`
+//! - Children of `INHERITS`: `inheritance`, `assemble_transactions/children`
+//! - Copying rows: `copy_with_changes`, `copy_workers`, `copy_query`, `transaction_visibility`
+//! - Values and types: `value_to_json`, `array_to_json`, `dialect`, `extent`
+//! - The checks after a failover or a restore: `history`
+
+mod array_to_json;
+mod assemble_transactions;
+mod capture;
+mod catalog;
+mod connection;
+mod copy_query;
+mod copy_with_changes;
+mod copy_workers;
+mod dialect;
+mod error;
+mod extent;
+mod history;
+mod identity;
+mod inheritance;
+mod kind;
+mod layout;
+mod progress;
+mod publication;
+mod replication_stream;
+mod setup_and_cleanup;
+mod slot;
+mod stop_tables;
+mod table;
+mod table_facts;
+mod transaction_visibility;
+mod upstream;
+mod value_to_json;
+
+pub use capture::Capture;
+pub use daybook_connector_api::source::CaptureError;
+pub use kind::KIND;
+pub use setup_and_cleanup::{Examined, drop_upstream, examine, upstream_tables};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,597 @@
+//! Assembles replication messages into steps: several complete transactions, or a part of a large one.
+
+mod children;
+mod columns;
+mod comparisons;
+mod rows;
+mod withholding;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName};
+use daybook_database::{
+    ComparisonInputs, Destination, Envelope, Mark, Operation, OutboxEvent, Record, Step, StoppedTables, Table, Value,
+    outbox_event, outbox_message, tombstone,
+};
+use pg_walstream::{LogicalReplicationMessage, TupleData};
+use tracing::error;
+use uuid::Uuid;
+
+use self::rows::{old_values, piece, values};
+use self::withholding::{Withholding, treatment_fingerprint};
+use crate::source::CaptureError;
+use crate::source::catalog::{CatalogTable, Identity};
+use crate::source::connection::Connection;
+use crate::source::copy_query::{MustSee, becomes_visible, fence, omitted_values};
+use crate::source::copy_with_changes::{ChangeDecision, Copying, Seen};
+use crate::source::dialect::{ChangePosition, TransactionPosition, lsn_text};
+use crate::source::layout::Layout;
+use crate::source::progress::{Progress, TableProgress};
+use crate::source::replication_stream::Message;
+use crate::source::value_to_json::Types;
+
+/// The approximate size of a step in bytes, chosen to suit one log entry.
+pub(crate) const STEP_BYTES: usize = 1024 * 1024;
+/// PostgreSQL counts from 2000.
+const EPOCH_US: i64 = 946_684_800_000_000;
+
+#[derive(Debug)]
+pub(crate) struct Assembly {
+    pub source: Arc<DatabaseSource>,
+    pub envelope: Envelope,
+    pub connection: Connection,
+    pub types: Types,
+    pub progress: Progress,
+    /// The captured tables, as last read from the catalog.
+    pub tables: BTreeMap<u32, CatalogTable>,
+    /// Whether the change stream has described a table differently since then.
+    pub is_catalog_stale: bool,
+    /// Whether the SQL columns of a table may have changed since this was last reset.
+    pub has_column_change: bool,
+    /// See [`daybook_database::Writer::may_append`].
+    pub may_append: bool,
+    /// The tables whose files may have changed before the changes that are not emitted yet.
+    unchecked: BTreeSet<u32>,
+    pub comparison_inputs: ComparisonInputs,
+    /// See [`Step::is_awaited`].
+    is_awaited: bool,
+    pub stopped: StoppedTables,
+    withholding: Withholding,
+    /// Whether a table has failed since this was last reset.
+    pub has_new_stop: bool,
+    /// The topics that the writer has refused since the last check, and how many came before.
+    pub refusals: Vec<(String, CaptureError)>,
+    pub refusals_handled: u64,
+    /// Tables as the change stream described them; `None` if the table is not captured.
+    described: HashMap<u32, Option<Arc<Table>>>,
+    children: children::Children,
+    /// The relation that the previous message described. The first change in a partition follows its description.
+    last_described: Option<u32>,
+    open: Option<Transaction>,
+    /// The output of complete transactions.
+    whole: Gathered,
+    /// The output of the open transaction.
+    part: Gathered,
+    /// Whether the last step of changes was open.
+    is_partly_out: bool,
+    /// Transactions that must be visible in the next snapshot of each table.
+    left: HashMap<u32, Vec<u32>>,
+    /// Whether there is progress that no step has reported yet.
+    has_moved: bool,
+    pub last: Mark,
+    /// The tables that a step last reported, and whether each was complete.
+    reported: Option<Vec<(TableName, bool)>>,
+}
+
+#[derive(Debug, Default)]
+struct Gathered {
+    records: Vec<Record>,
+    events: Vec<OutboxEvent>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Transaction {
+    xid: u32,
+    commit_lsn: u64,
+    committed_us: i64,
+    order: u64,
+    table_orders: HashMap<u32, u64>,
+    /// Progress changes to apply on commit: table fingerprints, and tables to be copied from the beginning.
+    fingerprints: Vec<(u32, u32)>,
+    truncated: Vec<u32>,
+    /// The results of `can_read_back`, by table.
+    readable: HashMap<u32, bool>,
+}
+
+impl Gathered {
+    fn push(&mut self, record: Record) {
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        self.bytes += length(&record.key) + length(&record.value);
+        self.records.push(record);
+    }
+
+    fn push_event(&mut self, event: OutboxEvent) {
+        self.bytes += event.data.len() + event.metadata.len();
+        self.events.push(event);
+    }
+
+    fn append(&mut self, other: Self) {
+        if self.bytes == 0 && self.records.is_empty() && self.events.is_empty() {
+            *self = other;
+            return;
+        }
+        self.bytes += other.bytes;
+        self.records.extend(other.records);
+        self.events.extend(other.events);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.events.is_empty()
+    }
+}
+
+impl Assembly {
+    pub fn new(source: Arc<DatabaseSource>, envelope: Envelope, connection: Connection, progress: Progress) -> Self {
+        Self {
+            source,
+            envelope,
+            connection,
+            types: Types::default(),
+            withholding: Withholding::new(&progress),
+            progress,
+            tables: BTreeMap::new(),
+            is_catalog_stale: false,
+            has_column_change: false,
+            may_append: false,
+            unchecked: BTreeSet::new(),
+            comparison_inputs: ComparisonInputs::default(),
+            is_awaited: false,
+            stopped: StoppedTables::default(),
+            has_new_stop: false,
+            refusals: Vec::new(),
+            refusals_handled: 0,
+            described: HashMap::new(),
+            children: Default::default(),
+            last_described: None,
+            open: None,
+            whole: Gathered::default(),
+            part: Gathered::default(),
+            is_partly_out: false,
+            left: HashMap::new(),
+            has_moved: false,
+            last: Mark::default(),
+            reported: None,
+        }
+    }
+
+    /// Whether no transaction is open, so that other steps may be inserted.
+    pub fn is_between(&self) -> bool {
+        self.open.is_none()
+    }
+
+    /// Whether whole transactions are waiting.
+    pub fn has_whole(&self) -> bool {
+        !self.whole.is_empty()
+    }
+
+    /// The whole transactions that are waiting, as a step. Check [`Self::is_catalog_current`] first.
+    pub fn flush(&mut self) -> Option<Step> {
+        (!self.whole.is_empty() || (self.is_partly_out && self.is_between())).then(|| {
+            self.is_partly_out = false;
+            let whole = std::mem::take(&mut self.whole);
+            self.step(whole, false)
+        })
+    }
+
+    /// A step that contains only progress, if there was any since the last step.
+    pub fn beat(&mut self) -> Option<Step> {
+        (self.has_moved && self.whole.is_empty() && self.is_between()).then(|| self.step(Gathered::default(), false))
+    }
+
+    /// A step of records that were copied, or of a part of them.
+    pub fn copied(&mut self, records: Vec<Record>, events: Vec<OutboxEvent>, is_open: bool) -> Step {
+        Step { may_repeat: true, ..self.step(Gathered { records, events, bytes: 0 }, is_open) }
+    }
+
+    fn step(&mut self, gathered: Gathered, is_open: bool) -> Step {
+        let may_repeat = self.progress.history.repeats_before.is_some_and(|end| self.last.lsn < end);
+        self.last = Mark { number: self.last.number + 1, lsn: if is_open { self.last.lsn } else { self.progress.lsn } };
+        let Gathered { records, events, .. } = gathered;
+        if !is_open {
+            self.has_moved = false;
+        }
+        Step {
+            records,
+            events,
+            may_repeat,
+            is_open,
+            progress: if is_open { Bytes::new() } else { self.progress.write_for_step(self.may_append) },
+            position: lsn_text(self.last.lsn),
+            mark: self.last,
+            topics: if is_open { None } else { self.take_topics() },
+            first_topics: Vec::new(),
+            comparisons: self.progress.comparisons.listed(&self.source, |oid| Some(self.tables.get(oid)?.name.clone())),
+            is_awaited: self.is_awaited,
+            refusals_handled: self.refusals_handled,
+        }
+    }
+
+    /// The transactions that must be visible in the next snapshot of a table.
+    pub fn must_see(&mut self, oid: u32) -> MustSee {
+        let copying = self.progress.tables.get(&oid).and_then(|table| table.copying.as_ref());
+        let before = copying.map_or(0, |copying| copying.after);
+        MustSee { before, xids: self.left.get(&oid).cloned().unwrap_or_default() }
+    }
+
+    /// A table's rows are copied up to that key; `None`: to the end.
+    pub fn copied_upto(&mut self, oid: u32, upto: Option<Vec<String>>, seen: &Seen, rows: u64) {
+        let Some(table) = self.progress.tables.get_mut(&oid) else { return };
+        let Some(copying) = &mut table.copying else { return };
+        copying.add(upto, seen, rows);
+        // On an idle database the change stream has already passed the snapshot.
+        if copying.settle(self.progress.lsn) && self.progress.comparisons.reason(&oid).is_none() {
+            table.copying = None;
+        }
+    }
+
+    /// Records that a snapshot of the table has seen the required transactions.
+    pub fn saw(&mut self, oid: u32) {
+        self.left.remove(&oid);
+    }
+
+    /// Processes a message. Returns a step when enough data has accumulated.
+    pub fn take(&mut self, message: Message) -> Result<Option<Step>, CaptureError> {
+        use LogicalReplicationMessage as M;
+        let (lsn, mut change) = match message {
+            Message::Alive { lsn } => {
+                if self.is_between() {
+                    self.moved_to(lsn);
+                }
+                return Ok(None);
+            }
+            Message::Change { lsn, change } => (lsn, change),
+        };
+        let described = if let M::Relation { relation_id, .. } = *change { Some(relation_id) } else { None };
+        let end = self.progress.history.note(&change);
+        let is_taken = self.take_for_parents(&mut change, lsn)?;
+        match *change {
+            _ if is_taken => {}
+            M::Begin { final_lsn, timestamp, xid } => {
+                self.open = Some(Transaction {
+                    xid,
+                    commit_lsn: final_lsn,
+                    committed_us: timestamp + EPOCH_US,
+                    order: 0,
+                    table_orders: HashMap::new(),
+                    fingerprints: Vec::new(),
+                    truncated: Vec::new(),
+                    readable: HashMap::new(),
+                });
+            }
+            M::Commit { end_lsn, .. } => return Ok(self.commit(end_lsn)),
+            M::Relation { relation_id, namespace, relation_name, replica_identity, columns } => {
+                let name = TableName { schema: namespace.to_string(), table: relation_name.to_string() };
+                self.describe(relation_id, name, Identity::from_char(replica_identity), &columns, lsn)?;
+            }
+            M::Insert { relation_id, tuple } => self.insert(relation_id, &tuple, lsn)?,
+            M::Update { relation_id, old_tuple, new_tuple, key_type } => {
+                self.update(
+                    relation_id,
+                    old_tuple.as_ref(),
+                    key_type == Some('O') && self.logs_old_rows(relation_id),
+                    &new_tuple,
+                    lsn,
+                )?;
+            }
+            M::Delete { relation_id, old_tuple, key_type } => {
+                self.delete(relation_id, &old_tuple, key_type == 'O' && self.logs_old_rows(relation_id), lsn)?;
+            }
+            M::Truncate { relation_ids, .. } => relation_ids.into_iter().for_each(|oid| self.truncate(oid, lsn)),
+            M::Message { lsn, prefix, content, .. } => self.message(&prefix, &content, lsn)?,
+            // Types are looked up in the catalogue, origins make no difference.
+            _ => {}
+        }
+        end.into_iter().for_each(|end| self.moved_to(end));
+        self.last_described = described;
+        if self.part.bytes < STEP_BYTES {
+            return Ok(None);
+        }
+        // Complete transactions are emitted first, as their own step; the large part follows with the next message.
+        if self.has_whole() && self.is_catalog_current() {
+            return Ok(self.flush());
+        }
+        // Otherwise they must wait for the check of the catalog, which follows this transaction.
+        self.is_partly_out = true;
+        let mut part = std::mem::take(&mut self.whole);
+        part.append(std::mem::take(&mut self.part));
+        Ok(Some(self.step(part, true)))
+    }
+
+    fn commit(&mut self, end_lsn: u64) -> Option<Step> {
+        if let Some(transaction) = self.open.take() {
+            for (oid, fingerprint) in transaction.fingerprints {
+                self.progress.tables.entry(oid).or_default().described = fingerprint;
+            }
+            for oid in transaction.truncated {
+                if let Some(Copying { key, after, .. }) =
+                    self.progress.tables.get(&oid).and_then(|table| table.copying.clone())
+                {
+                    self.progress.tables.entry(oid).or_default().copying = Some(Copying::new(key, after));
+                    self.left.entry(oid).or_default().push(transaction.xid);
+                }
+            }
+        }
+        self.moved_to(end_lsn);
+        let part = std::mem::take(&mut self.part);
+        self.whole.append(part);
+        let is_due = self.is_partly_out || self.whole.bytes >= STEP_BYTES;
+        if is_due && self.is_catalog_current() { self.flush() } else { None }
+    }
+
+    fn moved_to(&mut self, lsn: u64) {
+        if lsn <= self.progress.lsn {
+            return;
+        }
+        self.progress.lsn = lsn;
+        self.has_moved = true;
+        let has_pieces =
+            |table: &TableProgress| table.copying.as_ref().is_some_and(|copying| !copying.pieces.is_empty());
+        for oid in
+            Vec::from_iter(self.progress.tables.busy().filter(|(_, table)| has_pieces(table)).map(|(oid, _)| *oid))
+        {
+            if let Some(table) = self.progress.tables.get_mut(&oid)
+                && table.copying.as_mut().is_some_and(|copying| copying.settle(lsn))
+                && self.progress.comparisons.reason(&oid).is_none()
+            {
+                table.copying = None;
+            }
+        }
+    }
+
+    /// The initial progress of a newly published table.
+    pub fn begin(&mut self, table: &CatalogTable) -> Result<TableProgress, CaptureError> {
+        let filter = crate::source::publication::filter(&self.source, table);
+        let treatment = treatment_fingerprint(&self.source, table);
+        let progress = TableProgress { filter, treatment, layout: Some(Layout::of(table)), ..TableProgress::default() };
+        self.has_column_change = true;
+        if self.source.snapshot == SnapshotMode::Never {
+            return Ok(progress);
+        }
+        match self.comparison_inputs.has_records(&self.source.topic_of(&table.name)) && self.source.takes(&table.name) {
+            true => self.progress.comparisons.add(table.oid, ComparisonReason::Replaced),
+            false => self.progress.comparisons.retain(|oid| *oid != table.oid),
+        }
+        self.progress.has_new_copies = true;
+        Ok(TableProgress { copying: Some(Copying::default()), ..progress })
+    }
+
+    /// The transactions that snapshots must see are not stored, so after a restart all started ones are required.
+    pub fn resume(&mut self) -> Result<(), CaptureError> {
+        let tables = self.progress.tables.values_mut();
+        let unread = tables.filter_map(|table| table.copying.as_mut()).filter(|copying| !copying.is_read());
+        let unread: Vec<_> = unread.map(|copying| &mut copying.after).collect();
+        if !unread.is_empty() {
+            let fence = fence(&mut self.connection)?;
+            unread.into_iter().for_each(|after| *after = fence);
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, oid: u32, tuple: &TupleData, lsn: u64) -> Result<(), CaptureError> {
+        let Some(table) = self.table(oid) else { return Ok(()) };
+        let row = values(tuple);
+        let source = Arc::clone(&self.source);
+        if let Some(outbox) = source.outbox.as_ref().filter(|outbox| outbox.table == table.name) {
+            // Always emitted here: the copy would miss a row that is deleted at once. The id identifies duplicates.
+            match outbox_event(outbox, &table, &row) {
+                Ok(event) => self.part.push_event(event),
+                // The row can never become a valid event, so it is stored as a plain record.
+                Err(error) => {
+                    let remedy = error.remedy.as_deref();
+                    error!(source = source.name, topic = &*table.topic, %error, remedy, "a row of the outbox is not a valid event");
+                    let position = self.next_position(oid, lsn);
+                    self.part.push(self.envelope.record(&table, Operation::Create, None, Some(&row), position));
+                }
+            }
+            return Ok(());
+        }
+        if !self.source.skip.insert {
+            self.change(&table, Operation::Create, None, Some(&row), lsn)?;
+        }
+        Ok(())
+    }
+
+    fn update(
+        &mut self,
+        oid: u32,
+        old: Option<&TupleData>,
+        is_whole: bool,
+        new: &TupleData,
+        lsn: u64,
+    ) -> Result<(), CaptureError> {
+        let Some(table) = self.table(oid).filter(|_| !self.source.skip.update) else { return Ok(()) };
+        let mut new = values(new);
+        let Some(old) = old.map(|old| old_values(&table, old, is_whole)) else {
+            return self.change(&table, Operation::Update, None, Some(&new), lsn);
+        };
+        for (new, old) in new.iter_mut().zip(&old) {
+            if *new == Value::Absent {
+                *new = *old;
+            }
+        }
+        let mut keys = table.columns.iter().zip(old.iter().zip(&new)).filter(|(column, _)| column.is_key);
+        if keys.all(|(_, (old, new))| old == new) {
+            return self.change(&table, Operation::Update, is_whole.then_some(&old), Some(&new), lsn);
+        }
+        self.gone(&table, &old, lsn)?;
+        // The new key has no previous row from which a reader could take the omitted values.
+        let must_read = new.contains(&Value::Absent) && self.can_read_back(oid)?;
+        let omitted = match if must_read { omitted_values(&mut self.connection, &table, &new) } else { Ok(Vec::new()) }
+        {
+            Ok(omitted) => omitted,
+            Err(error) => return self.query_failed(oid, error),
+        };
+        for (value, read) in new.iter_mut().filter(|value| **value == Value::Absent).zip(&omitted) {
+            *value = read.as_ref().map_or(Value::Null, |text| Value::Text(text.as_bytes()));
+        }
+        self.change(&table, Operation::Create, None, Some(&new), lsn)
+    }
+
+    /// Whether a query sees the open transaction's changes. If it does not, the table is copied again later.
+    fn can_read_back(&mut self, oid: u32) -> Result<bool, CaptureError> {
+        let Some(open) = &mut self.open else { return Ok(true) };
+        if let Some(is_visible) = open.readable.get(&oid) {
+            return Ok(*is_visible);
+        }
+        let is_visible = becomes_visible(&mut self.connection, open.xid)?;
+        open.readable.insert(oid, is_visible);
+        if !is_visible {
+            self.progress.compare(oid, ComparisonReason::MissedChanges);
+        }
+        Ok(is_visible)
+    }
+
+    fn delete(&mut self, oid: u32, old: &TupleData, is_whole: bool, lsn: u64) -> Result<(), CaptureError> {
+        let Some(table) = self.table(oid).filter(|_| !self.source.skip.delete) else { return Ok(()) };
+        self.gone(&table, &old_values(&table, old, is_whole), lsn)
+    }
+
+    fn gone(&mut self, table: &Arc<Table>, row: &[Value<'_>], lsn: u64) -> Result<(), CaptureError> {
+        let before = self.part.records.len();
+        self.change(table, Operation::Delete, Some(row), None, lsn)?;
+        let emitted = self.part.records.get(before).filter(|record| self.source.tombstones && record.key.is_some());
+        if let Some(tombstone) = emitted.map(tombstone) {
+            self.part.push(tombstone);
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self, oid: u32, lsn: u64) {
+        let Some(table) = self.table(oid).filter(|_| !self.source.skip.truncate) else { return };
+        if self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == table.name) {
+            return;
+        }
+        let position = self.next_position(oid, lsn);
+        self.part.push(self.envelope.record(&table, Operation::Truncate, None, None, position));
+        self.open.iter_mut().for_each(|open| open.truncated.push(oid));
+    }
+
+    fn message(&mut self, prefix: &str, content: &[u8], lsn: u64) -> Result<(), CaptureError> {
+        if self.source.outbox_messages.as_deref() != Some(prefix) {
+            return Ok(());
+        }
+        // After a restore, another message can have the same position.
+        let position = format!("{}/{lsn}/", self.progress.system);
+        let id = || Uuid::new_v5(&Uuid::NAMESPACE_OID, &[position.as_bytes(), content].concat()).to_string();
+        match outbox_message(content, id) {
+            Ok(event) if self.is_between() => self.whole.push_event(event),
+            Ok(event) => self.part.push_event(event),
+            // The row can never become a valid event, so it is stored as a plain record.
+            Err(error) => {
+                let source = &self.source.name;
+                let topic = self.source.description_topic();
+                error!(source, topic, %error, remedy = error.remedy.as_deref(), "a message is not a valid event");
+                let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
+                let value = Some(Bytes::copy_from_slice(content));
+                let topic = topic.into();
+                let record = Record {
+                    topic,
+                    key: None,
+                    value,
+                    fields: None,
+                    omitted: None,
+                    time_ms,
+                    is_for_all: false,
+                    is_beginning: false,
+                    is_keyed: false,
+                    destination: Destination::Topic,
+                };
+                if self.is_between() { self.whole.push(record) } else { self.part.push(record) }
+            }
+        }
+        Ok(())
+    }
+
+    fn change(
+        &mut self,
+        table: &Arc<Table>,
+        operation: Operation,
+        before: Option<&[Value<'_>]>,
+        after: Option<&[Value<'_>]>,
+        lsn: u64,
+    ) -> Result<(), CaptureError> {
+        let Some(row) = after.or(before) else { return Ok(()) };
+        if let Some(destination) = self.destination(table, row)? {
+            self.measure(table, row);
+            self.note_partition(table.oid);
+            let position = self.next_position(table.oid, lsn);
+            self.part.push(Record { destination, ..self.envelope.record(table, operation, before, after, position) });
+        }
+        Ok(())
+    }
+
+    /// Remembers a new partition of the table, because it can be dropped before the catalog is read again.
+    fn note_partition(&mut self, root: u32) {
+        if let Some(partition) = self.last_described.filter(|oid| *oid != root)
+            && self.tables.get(&root).is_some_and(|table| !table.partitions.contains_key(&partition))
+            && let Some(progress) = self.progress.tables.get_mut(&root)
+        {
+            progress.unchecked_partitions.insert(partition);
+        }
+    }
+
+    /// Whether a change must be emitted here because the copy of its table does not include it.
+    fn is_ours(&mut self, table: &Table, row: &[Value<'_>]) -> Result<bool, CaptureError> {
+        let (Some(open), Some(progress)) = (&self.open, self.progress.tables.get(&table.oid)) else { return Ok(true) };
+        let xid = open.xid;
+        let Some(copying) = &progress.copying else { return Ok(true) };
+        let decision = match copying.decision(open.xid) {
+            // It will be copied from the beginning.
+            _ if open.truncated.contains(&table.oid) => ChangeDecision::Leave,
+            ChangeDecision::ByPiece => {
+                let of_catalog = self.tables.get(&table.oid);
+                let piece = of_catalog.map(|found| piece(&mut self.connection, found, table, copying, row));
+                match piece.transpose() {
+                    Ok(piece) => copying.decision_in(piece.flatten(), open.xid),
+                    Err(error) => return self.query_failed(table.oid, error).map(|()| false),
+                }
+            }
+            decision => decision,
+        };
+        if decision == ChangeDecision::Leave {
+            self.must_be_seen(table.oid, xid);
+        }
+        Ok(decision == ChangeDecision::Take)
+    }
+
+    fn must_be_seen(&mut self, oid: u32, xid: u32) {
+        let left = self.left.entry(oid).or_default();
+        if left.last() != Some(&xid) {
+            left.push(xid);
+        }
+    }
+}
+
+impl Assembly {
+    fn table(&self, oid: u32) -> Option<Arc<Table>> {
+        self.described.get(&oid)?.clone().filter(|table| !table.is_withheld && !self.is_stopped(oid))
+    }
+
+    /// Counts a change of the open transaction.
+    fn next_position(&mut self, oid: u32, lsn: u64) -> ChangePosition {
+        let Some(open) = &mut self.open else { return ChangePosition { lsn, ..ChangePosition::default() } };
+        open.order += 1;
+        let table_order = open.table_orders.entry(oid).or_default();
+        *table_order += 1;
+        let transaction = TransactionPosition { xid: open.xid, order: open.order, table_order: *table_order };
+        ChangePosition {
+            commit_lsn: open.commit_lsn,
+            lsn,
+            committed_us: open.committed_us,
+            transaction: Some(transaction),
+        }
+    }
+}

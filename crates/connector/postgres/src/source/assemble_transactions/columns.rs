@@ -1,0 +1,158 @@
+//! Tracks the columns and the completeness of the captured tables, and describes them in the source's own topic.
+
+use std::sync::Arc;
+
+use daybook_connector_statements::source::TableName;
+use daybook_database::{CapturedTopics, ColumnOf, Destination, Record, Shape, Table, Value};
+use pg_walstream::ColumnInfo;
+use serde_json::json;
+
+use super::Assembly;
+use crate::source::CaptureError;
+use crate::source::catalog::{self, CatalogColumn, CatalogTable, Identity};
+use crate::source::progress::TableProgress;
+
+impl Assembly {
+    /// Whether a table was added or removed, or a copy has begun or ended, since the last step.
+    pub fn has_unreported_tables(&self) -> bool {
+        let Some(reported) = &self.reported else { return true };
+        !self.completeness().eq(reported.iter().map(|(name, is_complete)| (name, *is_complete)))
+    }
+
+    pub(super) fn take_topics(&mut self) -> Option<CapturedTopics> {
+        if !self.progress.tables.check() || !self.has_unreported_tables() {
+            return None;
+        }
+
+        self.reported = Some(self.completeness().map(|(name, is_complete)| (name.clone(), is_complete)).collect());
+        Some(self.completeness().map(|(name, is_complete)| (self.source.topic_of(name), is_complete)).collect())
+    }
+
+    fn completeness(&self) -> impl Iterator<Item = (&TableName, bool)> {
+        self.progress.tables.iter().filter_map(|(oid, table)| Some((&self.tables.get(oid)?.name, table.is_complete())))
+    }
+
+    /// PostgreSQL declares an old row as whole by the identity of the root, even if its partition has logged only the key.
+    pub(super) fn logs_old_rows(&self, oid: u32) -> bool {
+        self.tables.get(&oid).is_none_or(|table| table.has_only_full_partitions() || table.key().is_empty())
+    }
+
+    /// Notes the size of the values in a row that is emitted.
+    pub fn measure(&mut self, table: &Table, row: &[Value<'_>]) {
+        let has_arrays = table.columns.iter().any(|column| matches!(column.shape, Shape::Array { .. }));
+        if has_arrays
+            && let Some(progress) = self.progress.tables.get_mut(&table.oid)
+            && crate::source::table::measure(table, row, &mut progress.extents)
+        {
+            // Reporting a change makes the writer read the columns of all tables.
+            let is_as_declared = |column: &CatalogColumn| {
+                let measured = progress.extents.get(&column.name);
+                measured.is_none_or(|extent| extent.dimensions == column.dimensions.max(1) as usize)
+            };
+            let known = self.tables.get(&table.oid);
+            self.has_column_change |= !known.is_some_and(|known| known.columns.iter().all(is_as_declared));
+        }
+    }
+
+    /// The column description of a copied table, unless it was already emitted.
+    pub fn describe_copied(&mut self, table: &Table, lsn: u64) -> Option<Record> {
+        let fingerprint = table.fingerprint();
+        let progress = self.progress.tables.get_mut(&table.oid)?;
+        let is_known = std::mem::replace(&mut progress.described, fingerprint) == fingerprint;
+        (!is_known).then(|| self.description(table, lsn))
+    }
+
+    /// Processes the description that precedes the first change of a table, and each change of its definition.
+    pub(super) fn describe(
+        &mut self,
+        oid: u32,
+        name: TableName,
+        identity: Identity,
+        columns: &[ColumnInfo],
+        lsn: u64,
+    ) -> Result<(), CaptureError> {
+        self.observe_if_changed(oid)?;
+        let is_outbox = self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == name);
+        if !is_outbox && !self.source.takes(&name) {
+            self.described.insert(oid, None);
+            return Ok(());
+        }
+        self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
+        if let Some(known) = self.tables.get(&oid) {
+            self.unchecked.insert(oid);
+            let streamed = columns.iter().filter(|column| self.withholding.may_select(oid, &column.name));
+            let streamed = streamed.map(|column| (&*column.name, column.type_id, column.type_modifier));
+            let listed = known.columns.iter().map(|column| (&*column.name, column.type_oid, column.type_modifier));
+            if known.name != name || !streamed.eq(listed) {
+                self.is_catalog_stale = true;
+                self.has_column_change = true;
+            }
+        }
+        let mut of_catalog = None;
+        if matches!(identity, Identity::Full | Identity::Nothing) || !self.progress.tables.contains_key(&oid) {
+            of_catalog = catalog::table(&mut self.connection, oid)?;
+        }
+        let primary = of_catalog.iter().flat_map(CatalogTable::key).map(|column| column.name.as_str());
+        let primary: Vec<&str> = primary.filter(|key| columns.iter().any(|column| &*column.name == *key)).collect();
+        let has_unusable_key =
+            self.tables.get(&oid).or(of_catalog.as_ref()).is_some_and(|table| table.has_unusable_key);
+        let is_key = |column: &ColumnInfo| match identity {
+            _ if has_unusable_key => false,
+            Identity::Default | Identity::Index => column.is_key(),
+            Identity::Full | Identity::Nothing => primary.contains(&&*column.name),
+        };
+        let column = |column: &ColumnInfo| ColumnOf {
+            name: column.name.to_string(),
+            type_oid: column.type_id,
+            shape: self.types.shape(column.type_id),
+            is_key: is_key(column),
+        };
+        let table = self.logged_table(oid, name, columns.iter().map(column).collect());
+        self.stop_if_withheld(&table)?;
+        if !self.progress.tables.contains_key(&oid) {
+            // Another session published the table since the last check.
+            let mut progress = TableProgress::default();
+            if let Some(found) = &of_catalog {
+                progress = self.begin(found)?;
+            }
+            self.progress.tables.insert(oid, progress);
+        }
+        let fingerprint = table.fingerprint();
+        if !is_outbox && self.progress.tables.get(&oid).is_some_and(|known| known.described != fingerprint) {
+            let record = self.description(&table, lsn);
+            self.part.push(record);
+            self.open.iter_mut().for_each(|open| open.fingerprints.push((oid, fingerprint)));
+        }
+        self.described.insert(oid, Some(Arc::new(table)));
+        Ok(())
+    }
+
+    /// Describes the current columns of a table, as a record for the source's own topic.
+    fn description(&self, table: &Table, lsn: u64) -> Record {
+        let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
+        let column = |column: &daybook_database::Column| json!({ "name": column.name, "type": self.types.name(column.type_oid), "key": column.is_key });
+        let columns: Vec<_> = table.columns.iter().map(column).collect();
+        let TableName { schema, table: name } = &table.name;
+        let value = json!({
+            "source": self.source.first_name(),
+            "lsn": lsn,
+            "ts_ms": time_ms,
+            "schema": schema,
+            "table": name,
+            "topic": &*table.topic,
+            "columns": columns,
+        });
+        Record {
+            topic: self.source.description_topic().into(),
+            key: Some(json!({ "schema": schema, "table": name }).to_string().into()),
+            value: Some(value.to_string().into()),
+            fields: None,
+            omitted: None,
+            time_ms,
+            is_for_all: false,
+            is_beginning: false,
+            is_keyed: false,
+            destination: Destination::Topic,
+        }
+    }
+}

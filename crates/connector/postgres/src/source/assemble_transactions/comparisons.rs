@@ -1,0 +1,154 @@
+//! Begins and finishes the second copies of tables (decision 192).
+//!
+//! Such a copy is read like a first one. A change that it does not include goes to the copy too, so the copy equals the
+//! table as soon as the stream has passed the snapshots of all its pieces.
+
+use std::collections::BTreeMap;
+
+use daybook_connector_statements::source::{ComparisonReason, SnapshotMode};
+use daybook_database::{Destination, RowTemplate, Step, Table, Value};
+use tracing::warn;
+
+use super::Assembly;
+use crate::source::capture::now_us;
+use crate::source::copy_query::fence;
+use crate::source::copy_with_changes::Copying;
+use crate::source::dialect::ChangePosition;
+use crate::source::{CaptureError, catalog};
+
+/// Whether commits can wait for this connection as their synchronous standby.
+const IS_AWAITED: &str = r#"SELECT bool_or(name IN ('*', lower(current_setting('application_name'))))
+    FROM regexp_split_to_table(lower(current_setting('synchronous_standby_names')), '[\s,()"]+') name WHERE name <> ''"#;
+
+impl Assembly {
+    /// Whether the next step may be emitted without a check of the catalog.
+    ///
+    /// The stream omits a dropped partition and a rewritten column. If later changes reached the old rows, the result
+    /// would be a state that the table never had. Both give the table other files, which one query shows. The stream
+    /// also omits DROP NOT NULL, which a sink must know before it gets the first NULL.
+    pub fn is_catalog_current(&mut self) -> bool {
+        let oids = std::mem::take(&mut self.unchecked);
+        if !self.is_catalog_stale && !oids.is_empty() && self.source.snapshot != SnapshotMode::Never {
+            // After an error, the check of the catalog reports it.
+            self.is_catalog_stale = !catalog::are_unchanged(&mut self.connection, &oids, &self.tables).unwrap_or(false);
+        }
+        !self.is_catalog_stale
+    }
+
+    /// Whether [`Self::prepare_copies`] or [`Self::finish_comparisons`] has work that should not wait.
+    pub fn is_comparison_due(&self) -> bool {
+        let comparisons = &self.progress.comparisons;
+        self.progress.has_new_copies
+            || self.comparison_inputs.has_new_requests()
+            || (!comparisons.is_empty() && comparisons.iter().all(|(oid, _)| self.progress.is_copied(*oid)))
+    }
+
+    /// Begins the requested comparisons, and completes the copies that have no piece yet. Call it after the catalog was
+    /// read.
+    pub fn prepare_copies(&mut self) -> Result<(), CaptureError> {
+        self.unchecked.clear();
+        self.is_awaited = self.connection.value(IS_AWAITED)?.is_some_and(|value| value == "t");
+        self.progress.comparisons.retain(|oid| self.tables.contains_key(oid));
+        for oid in self.progress.comparisons.take_abandoned() {
+            self.end_copy(oid);
+        }
+        self.take_requests();
+
+        let mut after = None;
+        for (oid, known) in &mut self.progress.tables {
+            let copying = known.copying.as_mut().filter(|copying| copying.pieces.is_empty() && !known.is_stopped);
+            let (Some(copying), Some(table)) = (copying, self.tables.get(oid)) else { continue };
+            copying.key = table.key().iter().map(|column| column.name.clone()).collect();
+            if copying.after == 0 {
+                copying.after = *after.insert(after.map_or_else(|| fence(&mut self.connection), Ok)?);
+            }
+        }
+        self.progress.has_new_copies = false;
+        Ok(())
+    }
+
+    /// A step that finishes the comparisons whose copies equal their tables. Call it after the catalog was read and the
+    /// whole transactions were emitted.
+    pub fn finish_comparisons(&mut self) -> Result<Option<Step>, CaptureError> {
+        let progress = &self.progress;
+        let is_read =
+            |oid: &u32| progress.tables.get(oid).and_then(|table| table.copying.as_ref()).is_some_and(Copying::is_read);
+        if progress.comparisons.iter().any(|(oid, _)| is_read(oid) && !progress.is_copied(*oid)) {
+            // An idle database sends the end of its WAL only after a commit has flushed it.
+            fence(&mut self.connection)?;
+        }
+
+        let lsn = progress.lsn;
+        let mut finished = Vec::new();
+        let position = ChangePosition { commit_lsn: lsn, lsn, committed_us: now_us(), transaction: None };
+        for oid in progress.comparisons.finished(|oid| progress.is_copied(*oid)) {
+            let Some(of_catalog) = self.tables.get(&oid) else { continue };
+            self.types.learn(&mut self.connection, of_catalog.columns.iter().map(|column| column.type_oid))?;
+            let table = crate::source::table::of_catalog(&self.source, &self.types, of_catalog);
+            let template = RowTemplate::new(&self.envelope, &table, &position);
+            finished.extend(self.progress.comparisons.finish(&oid, table.name, template));
+            self.end_copy(oid);
+        }
+        if finished.is_empty() {
+            return Ok(None);
+        }
+
+        let mut step = self.copied(Vec::new(), Vec::new(), false);
+        step.comparisons.extend(finished);
+        Ok(Some(step))
+    }
+
+    /// Handles the error of a query of a copy. A report fails alone, because its table has missed nothing.
+    pub fn copy_failed(&mut self, oid: u32, error: CaptureError) -> Result<(), CaptureError> {
+        if !self.progress.comparisons.fail_report(&oid, &error) {
+            return self.query_failed(oid, error);
+        }
+        warn!(source = self.source.name, oid, "a table could not be read for a comparison");
+        self.end_copy(oid);
+        Ok(())
+    }
+
+    /// Where a change of a row goes. `None` if a copy publishes it.
+    pub(super) fn destination(
+        &mut self,
+        table: &Table,
+        row: &[Value<'_>],
+    ) -> Result<Option<Destination>, CaptureError> {
+        if self.tables.get(&table.oid).is_some_and(|known| known.is_partitioned || !known.children.is_empty()) {
+            self.unchecked.insert(table.oid);
+        }
+        let is_missing_in_copy = self.is_ours(table, row)?;
+        Ok(match self.progress.comparisons.reason(&table.oid) {
+            None => is_missing_in_copy.then_some(Destination::Topic),
+            Some(_) if is_missing_in_copy => Some(Destination::Both),
+            Some(reason) => (!reason.holds_changes()).then_some(Destination::Topic),
+        })
+    }
+
+    fn take_requests(&mut self) {
+        if !self.comparison_inputs.has_requests() {
+            return;
+        }
+
+        let captured =
+            self.tables.values().filter(|table| self.source.takes(&table.name) && !self.is_stopped(table.oid));
+        let oids = BTreeMap::from_iter(captured.map(|table| (&table.name, table.oid)));
+        let progress = &mut self.progress;
+        let requests = self
+            .comparison_inputs
+            .take_requests(|name| oids.get(name).map(|oid| (*oid, progress.is_past_first_copy(*oid))));
+        for (oid, request) in requests {
+            if request.reason != ComparisonReason::Report || progress.comparisons.reason(&oid).is_none() {
+                progress.compare(oid, request.reason);
+            }
+            progress.comparisons.reply_to(&oid, request.reply);
+        }
+    }
+
+    fn end_copy(&mut self, oid: u32) {
+        self.saw(oid);
+        if let Some(table) = self.progress.tables.get_mut(&oid) {
+            table.copying = None;
+        }
+    }
+}

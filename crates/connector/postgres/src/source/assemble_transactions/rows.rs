@@ -1,0 +1,49 @@
+//! The values of a streamed row, and the piece of a copy that it belongs to.
+
+use daybook_database::{Table, Value};
+use pg_walstream::{ColumnData, TupleData};
+
+use crate::source::CaptureError;
+use crate::source::catalog::CatalogTable;
+use crate::source::connection::Connection;
+use crate::source::copy_query::piece_of;
+use crate::source::copy_with_changes::Copying;
+
+/// The piece of its table that contains a row.
+pub(super) fn piece(
+    connection: &mut Connection,
+    of_catalog: &CatalogTable,
+    table: &Table,
+    copying: &Copying,
+    row: &[Value<'_>],
+) -> Result<Option<usize>, CaptureError> {
+    let cell = |name: &String| {
+        let at = table.columns.iter().position(|column| column.name == *name)?;
+        match row.get(at)? {
+            Value::Text(text) => Some(String::from_utf8_lossy(text).into_owned()),
+            _ => None,
+        }
+    };
+    let Some(key) = copying.key.iter().map(cell).collect::<Option<Vec<_>>>() else { return Ok(None) };
+    let last_keys: Vec<_> = copying.pieces.iter().filter_map(|piece| piece.upto.clone()).collect();
+    let found = piece_of(connection, of_catalog, &key, &last_keys)?;
+    Ok(found.or_else(|| copying.is_read().then_some(last_keys.len())))
+}
+
+pub(super) fn values(tuple: &TupleData) -> Vec<Value<'_>> {
+    tuple.columns.iter().map(value).collect()
+}
+
+fn value(column: &ColumnData) -> Value<'_> {
+    match column {
+        _ if column.is_null() => Value::Null,
+        _ if column.is_unchanged() => Value::Absent,
+        _ => Value::Text(column.as_bytes()),
+    }
+}
+
+/// For an old row PostgreSQL often sends only the key. The other columns are then unknown, not NULL.
+pub(super) fn old_values<'t>(table: &Table, tuple: &'t TupleData, is_whole: bool) -> Vec<Value<'t>> {
+    let columns = table.columns.iter().zip(values(tuple));
+    columns.map(|(column, value)| if is_whole || column.is_key { value } else { Value::Absent }).collect()
+}

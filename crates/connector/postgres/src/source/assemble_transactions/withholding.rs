@@ -1,0 +1,174 @@
+//! Applies masks, column lists and grants to the tables of a running capture (decision 195).
+//!
+//! The lineage has the names of the current catalog, so the columns of a change are matched by their positions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName, Treatment};
+use daybook_database::{ColumnOf, Obstacles, Table, fingerprint};
+
+use super::Assembly;
+use crate::source::catalog::CatalogTable;
+use crate::source::copy_query::becomes_visible;
+use crate::source::dialect::DIALECT;
+use crate::source::inheritance::TABLE_OID;
+use crate::source::progress::Progress;
+use crate::source::table_facts::{self, GrantedTable, GrantedTables};
+use crate::source::{CaptureError, slot};
+
+/// How many dropped tables [`Progress::limited`] keeps.
+const DROPPED_LIMITED_MAX: usize = 256;
+
+#[derive(Debug)]
+pub(crate) struct Withholding {
+    tables: GrantedTables,
+    /// The oids of the tables whose grants were checked, including those that were dropped since.
+    checked: BTreeSet<u32>,
+    /// The end of the database's log when this capture found that a mask was removed.
+    release_lsn: Option<u64>,
+}
+
+impl Withholding {
+    pub fn new(progress: &Progress) -> Self {
+        Self { tables: GrantedTables::new(), checked: progress.tables.keys().copied().collect(), release_lsn: None }
+    }
+
+    pub fn may_select(&self, oid: u32, column: &str) -> bool {
+        self.tables.get(&oid).is_none_or(|table| table.may_select(column))
+    }
+}
+
+impl Assembly {
+    /// Updates the lineage from the catalog. Returns warnings.
+    pub fn observe_tables(&mut self) -> Result<Vec<String>, CaptureError> {
+        if self.withholding.release_lsn.is_none() && self.progress.lineage.awaits_release(&self.source) {
+            self.withholding.release_lsn = Some(slot::look(&mut self.connection, &self.source.slot)?.1);
+        }
+        let has_caught_up = self.withholding.release_lsn.is_some_and(|lsn| self.progress.lsn >= lsn);
+
+        let tables = table_facts::read(&mut self.connection, &self.source, None)?;
+        let facts = table_facts::for_source(&tables, &self.source, &self.progress);
+        self.progress.lineage.observe(&self.source, &facts, has_caught_up);
+
+        let limited = &mut self.progress.limited;
+        limited.retain(|oid| !tables.contains_key(oid));
+        limited.drain(..limited.len().saturating_sub(DROPPED_LIMITED_MAX));
+        for oid in facts.iter().filter(|table| table.is_selected).map(|table| table.id) {
+            self.withholding.checked.insert(oid);
+            limited.extend(tables.get(&oid).filter(|table| !table.has_table_grant).map(|_| oid));
+        }
+
+        let has_new_lineage = self.progress.lineage != self.source.lineage;
+        if has_new_lineage {
+            self.source = Arc::new(self.source.with_lineage(self.progress.lineage.clone()));
+            self.has_column_change = true;
+        }
+        if has_new_lineage || tables != self.withholding.tables {
+            self.withholding.tables = tables;
+            self.treat_described_again();
+        }
+        Ok(self.source.withholding_warnings(&facts))
+    }
+
+    /// The tables that wait for a decision or a grant.
+    pub fn withheld_tables<'t>(&self, tables: impl Iterator<Item = &'t CatalogTable>) -> Obstacles {
+        let obstacle = |table: &CatalogTable| self.obstacle(self.withholding.tables.get(&table.oid)?);
+        tables.filter_map(|table| Some((table.name.clone(), obstacle(table)?))).collect()
+    }
+
+    /// Compares the tables whose topic or whose withheld columns have changed.
+    pub fn compare_treated_otherwise(&mut self) {
+        let mut changed = Vec::new();
+        for table in self.tables.values().filter(|table| self.source.takes(&table.name)) {
+            let treatment = treatment_fingerprint(&self.source, table);
+            if self.progress.tables.get(&table.oid).is_some_and(|known| known.treatment != treatment) {
+                self.progress.tables.entry(table.oid).or_default().treatment = treatment;
+                changed.push(table.oid);
+            }
+        }
+
+        self.has_column_change |= !changed.is_empty();
+        changed.retain(|_| self.source.snapshot == SnapshotMode::Initial);
+        changed.iter().for_each(|oid| self.progress.compare(*oid, ComparisonReason::Options));
+    }
+
+    /// Call it for each description in the change stream, which follows every change of a table or of its grants.
+    pub(super) fn observe_if_changed(&mut self, oid: u32) -> Result<(), CaptureError> {
+        // A transaction is streamed shortly before other sessions see it. Most first descriptions follow no change.
+        let may_be_changed = self.described.contains_key(&oid) || !self.withholding.tables.contains_key(&oid);
+        if let Some(open) = self.open.as_ref().filter(|_| may_be_changed) {
+            becomes_visible(&mut self.connection, open.xid)?;
+        }
+
+        if table_facts::read(&mut self.connection, &self.source, Some(oid))?.get(&oid)
+            != self.withholding.tables.get(&oid)
+        {
+            self.observe_tables()?;
+            self.is_catalog_stale = true;
+        }
+        Ok(())
+    }
+
+    /// The table with the columns that it had at the position of the change stream.
+    pub(super) fn logged_table(&self, oid: u32, name: TableName, columns: Vec<ColumnOf>) -> Table {
+        let names = Vec::from_iter(columns.iter().map(|column| column.name.as_str()));
+        let treatments = match self.withholding.tables.get(&oid) {
+            Some(table) => {
+                let own = Vec::from_iter(names.iter().copied().filter(|name| *name != TABLE_OID));
+                let mut by_position =
+                    self.source.lineage.treatments_by_position(&table.as_published(), &own, &table.denied);
+                if let Some(position) = names.iter().position(|name| *name == TABLE_OID) {
+                    by_position.insert(position, Treatment::Publish);
+                }
+                let granted = |(treatment, name)| if table.may_select(name) { treatment } else { Treatment::Omit };
+                by_position.into_iter().zip(names.iter().copied()).map(granted).collect()
+            }
+            None if self.was_granted(oid) => Vec::new(),
+            None => vec![Treatment::Omit; names.len()],
+        };
+        Table::treated(&self.source, &DIALECT, oid, name, columns, &treatments)
+    }
+
+    /// Stops a captured table whose changes cannot be published as the stream describes them.
+    pub(super) fn stop_if_withheld(&mut self, table: &Table) -> Result<(), CaptureError> {
+        let is_running = self.tables.contains_key(&table.oid) && !self.is_stopped(table.oid);
+        let Some(current) = self.withholding.tables.get(&table.oid).filter(|_| table.is_withheld && is_running) else {
+            return Ok(());
+        };
+        let error = self.obstacle(current).unwrap_or_else(|| table.withheld_error());
+        self.stop_table(table.oid, error)
+    }
+
+    fn obstacle(&self, table: &GrantedTable) -> Option<CaptureError> {
+        table.missing_grant(&self.source).or_else(|| Some(self.source.withholding_obstacle(&table.facts)?.into()))
+    }
+
+    /// For a table that was dropped. The source's own publications have only tables that it has checked.
+    fn was_granted(&self, oid: u32) -> bool {
+        (self.source.owns_publication || self.withholding.checked.contains(&oid))
+            && !self.progress.limited.contains(&oid)
+    }
+
+    fn treat_described_again(&mut self) {
+        for table in Vec::from_iter(self.described.values().flatten().cloned()) {
+            let columns = table.columns.iter().map(|column| ColumnOf {
+                name: column.name.clone(),
+                type_oid: column.type_oid,
+                shape: column.shape.clone(),
+                is_key: column.is_key,
+            });
+            let treated = self.logged_table(table.oid, table.name.clone(), columns.collect());
+            self.described.insert(table.oid, Some(Arc::new(treated)));
+        }
+    }
+}
+
+/// 0 if all columns are published to the default topic.
+pub(super) fn treatment_fingerprint(source: &DatabaseSource, table: &CatalogTable) -> u32 {
+    let key = table.key();
+    let is_key = |name: &str| key.iter().any(|column| column.name == name);
+    let columns = Vec::from_iter(table.columns.iter().map(|column| (column.name.as_str(), is_key(&column.name))));
+    let summary = source.treatment_summary(table.oid, &table.name, &columns);
+    if summary.is_empty() { 0 } else { fingerprint(&summary) }
+}

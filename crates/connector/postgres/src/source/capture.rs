@@ -1,0 +1,470 @@
+//! Captures one source: interleaves changes and copied rows into one ordered sequence.
+
+mod waiting_clients;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use daybook_connector_statements::source::{
+    ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceStatus, quote_identifier,
+};
+use daybook_database::{Changes, ComparisonInputs, Envelope, Keeper, Mark, Step};
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use tracing::{info, warn};
+
+use self::waiting_clients::WaitingClients;
+use crate::source::assemble_transactions::Assembly;
+use crate::source::catalog::CatalogTable;
+use crate::source::connection::{Connection, Purpose};
+use crate::source::copy_workers::Copier;
+use crate::source::dialect::DIALECT;
+use crate::source::error::from_server;
+use crate::source::layout::Layout;
+use crate::source::progress::{Progress, TableProgress};
+use crate::source::replication_stream::Feed;
+use crate::source::transaction_visibility::Snapshot;
+use crate::source::{CaptureError, catalog, history, publication, slot};
+
+/// The minimum time between two steps of changes. Each step costs a write to a disk that the database may share, so
+/// changes in quick succession are combined.
+const GATHERING: Duration = Duration::from_millis(5);
+/// How long changes are processed before copying resumes, if both have work.
+const TURN: Duration = Duration::from_millis(200);
+/// The approximate time until copied rows are stored in the log.
+const COPIED_SOON: Duration = Duration::from_millis(500);
+const REPORTS_PER_CHECK: u32 = 20;
+/// How often tables and the slot are checked if heartbeats are disabled.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A running capture of a PostgreSQL database, which turns copied rows and changes into steps. It needs a
+/// multi-threaded runtime, because its queries block their thread.
+#[derive(Debug)]
+pub struct Capture {
+    source: Arc<DatabaseSource>,
+    assembly: Assembly,
+    copier: Copier,
+    /// `None` until the slot is created.
+    feed: Option<Feed>,
+    kept: watch::Sender<Mark>,
+    /// The first step must be stored before the slot is created.
+    is_new: bool,
+    ready: VecDeque<Step>,
+    turn_ends: Instant,
+    /// Complete transactions are held until this time, to be combined with later ones.
+    gathers_until: Instant,
+    /// The last step with copied rows. The copy is not complete until this step is stored.
+    last_copied: u64,
+    upkeep_due: Instant,
+    report_due: Instant,
+    clients: WaitingClients,
+    status: watch::Sender<SourceStatus>,
+}
+
+impl Capture {
+    /// Resumes after `progress`, which comes from the last stored step and is empty for a new source. Reports its state
+    /// in `status`.
+    pub fn open(
+        source: &DatabaseSource,
+        progress: &Bytes,
+        status: watch::Sender<SourceStatus>,
+    ) -> Result<Self, CaptureError> {
+        let mut progress = Progress::read(progress)?;
+        let is_new = progress.system.is_empty();
+        let (source, mut queries, mut replication) = history::connect(source, &progress)?;
+        history::resume(&source, &mut progress, &mut queries, &mut replication)?;
+
+        let source = Arc::new(source.with_lineage(progress.lineage.clone()));
+        let database = queries.value("SELECT current_database()")?.unwrap_or_default();
+        let envelope = Envelope::new(&DIALECT, source.first_name(), &database);
+        let mut capture = Self {
+            assembly: Assembly::new(Arc::clone(&source), envelope, queries, progress),
+            copier: Copier::new(Arc::clone(&source)),
+            feed: None,
+            kept: watch::Sender::default(),
+            is_new,
+            ready: VecDeque::new(),
+            turn_ends: Instant::now(),
+            gathers_until: Instant::now(),
+            last_copied: 0,
+            upkeep_due: Instant::now(),
+            report_due: Instant::now(),
+            clients: WaitingClients::new(Default::default()),
+            status,
+            source,
+        };
+        capture.assembly.resume()?;
+        if capture.assembly.progress.has_slot {
+            capture.stream(replication)?;
+        } else if is_new {
+            // The intent to create a slot is stored first, so that a slot left by a crash is known to belong to this
+            // source.
+            let intent = capture.assembly.copied(Vec::new(), Vec::new(), false);
+            capture.ready.push_back(intent);
+        }
+        Ok(capture)
+    }
+
+    /// Lets its steps add to the stored progress if `may_append`. See [`daybook_database::Writer::may_append`].
+    pub(crate) fn appending(mut self, may_append: bool) -> Self {
+        self.assembly.may_append = may_append;
+        self
+    }
+
+    /// Returns the capture, which now takes requests for comparisons, and knows which topics have records.
+    pub(crate) fn comparing(mut self, inputs: ComparisonInputs) -> Self {
+        self.assembly.comparison_inputs = inputs;
+        self
+    }
+}
+
+impl Changes for Capture {
+    fn keeper(&self) -> Keeper {
+        Keeper(self.kept.clone())
+    }
+
+    fn take_column_change(&mut self) -> Option<Bytes> {
+        std::mem::take(&mut self.assembly.has_column_change).then(|| self.assembly.progress.write())
+    }
+
+    fn refuse(&mut self, topic: String, error: CaptureError) {
+        self.assembly.refusals.push((topic, error));
+        self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
+    }
+
+    async fn next(&mut self) -> Result<Step, CaptureError> {
+        loop {
+            if let Some(step) = self.ready.pop_front() {
+                return Ok(step);
+            }
+            if self.feed.is_none() {
+                self.prepare().await?;
+                continue;
+            }
+            if self.copier.is_midway() {
+                self.copy().await?;
+                continue;
+            }
+            if std::mem::take(&mut self.assembly.has_new_stop) {
+                self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
+            }
+            if self.assembly.is_between() && (self.needs_catalog() || Instant::now() >= self.upkeep_due) {
+                self.upkeep()?;
+                continue;
+            }
+            if self.assembly.is_between() && self.answer_clients()? {
+                continue;
+            }
+            let message = self.feed.as_mut().map(|feed| feed.messages.try_recv());
+            let message = match message {
+                Some(Ok(message)) => message?,
+                Some(Err(TryRecvError::Empty)) => {
+                    // No more messages are available now, so emit the complete transactions.
+                    let gathers = self.assembly.has_whole() && Instant::now() < self.gathers_until;
+                    if !gathers && self.assembly.has_whole() && self.flush()? {
+                        self.gathers_until = Instant::now() + GATHERING;
+                        continue;
+                    }
+                    if !gathers && self.assembly.is_between() && self.copy().await? {
+                        continue;
+                    }
+                    match self.wait(gathers).await? {
+                        Some(message) => message,
+                        None => continue,
+                    }
+                }
+                _ => return Err(CaptureError::new("the stream of changes has ended")),
+            };
+            self.ready.extend(self.assembly.take(message)?);
+            if Instant::now() >= self.turn_ends
+                && self.assembly.is_between()
+                && self.copier.due(&self.assembly).is_some()
+            {
+                self.flush()?;
+                self.copy().await?;
+            }
+        }
+    }
+}
+
+impl Capture {
+    fn needs_catalog(&self) -> bool {
+        self.assembly.is_catalog_stale || self.assembly.is_comparison_due()
+    }
+
+    /// Queues the whole transactions. Returns `false` if they must wait for the end of the open one.
+    fn flush(&mut self) -> Result<bool, CaptureError> {
+        let is_current = self.assembly.is_catalog_current();
+        if self.assembly.is_between() && self.needs_catalog() {
+            self.upkeep()?;
+        } else if is_current {
+            self.ready.extend(self.assembly.flush());
+        }
+        Ok(!self.assembly.has_whole())
+    }
+
+    /// The next message; `None`: something else is due.
+    async fn wait(
+        &mut self,
+        gathers: bool,
+    ) -> Result<Option<crate::source::replication_stream::Message>, CaptureError> {
+        let Some(feed) = &mut self.feed else { return Ok(None) };
+        let due = if gathers { Some(self.gathers_until) } else { self.copier.due(&self.assembly) };
+        let until = due.map_or(self.upkeep_due, |due| due.min(self.upkeep_due));
+        let received = tokio::select! {
+            received = timeout_at(until, feed.messages.recv()) => received,
+            () = self.clients.due(), if self.assembly.is_between() => return Ok(None),
+            () = self.assembly.comparison_inputs.new_request(), if self.assembly.is_between() => return Ok(None),
+        };
+        match received {
+            Ok(Some(message)) => message.map(Some),
+            Ok(None) => Err(CaptureError::new("the stream of changes has ended")),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Copies some rows. `false`: there were none to copy now.
+    async fn copy(&mut self) -> Result<bool, CaptureError> {
+        let steps = self.copier.turn(&mut self.assembly).await?;
+        self.turn_ends = Instant::now() + TURN;
+        Ok(self.copied(steps))
+    }
+
+    /// Queues steps of copied rows. Returns `false` if there are none.
+    fn copied(&mut self, steps: Vec<Step>) -> bool {
+        let has_copied = !steps.is_empty();
+        if let Some(last) = steps.last() {
+            self.last_copied = last.mark.number;
+            if Instant::now() >= self.report_due {
+                self.report(|_| ());
+                self.report_due = Instant::now() + self.assembly.progress.tables.report_pause();
+            }
+            self.check_after_copy();
+        }
+        self.ready.extend(steps);
+        has_copied
+    }
+
+    /// Schedules a check, so that the end of a copy is reported promptly. A check reads the whole catalog, so it is rarer
+    /// while many tables are being copied.
+    fn check_after_copy(&mut self) {
+        let has_more = self.copier.due(&self.assembly).is_some();
+        let pause =
+            if has_more { self.assembly.progress.tables.report_pause() * REPORTS_PER_CHECK } else { Duration::ZERO };
+        self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON.max(pause));
+    }
+
+    /// Creates the slot after the intent to create it is stored.
+    async fn prepare(&mut self) -> Result<(), CaptureError> {
+        if self.is_new {
+            // This cannot fail, because `self` holds a sender.
+            let _ = self.kept.subscribe().wait_for(|mark| mark.number > 0).await;
+        }
+        self.look_at_tables()?;
+        let connection = &mut self.assembly.connection;
+        if slot::look(connection, &self.source.slot)?.0.is_some() {
+            slot::drop(connection, &self.source.slot)?;
+        }
+        let lsn = slot::create(connection, &self.source)?;
+        self.assembly.progress.lsn = lsn;
+        self.assembly.progress.has_slot = true;
+        self.assembly.progress.history.begin(lsn);
+        let made = self.assembly.copied(Vec::new(), Vec::new(), false);
+        let Assembly { tables, source, .. } = &self.assembly;
+        let is_copied = |table: &&CatalogTable| source.takes(&table.name) && !self.assembly.is_stopped(table.oid);
+        let keyed = tables.values().filter(is_copied).filter(|table| !table.key().is_empty());
+        let first_topics = keyed.map(|table| source.topic_of(&table.name)).collect();
+        self.ready.push_back(Step { first_topics, ..made });
+        let replication = Connection::open(&self.source, Purpose::Replication)?;
+        self.stream(replication)
+    }
+
+    fn stream(&mut self, mut connection: Connection) -> Result<(), CaptureError> {
+        let names: Vec<_> = publication::names(&self.source).iter().map(|name| quote_identifier(name)).collect();
+        let names = names.join(",");
+        let mut options = vec![("proto_version", "1"), ("publication_names", names.as_str())];
+        if self.source.outbox_messages.is_some() {
+            options.push(("messages", "true"));
+        }
+        let lsn = self.assembly.progress.lsn;
+        slot::once_free(|| connection.inner.start_replication(&self.source.slot, lsn, &options).map_err(from_server))?;
+        self.kept.send_modify(|mark| mark.lsn = mark.lsn.max(lsn));
+        self.feed = Some(Feed::start(connection, self.kept.subscribe()));
+        Ok(())
+    }
+
+    /// Periodic work: checks the tables, emits the whole transactions, checks the slot, and emits a heartbeat.
+    fn upkeep(&mut self) -> Result<(), CaptureError> {
+        let heartbeat = Duration::from_millis(self.source.heartbeat_interval_ms);
+        let is_stored = self.kept.borrow().number >= self.last_copied;
+        let refusals_handled = self.assembly.refusals_handled;
+        if is_stored && self.assembly.refusals.is_empty() {
+            self.assembly.forget_recovered();
+        }
+        let mut warnings = self.look_at_tables()?;
+        self.ready.extend(self.assembly.flush());
+        if let Some(step) = self.assembly.finish_comparisons()? {
+            self.last_copied = step.mark.number;
+            self.ready.push_back(step);
+        }
+        let (slot, server_lsn) = slot::look(&mut self.assembly.connection, &self.source.slot)?;
+        let slot = slot.unwrap_or_default();
+        let retained = slot.retained_bytes;
+        warnings.extend(slot.warnings(&self.source));
+        warnings.extend(self.assembly.progress.history.warning());
+        let has_refusals = self.assembly.refusals_handled > refusals_handled;
+        if self.assembly.has_column_change || self.assembly.has_unreported_tables() || has_refusals {
+            let step = self.assembly.copied(Vec::new(), Vec::new(), false);
+            self.ready.push_back(step);
+        } else if !heartbeat.is_zero() {
+            self.ready.extend(self.assembly.beat());
+        }
+        self.report(|status| {
+            status.server_lsn = server_lsn;
+            status.wal_retained_bytes = Some(retained);
+            status.spare_bytes = slot.spare_bytes;
+            status.warnings = warnings;
+        });
+        if let Some(rows) = self.status.borrow().copying() {
+            let CopyingRows { copied, of_about } = rows;
+            info!(source = self.source.name, copied, of_about, "rows are being copied: {:.0} %", rows.share() * 100.0);
+        }
+        // Measured from the end of this call, so that changes are processed however long it took.
+        self.upkeep_due = Instant::now() + if heartbeat.is_zero() { UPKEEP_INTERVAL } else { heartbeat };
+        let Assembly { progress, comparison_inputs, .. } = &self.assembly;
+        if !progress.comparisons.is_empty()
+            || comparison_inputs.has_requests()
+            || self.kept.borrow().number < self.last_copied
+        {
+            self.check_after_copy();
+        }
+        if let Some(retry) = self.assembly.stopped.due() {
+            self.upkeep_due = self.upkeep_due.min(retry.max(Instant::now() + COPIED_SOON));
+        }
+        Ok(())
+    }
+
+    /// Finds new and dropped tables. Returns warnings for the user.
+    fn look_at_tables(&mut self) -> Result<Vec<String>, CaptureError> {
+        let assembly = &mut self.assembly;
+        let tables = catalog::tables(&mut assembly.connection)?;
+        let mut warnings = assembly.observe_tables()?;
+        self.source = Arc::clone(&assembly.source);
+        self.copier.source = Arc::clone(&assembly.source);
+        let mut taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
+        self.status.send_modify(|status| status.inserts_only = taken.inserts_only);
+        assembly.stopped.retry(Instant::now());
+        taken.obstacles.extend(assembly.withheld_tables(taken.tables.values()));
+        assembly.set_obstacles(taken.tables.values(), taken.obstacles)?;
+
+        for (oid, table) in &taken.tables {
+            let filter = publication::filter(&self.source, table);
+            let entry = taken.entries.get(oid).copied().unwrap_or_default();
+            let is_past_first_copy = assembly.progress.is_past_first_copy(*oid);
+            let known = assembly.progress.tables.get_mut(oid).filter(|known| known.filter == filter);
+            let asked = self.source.copied_again.iter().filter(|name| **name == table.name).count() as u32;
+            match known {
+                // The change stream may have described the table before this check.
+                Some(known) if known.entry == entry || known.entry == 0 => {
+                    known.entry = entry;
+                    if is_past_first_copy && asked > std::mem::replace(&mut known.asked, asked) {
+                        assembly.progress.compare(*oid, ComparisonReason::Request);
+                    }
+                }
+                known => {
+                    if known.is_some() {
+                        let source = &self.source.name;
+                        let table = table.name.to_string();
+                        warn!(source, table, "the publication of the table has changed; copying its rows again");
+                    }
+                    let begun = assembly.begin(table)?;
+                    assembly.progress.tables.insert(*oid, TableProgress { entry, asked, ..begun });
+                }
+            }
+        }
+        assembly.has_column_change |= assembly.progress.tables.keys().any(|oid| !taken.tables.contains_key(oid));
+        assembly.progress.tables.retain(|oid, _| taken.tables.contains_key(oid));
+        assembly.tables = taken.tables;
+        assembly.is_catalog_stale = false;
+        let differences = assembly.set_families(taken.families);
+        self.status.send_modify(|status| status.differences = differences);
+        self.look_at_columns()?;
+        self.look_at_partitions()?;
+        self.assembly.compare_treated_otherwise();
+        self.assembly.apply_stops();
+        self.assembly.prepare_copies()?;
+        warnings.extend(taken.warnings);
+        Ok(warnings)
+    }
+
+    /// Finds altered tables, and copies their rows again if necessary.
+    fn look_at_columns(&mut self) -> Result<(), CaptureError> {
+        let Assembly { progress, tables, has_column_change, comparison_inputs, .. } = &mut self.assembly;
+        for (oid, table) in tables.iter().filter(|(_, table)| !publication::is_outbox(&self.source, table)) {
+            let Some(known) = progress.tables.get_mut(oid) else { continue };
+            let layout = Layout::of(table);
+            let unchecked = std::mem::take(&mut known.unchecked_partitions);
+            let lost_partition = unchecked.iter().any(|oid| !table.partitions.contains_key(oid));
+            let before = known.layout.replace(layout).filter(|before| lost_partition || *before != layout);
+            let Some(before) = before else { continue };
+            *has_column_change = true;
+            let may_be_truncated = !self.source.skip.truncate && before.has_replaced_partition_file(table);
+            let has_lost_rows = lost_partition || may_be_truncated;
+            let Some(reason) = before.outdated(table).max(has_lost_rows.then_some(ComparisonReason::Partitions)) else {
+                continue;
+            };
+            let source = &self.source.name;
+            let name = table.name.to_string();
+            if self.source.snapshot == SnapshotMode::Never {
+                warn!(source, table = name, "the table was altered, but snapshot = 'never' prevents copying its rows");
+                continue;
+            }
+            known.extents.retain(|name, _| table.columns.iter().any(|column| column.name == *name));
+            progress.compare(*oid, reason);
+            if reason == ComparisonReason::Replaced
+                && !comparison_inputs.has_records(&self.source.topic_of(&table.name))
+            {
+                // A renamed table has a new topic, so this is a first copy.
+                progress.comparisons.retain(|other| other != oid);
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds partitions that were attached with existing rows, which do not appear in the change stream.
+    fn look_at_partitions(&mut self) -> Result<(), CaptureError> {
+        let Assembly { connection, progress, tables, .. } = &mut self.assembly;
+        if self.source.snapshot == SnapshotMode::Never || !tables.values().any(|table| table.is_partitioned) {
+            return Ok(());
+        }
+        let now = connection.value("SELECT pg_current_snapshot()")?.unwrap_or_default();
+        let now: Snapshot = now.parse().map_err(CaptureError::new)?;
+        let Some(before) = progress.partitions.replace(now.clone()) else { return Ok(()) };
+        for root in catalog::with_attached_rows(connection, |oid| tables.contains_key(&oid), &before, &now)? {
+            progress.compare(root, ComparisonReason::Partitions);
+        }
+        Ok(())
+    }
+
+    fn report(&self, more: impl FnOnce(&mut SourceStatus)) {
+        let Assembly { progress, tables, stopped, .. } = &self.assembly;
+        let mut tables = progress.statuses(&self.source, tables);
+        tables.iter_mut().for_each(|table| table.stop = stopped.status(&table.name));
+        let is_copying =
+            tables.iter().any(|table| table.copying.is_some()) || self.kept.borrow().number < self.last_copied;
+        self.status.send_modify(|status| {
+            status.state = if is_copying { SourceState::Copying } else { SourceState::Streaming };
+            status.tables = tables;
+            more(status);
+        });
+    }
+}
+
+/// Microseconds since 1970.
+pub(crate) fn now_us() -> i64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
+}

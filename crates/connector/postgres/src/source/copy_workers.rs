@@ -1,0 +1,245 @@
+//! Copies existing rows, from several tables in parallel.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_connector_statements::source::DatabaseSource;
+use daybook_database::{Destination, Operation, Record, Step, Value, outbox_event};
+use daybook_text::sqlstate;
+use tokio::time::Instant;
+
+use crate::source::CaptureError;
+use crate::source::assemble_transactions::{Assembly, STEP_BYTES};
+use crate::source::capture::now_us;
+use crate::source::catalog::CatalogTable;
+use crate::source::connection::{Connection, Purpose};
+use crate::source::copy_query::{Request, Rows, WholeTable};
+use crate::source::dialect::ChangePosition;
+use crate::source::error::ServerError;
+use crate::source::publication;
+
+/// How long transactions are waited for that must end before a table's first row is read.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(crate) struct Copier {
+    pub source: Arc<DatabaseSource>,
+    idle: Vec<Connection>,
+    /// A table without a key is read completely before anything else continues, because its rows cannot be assigned to
+    /// pieces.
+    whole: Option<(u32, WholeTable)>,
+    /// The earliest time for the next read.
+    not_before: Instant,
+}
+
+impl Copier {
+    pub fn new(source: Arc<DatabaseSource>) -> Self {
+        Self { source, idle: Vec::new(), whole: None, not_before: Instant::now() }
+    }
+
+    /// Whether changes must wait until the current table is read completely.
+    pub fn is_midway(&self) -> bool {
+        self.whole.is_some()
+    }
+
+    /// When copying should continue.
+    pub fn due(&self, assembly: &Assembly) -> Option<Instant> {
+        unread(assembly).next().map(|_| self.not_before)
+    }
+
+    /// Reads the next rows of as many tables as there are workers.
+    pub async fn turn(&mut self, assembly: &mut Assembly) -> Result<Vec<Step>, CaptureError> {
+        if let Some((oid, whole)) = self.whole.take() {
+            return self.resume(assembly, oid, whole).await;
+        }
+        if Instant::now() < self.not_before {
+            return Ok(Vec::new());
+        }
+        let chosen: Vec<u32> = unread(assembly).take(self.source.snapshot_workers as usize).collect();
+        let mut readers = Vec::with_capacity(chosen.len());
+        for oid in chosen {
+            let Some(request) = self.request(assembly, oid) else { continue };
+            let connection = self.connection()?;
+            if request.table.key().is_empty() {
+                if !readers.is_empty() {
+                    // This table is read in a separate turn.
+                    self.idle.push(connection);
+                    break;
+                }
+                return match blocking(move || request.read_whole(connection)).await {
+                    Err(error) => assembly.copy_failed(oid, error).map(|()| Vec::new()),
+                    Ok(Some(whole)) => self.resume(assembly, oid, whole).await,
+                    Ok(None) => {
+                        self.not_before = Instant::now() + WAIT_MAX;
+                        Ok(Vec::new())
+                    }
+                };
+            }
+            let reader = tokio::task::spawn_blocking(move || {
+                let mut connection = connection;
+                let rows = request.read(&mut connection);
+                (connection, request.table, rows)
+            });
+            readers.push(reader);
+        }
+        let mut steps = Vec::new();
+        for reader in readers {
+            let (connection, table, rows) = reader.await.map_err(|error| CaptureError::new(error.to_string()))?;
+            match rows {
+                Ok(Some(rows)) => {
+                    self.idle.push(connection);
+                    assembly.saw(table.oid);
+                    steps.extend(self.steps(assembly, &table, &rows, false)?);
+                }
+                Ok(None) => {
+                    self.idle.push(connection);
+                    self.not_before = Instant::now() + WAIT_MAX;
+                }
+                // It was dropped meanwhile.
+                Err(error) if error.is(sqlstate::UNDEFINED_TABLE) => {
+                    assembly.progress.tables.remove(&table.oid);
+                }
+                Err(error) => assembly.copy_failed(table.oid, error)?,
+            }
+        }
+        Ok(steps)
+    }
+
+    fn request(&self, assembly: &mut Assembly, oid: u32) -> Option<Request> {
+        let must_see = assembly.must_see(oid);
+        let table = assembly.tables.get(&oid)?.clone();
+        let copying = assembly.progress.tables.get(&oid)?.copying.as_ref()?;
+        Some(Request {
+            filter: publication::filter(&self.source, &table),
+            after: copying.pieces.last().and_then(|piece| piece.upto.clone()),
+            rows_max: self.source.snapshot_chunk_rows,
+            is_first: copying.pieces.is_empty(),
+            table,
+            must_see,
+        })
+    }
+
+    fn connection(&mut self) -> Result<Connection, CaptureError> {
+        self.idle.pop().map_or_else(|| Connection::open(&self.source, Purpose::Queries), Ok)
+    }
+
+    async fn resume(
+        &mut self,
+        assembly: &mut Assembly,
+        oid: u32,
+        whole: WholeTable,
+    ) -> Result<Vec<Step>, CaptureError> {
+        let fetched = blocking(move || {
+            let mut whole = whole;
+            let rows = whole.fetch()?;
+            Ok((whole, rows))
+        });
+        let (whole, rows) = match fetched.await {
+            Ok(fetched) => fetched,
+            Err(error) => {
+                assembly.copy_failed(oid, error)?;
+                // This ends the transaction of the rows that were already emitted.
+                return Ok(vec![assembly.copied(Vec::new(), Vec::new(), false)]);
+            }
+        };
+        let Some(table) = assembly.tables.get(&oid).cloned() else { return Ok(Vec::new()) };
+        if !rows.is_last {
+            self.whole = Some((oid, whole));
+        }
+        assembly.saw(oid);
+        self.steps(assembly, &table, &rows, true)
+    }
+
+    /// Splits rows into steps of bounded size. Each step records its last row; for a table read in one piece, only the
+    /// last step records progress.
+    fn steps(
+        &self,
+        assembly: &mut Assembly,
+        of_catalog: &CatalogTable,
+        rows: &Rows,
+        is_whole: bool,
+    ) -> Result<Vec<Step>, CaptureError> {
+        let types = of_catalog.columns.iter().map(|column| column.type_oid);
+        assembly.types.learn(&mut assembly.connection, types)?;
+        let table = crate::source::table::of_catalog(&assembly.source, &assembly.types, of_catalog);
+        let outbox = self.source.outbox.as_ref().filter(|_| publication::is_outbox(&self.source, of_catalog));
+        let key = of_catalog.key();
+        let key: Vec<i32> = key
+            .iter()
+            .filter_map(|key| of_catalog.columns.iter().position(|column| column.name == key.name))
+            .map(|column| column as i32)
+            .collect();
+        let position =
+            ChangePosition { commit_lsn: rows.seen.lsn, lsn: rows.seen.lsn, committed_us: now_us(), transaction: None };
+        let mut steps = Vec::new();
+        let mut records = Vec::new();
+        let mut events = Vec::new();
+        let is_compared = assembly.progress.comparisons.reason(&of_catalog.oid).is_some() && outbox.is_none();
+        let (beginning, destination) = if is_compared {
+            (Destination::NewCopy, Destination::Copy)
+        } else {
+            (Destination::Topic, Destination::Topic)
+        };
+        if outbox.is_none() {
+            records.extend(assembly.describe_copied(&table, rows.seen.lsn));
+            if rows.is_first {
+                // Invalidate the records of an earlier attempt.
+                let emptied = assembly.envelope.record(&table, Operation::Truncate, None, None, position);
+                records.push(Record { is_beginning: true, destination: beginning, ..emptied });
+            }
+        }
+        let count = rows.result.ntuples();
+        let mut bytes = 0;
+        let mut first = 0;
+        for row in 0..count {
+            let value = |column: i32| rows.result.get_bytes(row, column).map_or(Value::Null, Value::Text);
+            let values: Vec<_> = (0..rows.result.nfields()).map(value).collect();
+            match outbox.map(|outbox| outbox_event(outbox, &table, &values)) {
+                Some(Ok(event)) => {
+                    bytes += event.data.len();
+                    events.push(event);
+                }
+                // An outbox row that is not a valid event is stored as a plain record.
+                _ => {
+                    assembly.measure(&table, &values);
+                    let record = assembly.envelope.record(&table, Operation::Read, None, Some(&values), position);
+                    bytes += record.value.as_ref().map_or(0, bytes::Bytes::len);
+                    records.push(Record { destination, ..record });
+                }
+            }
+            let is_end = row + 1 == count;
+            if bytes < STEP_BYTES && !is_end {
+                continue;
+            }
+            bytes = 0;
+            let is_open = is_whole && !(is_end && rows.is_last);
+            if !is_open {
+                let last =
+                    || key.iter().map(|column| rows.result.get_value(row, *column).unwrap_or_default()).collect();
+                let upto = if is_end && rows.is_last { None } else { Some(last()) };
+                assembly.copied_upto(of_catalog.oid, upto, &rows.seen, (row + 1 - first) as u64);
+                first = row + 1;
+            }
+            steps.push(assembly.copied(std::mem::take(&mut records), std::mem::take(&mut events), is_open));
+        }
+        if count == 0 {
+            // An empty result means that the end of the table is reached.
+            assembly.copied_upto(of_catalog.oid, None, &rows.seen, 0);
+            steps.push(assembly.copied(records, events, false));
+        }
+        Ok(steps)
+    }
+}
+
+/// Tables with rows that are still to be read.
+fn unread(assembly: &Assembly) -> impl Iterator<Item = u32> {
+    let tables = assembly.progress.tables.busy();
+    let unread = tables.filter(|(_, table)| table.copying.as_ref().is_some_and(|copying| !copying.is_read()));
+    unread.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid) && !assembly.is_stopped(*oid))
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, CaptureError> + Send + 'static,
+) -> Result<T, CaptureError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| CaptureError::new(error.to_string()))?
+}

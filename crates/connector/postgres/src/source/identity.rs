@@ -1,0 +1,105 @@
+//! Decides whether the updates and deletes of a table can be published.
+//!
+//! PostgreSQL accepts any table in a publication. It checks the replica identity only when the application changes a row,
+//! for the partition of that row, and then refuses the application's statement.
+
+use daybook_connector_statements::source::DatabaseSource;
+
+use crate::source::CaptureError;
+use crate::source::catalog::{CatalogPartition, CatalogTable, Identity};
+
+/// How many partitions a remedy names.
+const NAMED_MAX: usize = 20;
+
+impl CatalogTable {
+    /// Why only inserts can be published, with the statements that change this.
+    pub fn identity_problem(&self) -> Option<CaptureError> {
+        let name = &self.name;
+        let problem = |what: String, remedy: String| Some(CaptureError::new(what).remedy(remedy));
+        if let Some(partition) = self.leaves.iter().find(|partition| !partition.is_logged) {
+            let partition = &partition.name;
+            return problem(
+                format!("the partition {partition} is unlogged or foreign"),
+                format!("ALTER TABLE {partition} SET LOGGED, or detach it."),
+            );
+        }
+
+        let has_identity = match self.identity {
+            Identity::Full => self.allows_full_identity,
+            Identity::Default | Identity::Index => !self.key().is_empty(),
+            Identity::Nothing => false,
+        };
+        if has_identity {
+            let unfit = Vec::from_iter(self.leaves.iter().filter(|partition| !self.is_identified_in(partition)));
+            let what = format!("the partition {} does not have the replica identity of {name}", unfit.first()?.name);
+            return problem(what, self.remedy(unfit.iter().map(|partition| partition.name.clone())));
+        }
+
+        let what = match self.identity {
+            Identity::Full => format!("the replica identity of {name} includes a generated column"),
+            _ if self.has_unusable_key => format!("the key of {name} is deferrable or has a generated column"),
+            _ => format!("{name} has no replica identity"),
+        };
+        problem(what, self.full_identity_remedy())
+    }
+
+    /// Whether the table does not claim to identify its rows. That is usual for a table that only gets inserts.
+    pub fn is_without_identity(&self) -> bool {
+        self.identity == Identity::Nothing
+            || (self.identity == Identity::Default && self.key().is_empty() && !self.has_unusable_key)
+    }
+
+    /// Whether every change contains the old value of the column.
+    pub fn is_identified_by(&self, column: &str) -> bool {
+        (self.identity == Identity::Full && self.has_only_full_partitions())
+            || self.key().iter().any(|key| key.name == column)
+    }
+
+    pub fn has_only_full_partitions(&self) -> bool {
+        self.leaves.iter().all(|partition| partition.identity == Identity::Full)
+    }
+
+    pub fn full_identity_remedy(&self) -> String {
+        let partitions = self.leaves.iter().filter(|partition| partition.identity != Identity::Full);
+        self.remedy([self.name.to_string()].into_iter().chain(partitions.map(|partition| partition.name.clone())))
+    }
+
+    pub fn identity_warning(&self, source: &DatabaseSource) -> Option<String> {
+        let name = &self.name;
+        if wants_only_inserts(source) {
+            return None;
+        }
+        if let Some(CaptureError { what, remedy, .. }) = self.identity_problem() {
+            return Some(format!(
+                "only inserts of {name} are captured, because {what}: {}",
+                remedy.unwrap_or_default()
+            ));
+        }
+
+        let is_inherited = self.identity != Identity::Index && !self.key().is_empty();
+        (self.is_partitioned && !is_inherited).then(|| {
+            format!("a new partition of {name} does not inherit its replica identity, and PostgreSQL would refuse its updates: set REPLICA IDENTITY FULL when you create one")
+        })
+    }
+
+    fn is_identified_in(&self, partition: &CatalogPartition) -> bool {
+        if partition.identity == Identity::Full {
+            return self.allows_full_identity;
+        }
+        let key = self.key();
+        !key.is_empty()
+            && key.len() == partition.key.len()
+            && key.iter().all(|column| partition.key.contains(&column.name))
+    }
+
+    fn remedy(&self, tables: impl Iterator<Item = String>) -> String {
+        let identity =
+            if self.allows_full_identity { "FULL" } else { "USING INDEX <a unique index without generated columns>" };
+        Vec::from_iter(tables.take(NAMED_MAX).map(|table| format!("ALTER TABLE {table} REPLICA IDENTITY {identity}")))
+            .join("; ")
+    }
+}
+
+pub(crate) fn wants_only_inserts(source: &DatabaseSource) -> bool {
+    source.skip.update && source.skip.delete
+}

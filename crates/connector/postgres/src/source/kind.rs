@@ -1,0 +1,20 @@
+//! The names and options of `CREATE SOURCE … FROM POSTGRES`.
+
+use daybook_connector_api::source::UpstreamKind;
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind, TLS_OPTIONS};
+
+use crate::source::upstream::PostgresUpstream;
+
+const OPTIONS: &[&str] =
+    &["outbox_messages", "publication", "slot", "failover", "snapshot_workers", "wal_retained_warning_bytes"];
+
+pub const KIND: UpstreamKind = UpstreamKind {
+    source: SourceKind {
+        names: &["postgres", "postgresql"],
+        address: ("connection", "postgresql://user@host:5432/database?sslmode=require"),
+        options: &[DATABASE_OPTIONS, OPTIONS, TLS_OPTIONS],
+        is_mirror: false,
+        upstream_objects: Some("replication slot and publications"),
+    },
+    upstream: |_| Box::new(PostgresUpstream),
+};

@@ -1,0 +1,194 @@
+//! Checks the upstream database when a source is created, and cleans up there when it is dropped.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use daybook_connector_statements::source::{
+    DatabaseSource, SnapshotMode, SourceColumn, UpstreamTable, check_selection, quote_identifier,
+};
+use daybook_database::Shape;
+
+use crate::source::CaptureError;
+use crate::source::catalog::{self, CatalogTable};
+use crate::source::connection::{Connection, Purpose, literal};
+use crate::source::identity::wants_only_inserts;
+use crate::source::progress::Progress;
+use crate::source::value_to_json::Types;
+use crate::source::{publication, slot, table_facts};
+
+/// The result of checking the upstream database.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Examined {
+    pub tables: usize,
+    /// Each names a table and what to do.
+    pub warnings: Vec<String>,
+}
+
+/// Checks that the source can work, without creating anything. If `is_new`, its slot must not exist. Needs a
+/// multi-threaded runtime.
+pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, CaptureError> {
+    let connection = &mut Connection::open(source, Purpose::Queries)?;
+    check_server(connection, source)?;
+    if is_new {
+        slot::check_absent(connection, source)?;
+    }
+
+    let mut tables = catalog::tables(connection)?;
+    let outlines = Vec::from_iter(tables.values().map(CatalogTable::outline));
+    check_selection(source, &outlines, is_new)?;
+    let mut warnings: Vec<String> = if source.owns_publication {
+        tables.retain(|_, table| source.takes(&table.name) || publication::is_outbox(source, table));
+        tables
+            .values()
+            .filter(|table| source.takes(&table.name))
+            .filter_map(|table| table.identity_warning(source))
+            .collect()
+    } else {
+        let published = publication::keep_up(connection, source, &Progress::default(), tables)?;
+        if let Some((_, error)) = published.obstacles.into_iter().find(|(name, _)| is_new || source.names(name)) {
+            return Err(error);
+        }
+        tables = published.tables;
+        published.warnings
+    };
+
+    warnings.extend(source.unmasked_name_notices(&outlines).into_iter().filter(|_| is_new));
+
+    check_identities(source, &tables, is_new)?;
+    for table in tables.values() {
+        if table.has_row_security && source.snapshot != SnapshotMode::Never && (is_new || source.names(&table.name)) {
+            let user = connection.value("SELECT quote_ident(current_user)")?.unwrap_or_default();
+            return Err(CaptureError::new(format!(
+                "row-level security can hide rows of {} from the user {user}",
+                table.name
+            ))
+            .remedy(format!("ALTER ROLE {user} BYPASSRLS")));
+        }
+        if source.owns_publication && publication::filter(source, table).is_some() {
+            publication::try_filter(connection, source, table)?;
+        }
+    }
+    Ok(Examined { tables: tables.values().filter(|table| source.takes(&table.name)).count(), warnings })
+}
+
+/// Refuses all tables that seem to have a replica identity, but do not. A table that a running source found by a pattern does
+/// not prevent other changes of that source.
+fn check_identities(
+    source: &DatabaseSource,
+    tables: &BTreeMap<u32, CatalogTable>,
+    is_new: bool,
+) -> Result<(), CaptureError> {
+    let is_named = |table: &CatalogTable| source.names(&table.name);
+    let checked = tables
+        .values()
+        .filter(|table| source.takes(&table.name) && !table.is_without_identity() && (is_new || is_named(table)));
+    let (causes, remedies): (Vec<_>, Vec<_>) = checked
+        .filter_map(CatalogTable::identity_problem)
+        .map(|problem| (problem.what, problem.remedy.unwrap_or_default()))
+        .unzip();
+
+    if causes.is_empty() || wants_only_inserts(source) {
+        return Ok(());
+    }
+    Err(CaptureError::new(format!("updates and deletes cannot be captured: {}", causes.join("; ")))
+        .remedy(remedies.join("; ")))
+}
+
+/// Drops the slot and Daybook's own publications. Returns a description of each action.
+pub fn drop_upstream(source: &DatabaseSource) -> Result<Vec<String>, CaptureError> {
+    let connection = &mut Connection::open(source, Purpose::Queries)?;
+    let mut done = Vec::new();
+    if slot::look(connection, &source.slot)?.0.is_some() {
+        slot::drop(connection, &source.slot)?;
+        done.push(format!("dropped the replication slot {}", source.slot));
+    }
+    let ours = if source.owns_publication { publication::names(source) } else { Vec::new() };
+    for name in ours {
+        if connection.value(&format!("SELECT 1 FROM pg_publication WHERE pubname = {}", literal(&name)))?.is_some() {
+            connection.query(&format!("DROP PUBLICATION {}", quote_identifier(&name)))?;
+            done.push(format!("dropped the publication {name}"));
+        }
+    }
+    Ok(done)
+}
+
+fn check_server(connection: &mut Connection, source: &DatabaseSource) -> Result<(), CaptureError> {
+    let level = connection.value("SHOW wal_level")?.unwrap_or_default();
+    if level != "logical" {
+        return Err(CaptureError::new(format!(
+            "the database's wal_level is {level}, which does not support logical decoding"
+        ))
+        .remedy("ALTER SYSTEM SET wal_level = logical, then restart PostgreSQL."));
+    }
+    let may = connection.value("SELECT rolreplication OR rolsuper FROM pg_roles WHERE rolname = current_user")?;
+    // Managed services have a role for it instead.
+    let may_by_role = "SELECT pg_has_role(current_user, oid, 'member') FROM pg_roles WHERE rolname = 'rds_replication'";
+    if may.as_deref() != Some("t") && connection.value(may_by_role)?.as_deref() != Some("t") {
+        let user = connection.value("SELECT quote_ident(current_user)")?.unwrap_or_default();
+        return Err(CaptureError::new(format!("the user {user} does not have the REPLICATION attribute"))
+            .remedy(format!("ALTER ROLE {user} REPLICATION")));
+    }
+    if source.failover && connection.version() < slot::FAILOVER_SINCE {
+        let what = format!("failover slots require PostgreSQL {} or later", slot::FAILOVER_SINCE);
+        return Err(CaptureError::new(what).remedy("Remove the option failover."));
+    }
+    Ok(())
+}
+
+/// The tables that the source captures, with SQL types that hold the values captured up to `progress`.
+pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
+    let connection = &mut Connection::open(source, Purpose::Queries)?;
+    let mut progress = Progress::read(progress)?;
+    let mut types = Types::default();
+    let mut tables = Vec::new();
+    let mut catalog = catalog::tables(connection)?;
+    let source = &table_facts::observed(connection, source, &progress)?;
+    if !source.owns_publication {
+        let (published, _) = publication::published(connection, &source.publication)?;
+        catalog.retain(|oid, _| published.contains_key(oid));
+    }
+
+    for table in catalog.into_values() {
+        if !source.takes(&table.name) && !publication::is_outbox(source, &table) {
+            continue;
+        }
+        types.learn(connection, table.columns.iter().map(|column| column.type_oid))?;
+        let extents = progress.tables.remove(&table.oid).unwrap_or_default().extents;
+        let captured = crate::source::table::of_catalog(source, &types, &table);
+        let columns = table.columns.iter().zip(&captured.columns).filter(|(_, captured)| captured.is_taken);
+        let columns = columns.map(|(column, captured)| {
+            let mut extent = extents.get(&column.name).copied().unwrap_or_default();
+            if extent.dimensions == 0 {
+                extent.dimensions = column.dimensions as usize;
+            }
+            // The mask is not a valid date, number or UUID.
+            let sql_type = if captured.is_masked && captured.shape == Shape::Text {
+                "TEXT".to_owned()
+            } else {
+                types.sql(column.type_oid, column.type_modifier, extent)
+            };
+            let comparison = types.comparison(column).filter(|_| sql_type.starts_with("TEXT") && !captured.is_masked);
+            let sql_type =
+                comparison.map(|comparison| format!("{sql_type} COMPARED AS {comparison}")).unwrap_or(sql_type);
+            SourceColumn {
+                number: column.number,
+                name: column.name.clone(),
+                sql_type,
+                is_key: captured.is_key,
+                // A child need not have the constraint of its parent.
+                is_required: column.is_required && !captured.is_masked && table.children.is_empty(),
+                upstream_type: (!captured.is_masked).then(|| column.type_name.clone()),
+            }
+        });
+        let columns = columns.collect();
+        let warning = table.identity_warning(source);
+        tables.push(UpstreamTable {
+            oid: table.oid,
+            name: table.name,
+            topic: captured.topic.to_string(),
+            columns,
+            warning,
+        });
+    }
+    Ok(tables)
+}

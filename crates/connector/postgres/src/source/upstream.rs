@@ -1,0 +1,76 @@
+//! PostgreSQL as a kind of source.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};
+use daybook_connector_statements::source::{DatabaseSource, UpstreamTable};
+use daybook_database::{ComparisonInputs, StepWriter};
+
+use crate::source::connection::{Connection, Purpose};
+use crate::source::dialect::lsn_text;
+use crate::source::error::ServerError;
+use crate::source::progress::Progress;
+use crate::source::{Capture, catalog, drop_upstream, examine, history, slot, upstream_tables};
+
+/// `CREATE SOURCE … FROM POSTGRES`
+#[derive(Debug)]
+pub(crate) struct PostgresUpstream;
+
+#[async_trait]
+impl Upstream for PostgresUpstream {
+    async fn examine(&self, context: &SourceContext, is_new: bool) -> Result<Vec<String>, CaptureError> {
+        Ok(examine(&context.database()?, is_new)?.warnings)
+    }
+
+    async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
+        let writer = StepWriter::open(context).await?;
+        let source = DatabaseSource::of(&context.source)?;
+        if writer.progress().is_empty() {
+            // No statement has checked a source of the configuration file.
+            examine(&source, true)?;
+        }
+
+        let capture = Capture::open(&source, &writer.progress(), context.status.clone());
+        let capture = capture.map(|capture| capture.answering(context.catch_ups.clone()));
+        let capture =
+            capture.map(|capture| capture.appending(writer.may_append()).comparing(ComparisonInputs::new(context)));
+        let ended = async { writer.follow(self, capture?).await }.await;
+        ended.map_err(|error| history::after_error(&source, error).classified())
+    }
+
+    async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
+        upstream_tables(&DatabaseSource::of(&context.source)?, progress)
+    }
+
+    async fn observe(&self, context: &SourceContext) -> Result<(), CaptureError> {
+        let source = context.database()?;
+        let progress = Progress::read(&context.shard().source_progress(&source.name).body)?;
+        if !progress.has_slot {
+            return Ok(());
+        }
+        context.status.send_modify(|status| {
+            status.lsn = progress.lsn;
+            status.position = Some(lsn_text(progress.lsn));
+        });
+
+        let connection = &mut Connection::open(&source, Purpose::Queries)?;
+        let (slot, server_lsn) = slot::look(connection, &source.slot)?;
+        let slot = slot.unwrap_or_default();
+        let tables = progress.statuses(&source, &catalog::tables(connection)?);
+        context.status.send_modify(|status| {
+            status.server_lsn = server_lsn;
+            status.wal_retained_bytes = Some(slot.retained_bytes);
+            status.spare_bytes = slot.spare_bytes;
+            status.tables = tables;
+            status.warnings = slot.warnings(&source);
+        });
+        Ok(())
+    }
+
+    async fn remove(&self, context: &SourceContext) -> Result<Vec<String>, CaptureError> {
+        let source = DatabaseSource::of(&context.source)?;
+        let remedy =
+            format!("The database retains WAL until you run SELECT pg_drop_replication_slot('{}') there", source.slot);
+        drop_upstream(&source).map_err(|error| error.remedy(remedy))
+    }
+}

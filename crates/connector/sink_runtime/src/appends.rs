@@ -1,0 +1,258 @@
+//! Appends the records of a topic to a target, as they are or through a query without state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use arrow::array::BooleanArray;
+use arrow::compute::{concat_batches, filter_record_batch};
+use daybook_connector_api::sink::{Origin, RefusedRow, TargetError};
+use daybook_connector_statements::sink::SinkState;
+use daybook_handle::{Cut, ShardClient};
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
+use daybook_view::{RecordQuery, RecordRows};
+
+use crate::fault::Fault;
+use crate::parking::{Parked, RowId, WHOLE_RECORD};
+use crate::records::{self, Chunk, stable_end};
+use crate::writer::{Connection, TargetWriter};
+
+/// A round ends with the chunk that reaches this size, as records or as rows.
+const ROUND_BYTES: usize = 4 * 1024 * 1024;
+/// How often an idle sink looks at its topic while other topics are written.
+const TOPIC_INTERVAL: Duration = Duration::from_millis(10);
+const ERASED: &str = "an erasure in its topic has removed the data and the reason; retry the row to see them again";
+
+struct Appends {
+    writer: TargetWriter,
+    shard: ShardClient,
+    topic: TopicId,
+    query: Option<Box<RecordQuery>>,
+    /// The partitions take turns.
+    next_partition: usize,
+}
+
+pub(crate) async fn run(
+    connection: Connection,
+    topic: TopicId,
+    query: Option<Box<RecordQuery>>,
+) -> Result<Infallible, Fault> {
+    let shard = connection.log.shard.clone();
+    let writer = TargetWriter::resume_appends(connection, topic).await?;
+    let mut sink = Appends { writer, shard, topic, query, next_partition: 0 };
+
+    // A sink that never reaches the end of the topic still reaches this earlier cut.
+    let mut goal = sink.shard.cut_of(&[topic]);
+    loop {
+        let cut = sink.shard.cut_of(&[topic]);
+        sink.writer.read_requests().await?;
+        if sink.retry(cut.lsn).await? {
+            sink.writer.end_round(true).await?;
+            sink.writer.report(SinkState::Running, None).await?;
+            continue;
+        }
+
+        let (has_read, is_behind) = sink.round(&cut).await?;
+        let reached = [&cut, &goal].into_iter().find(|cut| sink.has_reached(cut)).map(|cut| cut.lsn);
+        if let Some(lsn) = reached {
+            sink.writer.position.lsn = lsn;
+            goal = cut.clone();
+        }
+        sink.writer.end_round(has_read).await?;
+        sink.writer.report(SinkState::Running, None).await?;
+        sink.handle_erasures().await?;
+
+        if is_behind {
+            tokio::task::yield_now().await;
+        } else if has_read || sink.writer.is_awaited() && sink.has_reached(&cut) {
+            sink.writer.pace().await;
+        } else {
+            sink.writer.idle(changed(&sink.shard, topic, cut.lsn)).await?;
+        }
+    }
+}
+
+async fn changed(shard: &ShardClient, topic: TopicId, mut lsn: Lsn) {
+    loop {
+        shard.wait_applied(lsn.next()).await;
+        if shard.may_have_changed(topic, std::mem::replace(&mut lsn, shard.applied())) {
+            return;
+        }
+        tokio::time::sleep(TOPIC_INTERVAL).await;
+    }
+}
+
+impl Appends {
+    /// Returns whether it has read anything, and whether more is waiting.
+    async fn round(&mut self, cut: &Cut) -> Result<(bool, bool), Fault> {
+        let ends = self.stable_ends(cut)?;
+        let rows_max = self.writer.batch_rows_max();
+
+        let mut parts = Vec::new();
+        let mut origins = Vec::new();
+        let mut bytes = 0;
+        let mut passed = 0;
+        while passed < ends.len() && bytes < ROUND_BYTES && origins.len() < rows_max {
+            let index = self.next_partition % ends.len();
+            let (partition, end) = ends[index];
+            let next = Offset(self.writer.position.offsets[index]);
+            self.next_partition = index + 1;
+            passed = passed + 1;
+            if next >= end {
+                continue;
+            }
+
+            // A fault repeats the whole round, so a slow target must not get many batches in one.
+            let cached = match self.query.as_mut().zip(cut.partition(partition)) {
+                Some((query, cut)) => query.cached_rows((partition, cut), next, rows_max)?,
+                None => None,
+            };
+            let (found, next, read_bytes) = match cached {
+                Some((found, next)) => (found, next, 0),
+                None => {
+                    let chunk = records::read(&self.shard, partition, next..end, rows_max)?;
+                    (self.rows_of(&chunk, partition, next, false)?, chunk.next, chunk.records.expanded_bytes)
+                }
+            };
+            for (offset, (shown, reason)) in found.failures {
+                self.park(
+                    Origin { partition: partition.index, offset, ordinal: WHOLE_RECORD },
+                    cut.lsn,
+                    shown,
+                    reason,
+                )?;
+            }
+
+            bytes += read_bytes.max(found.rows.get_array_memory_size());
+            origins.extend(origins_of(partition, &found.offsets));
+            parts.push(found.rows);
+            self.writer.position.offsets[index] = next.0;
+            passed = 0;
+        }
+
+        let rows = concat_batches(self.writer.connection.tables[0].keys.schema(), &parts)?;
+        self.writer.append(&rows, &origins, cut.lsn, false).await?;
+        Ok((!parts.is_empty(), passed < ends.len()))
+    }
+
+    /// Parked rows lose their values, because it is unknown which of them were erased. A retry reads the record again.
+    async fn handle_erasures(&mut self) -> Result<(), Fault> {
+        let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
+        self.writer.commit().await?;
+
+        let earlier = self.writer.parking.rows().filter(|parked| parked.lsn < due.lsn);
+        for parked in Vec::from_iter(earlier.cloned()) {
+            let Some(origin) = parked.origin() else { continue };
+            let shown = position_text(PartitionId { topic: self.topic, index: origin.partition }, origin.offset);
+            let reason = if parked.is_waiting { RefusedRow::WAITING } else { ERASED }.to_owned();
+            self.writer.parking.park(Parked { shown, reason, ..parked }, &mut self.writer.progress.last_parked_id)?;
+        }
+
+        self.writer.save().await?;
+        due.propose(&self.shard, None).await;
+        Ok(())
+    }
+
+    /// A partition that the sink sees for the first time is read from its start.
+    fn stable_ends(&mut self, cut: &Cut) -> Result<Vec<(PartitionId, Offset)>, Fault> {
+        let ends = Vec::from_iter(cut.partitions().map(|(partition, cut)| (partition, stable_end(cut))));
+        if ends.is_empty() {
+            return Err(TargetError::invalid(
+                "the topic that the sink reads was deleted; create it again, or drop the sink",
+            )
+            .into());
+        }
+
+        let offsets = &mut self.writer.position.offsets;
+        let new = ends.iter().skip(offsets.len());
+        offsets
+            .extend(new.map(|(partition, _)| self.shard.partition(*partition).map_or(0, |ends| ends.start_offset.0)));
+        Ok(ends)
+    }
+
+    fn has_reached(&self, cut: &Cut) -> bool {
+        cut.partitions().zip(&self.writer.position.offsets).all(|((_, cut), next)| *next >= cut.end.0)
+    }
+
+    /// Sends the parked rows of one chunk that are due. Returns false if there are none.
+    async fn retry(&mut self, lsn: Lsn) -> Result<bool, Fault> {
+        let due = self.writer.parking.due().into_iter();
+        let mut due = BTreeSet::from_iter(
+            due.filter_map(|row| if let RowId::Append(origin) = row { Some(origin) } else { None }),
+        );
+        let Some(&first) = due.first() else { return Ok(false) };
+
+        let partition = PartitionId { topic: self.topic, index: first.partition };
+        due.retain(|origin| origin.partition == first.partition);
+        let offsets = first.offset..due.last().unwrap_or(&first).offset.next();
+        let chunk = records::read(&self.shard, partition, offsets, self.writer.batch_rows_max())?;
+        let found = self.rows_of(&chunk, partition, first.offset, true)?;
+
+        for origin in due.iter().filter(|origin| origin.offset < chunk.next) {
+            if let Some((shown, reason)) = found.failures.get(&origin.offset).cloned() {
+                self.park(*origin, lsn, shown, reason)?;
+            } else if chunk.records.records.binary_search_by_key(&origin.offset, |record| record.offset).is_ok() {
+                self.writer.parking.deliver(&RowId::Append(*origin));
+            } else {
+                let reason = "its record is no longer available, so it can only be skipped".to_owned();
+                self.park(*origin, lsn, position_text(partition, origin.offset), reason)?;
+            }
+        }
+
+        let is_due =
+            |origin: &Origin| due.contains(origin) || due.contains(&Origin { ordinal: WHOLE_RECORD, ..*origin });
+        let mut origins = origins_of(partition, &found.offsets);
+        let rows = filter_record_batch(&found.rows, &BooleanArray::from(Vec::from_iter(origins.iter().map(is_due))))?;
+        origins.retain(is_due);
+        self.writer.append(&rows, &origins, lsn, true).await.map(|()| true)
+    }
+
+    /// Records that were removed before they were read count as a failure, so that they are not lost silently.
+    fn rows_of(
+        &mut self,
+        chunk: &Chunk,
+        partition: PartitionId,
+        from: Offset,
+        is_repeated: bool,
+    ) -> Result<RecordRows, Fault> {
+        let mut found = match &mut self.query {
+            Some(query) => query.rows(&chunk.records, partition, is_repeated)?,
+            None => RecordRows {
+                rows: records::to_rows(&chunk.records.records, partition.index)?,
+                offsets: chunk.records.records.iter().map(|record| record.offset).collect(),
+                failures: BTreeMap::new(),
+            },
+        };
+
+        if let Some(invalid) = &chunk.records.invalid {
+            let offset = invalid.offsets.start.max(from);
+            found.failures.insert(offset, (position_text(partition, offset), invalid.reason.clone()));
+        }
+        if chunk.is_trimmed && !is_repeated {
+            let reason = format!(
+                "the records from offset {from} to {} were deleted, or exceeded retention.bytes or daybook.sink.hold.ms, \
+                 before the sink read them",
+                chunk.next.0 - 1
+            );
+            tracing::error!(sink = self.writer.connection.log.name, %partition, reason, "sink has missed records");
+            found.failures.insert(from, (position_text(partition, from), reason));
+        }
+        Ok(found)
+    }
+
+    fn park(&mut self, origin: Origin, lsn: Lsn, shown: String, reason: String) -> Result<(), Fault> {
+        let row = RowId::Append(origin);
+        let time = self.shard.now();
+        let parked = Parked { row, order_key: None, is_waiting: false, is_delete: false, lsn, time, shown, reason };
+        self.writer.parking.park(parked, &mut self.writer.progress.last_parked_id)
+    }
+}
+
+fn origins_of(partition: PartitionId, offsets: &[Offset]) -> Vec<Origin> {
+    let numbered = offsets.chunk_by(Offset::eq).flat_map(|of_record| of_record.iter().zip(0..));
+    numbered.map(|(offset, ordinal)| Origin { partition: partition.index, offset: *offset, ordinal }).collect()
+}
+
+fn position_text(partition: PartitionId, offset: Offset) -> String {
+    format!(r#"{{"partition":{},"offset":{offset}}}"#, partition.index.0)
+}

@@ -1,0 +1,233 @@
+//! Appends the rows of a result that only grows, in batches that are equal on every member (decision 205).
+//!
+//! The sink sets a mark in the log, waits until its view has reached it, announces the batch, and sends it. For the target, the
+//! rows are the records of one partition: the position has the number of the next row, and the last mark that is complete.
+//!
+//! Invariant: the log has a batch before any of its rows is sent, and keeps it until all of them are committed.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use daybook_command::SinkChange;
+use daybook_connector_api::sink::{Origin, TargetError};
+use daybook_connector_statements::sink::SinkState;
+use daybook_types::{Lsn, Offset, PartitionIndex};
+use daybook_view::{BatchCursor, GrowingView, MarkedBatch, NextBatch, RowsDigest};
+use tokio::time::{Instant, timeout};
+
+use crate::fault::Fault;
+use crate::parking::RowId;
+use crate::upserts::when_readable;
+use crate::writer::{Connection, TargetWriter};
+
+/// If the view needs longer to reach a mark, the input there is stored at once, because the log could forget it meanwhile.
+const MARK_WAIT: Duration = Duration::from_millis(200);
+/// How many rows of a batch that the target already has are passed at once.
+const SKIPPED_ROWS_MAX: usize = 16_384;
+const AWAITS_ERASURE: &str = "an erasure is about to replace its view; daybook.erasures shows the progress";
+const UNKNOWN_ROWS: &str = "this member has computed the result again, and its input at the position of the sink is no \
+    longer available, so it cannot tell which rows are new; make another member the leader, or drop the sink and create it \
+    again";
+
+struct Batches {
+    writer: TargetWriter,
+    input: GrowingView,
+    /// The next row of the batch that is being sent.
+    cursor: BatchCursor,
+    /// Until then, rows collect for a target that commits rarely.
+    next_batch_at: Instant,
+}
+
+/// Waits until the view has reached `lsn` or waits for the sink, and fails if a view that it reads has failing rows.
+pub(crate) async fn check_view(input: &GrowingView, lsn: Lsn) -> Result<(), Fault> {
+    let check = || match input.is_divided_at(lsn) {
+        Err(_) if input.is_full() => Ok(()),
+        reached => reached.and_then(|_| input.view.check_rows()),
+    };
+    when_readable(&input.view, check).await
+}
+
+pub(crate) async fn run(connection: Connection, input: GrowingView) -> Result<Infallible, Fault> {
+    let writer = TargetWriter::resume_batches(connection, &input).await?;
+    let mut progress = input.view.lsn();
+    let mut sink = Batches { writer, input, cursor: BatchCursor::default(), next_batch_at: Instant::now() };
+    sink.continue_batch().await?;
+
+    loop {
+        progress.mark_unchanged();
+        sink.writer.read_requests().await?;
+        let has_read = sink.retry().await? || sink.round().await?;
+        sink.writer.end_round(has_read).await?;
+        sink.handle_erasures().await?;
+
+        let pause = sink.next_batch_at.saturating_duration_since(Instant::now());
+        if sink.current_batch().is_some() {
+            tokio::task::yield_now().await;
+        } else if has_read {
+            sink.writer.pace().await;
+        } else if pause.is_zero() {
+            sink.writer.idle(progress.changed()).await?;
+        } else {
+            sink.writer.idle(tokio::time::sleep(pause)).await?;
+        }
+    }
+}
+
+impl Batches {
+    /// Passes the rows of an interrupted batch that the target already has.
+    async fn continue_batch(&mut self) -> Result<(), Fault> {
+        let Some(batch) = self.current_batch() else { return Ok(()) };
+        if self.digest(batch.end).await? != Some(batch.digest) {
+            return self.abandon(batch).await;
+        }
+
+        let mut remaining = (self.writer.next_row().0 - batch.first.0) as usize;
+        while remaining > 0 {
+            remaining -= self.read(&batch, remaining.min(SKIPPED_ROWS_MAX)).await?.num_rows();
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Gives up a batch that the view has computed again with other rows. The next batch has them, with new numbers.
+    async fn abandon(&mut self, batch: MarkedBatch) -> Result<(), Fault> {
+        // Another member may still be able to continue exactly.
+        self.next_batch().await?;
+
+        self.writer.progress.batch = None;
+        self.writer.position.offsets = vec![batch.next().0];
+        self.writer.park_notice(format!(
+            "records of the input were erased or compacted while a batch was interrupted, so that batch was sent again; \
+             the target can have up to {} rows twice",
+            batch.digest.rows
+        ))?;
+        self.writer.commit().await?;
+        self.writer.save().await
+    }
+
+    /// Sends the next part of a batch, and begins one if that is due. Returns false if there is nothing to send.
+    async fn round(&mut self) -> Result<bool, Fault> {
+        if self.current_batch().is_none() {
+            let next = self.next_batch().await?;
+            if next == NextBatch::AfterErasure {
+                return self.writer.report(SinkState::Waiting, Some(AWAITS_ERASURE.to_owned())).await.map(|()| false);
+            }
+            if self.writer.is_awaited() || next == NextBatch::Needed && self.next_batch_at <= Instant::now() {
+                self.begin_batch().await?;
+            }
+        }
+
+        let batch = self.current_batch();
+        if let Some(batch) = &batch {
+            self.send_part(batch).await?;
+        }
+
+        let has_failures = self.input.view.failing_count() > 0;
+        let remark = has_failures.then_some("the target lacks the rows over which the query fails; see daybook.errors");
+        self.writer.report(SinkState::Running, remark.map(str::to_owned)).await?;
+        Ok(batch.is_some())
+    }
+
+    /// Announces a batch with all rows up to now, unless the view skips its mark or is about to be replaced.
+    async fn begin_batch(&mut self) -> Result<(), Fault> {
+        let Connection { log, epoch, .. } = &self.writer.connection;
+        let start = self.writer.position.lsn;
+        let end = Lsn(log.update(SinkChange::Mark { epoch: epoch.0 }).await?);
+        self.writer.progress.inputs.retain(|input| input.lsn == start);
+        self.writer.progress.inputs.extend(self.input.input_at(end));
+
+        if timeout(MARK_WAIT, self.digest(end)).await.is_err() {
+            self.writer.save().await?;
+        }
+        let Some(digest) = self.digest(end).await? else { return Ok(()) };
+        self.input.view.check_rows()?;
+
+        self.writer.progress.batch = Some(MarkedBatch { start, end, first: self.writer.next_row(), digest });
+        self.writer.progress.note_sent(end);
+        self.writer.save().await?;
+        self.cursor = BatchCursor::default();
+        self.next_batch_at = Instant::now() + self.writer.connection.target.commit_interval();
+
+        // The erasure can have looked before the batch was announced.
+        if self.next_batch().await? == NextBatch::AfterErasure {
+            self.writer.progress.batch = None;
+        }
+        Ok(())
+    }
+
+    async fn send_part(&mut self, batch: &MarkedBatch) -> Result<(), Fault> {
+        let first = self.writer.next_row();
+        if first < batch.next() {
+            let rows = self.read(batch, self.writer.batch_rows_max()).await?;
+            let next = first.0 + rows.num_rows() as i64;
+            let origin = |number| Origin { partition: PartitionIndex(0), offset: Offset(number), ordinal: 0 };
+            self.writer.append(&rows, &Vec::from_iter((first.0..next).map(origin)), batch.end, false).await?;
+            self.writer.position.offsets = vec![next];
+        }
+
+        assert!(self.writer.next_row() <= batch.next(), "a batch has the rows that were announced");
+        if self.writer.next_row() == batch.next() {
+            self.writer.position.lsn = batch.end;
+            self.writer.commit().await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the parked rows that are due. Returns false if there are none.
+    async fn retry(&mut self) -> Result<bool, Fault> {
+        let mut origins = Vec::new();
+        let mut rows = Vec::new();
+        for id in self.writer.parking.due() {
+            if let RowId::Computed(origin, row) = &id {
+                origins.push(*origin);
+                rows.push(row.clone());
+                self.writer.parking.deliver(&id);
+            }
+        }
+        if rows.is_empty() {
+            return Ok(false);
+        }
+
+        let rows = self.input.whole_rows.to_rows(&rows)?;
+        self.writer.append(&rows, &origins, self.writer.progress.sent, true).await.map(|()| true)
+    }
+
+    /// Confirms the erasures that have replaced the view. They wait for parked rows, which can have erased values.
+    async fn handle_erasures(&mut self) -> Result<(), Fault> {
+        let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
+        if self.writer.parking.rows().any(|parked| matches!(parked.row, RowId::Computed(..))) {
+            return Ok(());
+        }
+
+        self.writer.commit().await?;
+        self.writer.save().await?;
+        due.propose(&self.writer.connection.log.shard, None).await;
+        Ok(())
+    }
+
+    fn current_batch(&self) -> Option<MarkedBatch> {
+        self.writer.progress.batch.filter(|batch| batch.end > self.writer.position.lsn)
+    }
+
+    async fn next_batch(&mut self) -> Result<NextBatch, Fault> {
+        let delivered = self.writer.position.lsn;
+        let input = &self.input;
+        match when_readable(&input.view, || input.next_batch(delivered)).await? {
+            NextBatch::Unknown => Err(TargetError::invalid(UNKNOWN_ROWS).into()),
+            next => Ok(next),
+        }
+    }
+
+    /// Waits for the rows from the position up to the mark `end`.
+    async fn digest(&mut self, end: Lsn) -> Result<Option<RowsDigest>, Fault> {
+        let start = self.writer.position.lsn;
+        let input = &self.input;
+        when_readable(&input.view, || input.digest(start..end)).await
+    }
+
+    async fn read(&mut self, batch: &MarkedBatch, rows_max: usize) -> Result<RecordBatch, Fault> {
+        let Self { input, cursor, .. } = self;
+        when_readable(&input.view, || input.rows(batch, cursor, rows_max)).await
+    }
+}

@@ -1,0 +1,66 @@
+//! Keeps a sink from writing the rows of a table that a source has not copied completely (decisions 112 and 142).
+//!
+//! During a first copy, the table has only some rows. A sink that followed it would delete the others in its target. After a
+//! migration, a table can lag behind its definition and the other tables, and a sink would write a state that never existed.
+
+use daybook_connector_api::sink::TargetError;
+use daybook_connector_statements::source::CapturedTable;
+use daybook_handle::ShardClient;
+use daybook_types::Lsn;
+use daybook_view::{KeyedView, ViewHandle};
+
+use crate::fault::Fault;
+
+const ABANDONED: &str = "a table of the input is no longer captured, and not all of its rows were copied; capture it \
+    again, or drop the sink";
+
+/// The captured tables that one input reads. A sink starts again when their definitions change.
+pub(crate) struct CapturedTopics {
+    view: ViewHandle,
+    tables: Vec<CapturedTable>,
+    /// Whether the target combines their rows with those of other tables.
+    is_combined: bool,
+}
+
+impl CapturedTopics {
+    pub fn of(view: &KeyedView, has_other_inputs: bool) -> Self {
+        let mut tables = view.view.definitions().captured_inputs(&view.view.name());
+        // A changelog shows every state of its input.
+        if view.is_changelog() {
+            tables.clear();
+        }
+        Self { view: view.view.clone(), is_combined: has_other_inputs || tables.len() > 1, tables }
+    }
+
+    /// Fails if `table` is still incomplete, and no source will complete it.
+    fn check_captured(&self, table: &CapturedTable, shard: &ShardClient) -> Result<(), Fault> {
+        let now = shard.applied();
+        let is_released = table.is_missing || self.view.definitions().source_of(table).is_none();
+        let is_complete = || shard.are_complete(vec![table.topic.clone()], now) == [true];
+        if is_released && (table.lags_at(now.0, self.is_combined) || !is_complete()) {
+            return Err(TargetError::invalid(ABANDONED).into());
+        }
+        Ok(())
+    }
+}
+
+/// For each input, whether all its captured tables had all their rows at `lsn`. Fails if waiting cannot help.
+pub(crate) fn are_complete(inputs: &[&CapturedTopics], shard: &ShardClient, lsn: Lsn) -> Result<Vec<bool>, Fault> {
+    let tables = inputs.iter().enumerate().flat_map(|(at, input)| input.tables.iter().map(move |table| (at, table)));
+    let topics = Vec::from_iter(tables.clone().map(|(_, table)| table.topic.clone()));
+    let copied = if topics.is_empty() { Vec::new() } else { shard.are_complete(topics, lsn) };
+
+    let mut complete = vec![true; inputs.len()];
+    for ((at, table), is_copied) in tables.zip(copied) {
+        if !is_copied || table.lags_at(lsn.0, inputs[at].is_combined) {
+            inputs[at].check_captured(table, shard)?;
+            complete[at] = false;
+        }
+    }
+    Ok(complete)
+}
+
+/// Fails unless all inputs were complete at `lsn`. The fault is [`Fault::Incomplete`] if waiting can help.
+pub(crate) fn check_complete(inputs: &[&CapturedTopics], shard: &ShardClient, lsn: Lsn) -> Result<(), Fault> {
+    if are_complete(inputs, shard, lsn)?.contains(&false) { Err(Fault::Incomplete) } else { Ok(()) }
+}

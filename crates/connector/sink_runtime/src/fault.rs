@@ -1,0 +1,99 @@
+//! Why a connection of a sink ends.
+
+use arrow::error::ArrowError;
+use daybook_command::{ProposeError, SinkRefusal};
+use daybook_connector_api::sink::TargetError;
+use daybook_handle::QueryError;
+use daybook_kv::TablesError;
+use daybook_record::BatchError;
+use daybook_text::{SqlError, sqlstate};
+use daybook_view::{OwnerVerdict, SnapshotError};
+
+pub(crate) const INCOMPLETE: &str =
+    "a source has not copied all rows of the input yet; daybook.source_tables shows its progress";
+
+#[derive(Debug)]
+pub(crate) enum Fault {
+    /// Faults of the input and of the log are classified like those of the target.
+    Target(TargetError),
+    /// The view no longer has the changes that the target lacks.
+    Gap(String),
+    /// A source has begun to copy a table of the input, or the rights of the owner are not known yet.
+    Incomplete,
+}
+
+/// Fails unless the owner of the sink may still run it.
+pub(crate) fn check_owner_rights(verdict: OwnerVerdict) -> Result<(), Fault> {
+    match verdict {
+        OwnerVerdict::Allowed => Ok(()),
+        OwnerVerdict::Unknown => Err(Fault::Incomplete),
+        OwnerVerdict::Stopped(reason) => Err(TargetError::Invalid(reason).into()),
+    }
+}
+
+macro_rules! classify {
+    ($($error:ty => $kind:ident,)*) => {
+        $(impl From<$error> for Fault {
+            fn from(error: $error) -> Self {
+                Self::Target(TargetError::$kind(error))
+            }
+        })*
+    };
+}
+
+classify! {
+    ProposeError => unavailable,
+    SinkRefusal => unavailable,
+    QueryError => unavailable,
+    BatchError => unavailable,
+    TablesError => unavailable,
+    ArrowError => invalid,
+}
+
+impl From<TargetError> for Fault {
+    fn from(error: TargetError) -> Self {
+        Self::Target(error)
+    }
+}
+
+impl From<SqlError> for Fault {
+    fn from(error: SqlError) -> Self {
+        let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+        TargetError::Invalid(error.message + &hint).into()
+    }
+}
+
+impl From<SnapshotError> for Fault {
+    fn from(error: SnapshotError) -> Self {
+        match error {
+            SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. } => Self::Gap(error.to_string()),
+            // The reason can quote values that the sink's user may not read.
+            SnapshotError::Stalled { view, .. } | SnapshotError::Failing { view, .. } => TargetError::Invalid(format!(
+                "view \"{view}\" is stalled or has failing rows; daybook.views has the reason"
+            ))
+            .into(),
+            error => TargetError::unavailable(error).into(),
+        }
+    }
+}
+
+impl From<Fault> for TargetError {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Target(error) => error,
+            Fault::Incomplete => Self::unavailable(INCOMPLETE),
+            Fault::Gap(cause) => {
+                Self::Unavailable(format!("{cause}; if this repeats, raise sql.held_changes_bytes_max"))
+            }
+        }
+    }
+}
+
+impl From<Fault> for SqlError {
+    fn from(fault: Fault) -> Self {
+        match TargetError::from(fault) {
+            TargetError::Invalid(message) => Self::invalid_parameter(message),
+            error => Self::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! What the log stores about a sink (`docs/formats/sinks.md`), and where a new connection continues.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_command::{SinkChange, UpdateSink};
+use daybook_connector_api::sink::{
+    Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, WriteVersion,
+};
+use daybook_connector_statements::sink::{SinkOptions, SinkState, WrittenLocations, without_credentials};
+use daybook_handle::{Definition, DefinitionKind, ShardClient, StoredSink};
+use daybook_types::{Lsn, Offset, TimestampMs};
+use daybook_view::{MarkedBatch, MarkedInput, SinkPlan};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::fault::Fault;
+use crate::table_progress::ProgressOfTables;
+use crate::view_changelog::ViewChangelog;
+
+/// The options that say where the rows are, in the kinds of targets that an erasure can clean.
+const LOCATION_OPTIONS: [&str; 7] = ["connection", "database", "index", "prefix", "stream", "table", "url"];
+
+/// Reads and changes the stored state of one sink.
+#[derive(Clone)]
+pub(crate) struct SinkLog {
+    pub shard: ShardClient,
+    pub name: String,
+    pub created: Lsn,
+    /// Takes the place of the log if the sink is the changelog of a view.
+    pub of_view: Option<Arc<ViewChangelog>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Progress {
+    /// The last epoch that may have written.
+    pub epoch: Epoch,
+    pub generation: u64,
+    /// For a sink with one input, what the rows of this generation come from.
+    pub basis: Option<Basis>,
+    /// The offsets at which this generation began.
+    pub start: Vec<i64>,
+    /// The last commit that is known to have succeeded, advanced over input that needed no write. `None` during a load.
+    pub committed: Option<SinkPosition>,
+    /// Takes the place of `committed` while a table lacks a part of its load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partial: Option<SinkPosition>,
+    /// For upserts, the tables whose progress differs from that in the report.
+    #[serde(skip_serializing_if = "ProgressOfTables::is_empty")]
+    pub tables: ProgressOfTables,
+    /// For a growing result, the last batch that was announced. Views read this field and the next by their names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<MarkedBatch>,
+    /// The input at the marks that are in use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<MarkedInput>,
+    pub committed_at: TimestampMs,
+    /// The target has no row from after this LSN.
+    pub sent: Lsn,
+    /// No uncommitted row is from an LSN between this one and `sent`. `None` if that is not known.
+    pub sent_before: Option<Lsn>,
+    /// Parked rows that are delivered if the commit with this version has succeeded.
+    pub delivering: Option<(WriteVersion, Vec<u64>)>,
+    pub last_parked_id: u64,
+    pub rows_written: u64,
+}
+
+/// If this changes, all rows are sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Basis {
+    /// Identifies the view's result and its format, or the topic.
+    pub input: u64,
+    pub reloads: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub state: SinkState,
+    pub error: Option<String>,
+    /// Since when the state is `Failed`.
+    pub failed_at: Option<TimestampMs>,
+    /// Erasures read this field by its name. It is not in [`Progress`], which every commit writes to the log.
+    #[serde(default)]
+    pub written: WrittenLocations,
+    /// An earlier progress of all tables. It is here for the same reason, and [`Progress::tables`] overrides it.
+    #[serde(default, skip_serializing_if = "ProgressOfTables::is_empty")]
+    pub tables: ProgressOfTables,
+}
+
+impl SinkLog {
+    pub fn new(shard: ShardClient, sink: &Definition) -> Self {
+        let of_view = (sink.kind == DefinitionKind::MaterializedView).then(|| Arc::new(ViewChangelog::new(sink)));
+        Self { shard, name: sink.name.clone(), created: sink.created, of_view }
+    }
+
+    pub fn stored(&self) -> StoredSink {
+        self.of_view.as_ref().map_or_else(|| self.shard.sink(self.name.clone()), |own| own.stored.lock().clone())
+    }
+
+    pub async fn update(&self, change: SinkChange) -> Result<u64, Fault> {
+        if let Some(changelog) = &self.of_view {
+            return changelog.update(&self.shard, change);
+        }
+
+        let applied = self.shard.propose(UpdateSink { sink: self.name.clone(), created: self.created, change }).await?;
+        self.shard.wait_applied(applied.lsn).await;
+        Ok(applied.answer?)
+    }
+
+    /// Stores the state and the last error of the sink in the log. Returns false if the log already has this report.
+    pub async fn report(&self, state: SinkState, error: Option<String>) -> Result<bool, Fault> {
+        self.change_report(|report| {
+            report.failed_at =
+                (state == SinkState::Failed).then(|| report.failed_at.unwrap_or_else(|| self.shard.now()));
+            report.state = state;
+            report.error = error;
+        })
+        .await
+    }
+
+    /// Records the target and the columns of a connection. Call it before the first write.
+    pub async fn note_target(&self, options: &SinkOptions, plans: &[SinkPlan]) -> Result<(), Fault> {
+        // A new password does not change the target, and its hash must not be stored.
+        let location = LOCATION_OPTIONS.map(|name| options.text(name).map(|value| without_credentials(name, value)));
+        let schema = options.text("schema").unwrap_or_default();
+        let location = xxhash_rust::xxh3::xxh3_64(&[&to_json(&location)[..], schema.as_bytes()].concat());
+
+        let note = |Report { written, .. }: &mut Report| {
+            written.begin(location, plans.iter().flat_map(written_columns).collect(), self.shard.applied());
+            for plan in plans {
+                plan.table.name.iter().for_each(|name| written.note_table(name.to_string(), &plan.topics));
+            }
+        };
+        self.change_report(note).await.map(drop)
+    }
+
+    /// Stores the report after `change`. Returns false if the log already has it.
+    pub async fn change_report(&self, change: impl FnOnce(&mut Report)) -> Result<bool, Fault> {
+        let stored = self.stored().report;
+        let mut report = from_json(&stored).unwrap_or_default();
+        change(&mut report);
+
+        let report = to_json(&report);
+        if stored == report {
+            return Ok(false);
+        }
+        self.update(SinkChange::Report { report }).await.map(|_| true)
+    }
+}
+
+impl Progress {
+    /// Records that the target may get rows of `lsn`.
+    pub fn note_sent(&mut self, lsn: Lsn) {
+        if lsn > self.sent {
+            self.sent_before = Some(std::mem::replace(&mut self.sent, lsn));
+        }
+    }
+
+    /// The last commit that is known to have succeeded, also during a load.
+    pub fn last_commit(&self) -> Option<&SinkPosition> {
+        self.committed.as_ref().or(self.partial.as_ref())
+    }
+
+    /// Where appends continue. Begins a generation if offsets that the target has seen will be used again.
+    pub fn resume_appends(
+        &mut self,
+        found: Option<&SinkPosition>,
+        restored_ends: Option<&[Offset]>,
+        epoch: Epoch,
+    ) -> SinkPosition {
+        let mut position = match found {
+            Some(found) if found.generation >= self.generation => found.clone(),
+            Some(_) => SinkPosition { offsets: self.start.clone(), ..SinkPosition::default() },
+            None => SinkPosition::default(),
+        };
+        let committed = self.committed.clone().unwrap_or_default();
+        if committed.version == position.version {
+            position = committed.clone();
+        }
+
+        // If a copy of the data directory was started, it is unknown where the histories part.
+        let ends = match restored_ends {
+            Some(ends) => ends.iter().map(|end| end.0).collect(),
+            None if found.is_some_and(|found| found.generation >= self.generation && self.is_behind(found)) => {
+                committed.offsets
+            }
+            None => return position,
+        };
+        self.begin_generation(epoch);
+        self.start = position.offsets.iter().zip(ends).map(|(next, end)| end.min(*next)).collect();
+        SinkPosition { offsets: self.start.clone(), ..SinkPosition::default() }
+    }
+
+    /// Returns the rows of the target's position that were parked only in lost entries. Call it when
+    /// [`Self::resume_appends`] has begun a generation. The log knew the parked rows before the offsets `known`.
+    ///
+    /// If the position does not name all such rows of a partition, the generation begins before them instead. Rows after
+    /// them are then sent a second time.
+    pub fn find_lost_rows(&mut self, parked: ParkedAppends, known: &[i64]) -> Vec<ParkedAppend> {
+        let known = |partition: i32| known.get(partition as usize).copied().unwrap_or(0);
+        for (partition, offsets) in parked.earlier {
+            let first_lost = offsets.start.max(known(partition));
+            if let Some(start) = self.start.get_mut(partition as usize).filter(|_| first_lost < offsets.end) {
+                *start = first_lost.min(*start);
+            }
+        }
+
+        let start = |partition: i32| self.start.get(partition as usize).copied().unwrap_or(0);
+        let is_lost = |Origin { partition, offset, .. }| (known(partition.0)..start(partition.0)).contains(&offset.0);
+        parked.latest.into_iter().filter(|row| is_lost(row.origin)).collect()
+    }
+
+    /// The epoch makes the number higher than those of lost entries.
+    pub fn begin_generation(&mut self, epoch: Epoch) {
+        self.generation = (self.generation + 1).max(epoch.0.into());
+        self.committed = None;
+        self.start = Vec::new();
+    }
+
+    /// Whether the target has a commit that this log has never announced.
+    pub fn is_behind(&self, found: &SinkPosition) -> bool {
+        found.version.epoch() > self.epoch || found.generation > self.generation || found.lsn > self.sent
+    }
+}
+
+fn written_columns(plan: &SinkPlan) -> impl Iterator<Item = String> {
+    let prefix = plan.table.name.as_ref().map(|table| format!("{table}.")).unwrap_or_default();
+    plan.keys.schema().fields().iter().map(move |field| format!("{prefix}{}", field.name()))
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("plain values become JSON").into()
+}
+
+/// The default if nothing is stored.
+pub(crate) fn from_json<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T, Fault> {
+    if bytes.is_empty() { Ok(T::default()) } else { serde_json::from_slice(bytes).map_err(unreadable) }
+}
+
+pub(crate) fn unreadable(cause: impl std::fmt::Display) -> Fault {
+    TargetError::Invalid(format!(
+        "the stored state of the sink can't be read: {cause}; drop the sink and create it again"
+    ))
+    .into()
+}

@@ -1,0 +1,132 @@
+//! Reads the committed records of a partition in the order of their offsets, and converts between records and rows.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, Int32Array, Int64Array, ListArray, RecordBatch, StringArray, StructArray,
+    TimestampMicrosecondArray,
+};
+use arrow::buffer::OffsetBuffer;
+use arrow::datatypes::{Field, TimestampMicrosecondType};
+use arrow::error::ArrowError;
+use bytes::Bytes;
+use daybook_connector_api::sink::record_schema;
+use daybook_handle::{PartitionCut, QueryError, ShardClient};
+use daybook_record::{DecodedRecords, Record, RecordHeader, batches};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
+
+/// A chunk ends with the batch that reaches this size after expansion, or with an invalid batch.
+const CHUNK_BYTES: usize = 4 * 1024 * 1024;
+
+/// The first records of a range.
+pub(crate) struct Chunk {
+    pub records: DecodedRecords,
+    /// After the start of the range.
+    pub next: Offset,
+    /// Whether everything before `next` was removed from the partition.
+    pub is_trimmed: bool,
+}
+
+/// A record that is not in a partition yet.
+pub(crate) struct NewRecord {
+    pub time: TimestampMs,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<RecordHeader>,
+}
+
+/// The value of the first header with this name.
+pub(crate) fn header<'r>(headers: &'r [RecordHeader], wanted: &[u8]) -> Option<&'r Bytes> {
+    headers.iter().find(|(name, _)| name == wanted)?.1.as_ref()
+}
+
+/// Below this offset, every transaction has ended.
+pub(crate) fn stable_end(cut: &PartitionCut) -> Offset {
+    cut.open.first().map_or(cut.end, |(_, first)| *first)
+}
+
+/// `offsets` must not be empty, and `records_max` must not be 0.
+pub(crate) fn read(
+    shard: &ShardClient,
+    partition: PartitionId,
+    offsets: Range<Offset>,
+    records_max: usize,
+) -> Result<Chunk, QueryError> {
+    let mut chunk = Chunk { records: DecodedRecords::default(), next: offsets.end, is_trimmed: false };
+    let fetched = match shard.batches(partition, offsets.clone()) {
+        Err(QueryError::OffsetOutOfRange { start, .. }) if start > offsets.start => {
+            return Ok(Chunk { next: start.min(offsets.end), is_trimmed: true, ..chunk });
+        }
+        fetched => fetched?,
+    };
+
+    // An empty read means that compaction has removed the records.
+    if fetched.next_offset > offsets.start {
+        chunk.next = fetched.next_offset.min(offsets.end);
+    }
+    for batch in batches(fetched.batches) {
+        let (header, bytes) = batch?;
+        let is_outside = header.base_offset >= offsets.end || header.next_offset() <= offsets.start;
+        if is_outside || header.is_control() || fetched.aborted.binary_search(&header.base_offset).is_ok() {
+            continue;
+        }
+
+        chunk.records.batches.push((header.base_offset, header.is_transactional().then_some(header.producer_id)));
+        chunk.records.add(&bytes, |offset| offsets.contains(&offset))?;
+        if let Some(surplus) = chunk.records.records.get(records_max).filter(|_| chunk.records.invalid.is_none()) {
+            chunk.next = surplus.offset;
+            chunk.records.records.truncate(records_max);
+            break;
+        }
+        if chunk.records.expanded_bytes >= CHUNK_BYTES || chunk.records.invalid.is_some() {
+            chunk.next = header.next_offset().min(offsets.end);
+            break;
+        }
+    }
+
+    shard.erasures().apply_all(partition, &mut chunk.records.records);
+    Ok(chunk)
+}
+
+/// Rows with the columns of [`record_schema`].
+pub(crate) fn to_rows(records: &[Record], partition: PartitionIndex) -> Result<RecordBatch, ArrowError> {
+    let all_headers = || records.iter().flat_map(|record| &record.headers);
+    let names: ArrayRef =
+        Arc::new(StringArray::from_iter(all_headers().map(|(name, _)| Some(String::from_utf8_lossy(name)))));
+    let values: ArrayRef = Arc::new(BinaryArray::from_iter(all_headers().map(|(_, value)| value.as_deref())));
+    let field = |name: &str, array: &ArrayRef| Arc::new(Field::new(name, array.data_type().clone(), true));
+    let headers: ArrayRef =
+        Arc::new(StructArray::from(vec![(field("name", &names), names), (field("value", &values), values)]));
+    let lengths = OffsetBuffer::from_lengths(records.iter().map(|record| record.headers.len()));
+
+    let times = records
+        .iter()
+        .map(|record| record.timestamp.0.checked_mul(1000).filter(|_| record.timestamp != TimestampMs::NONE));
+    let columns: Vec<ArrayRef> = vec![
+        Arc::new(Int32Array::from_value(partition.0, records.len())),
+        Arc::new(Int64Array::from_iter_values(records.iter().map(|record| record.offset.0))),
+        Arc::new(TimestampMicrosecondArray::from_iter(times).with_timezone("UTC")),
+        Arc::new(BinaryArray::from_iter(records.iter().map(|record| record.key.as_deref()))),
+        Arc::new(BinaryArray::from_iter(records.iter().map(|record| record.value.as_deref()))),
+        Arc::new(ListArray::try_new(field("item", &headers), lengths, headers, None)?),
+    ];
+    RecordBatch::try_new(record_schema(), columns)
+}
+
+/// The reverse of [`to_rows`].
+pub(crate) fn of_row(rows: &RecordBatch, row: usize) -> NewRecord {
+    let bytes =
+        |array: &ArrayRef, at| array.is_valid(at).then(|| Bytes::copy_from_slice(array.as_binary::<i32>().value(at)));
+    let headers = rows["headers"].as_list::<i32>().value(row);
+    let names = headers.as_struct().column(0).as_string::<i32>();
+    let values = headers.as_struct().column(1);
+
+    let times = rows["timestamp"].as_primitive::<TimestampMicrosecondType>();
+    NewRecord {
+        time: if times.is_valid(row) { TimestampMs(times.value(row) / 1000) } else { TimestampMs::NONE },
+        key: bytes(&rows["key"], row),
+        value: bytes(&rows["value"], row),
+        headers: (0..names.len()).map(|at| (names.value(at).to_owned().into(), bytes(values, at))).collect(),
+    }
+}

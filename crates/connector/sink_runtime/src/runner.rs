@@ -1,0 +1,396 @@
+//! Runs one sink: plans it, connects and claims its target, and starts again after every fault.
+
+mod planning;
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use daybook_command::{DefinitionId, NeededRecords, SinkChange, Stage};
+use daybook_connector_api::lifecycle::{Attempts, Connectors, DefinitionVersions, Leases};
+use daybook_connector_api::sink::{Epoch, SeparateTargets, SinkPosition, TargetError, TargetGroup, TargetKind};
+use daybook_connector_statements::sink::{ConnectorPolicy, SinkDefinition, SinkOptions, SinkState};
+use daybook_handle::{Definition, DefinitionKind, Definitions, HeldLease, LeaseKeeper, ShardClient};
+use daybook_text::{SqlError, sqlstate};
+use daybook_view::{DraftError, SinkFeed, SinkPlan, Views, changelog_of};
+use tokio::sync::mpsc;
+
+pub(crate) use self::planning::connect;
+use crate::copies::{CapturedTopics, check_complete};
+use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
+use crate::parking::shortened;
+use crate::progress::SinkLog;
+use crate::table_progress::{ONLY_TABLE, StoredTables};
+use crate::topic_target::TopicTarget;
+use crate::upserts::VerifyRequest;
+use crate::writer::{ClaimedTable, Connection};
+use crate::{appends, batches, upserts};
+
+/// How often a sink checks whether the copies of its tables have ended.
+const COPY_INTERVAL: Duration = Duration::from_millis(200);
+const AWAITS_ERASURE: &str = "its restored view has erased records; daybook.erasures shows the progress";
+const REQUESTS_MAX: usize = 4;
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The least pause after a fault that someone must correct.
+const FAILED_PAUSE: Duration = Duration::from_secs(1);
+/// If such faults follow the claim, each attempt can repeat a load. The pause then grows up to this.
+const FAILED_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// An epoch is at least the seconds since this time (2026), so it exceeds those of lost entries and of dropped sinks.
+const EPOCH_START_SECONDS: i64 = 1_767_225_600;
+const EPOCH_MAX: u32 = i32::MAX as u32;
+
+/// What all sinks of a node share.
+pub(crate) struct Environment {
+    pub shard: ShardClient,
+    pub views: Views,
+    pub policy: ConnectorPolicy,
+    pub scratch: PathBuf,
+    /// `None` if this node runs only the changelogs of views.
+    pub kinds: Option<&'static [TargetKind]>,
+}
+
+pub(crate) struct Runner {
+    pub environment: Arc<Environment>,
+    pub sink: SinkDefinition,
+    pub definition: DefinitionId,
+    pub versions: DefinitionVersions,
+    /// Fenced to one lease.
+    pub log: SinkLog,
+    pub requests: mpsc::Receiver<VerifyRequest>,
+}
+
+impl Connectors for Environment {
+    type Api = mpsc::Sender<VerifyRequest>;
+    type Runner = Runner;
+
+    fn runs(&self, stored: &Definition) -> bool {
+        self.sink_of(stored).is_some()
+    }
+
+    fn leases(&self, keeper: &mut LeaseKeeper, connectors: &[&Definition]) -> Leases {
+        self.views.poll_leases(keeper, connectors)
+    }
+
+    fn unfenced_target(&self, stored: &Definition) -> Option<String> {
+        self.sink_of(stored).filter(|_| stored.kind != DefinitionKind::Sink)?.written_topic().map(str::to_owned)
+    }
+
+    fn further_inputs(&self, stored: &Definition) -> Vec<String> {
+        let tables = self.sink_of(stored).map(|sink| self.views.definitions().tables_of_sink(&sink));
+        tables.iter().flatten().map(|table| table.name.clone()).collect()
+    }
+
+    fn prepare(
+        self: &Arc<Self>,
+        stored: &Definition,
+        lease: &HeldLease,
+        versions: &DefinitionVersions,
+    ) -> Option<(Self::Api, Runner)> {
+        let mut sink = self.sink_of(stored)?;
+        sink.paused |= stored.is_paused_by_promotion();
+
+        let shard = self.shard.under(lease);
+        // The log cannot lose the input of a view's changelog without losing its later records too.
+        let shard = if stored.kind == DefinitionKind::Sink { shard.acknowledging(Stage::Durable) } else { shard };
+        let log = SinkLog::new(shard, stored);
+        let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+        Some((
+            sender,
+            Runner {
+                environment: Arc::clone(self),
+                sink,
+                definition: stored.id,
+                versions: versions.clone(),
+                log,
+                requests,
+            },
+        ))
+    }
+
+    fn run(runner: Runner) -> impl Future<Output = ()> {
+        runner.run()
+    }
+
+    /// What cannot be removed now is tried again at the next change.
+    fn clean_up(&self, _: &Definitions) {
+        let definitions = self.views.definitions();
+        let sinks = definitions.sinks().cloned().chain(definitions.all().filter_map(|view| changelog_of(view)));
+        let used = Vec::from_iter(sinks.map(|sink| self.scratch_of(&sink)));
+
+        let found = std::fs::read_dir(&self.scratch).into_iter().flatten().flatten();
+        for path in found.map(|entry| entry.path()).filter(|path| !used.contains(path)) {
+            tokio::task::spawn_blocking(|| std::fs::remove_dir_all(path));
+        }
+    }
+}
+
+impl Runner {
+    async fn run(mut self) {
+        let mut attempts = Attempts::new(PAUSE_MIN, PAUSE_MAX);
+        let mut fenced_by = Epoch(0);
+        if self.sink.paused {
+            self.requests.close();
+            while self.hold_records().await.is_err() {
+                attempts.pause(FAILED_PAUSE).await;
+            }
+            return;
+        }
+
+        let mut failed_claims = 0;
+        loop {
+            let started = Instant::now();
+            let epoch = self.log.stored().epoch;
+            let mut options = None;
+            let attempt = Box::pin(self.connect_and_write(fenced_by, &mut options));
+            let Err(fault) = attempts.run(attempt, |cause| TargetError::invalid(cause).into()).await;
+            if matches!(fault, Fault::Incomplete) || self.log.shard.has_lost_lease() || self.waits_for_own_view() {
+                attempts.pause(Duration::ZERO).await;
+                continue;
+            }
+            let error = TargetError::from(fault);
+            let has_claimed = self.log.stored().epoch != epoch;
+
+            if started.elapsed() > FAILED_PAUSE_MAX {
+                failed_claims = 0;
+            }
+            let (state, pause_min) = match error {
+                TargetError::Invalid(_) if has_claimed => {
+                    failed_claims += 1;
+                    (SinkState::Failed, (FAILED_PAUSE * failed_claims).min(FAILED_PAUSE_MAX))
+                }
+                TargetError::Invalid(_) => (SinkState::Failed, FAILED_PAUSE),
+                TargetError::Unavailable(_) => (SinkState::Retrying, Duration::ZERO),
+                TargetError::Fenced(epoch) => {
+                    fenced_by = epoch;
+                    (SinkState::Retrying, Duration::ZERO)
+                }
+            };
+            let message = error.to_string();
+            let message = shortened(&options.map_or_else(|| message.clone(), |options| options.redact(&message)));
+            // A view shows only the failures of its changelog. Its other faults come from the log, and quote no rows.
+            let can_quote_rows = has_claimed && (self.log.of_view.is_none() || state == SinkState::Failed);
+            self.report(state, message, can_quote_rows).await;
+
+            attempts.pause(pause_min).await;
+        }
+    }
+
+    /// Whether the sink is the changelog of a view that cannot feed it. The view reports the reason.
+    fn waits_for_own_view(&self) -> bool {
+        let views = &self.environment.views;
+        let can_feed = || views.view(&self.sink.name).is_some_and(|view| !view.is_stopped() && !view.lacks_rights());
+        self.log.of_view.is_some() && !can_feed()
+    }
+
+    async fn report(&mut self, state: SinkState, error: String, can_quote_rows: bool) {
+        while let Ok(request) = self.requests.try_recv() {
+            let _ = request.answer.send(Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, &error)));
+        }
+
+        let reported = self.log.report(state, Some(error.clone())).await;
+        let error =
+            if can_quote_rows { "it can quote a row, so only daybook.sinks or daybook.views shows it" } else { &error };
+        match reported {
+            Ok(false) => {}
+            _ if state == SinkState::Waiting => {
+                tracing::info!(sink = self.sink.name, reason = error, "sink waits for its input")
+            }
+            _ if state == SinkState::Failed => tracing::error!(sink = self.sink.name, error, "sink has failed"),
+            _ => tracing::warn!(sink = self.sink.name, error, "sink will retry"),
+        }
+    }
+
+    async fn connect_and_write(
+        &mut self,
+        fenced_by: Epoch,
+        resolved: &mut Option<SinkOptions>,
+    ) -> Result<Infallible, Fault> {
+        let environment = Arc::clone(&self.environment);
+        let log = self.log.clone();
+        if let Some((changelog, view)) =
+            log.of_view.as_ref().and_then(|own| Some((own, environment.views.view(&log.name)?)))
+        {
+            view.attach_changelog(&changelog.shared_with_view);
+        }
+        self.add_columns().await?;
+        self.hold_records().await?;
+        check_owner_rights(environment.views.owner_verdict(self.definition))?;
+        let options = resolved.insert(environment.options_of(&self.sink)?).clone();
+
+        let plans = environment.plans(&self.sink)?;
+        self.wait_for_inputs(&plans).await?;
+        // The plans can have a table that was created after the first check.
+        check_owner_rights(environment.views.owner_verdict(self.definition))?;
+
+        let (kind, mut specs) = environment.targets_of(&self.sink, &plans, &options)?;
+        let lacks_timeline = kind.is_some() && specs.iter().any(|spec| !spec.cluster.stores_timeline);
+        let target = match kind {
+            Some(kind) => connect(kind, specs).await?,
+            None => SeparateTargets::of_one(Box::new(TopicTarget::connect(log, specs.remove(0), &plans[0]).await?)),
+        };
+
+        let connection = self.claim(target, &plans, options, fenced_by).await?;
+        let write = self.write(connection, plans);
+        tokio::select! {
+            ended = write => ended,
+            // Until the next claim, any cluster with a sink of this name could adopt the target.
+            () = environment.upgraded(), if lacks_timeline => {
+                Err(TargetError::unavailable("the cluster was upgraded, so the sink claims its target again").into())
+            }
+        }
+    }
+
+    /// Waits until the stored inputs can be read. This precedes the claim, because some targets keep each claim, such as
+    /// Iceberg as a snapshot.
+    async fn wait_for_inputs(&mut self, plans: &[SinkPlan]) -> Result<(), Fault> {
+        let shard = self.log.shard.clone();
+        let stored = self.log.stored();
+        let tables = StoredTables::read(&stored)?;
+
+        for plan in plans {
+            if let SinkFeed::Growing(input) = &plan.feed {
+                batches::check_view(input, shard.applied()).await?;
+            }
+            let can_wait = tables.can_wait(id_of(plan));
+            let SinkFeed::View(view) = &plan.feed else { continue };
+
+            // A restored view can have rows that were already erased in the target.
+            while stored.restored_ends.is_some() && self.environment.views.awaits_erasure(&view.view.name()) {
+                self.report(SinkState::Waiting, AWAITS_ERASURE.to_owned(), false).await;
+                tokio::time::sleep(COPY_INTERVAL).await;
+            }
+            if can_wait {
+                continue;
+            }
+
+            let prefix = plan.table.name.as_ref().map(|name| format!("table {name}: ")).unwrap_or_default();
+            let captured = CapturedTopics::of(view, plans.len() > 1);
+            while let Err(fault) = check_complete(&[&captured], &shard, shard.applied()) {
+                if !matches!(fault, Fault::Incomplete) {
+                    return Err(fault);
+                }
+                self.report(SinkState::Waiting, format!("{prefix}{INCOMPLETE}"), false).await;
+                tokio::time::sleep(COPY_INTERVAL).await;
+            }
+            upserts::check_view(view, shard.applied()).await?;
+        }
+        Ok(())
+    }
+
+    async fn claim(
+        &self,
+        mut target: Box<dyn TargetGroup>,
+        plans: &[SinkPlan],
+        options: SinkOptions,
+        fenced_by: Epoch,
+    ) -> Result<Connection, Fault> {
+        let epoch = self.next_epoch(fenced_by).await?;
+        let found = target.claim(epoch).await?;
+        assert_eq!(found.len(), plans.len(), "a claim answers for each table");
+        let used = found.iter().flatten().map(|found| found.version.epoch()).max();
+        if let Some(used) = used.filter(|used| *used >= epoch) {
+            return Err(TargetError::Fenced(used).into());
+        }
+
+        self.log.note_target(&options, plans).await?;
+
+        let claimed = |(plan, found): (&SinkPlan, Option<SinkPosition>)| ClaimedTable {
+            id: id_of(plan).to_owned(),
+            keys: plan.keys.clone(),
+            had_position: found.is_some(),
+            found: found.filter(|found| found.sink == self.sink.id),
+        };
+        Ok(Connection {
+            target,
+            log: self.log.clone(),
+            environment: Arc::clone(&self.environment),
+            definition: self.definition,
+            sink: self.sink.id,
+            reloads: self.sink.reloads,
+            versions: self.versions.clone(),
+            tables: plans.iter().zip(found).map(claimed).collect(),
+            options,
+            epoch,
+        })
+    }
+
+    async fn write(&mut self, connection: Connection, plans: Vec<SinkPlan>) -> Result<Infallible, Fault> {
+        let mut views = Vec::new();
+        for plan in plans {
+            match (plan.feed, &plan.topics[..]) {
+                (SinkFeed::View(view), _) => views.push(*view),
+                (SinkFeed::Growing(input), _) => return batches::run(connection, *input).await,
+                (SinkFeed::Records(query), [topic]) => return appends::run(connection, *topic, query).await,
+                _ => {
+                    let problem = "its input now needs stored state; drop the sink and create it again";
+                    return Err(TargetError::invalid(problem).into());
+                }
+            }
+        }
+        upserts::run(connection, views, self.environment.scratch_of(&self.sink), &mut self.requests).await
+    }
+
+    /// Makes retention wait for a sink of appends that has never reached its target. After that, each
+    /// position that the sink stores names the records that it still needs.
+    ///
+    /// A growing result gets its first mark instead, so that a restore can tell which rows it had.
+    async fn hold_records(&self) -> Result<(), Fault> {
+        let stored = self.log.stored();
+        if !stored.progress.is_empty() || self.sink.input.has_several_tables() {
+            return Ok(());
+        }
+
+        let plan = self.environment.plan(&self.sink)?;
+        let change = match (&plan.feed, &plan.topics[..]) {
+            (SinkFeed::Records(_), &[topic]) if stored.needed.as_ref().is_none_or(|needed| needed.topic != topic) => {
+                let needed = Some(NeededRecords { topic, from: Vec::new() });
+                SinkChange::Advance { epoch: stored.epoch, progress: stored.progress, needed, parked: Vec::new() }
+            }
+            (SinkFeed::Growing(_), _) if stored.mark.is_none() => SinkChange::Mark { epoch: stored.epoch },
+            _ => return Ok(()),
+        };
+
+        // The log takes progress only from a sink that it knows.
+        self.log.report(SinkState::Starting, None).await?;
+        self.log.update(change).await.map(drop)
+    }
+
+    async fn add_columns(&self) -> Result<(), Fault> {
+        match self.environment.views.add_sink_columns(&self.sink) {
+            Ok(Some(change)) => self.log.shard.propose(change).await?.answer.map_err(TargetError::unavailable)?,
+            Ok(None) => {}
+            Err(DraftError::Invalid(error)) if error.sqlstate == sqlstate::IO_ERROR => {
+                return Err(TargetError::unavailable(error).into());
+            }
+            Err(error) => {
+                tracing::warn!(sink = self.sink.name, %error, "sink continues with the earlier columns of its table")
+            }
+        }
+        Ok(())
+    }
+
+    /// Only a node that still holds the lease can outbid the epoch that it has seen in the target.
+    async fn next_epoch(&self, fenced_by: Epoch) -> Result<Epoch, Fault> {
+        if fenced_by.0 >= EPOCH_MAX / 4 * 3 {
+            return Err(
+                TargetError::invalid("the epoch in the target is damaged; delete the sink's position there").into()
+            );
+        }
+
+        let seconds = (self.log.shard.now().0 / 1000 - EPOCH_START_SECONDS).clamp(0, (EPOCH_MAX / 2).into());
+        let epoch_min = (fenced_by.0 + 1).max(seconds as u32);
+        let epoch = self.log.update(SinkChange::Claim { epoch_min }).await?;
+        assert!(
+            (u64::from(epoch_min)..=EPOCH_MAX.into()).contains(&epoch),
+            "an epoch exceeds all earlier ones and fits 31 bits"
+        );
+        Ok(Epoch(epoch as u32))
+    }
+}
+
+/// The id under which the log knows a table of a sink.
+fn id_of(plan: &SinkPlan) -> &str {
+    if plan.table.name.is_some() { &plan.table.id } else { ONLY_TABLE }
+}

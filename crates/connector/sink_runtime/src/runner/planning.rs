@@ -1,0 +1,198 @@
+//! Derives from the definition of a sink what it reads, and the specs of the targets that it writes.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_connector_api::sink::{
+    SeparateTargets, SinkCluster, SinkMode, TAKE_OVER_OPTION, TargetError, TargetGroup, TargetKind, TargetOptions,
+    TargetSpec, record_schema,
+};
+use daybook_connector_statements::sink::{ConnectionKind, SinkDefinition, SinkInput, SinkOptions, TableDescription};
+use daybook_handle::{Definition, DefinitionKind};
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::RulesVersion;
+use daybook_view::{RowKeys, SinkFeed, SinkPlan, changelog_of};
+
+use super::Environment;
+use crate::fault::Fault;
+use crate::topic_target;
+
+/// How often a sink in a cluster with older rules checks whether they were upgraded.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Connects to the targets of all tables. A sink without tables needs no connection.
+///
+/// This can migrate a large table, so it has no time limit. Each target limits its own requests.
+pub(crate) async fn connect(kind: &TargetKind, specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
+    if specs.is_empty() { Ok(Box::new(SeparateTargets::default())) } else { (kind.connect)(specs).await }
+}
+
+impl Environment {
+    /// The sink that this node runs for a definition.
+    pub(super) fn sink_of(&self, stored: &Definition) -> Option<SinkDefinition> {
+        let item = || self.views.definitions().item_of(stored);
+        match stored.kind {
+            DefinitionKind::Sink if self.kinds.is_some() => item().sink().ok().cloned(),
+            DefinitionKind::MaterializedView => changelog_of(&item()),
+            _ => None,
+        }
+    }
+
+    /// One plan for each table of the sink.
+    pub fn plans(&self, sink: &SinkDefinition) -> Result<Vec<SinkPlan>, SqlError> {
+        if sink.input.has_several_tables() { self.views.plan_sink_tables(sink) } else { Ok(vec![self.plan(sink)?]) }
+    }
+
+    /// Plans how a sink with one input reads its rows.
+    pub fn plan(&self, sink: &SinkDefinition) -> Result<SinkPlan, SqlError> {
+        let SinkInput::Topic(name) = &sink.input else {
+            return self.views.plan_sink(sink, sink.input.select().unwrap_or_default());
+        };
+        if sink.requires_upserts() {
+            return Err(SqlError::unsupported("the records of a topic can only be appended")
+                .with_hint("for upserts, create a table with a key over the topic"));
+        }
+
+        let unknown = || SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("topic \"{name}\" does not exist"));
+        let topics = vec![self.shard.catalog().topic(name).ok_or_else(unknown)?.id];
+        let keys = RowKeys::named(&record_schema(), sink.key.as_deref().unwrap_or(&["key".to_owned()]))?;
+        Ok(SinkPlan { keys, topics, feed: SinkFeed::Records(None), table: TableDescription::default() })
+    }
+
+    /// The options of the sink and of its connection, with the current values of their secrets.
+    pub fn options_of(&self, sink: &SinkDefinition) -> Result<SinkOptions, SqlError> {
+        let Some((name, kind)) = sink.connection.as_ref().zip(self.kind_of(sink)?) else {
+            return SinkOptions::from_iter(&sink.options).resolve(&self.policy);
+        };
+
+        let kind = ConnectionKind { names: kind.names, options: kind.connection_options() };
+        self.views
+            .definitions()
+            .connection(name)?
+            .connection()?
+            .options_with(&kind, &sink.options)?
+            .resolve(&self.policy)
+    }
+
+    /// `None` for a topic of this cluster.
+    fn kind_of(&self, sink: &SinkDefinition) -> Result<Option<&'static TargetKind>, SqlError> {
+        let kinds = self.kinds.unwrap_or_default();
+        let kind = kinds.iter().find(|kind| kind.names.contains(&&*sink.kind));
+        if kind.is_none() && sink.written_topic().is_none() {
+            let names = Vec::from_iter(kinds.iter().flat_map(|kind| kind.names).copied().chain(["topic"]));
+            return Err(SqlError::new(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("\"{}\" is not a kind of target", sink.kind),
+            )
+            .with_hint(format!("the kinds are {}", names.join(", "))));
+        }
+        Ok(kind)
+    }
+
+    /// Checks the options of a sink, and returns its kind of target and a description of the target of each plan. The
+    /// kind is `None` for a topic of this cluster. Fails if the connection of the sink does not allow the target.
+    pub fn targets_of(
+        &self,
+        sink: &SinkDefinition,
+        plans: &[SinkPlan],
+        options: &SinkOptions,
+    ) -> Result<(Option<&'static TargetKind>, Vec<TargetSpec>), SqlError> {
+        let kind = self.kind_of(sink)?;
+        let known = kind.map_or(topic_target::OPTIONS.to_vec(), |kind| {
+            [kind.options, kind.connection_options().as_slice(), &[TAKE_OVER_OPTION]].concat()
+        });
+        if let Some(name) = options.values().keys().find(|name| !known.contains(&name.as_str())) {
+            return Err(SqlError::invalid_parameter(format!("a sink into {} has no option \"{name}\"", sink.kind))
+                .with_hint(format!("the options are mode, key, {}", known.join(", "))));
+        }
+
+        let options = TargetOptions(options.values().clone());
+        let take_over = options.parsed(TAKE_OVER_OPTION).map_err(Fault::from)?.unwrap_or(0);
+        let cluster = SinkCluster::new(&self.shard.timelines(), take_over, self.stores_timelines());
+        let active_sinks = self.active_sinks();
+        let scratch = self.scratch_of(sink);
+        let spec_of = |plan: &SinkPlan| TargetSpec {
+            id: sink.id,
+            name: sink.first_name().to_owned(),
+            mode: if sink.requires_appends() || matches!(plan.feed, SinkFeed::Records(_)) {
+                SinkMode::Append
+            } else {
+                SinkMode::Upsert
+            },
+            schema: Arc::clone(plan.keys.schema()),
+            key: plan.keys.columns().to_vec(),
+            is_records: matches!(plan.feed, SinkFeed::Records(None)),
+            is_multiset: plan.keys.is_multiset(),
+            table: plan.table.clone(),
+            options: options.clone(),
+            files_directory: self.policy.directory.clone(),
+            may_use_aws_role: self.policy.may_use_aws_role,
+            active_sinks: active_sinks.clone(),
+            cluster,
+            scratch_directory: scratch.join(super::id_of(plan)),
+        };
+
+        let mut specs = Vec::from_iter(plans.iter().map(spec_of));
+        if let Some(kind) = kind {
+            specs.iter_mut().try_for_each(|spec| self.name_target(sink, kind, spec))?;
+            refuse_shared_targets(kind, &specs, &options)?;
+        }
+        Ok((kind, specs))
+    }
+
+    /// Gives one of several tables its own target. Fails if the connection of the sink does not allow the target.
+    fn name_target(&self, sink: &SinkDefinition, kind: &TargetKind, spec: &mut TargetSpec) -> Result<(), SqlError> {
+        if let Some(table) = &spec.table.name {
+            (kind.name_target)(&mut spec.options, &spec.name, table).map_err(Fault::from)?;
+        }
+
+        let Some(name) = &sink.connection else { return Ok(()) };
+        let definitions = self.views.definitions();
+        let connection = definitions.connection(name)?.connection()?;
+        (kind.targets)(spec).map_err(Fault::from)?.iter().try_for_each(|target| connection.check_target(target))
+    }
+
+    /// Returns the directory for the local files of a sink. Its files can contain keys. An erasure changes the name, so
+    /// that every member removes them.
+    pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
+        let suffix = self.views.sink_rebuilt_at(sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
+        self.scratch.join(format!("{}{suffix}", sink.id))
+    }
+
+    /// Whether all members can read an owner that includes a timeline.
+    pub fn stores_timelines(&self) -> bool {
+        self.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS
+    }
+
+    /// Waits until [`Self::stores_timelines`] is true.
+    pub(super) async fn upgraded(&self) {
+        while !self.stores_timelines() {
+            tokio::time::sleep(UPGRADE_INTERVAL).await;
+        }
+    }
+
+    fn active_sinks(&self) -> Vec<String> {
+        self.views.definitions().sinks().filter(|sink| !sink.paused).map(|sink| sink.first_name().to_owned()).collect()
+    }
+}
+
+/// Two tables with one target would delete each other's rows.
+fn refuse_shared_targets(kind: &TargetKind, specs: &[TargetSpec], given: &TargetOptions) -> Result<(), SqlError> {
+    // If a table keeps the `given` options, its rows name it, as the events of a webhook do.
+    let named = specs.iter().filter(|spec| spec.options != *given);
+
+    let mut tables = BTreeMap::new();
+    for (name, spec) in named.filter_map(|spec| Some((spec.table.name.as_ref()?, spec))) {
+        // Without a connection, a sink can use names that `targets` refuses.
+        let targets = (kind.targets)(spec).unwrap_or_else(|_| spec.options.0.values().cloned().collect());
+        if let Some(other) = tables.insert(targets, name) {
+            return Err(SqlError::invalid_parameter(format!(
+                "the tables {other} and {name} would have the same target"
+            ))
+            .with_hint("keep their schemas apart in the target, or name one of them in exclude_tables"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,140 @@
+//! What the log stores about each table of a sink with upserts (decision 198).
+//!
+//! Every commit writes the progress of its sink to the log, and a sink can have thousands of tables. So the progress has only
+//! the tables that have changed recently. From time to time, those move to the report, which is written rarely.
+//!
+//! Invariant: the report gets only values that the progress in the log already has, so the two need no common entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use daybook_connector_api::sink::{SinkPosition, WriteVersion};
+use daybook_handle::StoredSink;
+use daybook_types::Lsn;
+use serde::{Deserialize, Serialize};
+
+use crate::fault::Fault;
+use crate::progress::{Basis, Progress, Report, SinkLog, from_json};
+
+/// The id of the input of a sink that has only one.
+pub(crate) const ONLY_TABLE: &str = "";
+/// With more recent tables, they move to the report, but at most once in `SETTLE_INTERVAL`.
+const RECENT_MAX: usize = if cfg!(test) { 1 } else { 8 };
+const SETTLE_INTERVAL: Duration = Duration::from_secs(2);
+
+static UNKNOWN: TableProgress =
+    TableProgress { basis: None, version: WriteVersion(0), lsn: Lsn(0), load: LoadState::Required };
+
+/// By the ids of the tables.
+pub(crate) type ProgressOfTables = BTreeMap<String, TableProgress>;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TableProgress {
+    /// What the rows of its last load came from.
+    pub basis: Option<Basis>,
+    /// The last commit of this table that is known to have succeeded. The sink can be at a later LSN.
+    pub version: WriteVersion,
+    pub lsn: Lsn,
+    pub load: LoadState,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum LoadState {
+    Required,
+    /// The load began at `version`. With a cursor, the target has committed the rows before it.
+    Running {
+        version: WriteVersion,
+        cursor: Option<Vec<u8>>,
+    },
+    Complete,
+}
+
+#[derive(Default)]
+pub(crate) struct StoredTables {
+    /// What the report has.
+    settled: ProgressOfTables,
+    recent: ProgressOfTables,
+    settled_at: Option<Instant>,
+}
+
+impl TableProgress {
+    /// Takes over a commit that the target has, and that the log has announced but not confirmed. Returns false if the
+    /// target lacks a confirmed commit.
+    pub fn continue_at(&mut self, found: &SinkPosition) -> bool {
+        if found.version <= self.version {
+            return found.version == self.version;
+        }
+
+        self.version = found.version;
+        self.lsn = found.lsn;
+        match self.load {
+            LoadState::Running { version, .. } if found.version > version && !found.is_loading => {
+                self.load = LoadState::Complete;
+            }
+            LoadState::Complete if found.is_loading => return false,
+            _ => {}
+        }
+        true
+    }
+}
+
+impl LoadState {
+    /// Whether a new connection can build on the rows that the target has.
+    pub fn can_continue(&self) -> bool {
+        matches!(self, Self::Complete | Self::Running { cursor: Some(_), .. })
+    }
+}
+
+impl StoredTables {
+    pub fn read(stored: &StoredSink) -> Result<Self, Fault> {
+        let Progress { tables: mut recent, basis, committed, .. } = from_json(&stored.progress)?;
+        let Report { tables: settled, .. } = from_json(&stored.report)?;
+
+        // The changelog of a view stores only these values, and so did release 0.1.
+        if let Some(SinkPosition { version, lsn, .. }) = committed.filter(|_| basis.is_some() && recent.is_empty()) {
+            recent.insert(ONLY_TABLE.to_owned(), TableProgress { basis, version, lsn, load: LoadState::Complete });
+        }
+        Ok(Self { settled, recent, settled_at: None })
+    }
+
+    pub fn get(&self, id: &str) -> &TableProgress {
+        self.recent.get(id).or_else(|| self.settled.get(id)).unwrap_or(&UNKNOWN)
+    }
+
+    pub fn change(&mut self, id: &str) -> &mut TableProgress {
+        self.recent.entry(id.to_owned()).or_insert_with(|| self.settled.get(id).unwrap_or(&UNKNOWN).clone())
+    }
+
+    /// Whether the other tables may continue while this one is not ready. That is so until the sink has committed it, because
+    /// a reader of the target would then see its rows at an earlier LSN than the others.
+    pub fn can_wait(&self, id: &str) -> bool {
+        let table = self.get(id);
+        id != ONLY_TABLE && table.version == UNKNOWN.version && !table.load.can_continue()
+    }
+
+    /// Forgets all tables except these.
+    pub fn keep_only(&mut self, ids: &BTreeSet<&str>) {
+        self.recent.retain(|id, table| ids.contains(id.as_str()) && self.settled.get(id) != Some(table));
+        let others = self.settled.keys().filter(|id| !ids.contains(id.as_str()));
+        self.recent.extend(others.map(|id| (id.clone(), UNKNOWN.clone())));
+    }
+
+    /// What the progress must contain.
+    pub fn recent(&self) -> &ProgressOfTables {
+        &self.recent
+    }
+
+    /// Moves the recent tables to the report if they are many. The log must already have them in the progress.
+    pub async fn settle(&mut self, log: &SinkLog) -> Result<(), Fault> {
+        if self.recent.len() <= RECENT_MAX || self.settled_at.is_some_and(|time| time.elapsed() < SETTLE_INTERVAL) {
+            return Ok(());
+        }
+
+        // A cursor contains a key. It stays in the progress, so that it disappears with the end of its load.
+        let has_cursor = |table: &TableProgress| matches!(table.load, LoadState::Running { cursor: Some(_), .. });
+        self.settled.extend(self.recent.extract_if(.., |_, table| !has_cursor(table)));
+        self.settled.retain(|_, table| *table != UNKNOWN);
+        self.settled_at = Some(Instant::now());
+        log.change_report(|report| report.tables.clone_from(&self.settled)).await.map(drop)
+    }
+}

@@ -1,0 +1,260 @@
+//! Keeps the tables of a target equal to views and stored tables (decision 198).
+//!
+//! Each round chooses one LSN, and sends for every table the rows of the keys that have changed up to it. A changelog does that
+//! for each step of its view. It parks nothing, and never sends the same state of a key twice.
+//!
+//! Invariant: at a commit, all tables that have been loaded are at the same LSN.
+
+mod changes;
+mod load;
+mod send;
+mod verify;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use daybook_connector_api::sink::TargetGroup;
+use daybook_connector_statements::sink::SinkState;
+use daybook_handle::ShardClient;
+use daybook_types::Lsn;
+use daybook_view::{KeyedView, LaterKeys, SnapshotError, ViewHandle};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::sync::{mpsc, watch};
+
+use self::load::Load;
+pub(crate) use self::verify::VerifyRequest;
+use crate::copies::CapturedTopics;
+use crate::fault::Fault;
+use crate::progress::Basis;
+use crate::table_progress::LoadState;
+use crate::writer::{Connection, TargetWriter};
+
+/// How often a view that is being built is asked again.
+const VIEW_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a busy sink counts the values that its tables could not hold.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
+struct Upserts {
+    writer: TargetWriter,
+    shard: ShardClient,
+    /// In the order of the connection's tables.
+    tables: Vec<Table>,
+    /// Their indexes, in the order in which they are written.
+    order: Vec<usize>,
+    /// The tables whose load has not ended.
+    unloaded: BTreeSet<usize>,
+    scratch: PathBuf,
+    /// Whether a load also sends the rows that the target already has.
+    writes_all: bool,
+    /// Until the first round: the LSNs from which earlier connections can have left rows in the target.
+    sent_earlier: Option<[Lsn; 2]>,
+    /// The rows of the input with values that did not fit, and when they were counted.
+    unfit_rows: Option<(u64, Instant)>,
+}
+
+struct Table {
+    view: KeyedView,
+    captured: CapturedTopics,
+    progress: watch::Receiver<Lsn>,
+    /// Its changes up to here were sent. `None` until its load begins. An unchanged table stays at an earlier LSN than
+    /// the sink.
+    sent_up_to: Option<Lsn>,
+    /// Set while its rows are scanned.
+    load: Option<Load>,
+    /// For the lookups of one round.
+    later_keys: LaterKeys,
+}
+
+/// Waits until the view has reached `lsn`, and fails if it has failing rows.
+pub(crate) async fn check_view(view: &KeyedView, lsn: Lsn) -> Result<(), Fault> {
+    when_readable(&view.view, || view.check_failure(view.latest(lsn)?)).await
+}
+
+pub(crate) async fn run(
+    connection: Connection,
+    views: Vec<KeyedView>,
+    scratch: PathBuf,
+    requests: &mut mpsc::Receiver<VerifyRequest>,
+) -> Result<Infallible, Fault> {
+    let mut sink = Upserts::resume(connection, views, scratch).await?;
+
+    let mut request = None;
+    loop {
+        sink.tables.iter_mut().for_each(|table| table.progress.mark_unchanged());
+        let has_read = sink.round().await?;
+        sink.handle_erasures().await?;
+
+        if let Some(request) = request.take().or_else(|| requests.try_recv().ok()) {
+            sink.answer(request).await?;
+        } else if has_read {
+            sink.writer.pace().await;
+        } else {
+            let mut changes = FuturesUnordered::from_iter(sink.tables.iter_mut().map(|table| table.progress.changed()));
+            let input = async {
+                tokio::select! {
+                    Some(_) = changes.next() => {}
+                    received = requests.recv() => request = received,
+                }
+            };
+            sink.writer.idle(input).await?;
+        }
+    }
+}
+
+impl Upserts {
+    async fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
+        let bases = Vec::from_iter(views.iter().map(|view| basis_of(view, &connection)));
+        let writer = TargetWriter::resume_upserts(connection, &bases).await?;
+        let TargetWriter { connection, progress, position, .. } = &writer;
+
+        let mut tables = Vec::new();
+        let mut unloaded = BTreeSet::new();
+        for (index, mut view) in views.into_iter().enumerate() {
+            let stored = writer.tables.get(&connection.tables[index].id);
+            if stored.load != LoadState::Complete {
+                unloaded.insert(index);
+            }
+            if connection.target.delivery().needs_every_change {
+                view.read_every_step();
+            }
+
+            tables.push(Table {
+                captured: CapturedTopics::of(&view, connection.tables.len() > 1),
+                progress: view.view.lsn(),
+                view,
+                sent_up_to: stored.load.can_continue().then_some(stored.lsn.max(position.lsn)),
+                load: None,
+                later_keys: LaterKeys::default(),
+            });
+        }
+
+        Ok(Self {
+            shard: connection.log.shard.clone(),
+            order: write_order(&*connection.target, tables.len()),
+            sent_earlier: Some([progress.sent_before.unwrap_or(progress.sent), progress.sent]),
+            writer,
+            tables,
+            unloaded,
+            scratch,
+            writes_all: false,
+            unfit_rows: None,
+        })
+    }
+
+    /// Sends changes and loads, and commits if that is due. Returns whether there was anything to read.
+    async fn round(&mut self) -> Result<bool, Fault> {
+        let lsn = self.next_lsn().await?;
+        self.writer.read_requests().await?;
+
+        let changes = self.read_changes(lsn).await?;
+        if changes.gaps.iter().any(|(table, _)| self.writer.has_uncommitted_writes(*table)) {
+            self.writer.commit().await?;
+        }
+        let has_changes = self.send_changes(changes).await?;
+        let has_loaded = self.load_tables().await?;
+
+        // A new connection can have found the end of a load, which the log does not know yet.
+        let lacks_commit = self.unloaded.is_empty() && self.writer.progress.committed.is_none();
+        let has_read = has_changes || has_loaded || lacks_commit;
+        self.report_state().await?;
+        self.writer.end_round(has_read).await?;
+        Ok(has_read || self.writer.is_awaited())
+    }
+
+    /// Confirms the erasures whose rows the target no longer has.
+    ///
+    /// An erasure gives a view a new state. That has already caused a load, which has corrected the target and the parked rows.
+    async fn handle_erasures(&mut self) -> Result<(), Fault> {
+        let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
+        // Outside this cluster, a target can still have the earlier version of a parked row.
+        if !self.writer.parking.is_empty() && due.rule(&self.shard).is_none() {
+            return Ok(());
+        }
+        self.writer.commit().await?;
+
+        let rule = due.rule(&self.shard);
+        if rule.is_some() {
+            self.writes_all = true;
+            self.load_again(self.order.clone()).await?;
+            self.writes_all = false;
+        }
+
+        self.writer.save().await?;
+        due.propose(&self.shard, rule).await;
+        Ok(())
+    }
+
+    async fn report_state(&mut self) -> Result<(), Fault> {
+        if let Some(table) = self.order.iter().find(|table| self.unloaded.contains(table)) {
+            let reason = format!(
+                "\"{}\" does not have all its rows yet, and the other tables continue without it; daybook.source_tables or \
+                 daybook.views shows its progress",
+                self.tables[*table].view.view.name()
+            );
+            return self.writer.report(SinkState::Waiting, Some(reason)).await;
+        }
+
+        self.unfit_rows.take_if(|(rows, counted)| *rows > 0 || counted.elapsed() >= COUNT_INTERVAL);
+        let count = || self.tables.iter().map(|table| table.view.view.unfit_value_count()).sum();
+        let (unfit, _) = *self.unfit_rows.get_or_insert_with(|| (count(), Instant::now()));
+        let remark = (unfit > 0).then(|| {
+            format!(
+                "the target lacks values of the input that do not fit their columns in Daybook (rows: {unfit}); a query of \
+                 the input has a notice with the details"
+            )
+        });
+        self.writer.report(SinkState::Running, remark).await
+    }
+
+    fn id(&self, table: usize) -> &str {
+        &self.writer.connection.tables[table].id
+    }
+}
+
+/// Puts each table after those that it refers to, unless they form a cycle.
+fn write_order(target: &dyn TargetGroup, tables: usize) -> Vec<usize> {
+    let mut order = Vec::new();
+    let mut visited = BTreeSet::new();
+
+    // Each table on the path has the references that remain to be followed. The start refers to all tables.
+    let mut path = vec![(None, Vec::from_iter((0..tables).rev()))];
+    while let Some((table, references)) = path.last_mut() {
+        match references.pop() {
+            Some(next) if visited.insert(next) => path.push((Some(next), target.referenced_tables(next))),
+            Some(_) => {}
+            None => {
+                order.extend(*table);
+                path.pop();
+            }
+        }
+    }
+    order
+}
+
+/// Includes the option `format`, because unchanged rows would otherwise keep the earlier one.
+fn basis_of(view: &KeyedView, connection: &Connection) -> Basis {
+    let format = connection.options.text("format").unwrap_or_default();
+    let input = xxhash_rust::xxh3::xxh3_64_with_seed(format.as_bytes(), view.identity());
+    Basis { input, reloads: connection.reloads }
+}
+
+/// Repeats `read` until `view` has reached what it needs.
+pub(crate) async fn when_readable<T>(
+    view: &ViewHandle,
+    mut read: impl FnMut() -> Result<T, SnapshotError>,
+) -> Result<T, Fault> {
+    let mut progress: Option<watch::Receiver<Lsn>> = None;
+    loop {
+        match (read(), &mut progress) {
+            // This also wakes an idle view, which advances only on request.
+            (Err(SnapshotError::NotYet { .. }), None) => progress = Some(view.lsn()),
+            (Err(SnapshotError::NotYet { .. }), Some(progress)) => {
+                let _ = tokio::time::timeout(VIEW_INTERVAL, progress.changed()).await;
+            }
+            (result, _) => return Ok(result?),
+        }
+    }
+}

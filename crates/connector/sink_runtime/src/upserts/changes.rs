@@ -1,0 +1,173 @@
+//! Brings all tables of a sink to one LSN: chooses that LSN, finds the keys that have changed up to it, and sends their rows.
+
+use std::collections::HashMap;
+
+use daybook_connector_api::sink::TargetError;
+use daybook_types::Lsn;
+use daybook_view::{ChangedKeys, LaterKeys, RowKey};
+
+use super::{Table, Upserts, VIEW_INTERVAL, basis_of, when_readable};
+use crate::copies::check_complete;
+use crate::fault::Fault;
+
+/// The input of one round.
+pub(super) struct Changes {
+    lsn: Lsn,
+    /// With their tables, in the order in which they are sent.
+    steps: Vec<(usize, ChangedKeys)>,
+    /// The tables that no longer have the changes that the target lacks, each with the cause.
+    pub gaps: Vec<(usize, String)>,
+}
+
+/// The LSN of a round, and the tables that can have changed up to it. All of these can be read there.
+pub(super) struct CommonLsn {
+    lsn: Lsn,
+    is_changed: Vec<bool>,
+}
+
+impl Upserts {
+    /// Sends the changes up to a recent LSN, without a commit.
+    pub(super) async fn catch_up(&mut self) -> Result<(), Fault> {
+        let lsn = self.next_lsn().await?;
+        let changes = self.read_changes(lsn).await?;
+        self.send_changes(changes).await.map(drop)
+    }
+
+    /// Chooses the latest LSN that any table has reached, and waits for the other tables.
+    pub(super) async fn next_lsn(&self) -> Result<CommonLsn, Fault> {
+        let reached = self.tables.iter().filter_map(|table| Some(table.sent_up_to?.max(table.view.view.latest())));
+        let mut lsn = reached.fold(self.writer.progress.sent.max(self.writer.position.lsn), Lsn::max);
+        if self.writer.is_awaited() {
+            lsn = lsn.max(self.shard.applied());
+        }
+
+        loop {
+            let is_changed = Vec::from_iter(self.tables.iter().map(Table::can_have_changed));
+            let changed = self.tables.iter().zip(&is_changed).filter(|(_, is_changed)| **is_changed);
+            let changed = Vec::from_iter(changed.map(|(table, _)| &table.view));
+            changed.iter().for_each(|view| view.request(lsn));
+
+            if let ([_], [only]) = (&self.tables[..], &changed[..]) {
+                return Ok(CommonLsn { lsn: when_readable(&only.view, || only.latest(lsn)).await?, is_changed });
+            }
+
+            let mut has_skipped = false;
+            for view in changed {
+                has_skipped = has_skipped || when_readable(&view.view, || view.has_skipped(lsn)).await?;
+            }
+            if !has_skipped {
+                return Ok(CommonLsn { lsn, is_changed });
+            }
+
+            // A table that is behind skips LSNs. It can still be asked to stop at one that it has not begun to read.
+            tokio::time::sleep(VIEW_INTERVAL).await;
+            lsn = lsn.max(self.shard.applied());
+        }
+    }
+
+    /// Finds the changed keys of all tables, and adds the parked keys that are due.
+    pub(super) async fn read_changes(&mut self, CommonLsn { lsn, is_changed }: CommonLsn) -> Result<Changes, Fault> {
+        let mut due = HashMap::<String, Vec<RowKey>>::new();
+        for (table, key) in self.writer.parking.due().iter().filter_map(|row| row.as_upsert()) {
+            due.entry(table.to_owned()).or_default().push(key.clone());
+        }
+
+        let mut changes = Changes { lsn, steps: Vec::new(), gaps: Vec::new() };
+        for table in self.order.clone() {
+            let due = due.remove(self.id(table)).unwrap_or_default();
+            let is_needed = is_changed[table] || !due.is_empty();
+            let Some(after) = self.tables[table].sent_up_to.filter(|_| is_needed) else { continue };
+
+            let mut steps = match self.changed_keys(table, after, if is_changed[table] { lsn } else { after }).await {
+                Err(Fault::Gap(cause)) => {
+                    changes.gaps.push((table, cause));
+                    continue;
+                }
+                steps => steps?,
+            };
+            if let Some(last) = steps.last_mut() {
+                last.keys.extend(due.into_iter().map(|key| (key, 0)));
+                // A changelog reads up to the latest step at which its view has no failing rows.
+                if self.tables[table].view.is_changelog() {
+                    changes.lsn = last.lsn;
+                }
+            }
+            changes.steps.extend(steps.into_iter().map(|step| (table, step)));
+        }
+        self.sent_earlier = None;
+
+        let started = self.tables.iter().filter(|table| table.sent_up_to.is_some());
+        check_complete(&Vec::from_iter(started.map(|table| &table.captured)), &self.shard, lsn)?;
+        if self.writer.connection.target.delivery().needs_every_change {
+            changes.steps.sort_by_key(|(_, step)| step.lsn);
+        }
+        Ok(changes)
+    }
+
+    /// Sends the steps, and schedules loads for the tables with gaps. Returns whether there was anything to read.
+    pub(super) async fn send_changes(&mut self, Changes { lsn, steps, gaps }: Changes) -> Result<bool, Fault> {
+        for (table, cause) in gaps {
+            self.handle_gap(table, cause)?;
+        }
+
+        // One entry then announces all steps.
+        if !steps.iter().all(|(_, step)| step.is_empty()) {
+            steps.iter().for_each(|(_, step)| self.writer.progress.note_sent(step.lsn));
+        }
+
+        let has_read = steps.iter().any(|(_, step)| step.has_steps || !step.keys.is_empty());
+        let mut steps = steps.into_iter().peekable();
+        while let Some((table, step)) = steps.next() {
+            let reached = step.lsn;
+            self.send_step(table, step).await?;
+            self.tables[table].sent_up_to = Some(reached);
+
+            let ends_lsn = steps.peek().is_some_and(|(_, next)| next.lsn > reached);
+            if ends_lsn && reached > self.writer.position.lsn && self.writer.is_full() {
+                self.writer.position.lsn = reached;
+                self.writer.commit().await?;
+            }
+        }
+
+        self.tables.iter_mut().for_each(|table| table.later_keys = LaterKeys::default());
+        self.writer.position.lsn = lsn;
+        Ok(has_read)
+    }
+
+    async fn changed_keys(&mut self, table: usize, after: Lsn, lsn: Lsn) -> Result<Vec<ChangedKeys>, Fault> {
+        let basis = self.writer.tables.get(self.id(table)).basis;
+        let sent = self.sent_earlier.unwrap_or([after; 2]);
+        let view = &mut self.tables[table].view;
+        let steps = when_readable(&view.view.clone(), || view.changed_keys(after, lsn, sent)).await?;
+
+        let connection = &self.writer.connection;
+        if basis != Some(basis_of(view, connection)) && !connection.target.delivery().skips_load {
+            return Err(Fault::Gap("the view was computed from other records".to_owned()));
+        }
+        Ok(steps)
+    }
+
+    fn handle_gap(&mut self, table: usize, cause: String) -> Result<(), Fault> {
+        if self.writer.connection.target.delivery().skips_load {
+            return Err(TargetError::Invalid(format!(
+                "changes that the sink has not sent are no longer available: {cause}; send all current rows with ALTER \
+                 SINK … RELOAD, or drop the sink and create it again to continue without those changes"
+            ))
+            .into());
+        }
+        // Another load is running, so these writes cannot be committed. The next connection begins without them.
+        if self.writer.has_uncommitted_writes(table) || self.tables[table].load.is_some() {
+            return Err(Fault::Gap(cause));
+        }
+
+        tracing::info!(sink = self.writer.connection.log.name, cause, "sink loads its target again");
+        self.require_load(table);
+        Ok(())
+    }
+}
+
+impl Table {
+    fn can_have_changed(&self) -> bool {
+        self.sent_up_to.is_some_and(|lsn| !self.view.is_unchanged_after(lsn))
+    }
+}

@@ -1,0 +1,148 @@
+//! Compares a target with its input. The sink writes nothing while it compares a table, so both are at the same LSN.
+
+use daybook_connector_api::sink::{Contents, TargetError};
+use daybook_connector_statements::sink::Verification;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::Lsn;
+use daybook_view::KeyRows;
+use tokio::sync::oneshot;
+
+use super::send::{CheckedRows, distinct};
+use super::{Upserts, when_readable};
+use crate::fault::Fault;
+use crate::parking::shortened;
+use crate::table_progress::ONLY_TABLE;
+use crate::target_rows::{Comparison, TargetRows, expected_rows};
+
+const EXAMPLES_MAX: usize = 10;
+const UNREADABLE: &str = "the rows of this kind of target cannot be read back";
+const UNWRITABLE: &[u8] = b"a row that cannot be written; see daybook.parked_rows";
+
+pub(crate) struct VerifyRequest {
+    pub repairs: bool,
+    pub answer: oneshot::Sender<Result<Verification, SqlError>>,
+}
+
+/// The comparison of one table.
+struct Comparing<'v> {
+    table: usize,
+    lsn: Lsn,
+    /// The rows of the target that were not compared yet.
+    stored: TargetRows,
+    /// Begins each example.
+    prefix: String,
+    found: &'v mut Verification,
+}
+
+impl Upserts {
+    pub(super) async fn answer(&mut self, VerifyRequest { repairs, answer }: VerifyRequest) -> Result<(), Fault> {
+        let result = if answer.is_closed() || (0..self.tables.len()).any(|table| self.contents(table).is_err()) {
+            Err(SqlError::unsupported(UNREADABLE).with_hint("ALTER SINK … RELOAD sends all rows again"))
+        } else if !self.unloaded.is_empty() {
+            Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "the sink has not loaded all its tables")
+                .with_hint("try again when daybook.sinks shows it as running"))
+        } else {
+            Ok(self.verify(repairs).await?)
+        };
+
+        // The caller may have given up.
+        let _ = answer.send(result);
+        Ok(())
+    }
+
+    async fn verify(&mut self, repairs: bool) -> Result<Verification, Fault> {
+        let differences = |found: &Verification| found.missing + found.different + found.extra;
+        let mut found = Verification::default();
+        let mut different_tables = Vec::new();
+        for table in 0..self.tables.len() {
+            let earlier = differences(&found);
+            self.round().await?;
+            self.compare(table, &mut found).await?;
+            different_tables.extend((differences(&found) > earlier).then_some(table));
+        }
+
+        if repairs && !different_tables.is_empty() {
+            self.load_again(different_tables).await?;
+            found.repaired = differences(&found).saturating_sub(self.writer.parking.rows().count() as u64);
+        }
+        Ok(found)
+    }
+
+    async fn compare(&mut self, table: usize, found: &mut Verification) -> Result<(), Fault> {
+        let view = self.tables[table].view.view.clone();
+        let lsn = self.tables[table].sent_up_to.ok_or(Fault::Incomplete)?;
+        let snapshot = when_readable(&view, || view.scan(lsn)).await?;
+        self.writer.commit().await?;
+        self.writer.save().await?;
+        found.lsn = self.writer.position.lsn;
+
+        let scratch = self.scratch.clone();
+        let stored = TargetRows::scan(self.contents(table)?, &scratch).await?;
+        let prefix = if self.id(table) == ONLY_TABLE { String::new() } else { format!("{}: ", view.name()) };
+        let mut comparing = Comparing { table, lsn, stored, prefix, found };
+
+        for rows in snapshot {
+            let rows = rows?;
+            comparing.found.rows += rows.num_rows() as u64;
+            if let Some(rows) = self.tables[table].view.scanned(&rows) {
+                self.compare_rows(&mut comparing, rows).await?;
+                continue;
+            }
+
+            let mut keys = distinct(self.writer.connection.tables[table].keys.of(&rows)?);
+            while !keys.is_empty() {
+                let rows = self.look_up(table, &keys, lsn).await?;
+                keys.drain(..rows.counts.len());
+                self.compare_rows(&mut comparing, rows).await?;
+            }
+        }
+
+        let Comparing { mut stored, prefix, found, .. } = comparing;
+        for id in stored.remaining()? {
+            found.extra += 1;
+            add_example(found, &prefix, "extra", &id?);
+        }
+        Ok(())
+    }
+
+    async fn compare_rows(&mut self, comparing: &mut Comparing<'_>, rows: KeyRows) -> Result<(), Fault> {
+        let Comparing { table, lsn, stored, prefix, found } = comparing;
+        let CheckedRows { batch, refused } = self.check_rows(*table, rows, *lsn)?;
+        let contents = self.contents(*table)?;
+
+        let mut unwritable = Vec::new();
+        for (at, row) in expected_rows(contents, &batch).await?.into_iter().enumerate() {
+            let Some(row) = row.filter(|_| !refused.contains_key(&at)) else {
+                unwritable.push(at);
+                add_example(found, prefix, "missing or different", UNWRITABLE);
+                continue;
+            };
+
+            let (count, kind) = match stored.take(&row)? {
+                Comparison::Equal | Comparison::Repeated => continue,
+                Comparison::Missing if contents.rows_expire() => continue,
+                Comparison::Different => (&mut found.different, "different"),
+                Comparison::Missing => (&mut found.missing, "missing"),
+            };
+            *count += 1;
+            add_example(found, prefix, kind, &row.id);
+        }
+
+        // The target can have an earlier version of such a row.
+        let outdated = stored.take_keys(contents, &batch, &unwritable).await?;
+        found.different += outdated;
+        found.missing += unwritable.len() as u64 - outdated;
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    fn contents(&mut self, table: usize) -> Result<&mut dyn Contents, TargetError> {
+        self.writer.connection.target.contents(table).ok_or_else(|| TargetError::invalid(UNREADABLE))
+    }
+}
+
+fn add_example(found: &mut Verification, prefix: &str, kind: &str, id: &[u8]) {
+    if found.examples.len() < EXAMPLES_MAX {
+        found.examples.push(format!("{prefix}{kind}: {}", shortened(&String::from_utf8_lossy(id))));
+    }
+}

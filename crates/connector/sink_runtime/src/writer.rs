@@ -1,0 +1,521 @@
+//! Keeps one connection to a target in step with the log: announces writes, parks refused rows, and commits.
+//!
+//! In a busy sink, one entry both confirms a commit and announces the next write.
+
+mod resume;
+mod resume_batches;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use daybook_command::{DefinitionId, NeededRecords, SinkChange};
+use daybook_connector_api::lifecycle::{Connectors, DefinitionVersions};
+use daybook_connector_api::sink::{
+    Epoch, Origin, RefusedRow, RefusedRows, SinkBatch, SinkPosition, TargetError, TargetGroup, WriteVersion,
+};
+use daybook_connector_statements::sink::{SinkOptions, SinkState};
+use daybook_handle::Definitions;
+use daybook_types::{Lsn, Offset, TopicId};
+use daybook_view::{FollowUps, RowKeys};
+use tokio::time::{Instant, sleep, sleep_until};
+use uuid::Uuid;
+
+use crate::fault::{Fault, check_owner_rights};
+use crate::parking::{Parked, Parking, RowId};
+use crate::progress::{Progress, SinkLog, to_json};
+use crate::runner::Environment;
+use crate::table_progress::{LoadState, StoredTables};
+
+/// The least time between the starts of two rounds. It limits the entries that a sink adds to the log.
+const ROUND_MIN: Duration = Duration::from_millis(10);
+/// How often an idle sink looks for requests while other entries are written.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A target that this node has claimed.
+pub(crate) struct Connection {
+    pub target: Box<dyn TargetGroup>,
+    pub log: SinkLog,
+    pub environment: Arc<Environment>,
+    pub definition: DefinitionId,
+    pub sink: Uuid,
+    pub reloads: u64,
+    pub versions: DefinitionVersions,
+    /// In the order in which the target knows them. A sink that appends has one.
+    pub tables: Vec<ClaimedTable>,
+    pub options: SinkOptions,
+    pub epoch: Epoch,
+}
+
+pub(crate) struct ClaimedTable {
+    /// Identifies the table in the progress and in parked rows.
+    pub id: String,
+    pub keys: RowKeys,
+    /// What the target had committed.
+    pub found: Option<SinkPosition>,
+    /// Whether the target had a position, even one of another sink.
+    pub had_position: bool,
+}
+
+pub(crate) struct TargetWriter {
+    pub connection: Connection,
+    pub progress: Progress,
+    /// For upserts, the progress of each table as of its last commit.
+    pub tables: StoredTables,
+    pub parking: Parking,
+    /// How far the input was written or parked.
+    pub position: SinkPosition,
+    input: Input,
+    /// What the log has.
+    saved: Progress,
+    version: WriteVersion,
+    uncommitted: Option<Uncommitted>,
+    requests: Requests,
+    round_started: Instant,
+    checked_idle: Instant,
+    /// The definitions that were last found to have the versions of this run.
+    checked_definitions: Option<Arc<Definitions>>,
+    reported: (SinkState, Option<String>),
+}
+
+/// What the sink sends.
+enum Input {
+    Upserts,
+    Records(TopicId),
+    /// The rows of a growing result. This encodes all their columns.
+    Rows(RowKeys),
+}
+
+/// The writes since the last commit.
+struct Uncommitted {
+    since: Instant,
+    rows: u64,
+    tables: BTreeSet<usize>,
+    /// The states that the loads of tables have after the commit.
+    loads: BTreeMap<usize, LoadState>,
+}
+
+/// The requests in the log, as of `seen`.
+struct Requests {
+    seen: Lsn,
+    flush: Lsn,
+    parked_edited: Lsn,
+}
+
+impl TargetWriter {
+    /// Reads from the log what users have requested: an early commit, or changes to parked rows. Call this after
+    /// choosing the LSN of a round, so that the round includes all retries that were requested before it.
+    pub async fn read_requests(&mut self) -> Result<(), Fault> {
+        self.check_owner_rights()?;
+        self.parking.end_pauses(std::time::Instant::now());
+
+        let log = &self.connection.log;
+        let applied = log.shard.applied();
+        if std::mem::replace(&mut self.requests.seen, applied) == applied {
+            return Ok(());
+        }
+
+        let stored = log.stored();
+        self.requests.flush = stored.flush_requested;
+        if std::mem::replace(&mut self.requests.parked_edited, stored.parked_edited) != stored.parked_edited {
+            self.commit().await?;
+            self.save().await?;
+            self.parking = Parking::restore(self.connection.log.shard.parked_rows(self.connection.log.name.clone()))?;
+        }
+        Ok(())
+    }
+
+    /// The erasures that the sink can handle at its position.
+    pub fn take_follow_ups(&self) -> Option<FollowUps> {
+        let Connection { environment, log, versions, .. } = &self.connection;
+        environment.views.take_follow_ups(&log.name, *versions.get(&log.name)?, self.position.lsn)
+    }
+
+    /// Whether a caller waits for a later LSN than the sink has read.
+    pub fn is_awaited(&self) -> bool {
+        self.requests.flush > self.position.lsn
+    }
+
+    pub fn batch_rows_max(&self) -> usize {
+        self.connection.target.delivery().batch_rows_max.max(1)
+    }
+
+    pub fn batch(&self, rows: RecordBatch, lsn: Lsn) -> SinkBatch {
+        SinkBatch {
+            deletes: vec![false; rows.num_rows()],
+            is_new: vec![false; rows.num_rows()],
+            rows,
+            is_parked: Vec::new(),
+            counts: Vec::new(),
+            origins: Vec::new(),
+            generation: self.progress.generation,
+            lsn,
+            version: self.version,
+        }
+    }
+
+    pub fn next_version(&mut self) -> Result<WriteVersion, Fault> {
+        self.version.0 += 1;
+        if self.version.epoch() != self.connection.epoch {
+            return Err(TargetError::unavailable("the connection has used all its versions").into());
+        }
+        Ok(self.version)
+    }
+
+    /// Writes the rows `chosen` of the batch, and parks those in `refused` and those that the target refuses.
+    pub async fn write(
+        &mut self,
+        table: usize,
+        batch: &SinkBatch,
+        chosen: &[usize],
+        refused: BTreeMap<usize, String>,
+    ) -> Result<(), Fault> {
+        for chosen in chosen.chunks(self.batch_rows_max()) {
+            self.announce(batch.lsn).await?;
+            let mut part = SinkBatch { version: self.next_version()?, ..batch.select(chosen)? };
+            if !self.parking.is_empty() || self.parking.has_changes() {
+                part.is_parked = self.row_ids(table, &part)?.iter().map(|id| self.parking.contains(id)).collect();
+                part.is_new.iter_mut().zip(&part.is_parked).for_each(|(is_new, is_parked)| *is_new &= !is_parked);
+            }
+            assert!(part.lsn <= self.saved.sent, "a row is sent only after the log has announced its LSN");
+
+            self.note_written(table, chosen.len());
+            let answer = self.connection.target.write(table, &part).await?;
+            self.park_refused(answer)?;
+        }
+
+        // A target that never waits must not keep the sink from being stopped.
+        tokio::task::yield_now().await;
+        self.park(table, batch, refused)
+    }
+
+    /// Writes appends in their order. A row is parked instead if an earlier row with its key is.
+    pub async fn append(
+        &mut self,
+        rows: &RecordBatch,
+        origins: &[Origin],
+        lsn: Lsn,
+        is_retry: bool,
+    ) -> Result<(), Fault> {
+        let rows_max = self.batch_rows_max();
+        // The rows that are parked when a retry begins are later than those of the retry.
+        let ignored = if is_retry { self.parking.blocked_keys() } else { Default::default() };
+
+        for (number, origins) in origins.chunks(rows_max).enumerate() {
+            let batch = self.batch(rows.slice(number * rows_max, origins.len()), lsn);
+            let batch = SinkBatch { origins: origins.to_vec(), ..batch };
+
+            let blocked = &self.parking.blocked_keys() - &ignored;
+            let keys = if blocked.is_empty() { vec![None; origins.len()] } else { self.order_keys(&batch)? };
+            let (waiting, chosen): (Vec<_>, Vec<_>) =
+                (0..origins.len()).partition(|row| keys[*row].is_some_and(|key| blocked.contains(&key)));
+            self.write(
+                0,
+                &batch,
+                &chosen,
+                waiting.into_iter().map(|row| (row, RefusedRow::WAITING.to_owned())).collect(),
+            )
+            .await?;
+            // The next batch must know which keys are parked.
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the target has written or refused all rows.
+    pub async fn flush(&mut self) -> Result<(), Fault> {
+        if self.uncommitted.is_none() {
+            return Ok(());
+        }
+        let answer = self.connection.target.flush().await?;
+        self.park_refused(answer)
+    }
+
+    pub fn has_uncommitted_writes(&self, table: usize) -> bool {
+        self.uncommitted.as_ref().is_some_and(|writes| writes.tables.contains(&table))
+    }
+
+    /// Whether a sink that sends each step should commit before the next one. A fault repeats all uncommitted steps.
+    pub fn is_full(&self) -> bool {
+        let target = &self.connection.target;
+        let has_batch = self.uncommitted.as_ref().is_some_and(|writes| writes.rows >= self.batch_rows_max() as u64);
+        target.is_full() || has_batch && target.delivery().needs_every_change
+    }
+
+    /// Makes a commit of `table` necessary.
+    pub fn note_written(&mut self, table: usize, rows: usize) {
+        self.writes_to(table).rows += rows as u64;
+    }
+
+    /// Records the state that the load of `table` has if the next commit succeeds.
+    pub fn note_load(&mut self, table: usize, state: LoadState) {
+        self.writes_to(table).loads.insert(table, state);
+    }
+
+    /// Records that `table` must be loaded. Until that is done, the sink has no position for which a user can wait.
+    pub fn require_load(&mut self, table: usize) {
+        assert!(!self.has_uncommitted_writes(table), "a load begins after a commit of its table");
+        self.tables.change(&self.connection.tables[table].id).load = LoadState::Required;
+        if let Some(committed) = self.progress.committed.take() {
+            self.progress.begin_generation(self.connection.epoch);
+            self.progress.partial = Some(committed);
+        }
+    }
+
+    fn writes_to(&mut self, table: usize) -> &mut Uncommitted {
+        let begin = || Uncommitted { since: Instant::now(), rows: 0, tables: BTreeSet::new(), loads: BTreeMap::new() };
+        let writes = self.uncommitted.get_or_insert_with(begin);
+        writes.tables.insert(table);
+        writes
+    }
+
+    fn park_refused(&mut self, answer: Vec<RefusedRows>) -> Result<(), Fault> {
+        for RefusedRows { table, batch, rows } in answer {
+            let count = batch.deletes.len();
+            if let Some(refusal) = rows.iter().find(|refusal| refusal.row >= count) {
+                let problem = format!("the target has refused row {} of a batch of {count} rows", refusal.row);
+                return Err(TargetError::Invalid(problem).into());
+            }
+
+            let writes = self.writes_to(table);
+            writes.rows = writes.rows.saturating_sub(rows.len() as u64);
+            let reasons = rows.iter().map(|refusal| (refusal.row, self.connection.options.redact(&refusal.reason)));
+            self.park(table, &batch, reasons.collect())?;
+        }
+        Ok(())
+    }
+
+    fn park(&mut self, table: usize, batch: &SinkBatch, refused: BTreeMap<usize, String>) -> Result<(), Fault> {
+        if refused.is_empty() {
+            return Ok(());
+        }
+
+        let batch = batch.select(&Vec::from_iter(refused.keys().copied()))?;
+        let ids = self.row_ids(table, &batch)?;
+        let order_keys = self.order_keys(&batch)?;
+        let json = batch.json().ok();
+        let time = self.connection.log.shard.now();
+
+        for (row, (id, reason)) in ids.into_iter().zip(refused.into_values()).enumerate() {
+            let parked = Parked {
+                row: id,
+                order_key: order_keys[row],
+                is_waiting: reason == RefusedRow::WAITING,
+                is_delete: batch.deletes[row],
+                lsn: batch.lsn,
+                time,
+                shown: json.as_ref().and_then(|json| json.object(row).ok()).unwrap_or_else(|| "{}".to_owned()),
+                reason,
+            };
+            self.parking.park(parked, &mut self.progress.last_parked_id)?;
+        }
+        Ok(())
+    }
+
+    fn row_ids(&self, table: usize, batch: &SinkBatch) -> Result<Vec<RowId>, Fault> {
+        let ClaimedTable { id, keys, .. } = &self.connection.tables[table];
+        let origins = batch.origins.iter().copied();
+        Ok(match &self.input {
+            Input::Upserts => keys.of(&batch.rows)?.into_iter().map(|key| RowId::upsert(id, key)).collect(),
+            Input::Records(_) => origins.map(RowId::Append).collect(),
+            Input::Rows(all) => origins.zip(all.of(&batch.rows)?).map(|(at, row)| RowId::Computed(at, row)).collect(),
+        })
+    }
+
+    /// For each row, a hash of its key if it is an append and has one.
+    fn order_keys(&self, batch: &SinkBatch) -> Result<Vec<Option<u128>>, Fault> {
+        if self.input.is_upserts() {
+            return Ok(vec![None; batch.deletes.len()]);
+        }
+
+        let keys = &self.connection.tables[0].keys;
+        let has_key = |row| keys.columns().iter().any(|column| batch.rows.column(*column).is_valid(row));
+        let encoded = keys.of(&batch.rows)?.into_iter().enumerate();
+        Ok(encoded.map(|(row, key)| has_key(row).then(|| xxhash_rust::xxh3::xxh3_128(&key))).collect())
+    }
+
+    /// Commits if that is due. `has_read` is whether the round has consumed any input.
+    pub async fn end_round(&mut self, has_read: bool) -> Result<(), Fault> {
+        let committed = self.progress.last_commit().map(|committed| committed.lsn);
+        let is_requested = committed < Some(self.requests.flush) && !self.is_awaited();
+        if is_requested || self.commit_time().map_or(has_read, |time| time <= Instant::now()) {
+            self.commit().await?;
+        }
+
+        // Otherwise the next round stores it, with its announcement.
+        let has_written = self.saved.last_commit().is_some_and(|saved| saved.version != self.position.version);
+        let is_recent = self.progress.committed_at.0 - self.saved.committed_at.0 < REQUEST_INTERVAL.as_millis() as i64;
+        if is_requested || !has_read || !has_written || !is_recent {
+            self.save().await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the written rows and the current position in the target. For upserts, the rows that were sent must be
+    /// those at the LSN of the position.
+    pub async fn commit(&mut self) -> Result<(), Fault> {
+        self.stop_if_outdated().await;
+        self.position.sink = self.connection.sink;
+        self.position.generation = self.progress.generation;
+        if let Some(committed) = &self.progress.committed {
+            assert_not_before(&self.position, committed);
+        }
+
+        self.flush().await?;
+        if let Some(writes) = self.uncommitted.take() {
+            self.commit_writes(writes).await?;
+        }
+
+        let is_loaded = |table: &ClaimedTable| self.tables.get(&table.id).load == LoadState::Complete;
+        let is_complete = self.progress.committed.is_some() || self.connection.tables.iter().all(is_loaded);
+        self.parking.remove_delivered();
+        self.progress.delivering = None;
+        self.progress.committed = is_complete.then(|| self.position.clone());
+        self.progress.partial = (!is_complete).then(|| self.position.clone());
+        self.progress.sent = self.progress.sent.max(self.position.lsn);
+        self.progress.committed_at = self.connection.log.shard.now();
+        Ok(())
+    }
+
+    async fn commit_writes(&mut self, mut writes: Uncommitted) -> Result<(), Fault> {
+        self.position.version = self.next_version()?;
+        if self.parking.has_changes() {
+            self.progress.delivering = Some((self.position.version, self.parking.delivered()));
+            self.save().await?;
+        }
+
+        self.announce(self.position.lsn).await?;
+        assert!(self.position.lsn <= self.saved.sent, "a position is committed only after the log has announced it");
+        assert!(self.parking.is_saved(), "a refused row is in the log before the position passes it");
+
+        let position_of = |table: &usize| {
+            let load = writes.loads.get(table).unwrap_or(&self.tables.get(&self.connection.tables[*table].id).load);
+            let is_loading = self.input.is_upserts() && *load != LoadState::Complete;
+            (*table, SinkPosition { parked: self.parking.appends(), is_loading, ..self.position.clone() })
+        };
+        let positions = Vec::from_iter(writes.tables.iter().map(position_of));
+        self.connection.target.commit(&positions).await?;
+
+        self.progress.rows_written += writes.rows;
+        for table in writes.tables.into_iter().filter(|_| self.input.is_upserts()) {
+            let stored = self.tables.change(&self.connection.tables[table].id);
+            stored.version = self.position.version;
+            stored.lsn = self.position.lsn;
+            if let Some(load) = writes.loads.remove(&table) {
+                stored.load = load;
+            }
+        }
+        Ok(())
+    }
+
+    /// The entry also makes all earlier ones durable, so no row is sent that a power failure could remove from the log.
+    async fn announce(&mut self, lsn: Lsn) -> Result<(), Fault> {
+        self.check_owner_rights()?;
+        self.stop_if_outdated().await;
+        self.progress.note_sent(lsn);
+        if lsn > self.saved.sent { self.save().await } else { Ok(()) }
+    }
+
+    /// Call this after reading rows, and before sending them.
+    fn check_owner_rights(&self) -> Result<(), Fault> {
+        check_owner_rights(self.connection.environment.views.owner_verdict(self.connection.definition))
+    }
+
+    /// A row from after `PAUSE` or `ADD COLUMN` belongs to the next run. The supervisor is about to end this one.
+    async fn stop_if_outdated(&mut self) {
+        let Connection { environment, log, versions, .. } = &self.connection;
+        loop {
+            let definitions = log.shard.definitions();
+            let is_checked =
+                self.checked_definitions.as_ref().is_some_and(|checked| Arc::ptr_eq(checked, &definitions));
+            if is_checked || environment.versions_of(&log.name, &definitions) == *versions {
+                self.checked_definitions = Some(definitions);
+                return;
+            }
+            // A new table can be dropped again before the supervisor has seen it.
+            sleep(REQUEST_INTERVAL).await;
+        }
+    }
+
+    pub async fn save(&mut self) -> Result<(), Fault> {
+        self.progress.tables = self.tables.recent().clone();
+        let parked = self.parking.take_changes();
+        if parked.is_empty() && self.saved == self.progress {
+            return Ok(());
+        }
+
+        let epoch = self.connection.epoch.0;
+        let progress = to_json(&self.progress);
+        self.connection.log.update(SinkChange::Advance { epoch, progress, needed: self.needed(), parked }).await?;
+        self.saved = self.progress.clone();
+        self.tables.settle(&self.connection.log).await
+    }
+
+    fn needed(&self) -> Option<NeededRecords> {
+        let Input::Records(topic) = self.input else { return None };
+        let mut from = Vec::from_iter(self.progress.committed.as_ref()?.offsets.iter().copied().map(Offset));
+        for origin in self.parking.origins() {
+            if let Some(first) = from.get_mut(origin.partition.0 as usize) {
+                *first = origin.offset.min(*first);
+            }
+        }
+        Some(NeededRecords { topic, from })
+    }
+
+    pub async fn report(&mut self, state: SinkState, remark: Option<String>) -> Result<(), Fault> {
+        let earlier = std::mem::replace(&mut self.reported, (state, remark.clone()));
+        if earlier != self.reported && self.connection.log.report(state, remark).await? && earlier.0 != state {
+            tracing::info!(sink = self.connection.log.name, state = state.name(), "sink has changed its state");
+        }
+        Ok(())
+    }
+
+    /// Lets changes collect before the next round, for longer if the target commits rarely.
+    pub async fn pace(&mut self) {
+        let round = (self.connection.target.commit_interval() / 100).clamp(ROUND_MIN, IDLE_INTERVAL / 4);
+        sleep_until(self.round_started + round).await;
+        self.round_started = Instant::now();
+    }
+
+    /// Waits for `input`, for a possible request, or until a commit is due.
+    pub async fn idle(&mut self, input: impl Future) -> Result<(), Fault> {
+        if self.uncommitted.is_none() && self.checked_idle.elapsed() >= IDLE_INTERVAL {
+            self.connection.target.check_idle().await?;
+            self.checked_idle = Instant::now();
+        }
+
+        let request = async {
+            sleep(REQUEST_INTERVAL).await;
+            self.connection.log.shard.wait_applied(self.requests.seen.next()).await;
+        };
+        tokio::select! {
+            _ = input => {}
+            () = request => {}
+            () = sleep_until(self.commit_time().unwrap_or(self.checked_idle + IDLE_INTERVAL)) => {}
+        }
+        self.pace().await;
+        Ok(())
+    }
+
+    fn commit_time(&self) -> Option<Instant> {
+        self.uncommitted.as_ref().map(|writes| writes.since + self.connection.target.commit_interval())
+    }
+}
+
+impl Input {
+    fn is_upserts(&self) -> bool {
+        matches!(self, Self::Upserts)
+    }
+}
+
+fn assert_not_before(next: &SinkPosition, committed: &SinkPosition) {
+    assert!(next.generation == committed.generation, "a new generation has no committed position");
+    assert!(next.lsn >= committed.lsn, "the committed LSN of a sink never goes back");
+    assert!(next.version >= committed.version, "the committed version of a sink never goes back");
+
+    let has_all_partitions = next.offsets.len() >= committed.offsets.len();
+    let has_no_earlier_offset = next.offsets.iter().zip(&committed.offsets).all(|(next, committed)| next >= committed);
+    assert!(has_all_partitions && has_no_earlier_offset, "the committed offsets of a sink never go back");
+}

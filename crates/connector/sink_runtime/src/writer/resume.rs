@@ -1,0 +1,173 @@
+//! Finds where a new connection continues, from the progress in the log and the positions in the target.
+
+use std::collections::BTreeSet;
+
+use daybook_connector_api::sink::{Origin, ParkedAppend, SinkPosition, TargetError, WriteVersion};
+use daybook_connector_statements::sink::SinkState;
+use daybook_handle::{Cut, StoredSink};
+use daybook_types::{Lsn, TopicId};
+use tokio::time::Instant;
+
+use super::{Connection, Input, Requests, TargetWriter};
+use crate::fault::Fault;
+use crate::parking::{Parked, Parking, RowId};
+use crate::progress::{Basis, Progress, from_json};
+use crate::records::stable_end;
+use crate::table_progress::{LoadState, StoredTables};
+
+impl TargetWriter {
+    /// Continues at the offsets that the target has.
+    pub async fn resume_appends(connection: Connection, topic: TopicId) -> Result<Self, Fault> {
+        let stored = connection.log.stored();
+        let mut writer = Self::new(connection, &stored, Input::Records(topic))?;
+        let Self { connection, progress, .. } = &mut writer;
+
+        let stores_position = connection.target.delivery().stores_position;
+        let mut found = if stores_position { connection.tables[0].found.take() } else { progress.committed.clone() };
+        let parked_in_target = found.as_mut().map(|found| std::mem::take(&mut found.parked)).unwrap_or_default();
+
+        let basis = Some(Basis { input: xxhash_rust::xxh3::xxh3_64(topic.as_bytes()), reloads: connection.reloads });
+        let mut lost_rows = Vec::new();
+        let mut position = SinkPosition::default();
+        if progress.basis == basis {
+            let generation = progress.generation;
+            let known = progress.committed.as_ref().map(|committed| committed.offsets.clone()).unwrap_or_default();
+            position = progress.resume_appends(found.as_ref(), stored.restored_ends.as_deref(), connection.epoch);
+            if progress.generation != generation {
+                lost_rows = progress.find_lost_rows(parked_in_target, &known);
+                position.offsets.clone_from(&progress.start);
+            }
+        } else {
+            progress.begin_generation(connection.epoch);
+            if progress.basis.is_none() && connection.reloads == 0 && connection.target.delivery().skips_load {
+                position.offsets = ends_at_creation(connection, topic);
+            }
+        }
+
+        check_offsets(&position.offsets, &connection.log.shard.cut_of(&[topic]))?;
+        position.sink = connection.sink;
+        position.generation = progress.generation;
+        progress.epoch = connection.epoch;
+        progress.basis = basis;
+        progress.committed = Some(position.clone());
+
+        writer.position = position;
+        writer.settle_parked(found.map(|found| found.version).unwrap_or_default());
+        writer.park_lost_rows(lost_rows)?;
+        writer.save().await?;
+        Ok(writer)
+    }
+
+    /// Decides for each table whether it continues or needs a load. `bases` has what their rows come from now.
+    pub async fn resume_upserts(connection: Connection, bases: &[Basis]) -> Result<Self, Fault> {
+        let stored = connection.log.stored();
+        let delivery = connection.target.delivery();
+        let mut writer = Self::new(connection, &stored, Input::Upserts)?;
+        writer.position = writer.progress.last_commit().cloned().unwrap_or_default();
+
+        let mut unloaded = Vec::new();
+        for (index, (table, basis)) in writer.connection.tables.iter().zip(bases).enumerate() {
+            let known = writer.tables.change(&table.id);
+            let has_same_rows = match known.basis {
+                Some(earlier) if delivery.skips_load && known.load == LoadState::Complete => {
+                    earlier.reloads == basis.reloads
+                }
+                earlier => earlier == Some(*basis) && stored.restored_ends.is_none(),
+            };
+            let found = table.found.as_ref().filter(|found| !writer.progress.is_behind(found));
+            let has_its_commits = !delivery.stores_position || found.is_some_and(|found| known.continue_at(found));
+
+            if !has_same_rows || !has_its_commits || !known.load.can_continue() {
+                unloaded.push(index);
+            }
+        }
+
+        if writer.progress.last_commit().is_none() {
+            writer.progress.begin_generation(writer.connection.epoch);
+        }
+        unloaded.into_iter().for_each(|table| writer.require_load(table));
+        writer.progress.epoch = writer.connection.epoch;
+        writer.forget_other_tables();
+
+        // A commit can have reached only some tables. A row that stays parked is sent again soon.
+        let versions = writer.connection.tables.iter().map(|table| writer.tables.get(&table.id).version);
+        writer.settle_parked(versions.min().unwrap_or_default());
+        writer.save().await?;
+        Ok(writer)
+    }
+
+    pub(super) fn new(connection: Connection, stored: &StoredSink, input: Input) -> Result<Self, Fault> {
+        Ok(Self {
+            parking: Parking::restore(connection.log.shard.parked_rows(connection.log.name.clone()))?,
+            version: WriteVersion::start_of(connection.epoch),
+            connection,
+            progress: from_json(&stored.progress)?,
+            tables: if input.is_upserts() { StoredTables::read(stored)? } else { StoredTables::default() },
+            position: SinkPosition::default(),
+            input,
+            saved: Progress::default(),
+            uncommitted: None,
+            requests: Requests { seen: Lsn(0), flush: stored.flush_requested, parked_edited: stored.parked_edited },
+            round_started: Instant::now(),
+            checked_idle: Instant::now(),
+            checked_definitions: None,
+            reported: (SinkState::Starting, None),
+        })
+    }
+
+    /// A table that has left the sink misses changes, so it needs a load if it returns.
+    fn forget_other_tables(&mut self) {
+        let current = BTreeSet::from_iter(self.connection.tables.iter().map(|table| table.id.as_str()));
+        self.tables.keep_only(&current);
+        self.parking.deliver_where(|_, parked| parked.row.table().is_some_and(|table| !current.contains(table)));
+    }
+
+    /// Parks the rows again that the log has forgotten in a restore.
+    fn park_lost_rows(&mut self, rows: Vec<ParkedAppend>) -> Result<(), Fault> {
+        let shard = &self.connection.log.shard;
+        for row in rows {
+            if !self.parking.contains(&RowId::Append(row.origin)) {
+                self.parking
+                    .park(Parked::lost(row, shard.applied(), shard.now()), &mut self.progress.last_parked_id)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the parked rows that the target's last commit has delivered, and the appends that will be read again.
+    pub(super) fn settle_parked(&mut self, committed: WriteVersion) {
+        let (_, delivered) =
+            self.progress.delivering.take().filter(|(version, _)| *version <= committed).unwrap_or_default();
+        let offsets = &self.position.offsets;
+        let is_ahead =
+            |origin: Origin| offsets.get(origin.partition.0 as usize).is_none_or(|next| origin.offset.0 >= *next);
+
+        self.parking.deliver_where(|id, parked| {
+            delivered.binary_search(&id).is_ok() || parked.origin().map_or(!self.input.is_upserts(), is_ahead)
+        });
+        self.parking.remove_delivered();
+    }
+}
+
+/// The end offsets of `topic` when the sink was created, or the current ones if the log no longer knows those.
+fn ends_at_creation(connection: &Connection, topic: TopicId) -> Vec<i64> {
+    let shard = &connection.log.shard;
+    let cut = shard.cut_at(connection.log.created).unwrap_or_else(|| shard.cut_of(&[topic]));
+    cut.of_topic(topic).map(|(_, cut)| stable_end(cut).0).collect()
+}
+
+/// A sink that continued after the end of a partition would skip its next records.
+fn check_offsets(offsets: &[i64], cut: &Cut) -> Result<(), TargetError> {
+    let ends = Vec::from_iter(cut.partitions().map(|(_, cut)| cut.end.0));
+    let is_within =
+        offsets.len() <= ends.len() && offsets.iter().zip(&ends).all(|(next, end)| (0..=*end).contains(next));
+
+    // A deleted topic has no partitions, and is reported when it is read.
+    if is_within || ends.is_empty() {
+        return Ok(());
+    }
+    Err(TargetError::Invalid(format!(
+        "the position in the target has the offsets {offsets:?}, but the topic ends at {ends:?}; correct the position, \
+         or send all records again with ALTER SINK … RELOAD"
+    )))
+}

@@ -1,0 +1,116 @@
+//! The requests of a receiver, and the pages in which the index store is transferred and stored.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use daybook_kv::{Op, Space};
+use daybook_types::codec::{Codec, DecodeError, Reader, Writer};
+use xxhash_rust::xxh3::xxh3_128;
+
+const FORMAT_VERSION: u8 = 1;
+/// Size of a page of the index store, and of one read from a file.
+pub(crate) const CHUNK_BYTES: u64 = 1024 * 1024;
+/// The most that one request compares.
+pub(crate) const HASH_BYTES_MAX: u64 = 16 * CHUNK_BYTES;
+/// The largest size of an answer. An answer exceeds 1 MiB by at most one entry of the index store.
+pub const ANSWER_BYTES_MAX: usize = daybook_kv::WHOLE_VALUE_BYTES_MAX + 2 * CHUNK_BYTES as usize;
+
+/// Identifies a pinned checkpoint. Random, so that it is not valid after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Codec)]
+pub struct PinId(pub u64);
+
+impl PinId {
+    /// A request that only restarts the idle timeout.
+    pub fn keep_alive_request(self) -> Bytes {
+        Request::KeepAlive.encode(self)
+    }
+
+    pub fn release_request(self) -> Bytes {
+        Request::Release.encode(self)
+    }
+}
+
+/// `file` is a position in the checkpoint's list of files.
+#[derive(Debug, Codec)]
+pub(crate) enum Request {
+    /// A page of the index store. Pages are requested once and in order; the last one is empty.
+    #[codec(tag = 1)]
+    Page { number: u64 },
+    #[codec(tag = 2)]
+    Hash { file: u64, range: Range<u64> },
+    #[codec(tag = 3)]
+    Read { file: u64, range: Range<u64> },
+    #[codec(tag = 4)]
+    Release,
+    /// The chunk list of a file that is only in the bucket; empty for any other file.
+    #[codec(tag = 5)]
+    ChunkList { file: u64 },
+    /// The next page of the state of views, or of a data shard's log. The last one is empty.
+    #[codec(tag = 9)]
+    Attachment,
+    /// The copy of the segment with this file has failed verification.
+    #[codec(tag = 10)]
+    Damaged { file: u64 },
+    #[codec(tag = 11)]
+    KeepAlive,
+}
+
+impl Request {
+    pub fn encode(&self, pin: PinId) -> Bytes {
+        seal(|out| {
+            out.put(&pin);
+            out.put(self);
+        })
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<(PinId, Self), DecodeError> {
+        let mut from = unseal(bytes)?;
+        let request = from.get()?;
+        from.expect_end()?;
+        Ok(request)
+    }
+}
+
+/// An entry of the index store.
+pub(crate) type IndexEntry = (Space, Bytes, Bytes);
+
+pub(crate) fn encode_page(entries: &[IndexEntry]) -> Bytes {
+    seal(|out| {
+        for (space, key, value) in entries {
+            out.u8(space.tag());
+            out.bytes(key);
+            out.bytes(value);
+        }
+    })
+}
+
+pub(crate) fn decode_page(page: Bytes) -> Result<Vec<IndexEntry>, DecodeError> {
+    unseal(page)?.list_to_end(|from| {
+        let tag = from.u8()?;
+        let space = Space::ALL.into_iter().find(|space| space.tag() == tag).ok_or(DecodeError::UnknownTag { tag })?;
+        Ok((space, from.slice()?, from.slice()?))
+    })
+}
+
+pub(crate) fn to_ops(entries: Vec<IndexEntry>) -> Vec<Op> {
+    entries.into_iter().map(|(space, key, value)| Op::Put { space, key, value }).collect()
+}
+
+/// The format version, the fields that `write` adds, and a checksum of both.
+pub fn seal(write: impl FnOnce(&mut Writer)) -> Bytes {
+    let mut bytes = Vec::from(daybook_types::codec::encode(FORMAT_VERSION, write));
+    let checksum = xxh3_128(&bytes);
+    bytes.extend_from_slice(&checksum.to_be_bytes());
+    bytes.into()
+}
+
+/// Checks what [`seal`] has encoded, and returns a reader of its fields.
+pub fn unseal(bytes: Bytes) -> Result<Reader, DecodeError> {
+    let (body, checksum) = bytes.split_last_chunk().ok_or(DecodeError::Short)?;
+    if xxh3_128(body) != u128::from_be_bytes(*checksum) {
+        return Err(DecodeError::Malformed);
+    }
+    let mut from = Reader::new(bytes.slice(..body.len()));
+    from.format_version(FORMAT_VERSION)?;
+    Ok(from)
+}

@@ -1,0 +1,47 @@
+//! The HTTP port: its listener, signing in, the endpoints for operators, and the responses for unknown paths.
+//!
+//! `/healthz` reports that no shard has crashed; `/readyz` reports whether it accepts writes, and if not, why; `/metrics`
+//! uses Prometheus' text format. The node merges the routes of other APIs with `routes` and passes them to
+//! [`HttpPort::run`], so that HTTP/1.1, HTTP/2 and gRPC share one port.
+//!
+//! Where to look:
+//!
+//! - Connections: `listener.rs`, `paced_stream.rs`, `unread_body.rs`.
+//! - Signing in, and the permission of each route: `admission.rs`, `session.rs`, `refusal.rs`.
+//! - Pages of other origins: `allowed_origins.rs`, `origin_and_host.rs`.
+//! - Users, roles, tokens and access rules: `access.rs`.
+//! - Health and metrics: `health_and_metrics.rs`, `metric_help.rs`.
+//! - The tools for AI agents: `mcp.rs`, `mcp/tools.rs`.
+//! - Unknown paths: `not_found.rs`.
+//! - `distance`: the HTTP routes below `/distances`.
+//! - `otlp`: receives OpenTelemetry's traces and logs over HTTP and gRPC (`docs/reference/opentelemetry.md`, decision 130).
+//! - `registry`: the REST API of Confluent's schema registry (`docs/reference/schema-registry.md`).
+//! - `topic`: topics, records and groups over HTTP (`docs/reference/http-api.md`).
+
+pub mod distance;
+pub mod otlp;
+pub mod registry;
+pub mod topic;
+
+pub mod access;
+mod admission;
+mod allowed_origins;
+mod health_and_metrics;
+mod listener;
+mod mcp;
+mod metric_help;
+mod not_found;
+mod origin_and_host;
+mod paced_stream;
+mod refusal;
+mod session;
+mod unread_body;
+
+pub use allowed_origins::{AllowedOrigins, InvalidOrigin};
+pub use health_and_metrics::{OperatorOptions, ShardView, routes};
+pub use listener::{HttpPort, PortOptions};
+pub use mcp::{McpOptions, with_mcp};
+pub use session::Addresses;
+
+#[cfg(test)]
+mod tests;

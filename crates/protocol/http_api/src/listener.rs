@@ -1,0 +1,206 @@
+//! The listener: accepts connections, serves HTTP/1.1 and HTTP/2 on them, and ends them.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, Version};
+use daybook_auth::Access;
+use daybook_listen::route::{Leader, Routes, UserLimit};
+use daybook_listen::{Connection, Limits, Listener, Protocol, Task, Transport};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use hyper_util::service::TowerToHyperService;
+use tokio::sync::watch;
+use tracing::debug;
+
+use crate::admission::{Admission, Site};
+use crate::allowed_origins::AllowedOrigins;
+use crate::not_found::{is_grpc, unknown_method};
+use crate::origin_and_host::HostPolicy;
+use crate::paced_stream::PacedStream;
+use crate::session::Sessions;
+use crate::unread_body::DiscardOnDrop;
+
+/// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. Most gRPC clients use a single
+/// connection and wait without an error at this limit, so it is far above what an application needs.
+const CONNECTION_REQUESTS_MAX: u32 = 65_536;
+/// A connection that starts this many requests without a sign-in is asked to finish. Each of them occupies memory for as
+/// long as the client does not read its response.
+const EARLY_REQUESTS_MAX: u32 = 128;
+/// It is closed at this many, or after this further time.
+const CLOSING_REQUESTS_MAX: u32 = 512;
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(10);
+/// The HTTP/2 flow-control window of a connection, in bytes.
+const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// The flow-control window of one request.
+const REQUEST_WINDOW_BYTES: u32 = 1024 * 1024;
+/// HTTP/2 pings detect dead peers.
+const PING_INTERVAL: Duration = Duration::from_secs(20);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+const TLS_REQUIRED: &str = concat!(
+    "HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\nconnection: close\r\n\r\n",
+    r#"{"type":"urn:daybook:problem:tls-required","title":"this server requires TLS; use https","status":400}"#,
+);
+
+#[derive(Clone, Debug)]
+pub struct PortOptions {
+    /// Maximum concurrent connections; additional ones are closed immediately.
+    pub connections_max: usize,
+    /// Maximum connections of one user who is not an administrator. Requests on additional ones get the status 429.
+    pub connections_per_user_max: usize,
+    /// How long to wait for a complete HTTP/1.1 request head, and for the first sign-in on a new connection.
+    pub head_timeout: Duration,
+    /// How long requests in flight may continue after shutdown begins.
+    pub shutdown_grace: Duration,
+    /// Names, without ports, that anonymous clients may use in `Host` in addition to private names. `*` matches any name.
+    pub host_names: Vec<String>,
+    pub origins: AllowedOrigins,
+    /// TLS, and the limits before sign-in.
+    pub transport: Transport,
+}
+
+impl Default for PortOptions {
+    fn default() -> Self {
+        Self {
+            connections_max: 20_000,
+            connections_per_user_max: 5000,
+            head_timeout: Duration::from_secs(75),
+            shutdown_grace: Duration::from_secs(3),
+            host_names: Vec::new(),
+            origins: AllowedOrigins::default(),
+            transport: Transport::default(),
+        }
+    }
+}
+
+/// The port of a node, bound and not yet accepting.
+pub struct HttpPort {
+    listener: Listener,
+    leader: Option<Arc<dyn Leader>>,
+    options: PortOptions,
+}
+
+impl HttpPort {
+    /// Binds to `addr`; port 0 takes a free one.
+    pub async fn bind(addr: SocketAddr, options: PortOptions) -> io::Result<Self> {
+        let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
+        let listener = Listener::bind(addr, limits).await?.with_transport(options.transport.clone());
+        Ok(Self { listener, leader: None, options })
+    }
+
+    /// Sets how a follower forwards the requests for routes that need the leader.
+    pub fn forwarding_to(self, leader: Arc<dyn Leader>) -> Self {
+        Self { leader: Some(leader), ..self }
+    }
+
+    pub fn local_addr(&self) -> SocketAddr {
+        self.listener.local_addr()
+    }
+
+    /// Serves until `shutdown` resolves; then stops accepting and gives requests in flight `shutdown_grace` to finish.
+    /// Streams still open after that are closed.
+    pub async fn run(self, routes: Routes, access: Access, shutdown: impl Future<Output = ()>) {
+        let site = Arc::new(Site {
+            routes: routes.table(),
+            router: routes.method_fallback(unknown_method).into_router(),
+            sessions: Arc::new(Sessions::new(self.local_addr().port())),
+            leader: self.leader,
+            access,
+            hosts: HostPolicy(self.options.host_names.clone()),
+            origins: self.options.origins.clone(),
+            user_connections: UserLimit::new(self.options.connections_per_user_max),
+        });
+
+        let http = Http { site, options: self.options, stopping: watch::Sender::new(false) };
+        let open = self.listener.accept_until(&http, shutdown).await;
+        http.stopping.send_replace(true);
+        open.drain().await;
+    }
+}
+
+struct Http {
+    site: Arc<Site>,
+    options: PortOptions,
+    stopping: watch::Sender<bool>,
+}
+
+impl Protocol for Http {
+    fn name(&self) -> &'static str {
+        "http"
+    }
+
+    fn serve(&self, connection: Connection) -> Task {
+        Box::pin(serve(connection, Arc::clone(&self.site), self.options.head_timeout, self.stopping.subscribe()))
+    }
+
+    fn refuse(&self, Connection { peer, .. }: Connection) -> Option<Task> {
+        let connections_max = self.options.connections_max;
+        debug!(%peer, connections_max, "refused an HTTP connection: too many connections");
+        metrics::counter!("daybook_http_connections_refused_total").increment(1);
+        None
+    }
+
+    fn report_open(&self, connections: usize) {
+        metrics::gauge!("daybook_http_connections").set(connections as f64);
+    }
+}
+
+async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, mut stopping: watch::Receiver<bool>) {
+    let peer = connection.peer;
+    let Some((stream, remote)) = connection.open(&["h2", "http/1.1"], TLS_REQUIRED.as_bytes()).await else { return };
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(CONNECTION_REQUESTS_MAX)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(REQUEST_WINDOW_BYTES)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT);
+    let admission = Arc::new(Admission::new(site, remote));
+    let shared = Arc::clone(&admission);
+    // Not a layer of the router, which would allocate several times for each request.
+    let service = tower::service_fn(move |request: Request<_>| {
+        // A gRPC client needs the reset, which ends its half of a streaming call.
+        let request = if request.version() == Version::HTTP_2 && !is_grpc(request.headers()) {
+            request.map(|body| Body::new(DiscardOnDrop::new(body)))
+        } else {
+            request.map(Body::new)
+        };
+        let admission = Arc::clone(&shared);
+        async move { Ok::<_, Infallible>(admission.respond(request).await) }
+    });
+    let stream = PacedStream::new(stream, Arc::clone(&admission));
+    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
+    let mut connection = pin!(connection.into_owned());
+    let must_finish = async {
+        tokio::select! {
+            _ = stopping.wait_for(|stopping| *stopping) => {}
+            () = admission.exceeds_without_sign_in(head_timeout, EARLY_REQUESTS_MAX) => {}
+        }
+    };
+    let result = tokio::select! {
+        biased;
+        () = must_finish => {
+            connection.as_mut().graceful_shutdown();
+            tokio::select! {
+                biased;
+                () = admission.exceeds_without_sign_in(CLOSING_TIMEOUT.min(head_timeout), CLOSING_REQUESTS_MAX) => {
+                    Err("the client did not sign in".into())
+                }
+                result = connection.as_mut() => result,
+            }
+        }
+        result = connection.as_mut() => result,
+    };
+    if let Err(fault) = result {
+        debug!(%peer, %fault, "closed an HTTP connection");
+    }
+}

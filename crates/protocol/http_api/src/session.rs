@@ -1,0 +1,202 @@
+//! The sign-in of browsers (decision 106).
+//!
+//! A session is kept in the memory of one member, so that an operator can sign in without a leader and with a full disk. It ends
+//! when the password or token that began it is no longer valid.
+//!
+//! The cookie counts only together with the header `daybook-console`. A page of another origin cannot send that header, unless
+//! it is in `http.allowed_origins`, and then the cookie is ignored.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Extension;
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderName, header};
+use daybook_auth::{Identity, Operation, Resource, ResourceType};
+use daybook_listen::route::{Client, Done, Json, Permission, Problem, Route, Routes, State};
+use parking_lot::Mutex;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+pub(crate) const PATH: &str = "/session";
+pub(crate) const CONSOLE_HEADER: &str = "daybook-console";
+const LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// A further sign-in ends the user's oldest session.
+const USER_SESSIONS_MAX: usize = 32;
+const SESSIONS_MAX: usize = 10_000;
+
+/// The addresses of the node's listeners.
+#[derive(Clone, Copy, Debug)]
+pub struct Addresses {
+    pub kafka: SocketAddr,
+    pub http: SocketAddr,
+    pub sql: SocketAddr,
+    pub has_tls: bool,
+}
+
+pub(crate) struct Sessions {
+    /// Has the port, because a browser shares cookies between the ports of a host.
+    cookie_name: String,
+    open: Mutex<HashMap<u128, Session>>,
+}
+
+struct Session {
+    identity: Identity,
+    ends: Instant,
+}
+
+/// What the listener tells the handlers of [`PATH`] about a request.
+#[derive(Clone)]
+pub(crate) struct SessionRequest {
+    pub sessions: Arc<Sessions>,
+    pub has_credentials: bool,
+    pub is_encrypted: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SessionDocument {
+    user: String,
+    anonymous: bool,
+    administrator: bool,
+    /// The node has no users, and allows everything.
+    open: bool,
+    version: &'static str,
+    /// What the client may do with the cluster.
+    operations: Vec<String>,
+    may_create_topics: bool,
+    /// Null while the node is starting.
+    addresses: Option<ListenerAddresses>,
+    /// The advertised addresses, and an id that is new for each start: `instance=ID kafka=ADDR http=ADDR sql=ADDR`.
+    node: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ListenerAddresses {
+    kafka: String,
+    sql: String,
+    http: String,
+    tls: bool,
+}
+
+type WithCookie<T> = ([(HeaderName, String); 1], Json<T>);
+
+pub(crate) fn routes(addresses: Option<Addresses>) -> Routes {
+    Routes::group("Access", addresses)
+        .add(Route::get(PATH, "Get the client's user and the node's addresses", Permission::SignedIn), show)
+        .add(Route::post(PATH, "Exchange the header Authorization for a cookie", Permission::SignedIn), sign_in)
+        .add(Route::delete(PATH, "End the session of the cookie", Permission::SignedIn), sign_out)
+        .finish()
+}
+
+async fn show(State(addresses): State<Option<Addresses>>, client: Client, headers: HeaderMap) -> Json<SessionDocument> {
+    // A listener on all interfaces is reachable by the name that this request used.
+    let requested = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let reachable = |address: SocketAddr| match &requested {
+        Some(requested) if address.ip().is_unspecified() => format!("{}:{}", requested.host(), address.port()),
+        _ => address.to_string(),
+    };
+
+    Json(SessionDocument {
+        user: client.name().to_owned(),
+        anonymous: client.is_anonymous(),
+        administrator: client.is_administrator(),
+        open: client.access().is_open(),
+        version: env!("CARGO_PKG_VERSION"),
+        operations: client.operations(Resource::CLUSTER),
+        may_create_topics: client.allows(Operation::Create, Resource::CLUSTER)
+            || client.allows_any(Operation::Create, ResourceType::Topic),
+        node: client.access().node_description(),
+        addresses: addresses.map(|all| ListenerAddresses {
+            kafka: reachable(all.kafka),
+            sql: reachable(all.sql),
+            http: reachable(all.http),
+            tls: all.has_tls,
+        }),
+    })
+}
+
+async fn sign_in(
+    addresses: State<Option<Addresses>>,
+    Extension(request): Extension<SessionRequest>,
+    client: Client,
+    headers: HeaderMap,
+) -> Result<WithCookie<SessionDocument>, Problem> {
+    // Otherwise a session could renew itself.
+    if !request.has_credentials {
+        return Err(Problem::malformed("the header Authorization is missing; send a password or a token in it"));
+    }
+
+    request.sessions.end(&headers);
+    let id = request.sessions.begin(&client)?;
+    Ok((request.cookie(&format!("{id:032x}"), &headers), show(addresses, client, headers).await))
+}
+
+async fn sign_out(Extension(request): Extension<SessionRequest>, headers: HeaderMap) -> WithCookie<Done> {
+    request.sessions.end(&headers);
+    (request.cookie("; Max-Age=0", &headers), Json(Done {}))
+}
+
+impl SessionRequest {
+    /// Without the attribute `Path`, a browser limits the cookie to the prefix below which it sees the console.
+    fn cookie(&self, value: &str, headers: &HeaderMap) -> [(HeaderName, String); 1] {
+        let has_tls_proxy = headers.get(header::ORIGIN).is_some_and(|page| page.as_bytes().starts_with(b"https:"));
+        let secure = if self.is_encrypted || has_tls_proxy { "; Secure" } else { "" };
+        [(header::SET_COOKIE, format!("{}={value}; HttpOnly; SameSite=Strict{secure}", self.sessions.cookie_name))]
+    }
+}
+
+impl Sessions {
+    pub fn new(port: u16) -> Self {
+        Self { cookie_name: format!("daybook_session_{port}"), open: Mutex::default() }
+    }
+
+    pub fn find(&self, headers: &HeaderMap) -> Option<Identity> {
+        self.ids(headers)
+            .find_map(|id| Some(self.open.lock().get(&id).filter(|each| each.is_valid())?.identity.clone()))
+    }
+
+    fn begin(&self, identity: &Identity) -> Result<u128, Problem> {
+        let mut open = self.open.lock();
+        let now = Instant::now();
+        open.retain(|_, session| session.ends > now);
+
+        let of_user = open.iter().filter(|(_, session)| session.identity.name() == identity.name());
+        if of_user.clone().count() >= USER_SESSIONS_MAX
+            && let Some((&oldest, _)) = of_user.min_by_key(|(_, session)| session.ends)
+        {
+            open.remove(&oldest);
+        }
+        if open.len() >= SESSIONS_MAX {
+            return Err(Problem::too_many_requests(format!(
+                "this member has {SESSIONS_MAX} sessions; use another member"
+            )));
+        }
+
+        let id = rand::random();
+        open.insert(id, Session { identity: identity.clone(), ends: now + LIFETIME });
+        Ok(id)
+    }
+
+    fn end(&self, headers: &HeaderMap) {
+        for id in self.ids(headers) {
+            self.open.lock().remove(&id);
+        }
+    }
+
+    /// There are several if consoles run below nested prefixes.
+    fn ids<'a>(&'a self, headers: &'a HeaderMap) -> impl Iterator<Item = u128> + 'a {
+        let lines = headers.get_all(header::COOKIE).iter().filter(|_| headers.contains_key(CONSOLE_HEADER));
+        lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';')).filter_map(|cookie| {
+            let (name, value) = str::from_utf8(cookie).ok()?.trim().split_once('=')?;
+            u128::from_str_radix(value, 16).ok().filter(|_| name == self.cookie_name)
+        })
+    }
+}
+
+impl Session {
+    fn is_valid(&self) -> bool {
+        self.ends > Instant::now() && self.identity.check().is_ok()
+    }
+}

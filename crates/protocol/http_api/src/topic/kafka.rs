@@ -1,0 +1,57 @@
+//! Calls the handlers of the Kafka protocol, and converts their error codes into problem documents.
+
+use axum::http::StatusCode;
+use daybook_auth::Identity;
+use daybook_kafka_api::ResponseError;
+use daybook_kafka_api::{Request, StrBytes};
+use daybook_listen::route::{Problem, detached};
+
+use crate::topic::TopicApi;
+
+impl TopicApi {
+    pub(crate) async fn call<R>(&self, client: &Identity, version: i16, request: R) -> Result<R::Response, Problem>
+    where
+        R: Request<Response: Send> + Send + 'static,
+    {
+        let kafka = self.kafka.clone();
+        let client = client.clone();
+        let response = detached(async move { kafka.call(client, version, request).await }).await?;
+        response.map_err(|error| Problem::unprocessable(error.to_string()))
+    }
+}
+
+pub fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
+pub fn check(code: i16, message: Option<&str>) -> Result<(), Problem> {
+    use ResponseError::*;
+
+    let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
+    let detail = match (message, error) {
+        (_, NonEmptyGroup | UnknownMemberId) => return Err(has_members()),
+        (Some(message), _) if !message.is_empty() => message.to_owned(),
+        (_, OffsetOutOfRange) => "the offset is after the end of the partition".to_owned(),
+        (_, PolicyViolation) => "the topic's cleanup.policy does not allow this".to_owned(),
+        (_, GroupIdNotFound) => "the group does not exist".to_owned(),
+        _ => format!("the request has failed with Kafka's error {error:?}"),
+    };
+
+    let problem = match error {
+        TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed => {
+            Problem::new(StatusCode::FORBIDDEN, "access-denied", "access is denied", detail)
+        }
+        UnknownTopicOrPartition | UnknownTopicId => Problem::not_found("unknown-topic", detail),
+        GroupIdNotFound => Problem::not_found("unknown-group", detail),
+        TopicAlreadyExists => Problem::change_refused(detail),
+        MessageTooLarge | RecordListTooLarge => Problem::too_large(detail),
+        UnknownServerError => Problem::internal(detail),
+        _ if error.is_retriable() && error != CorruptMessage => Problem::unavailable(detail),
+        _ => Problem::unprocessable(detail),
+    };
+    Err(problem.with("kafka_error", code))
+}
+
+pub fn has_members() -> Problem {
+    Problem::change_refused("the group has members; stop its consumers first")
+}

@@ -1,0 +1,25 @@
+//! `/topics/{topic}/records`: reads, searches, follows and writes records.
+
+mod browse;
+mod merge;
+mod produce;
+mod schemas;
+mod shown;
+
+use daybook_listen::route::Permission::ByHandler;
+use daybook_listen::route::{JSON, Route, Routes};
+
+use crate::topic::TopicApi;
+
+pub fn routes(api: TopicApi) -> Routes {
+    const PATH: &str = "/topics/{topic}/records";
+    let reads = ByHandler("READ on the topic");
+    let lines = Route::get(PATH, "Read, search or follow committed records", reads);
+    let one = Route::get("/topics/{topic}/records/{partition}/{offset}", "Get one whole record", reads);
+
+    Routes::group("Records", api)
+        .add(lines.returns::<browse::RecordLine>(200, browse::MEDIA_TYPE), browse::stream)
+        .add(one.returns::<shown::ShownRecord>(200, JSON), browse::one)
+        .add(Route::post(PATH, "Write records", ByHandler("WRITE on the topic")).on_leader(), produce::produce)
+        .finish()
+}

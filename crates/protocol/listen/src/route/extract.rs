@@ -1,0 +1,129 @@
+//! The arguments and results of handlers. Unlike axum's own extractors, these report errors as problem documents.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use daybook_auth::{Identity, Resource};
+use futures::StreamExt;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use utoipa::ToSchema;
+
+use crate::route::Problem;
+use crate::{Upload, UploadBudget, run_sized};
+
+const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+static UPLOADS: LazyLock<UploadBudget> = LazyLock::new(|| UploadBudget::new(UploadBudget::USER_BYTES));
+
+/// The client that the listener has signed in.
+#[derive(Clone)]
+pub struct Client(pub Identity);
+
+pub struct Path<T>(pub T);
+
+pub struct Query<T>(pub T);
+
+/// The body of a request or of a response.
+pub struct Json<T>(pub T);
+
+/// The change was made.
+#[derive(Serialize, ToSchema)]
+pub struct Done {}
+
+/// Runs work that reads files, or whose time grows with the number of topics or groups.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
+    Ok(tokio::task::spawn_blocking(work).await?)
+}
+
+/// Completes a change and its audit record even if the client disconnects.
+pub async fn detached<T: Send + 'static>(change: impl Future<Output = T> + Send + 'static) -> Result<T, Problem> {
+    Ok(tokio::spawn(change).await?)
+}
+
+impl Client {
+    /// What the client may do with the resource, in lower case.
+    pub fn operations(&self, resource: Resource<'_>) -> Vec<String> {
+        let allowed = resource.operations().iter().filter(|operation| self.0.allows(**operation, resource));
+        allowed.map(|operation| operation.to_string().to_lowercase()).collect()
+    }
+}
+
+impl std::ops::Deref for Client {
+    type Target = Identity;
+
+    fn deref(&self) -> &Identity {
+        &self.0
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Client {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        parts.extensions.get().cloned().map(Self).ok_or_else(|| Problem::internal("the request has no identity"))
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let path = axum::extract::Path::from_request_parts(parts, state).await;
+        path.map(|path| Self(path.0)).map_err(|error| Problem::malformed(error.body_text()))
+    }
+}
+
+impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let query = axum::extract::Query::try_from_uri(&parts.uri);
+        query.map(|query| Self(query.0)).map_err(|error| Problem::malformed(error.body_text()))
+    }
+}
+
+impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        let (body, _memory) = read_body(request).await?;
+        let parsed = run_sized(body.len(), || serde_json::from_slice(&body));
+        parsed.map(Self).map_err(|error| Problem::malformed(format!("invalid request body: {error}")))
+    }
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        ([(header::CACHE_CONTROL, "no-store")], axum::Json(self.0)).into_response()
+    }
+}
+
+pub(crate) async fn read_body(request: Request) -> Result<(Bytes, Upload), Problem> {
+    let mut memory = UPLOADS.begin(request.extensions().get().map_or("", Identity::name));
+    let mut chunks = request.into_body().into_data_stream();
+    let mut body = Vec::new();
+
+    let receive = async move {
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| Problem::malformed(format!("cannot read the request body: {error}")))?;
+            if body.len() + chunk.len() > BODY_BYTES_MAX {
+                return Err(Problem::too_large(format!("the body has more than {BODY_BYTES_MAX} bytes")));
+            }
+
+            memory.resize(body.len() + chunk.len()).map_err(|full| Problem::too_many_requests(full.to_string()))?;
+            body.extend_from_slice(&chunk);
+        }
+        Ok((body.into(), memory))
+    };
+    let too_slow =
+        |_| Problem::new(StatusCode::REQUEST_TIMEOUT, "too-slow", "timed out waiting for the request body", "");
+    timeout(BODY_TIMEOUT, receive).await.map_err(too_slow)?
+}

@@ -1,0 +1,76 @@
+//! A request on its way to the SQL process or to the leader. The sender has signed the client in and checked the permission of
+//! the route, so never accept one from a client.
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use daybook_auth::{Access, Identity, SignedIn};
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tower::ServiceExt;
+
+use crate::Upload;
+use crate::route::Problem;
+use crate::route::extract::read_body;
+
+const LAST_EVENT_ID: &str = "last-event-id";
+
+/// How a follower reaches the routes of the leader.
+pub trait Leader: Send + Sync {
+    fn is_other_member(&self) -> bool;
+
+    fn forward(&self, request: ForwardedRequest) -> BoxFuture<'_, Result<Response, Problem>>;
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ForwardedRequest {
+    client: SignedIn,
+    method: String,
+    uri: String,
+    last_event_id: Option<Vec<u8>>,
+    pub body: Bytes,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ResponseHead {
+    status: u16,
+    headers: Vec<(String, Vec<u8>)>,
+}
+
+impl ForwardedRequest {
+    /// Reads a whole request so that it can be forwarded. The body counts towards the client's upload limit until the
+    /// second value is dropped.
+    pub async fn read(client: &Identity, request: Request) -> Result<(Self, Upload), Problem> {
+        let method = request.method().to_string();
+        let uri = request.uri().to_string();
+        let last_event_id = request.headers().get(LAST_EVENT_ID).map(|id| id.as_bytes().to_vec());
+
+        let (body, memory) = read_body(request).await?;
+        Ok((Self { client: client.export(), method, uri, last_event_id, body }, memory))
+    }
+
+    pub async fn answer(self, router: Router, access: &Access) -> (ResponseHead, Body) {
+        let mut request = Request::builder().method(&*self.method).uri(self.uri).extension(access.import(self.client));
+        if let Some(id) = self.last_event_id {
+            request = request.header(LAST_EVENT_ID, id);
+        }
+
+        let response = match request.body(Body::from(self.body)) {
+            Ok(request) => router.oneshot(request).await.into_response(),
+            Err(error) => Problem::malformed(error.to_string()).into_response(),
+        };
+        let (head, body) = response.into_parts();
+        let headers = head.headers.iter().map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
+        (ResponseHead { status: head.status.as_u16(), headers }, body)
+    }
+}
+
+impl ResponseHead {
+    pub fn with_body(self, body: Body) -> Response {
+        let head = Response::builder().status(self.status);
+        let head = self.headers.into_iter().fold(head, |head, (name, value)| head.header(name, value));
+        head.body(body).map_err(|error| Problem::internal(error.to_string())).into_response()
+    }
+}

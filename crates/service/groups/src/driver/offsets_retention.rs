@@ -1,0 +1,82 @@
+//! `offsets.retention.minutes` (KIP-211, KIP-496).
+//!
+//! An offset expires if it was not committed during the retention time, and
+//! - its group has had no members during that time, or
+//! - its group has members, and it is known that none subscribes to its topic.
+//!
+//! A group with neither members nor offsets is removed.
+
+use std::collections::{BTreeSet, HashMap};
+
+use daybook_command::{DeleteOffsets, ExpireOffsets};
+use daybook_handle::ShardHandle;
+use daybook_types::{GroupId, PartitionId, TimestampMs};
+use tracing::info;
+
+use super::Coordinator;
+use super::lock_stripe::Shard;
+use crate::error::GroupError;
+
+impl Coordinator {
+    /// Deletes the offsets of `log` that are expired at `now`, and the unused groups. Fails if the coordinator cannot write.
+    pub async fn expire_offsets(&self, log: &ShardHandle, now: TimestampMs) -> Result<(), GroupError> {
+        let cutoff = TimestampMs(now.0.saturating_sub_unsigned(self.inner.settings.offsets_retention_ms));
+        let committed_until = log.expired_before(cutoff);
+        let mut groups: BTreeSet<GroupId> = log.inspect_memberships(|all| all.groups().keys().cloned().collect());
+        groups.extend(log.groups().into_iter().map(|(group, _)| group));
+        groups.extend(self.list()?.into_iter().map(|listed| listed.group));
+        for group in &groups {
+            let answer = self.with_shard(group, |shard, _| {
+                let partitions = expired(shard, log, group, committed_until);
+                Ok((!partitions.is_empty()).then(|| {
+                    info!(%group, partitions = partitions.len(), "offsets expire (group.offsets_retention_minutes)");
+                    let offsets = DeleteOffsets { group: group.clone(), partitions };
+                    self.inner.queue.propose(ExpireOffsets { offsets, committed_until })
+                }))
+            })?;
+            match answer {
+                Some(answer) => answer.await?,
+                None => tokio::task::yield_now().await,
+            }
+            self.with_shard(group, |shard, _| {
+                if is_empty(shard, log, group)
+                    && log.unstable_offsets(group).is_empty()
+                    && log.group_offsets(group).is_none()
+                {
+                    shard.delete(group);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether the group has no members, neither in memory nor in the log, which can be behind.
+fn is_empty(shard: &Shard, log: &ShardHandle, id: &GroupId) -> bool {
+    shard.get(id).is_none_or(|group| group.is_vacant())
+        && log.inspect_memberships(|all| all.groups().get(id).is_none_or(|stored| stored.members.is_empty()))
+}
+
+fn expired(shard: &mut Shard, log: &ShardHandle, id: &GroupId, until: TimestampMs) -> Vec<PartitionId> {
+    let Some(offsets) = log.group_offsets(id) else { return Vec::new() };
+    let old =
+        offsets.offsets.iter().filter(|(_, offset)| offset.committed_at <= until).map(|(partition, _)| *partition);
+    if !is_empty(shard, log, id) {
+        let Some(group) = shard.get(id).filter(|group| !group.is_vacant()) else { return Vec::new() };
+        let catalog = log.catalog();
+        let may_expire =
+            |topic| catalog.topic_by_id(topic).is_some_and(|topic| group.may_expire_offsets_of(topic.name.as_str()));
+        let mut by_topic = HashMap::new();
+        return old.filter(|old| *by_topic.entry(old.topic).or_insert_with(|| may_expire(old.topic))).collect();
+    }
+    match log.inspect_memberships(|all| all.groups().get(id).map(|stored| stored.changed_at)) {
+        Some(empty_since) if empty_since > until => Vec::new(),
+        None if !offsets.protocol_type.is_empty() => {
+            // The group had members under a version that did not store them, so its retention starts now.
+            shard.evict(id);
+            Vec::new()
+        }
+        _ => old.collect(),
+    }
+}

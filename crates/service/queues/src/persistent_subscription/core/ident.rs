@@ -1,0 +1,45 @@
+//! Identifier types of the core.
+
+use std::fmt;
+
+pub use crate::delivery::MonotonicMs;
+
+/// Identifies a consumer. Never reused while the group exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ConsumerId(pub u64);
+
+/// The sequence that an item's number belongs to. The variants are in delivery order: replayed items come before new
+/// ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Lane {
+    /// Items that were parked and are to be tried again, by their number among the parked.
+    Replay,
+    /// The sequence that the group consumes.
+    Main,
+}
+
+/// Identifies an item. Numbers ascend within a lane and may have gaps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ItemId {
+    pub lane: Lane,
+    pub number: u64,
+}
+
+impl ItemId {
+    pub fn main(number: u64) -> Self {
+        Self { lane: Lane::Main, number }
+    }
+
+    pub fn replay(number: u64) -> Self {
+        Self { lane: Lane::Replay, number }
+    }
+}
+
+impl fmt::Display for ItemId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.lane {
+            Lane::Main => write!(f, "{}", self.number),
+            Lane::Replay => write!(f, "r{}", self.number),
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! Erases records or their fields from the log (decisions 134 and 135).
+//!
+//! [`plan()`] checks a request against the records, and [`Plan::commit`] puts its rules in the log. Reads obey them from
+//! then on. On every member, an [`Eraser`] for each shard removes the bytes. Views, sinks and the bucket follow the rules
+//! in their own crates.
+//!
+//! Where to look:
+//!
+//! - Checking a request: `plan.rs`, `scan.rs`.
+//! - Removing the bytes, and reporting when that is done: `eraser.rs`, `segments.rs`.
+
+mod eraser;
+mod plan;
+mod scan;
+mod segments;
+
+pub use daybook_record::erasure_rule::Selector;
+pub use eraser::Eraser;
+pub use plan::{EraseError, Found, Plan, Request, SELECTORS_MAX, plan, reapply};

@@ -1,0 +1,305 @@
+//! Turns a request into an erasure and its tombstones. Messages name records by offset, never by key or value.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use daybook_catalog::Topic;
+use daybook_command::{Command, Erase, Outcome, ProposeError, Stage};
+use daybook_format::{JsonPath, Step};
+use daybook_handle::{ErasureLocation, QueryError, ShardHandle};
+use daybook_record::erasure_rule::{Erasure, ErasureRule, FIELD_STEPS_MAX, Selector};
+use daybook_record::event::METADATA_PREFIX;
+use daybook_types::{Lsn, Offset, PartitionIndex};
+use thiserror::Error;
+use uuid::Uuid;
+
+use crate::erasure::scan::{Matches, has_keyed_state, scan};
+
+/// The selectors of one request.
+pub const SELECTORS_MAX: usize = 10_000;
+const FIELDS_MAX: usize = 100;
+const UNUSED_SELECTORS_SHOWN: usize = 20;
+const NOT_JSON: &str = "is not a JSON object or array, so it has no fields; erase whole records instead";
+
+/// Erases the records of a topic that any of the selectors names.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    pub topic: String,
+    pub selectors: Vec<Selector>,
+    /// JSON paths, such as `$.name`. If there are none, the records are removed.
+    pub fields: Vec<String>,
+}
+
+/// What a request would do.
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub erasure: Erasure,
+    /// The topic of the request, and then those that have its dead letters.
+    pub found: Vec<Found>,
+    pub warnings: Vec<String>,
+    tombstones: Vec<Command>,
+    unused: Unused,
+}
+
+/// The parts of a request that name no record, by their numbers.
+#[derive(Debug, Default)]
+struct Unused {
+    fields: Vec<(usize, String)>,
+    /// Each with its position in the rule.
+    selectors: Vec<(usize, Option<usize>)>,
+    selector_count: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    pub topic: String,
+    /// Those to remove or change. Aborted and expired records are erased too, but not counted.
+    pub records: u64,
+    /// Those to append.
+    pub tombstones: u64,
+    /// A record with a key that is removed by a header or an offset. In a table with keys, an older value would take its
+    /// place. The caller must refuse that, because only SQL knows the tables.
+    pub part_of_key: Option<(PartitionIndex, Offset)>,
+}
+
+#[derive(Debug, Error)]
+pub enum EraseError {
+    #[error("topic {topic} does not exist")]
+    UnknownTopic { topic: String },
+    #[error("{0}")]
+    Invalid(String),
+    #[error(transparent)]
+    Read(#[from] QueryError),
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+/// Reads the whole topic and all dead-letter topics, and changes nothing. `shard` is the main shard, on any member.
+pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseError> {
+    shard.catch_up().await?;
+    let catalog = shard.catalog();
+    let topic =
+        catalog.topic(&request.topic).ok_or_else(|| EraseError::UnknownTopic { topic: request.topic.clone() })?;
+    let fields = check(topic, &request).map_err(EraseError::Invalid)?;
+
+    let mut selectors = request.selectors.clone();
+    if topic.settings.streams && fields.is_empty() {
+        let metadata = |key: &Bytes| Selector::Key([METADATA_PREFIX.as_bytes(), &key[..]].concat().into());
+        selectors.extend(Vec::from_iter(keys(&selectors).map(metadata)));
+    }
+
+    let mut rule = ErasureRule { fields, ..ErasureRule::new(topic.id, &request.topic, &selectors) };
+    let matches = scan(shard, topic, &rule).await?;
+    check_matches(topic, &matches).map_err(EraseError::Invalid)?;
+
+    let mut unused = Unused::all(&request, &rule);
+    unused.remove(&matches.used_selectors, &matches.used_fields);
+    let warnings = [unused.warnings(), warnings(topic, &request.fields, &matches)].concat();
+    let mut plan = Plan { warnings, unused, ..Plan::default() };
+    if let Some(source) = shard.capturing_source(&request.topic) {
+        plan.warnings.push(format!(
+            "the source {source} captures this topic; delete or change the rows in its database first, or the erased \
+             values return when a row is updated, and when the source reads the table again after a failover or a migration"
+        ));
+    }
+    plan.erasure.id = Uuid::new_v4();
+
+    let has_streams = topic.settings.streams && matches.records > 0;
+    rule.keeps_keys = rule.fields.is_empty() && (has_streams || matches.has_tombstones || !matches.keys.is_empty());
+    if rule.keeps_keys {
+        let ErasureLocation { place: location, reason, .. } = ErasureLocation::of_keys(topic);
+        plan.warnings.push(format!("{location}: {reason}"));
+    }
+    plan.add(shard, topic, rule.clone(), &matches)?;
+
+    // A mirror or a client can also have written letters, and the catalog does not know those.
+    let known = Vec::from_iter(catalog.letter_topics(&request.topic).iter().map(|other| other.id));
+    let takes_letters = |other: &Topic| other.settings.dead_letters_enabled && other.id != topic.id;
+    let others = Vec::from_iter(catalog.topics().filter(|other| known.contains(&other.id) || takes_letters(other)));
+    for other in others {
+        let rule = rule.for_letters(other.id, other.name.as_str());
+        let matches = scan(shard, other, &rule).await?;
+        if matches.may_have_letters || known.contains(&other.id) {
+            plan.add(shard, other, rule, &matches)?;
+        }
+    }
+    Ok(plan)
+}
+
+/// Applies the erasures that a restored log lacks, and returns their number. Call it before any client can write.
+/// Derived erasures are skipped, because the restored views derive their own.
+pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usize, EraseError> {
+    shard.catch_up().await?;
+    let catalog = shard.catalog();
+    let mut count = 0;
+    for mut erasure in erasures {
+        if erasure.parent.is_some() || shard.erasures().get(erasure.id).is_some() {
+            continue;
+        }
+
+        // A topic that was deleted and created again since the backup has another id.
+        for rule in erasure.rules.clone().iter().filter(|rule| catalog.topic_by_id(rule.topic).is_none()) {
+            let earlier = catalog.topic(&rule.topic_name).filter(|topic| !erasure.concerns(topic.id));
+            erasure.rules.extend(earlier.map(|topic| rule.for_predecessor(topic.id)));
+        }
+
+        let mut tombstones = Vec::new();
+        for rule in &erasure.rules {
+            let Some(topic) = catalog.topic_by_id(rule.topic) else { continue };
+            if rule.fields.is_empty() && has_keyed_state(topic) {
+                tombstones.extend(scan(shard, topic, rule).await?.tombstones(shard, topic)?);
+            }
+        }
+
+        Plan { erasure, tombstones, ..Plan::default() }.commit(shard).await?;
+        count += 1;
+    }
+    Ok(count)
+}
+
+impl Plan {
+    /// Adds the `records` of the request's topic that only tables still have. The sets have the positions in the rule of
+    /// the selectors that name them, and the numbers of the fields that they have. Fails if one of them is `not_json`.
+    pub fn add_stored(
+        &mut self,
+        records: u64,
+        selectors: BTreeSet<usize>,
+        fields: BTreeSet<usize>,
+        not_json: Option<(PartitionIndex, Offset)>,
+    ) -> Result<(), EraseError> {
+        let Some(found) = self.found.first_mut() else { return Ok(()) };
+        if let Some((index, offset)) = not_json {
+            let topic = &found.topic;
+            return Err(EraseError::Invalid(format!("the record at {}:{offset} of topic {topic} {NOT_JSON}", index.0)));
+        }
+        found.records += records;
+
+        // The warnings about unused parts are the first ones.
+        let earlier = self.unused.warnings().len();
+        self.unused.remove(&selectors, &fields);
+        self.warnings.splice(..earlier, self.unused.warnings());
+        Ok(())
+    }
+
+    /// Returns the LSN of the erasure. It also covers the records that were written since the plan was made.
+    pub async fn commit(self, shard: &ShardHandle) -> Result<Lsn, EraseError> {
+        let commands = [vec![Command::from(Erase(self.erasure))], self.tombstones].concat();
+        match shard.acknowledging(Stage::Durable).propose_all(commands).await?.into_iter().next() {
+            Some(Outcome::Erase(lsn)) => Ok(lsn),
+            _ => Err(ProposeError::Unknown.into()),
+        }
+    }
+
+    fn add(
+        &mut self,
+        shard: &ShardHandle,
+        topic: &Topic,
+        rule: ErasureRule,
+        matches: &Matches,
+    ) -> Result<(), QueryError> {
+        let tombstones = matches.keys.values().map(|keys| keys.len() as u64).sum();
+        self.found.push(Found {
+            topic: topic.name.to_string(),
+            records: matches.records,
+            tombstones,
+            part_of_key: matches.part_of_key,
+        });
+        self.tombstones.extend(matches.tombstones(shard, topic)?);
+        self.erasure.rules.push(rule);
+        Ok(())
+    }
+}
+
+/// Returns the steps of the fields.
+fn check(topic: &Topic, Request { selectors, fields, .. }: &Request) -> Result<Vec<Vec<String>>, String> {
+    if topic.settings.internal {
+        return Err(format!("topic {} is internal, so its records cannot be erased", topic.name));
+    }
+    if !(1..=SELECTORS_MAX).contains(&selectors.len()) {
+        return Err(format!(
+            "an erasure needs 1 to {SELECTORS_MAX} keys, headers, tags or offsets, not {}",
+            selectors.len()
+        ));
+    }
+    if fields.len() > FIELDS_MAX {
+        return Err(format!("an erasure can have {FIELDS_MAX} fields, not {}; divide it", fields.len()));
+    }
+    fields.iter().map(|field| steps_of(field)).collect()
+}
+
+fn steps_of(field: &str) -> Result<Vec<String>, String> {
+    let steps = JsonPath::parse(&field.trim_start().replace("[*]", ""))?.steps;
+    if !(1..=FIELD_STEPS_MAX).contains(&steps.len()) {
+        return Err(format!("the path {field:?} must have 1 to {FIELD_STEPS_MAX} steps, as in $.name"));
+    }
+
+    let text = |step| match step {
+        Step::Field(name) => name,
+        Step::Element(index) => index.to_string(),
+    };
+    Ok(steps.into_iter().map(text).collect())
+}
+
+fn check_matches(topic: &Topic, matches: &Matches) -> Result<(), String> {
+    let (problem, (index, offset)) = match (matches.not_json, matches.part_of_key.filter(|_| has_keyed_state(topic))) {
+        (Some(at), _) => (NOT_JSON, at),
+        (_, Some(at)) if topic.settings.streams => {
+            ("is an event of a stream; erase the whole stream by its key, or erase fields", at)
+        }
+        (_, Some(at)) => (
+            "has a key in a compacted topic, where an older value could take its place; erase by key, or erase fields",
+            at,
+        ),
+        (None, None) => return Ok(()),
+    };
+    Err(format!("the record at {}:{offset} of topic {} {problem}", index.0, topic.name))
+}
+
+fn warnings(topic: &Topic, fields: &[String], matches: &Matches) -> Vec<String> {
+    let mut warnings = Vec::new();
+
+    // A captured change has the row twice.
+    for (given, other) in [("$.after.", "$.before."), ("$.before.", "$.after.")] {
+        let others = fields.iter().filter_map(|field| Some(format!("{other}{}", field.strip_prefix(given)?)));
+        warnings.extend(others.filter(|field| !fields.contains(field)).map(|field| format!("{field} is not erased")));
+    }
+    if matches.invalid > 0 {
+        warnings.push(format!("{} records cannot be decoded, and stay as they are", matches.invalid));
+    }
+    if let Some(source) = &topic.settings.mirror_of {
+        warnings.push(format!("the source {source} mirrors this topic; erase the records at its origin too"));
+    }
+    warnings
+}
+
+impl Unused {
+    fn all(Request { selectors, fields, .. }: &Request, rule: &ErasureRule) -> Self {
+        Self {
+            fields: fields.iter().cloned().enumerate().collect(),
+            selectors: (1..).zip(selectors.iter().map(|selector| rule.position_of(selector))).collect(),
+            selector_count: selectors.len(),
+        }
+    }
+
+    fn remove(&mut self, selectors: &BTreeSet<usize>, fields: &BTreeSet<usize>) {
+        self.fields.retain(|(number, _)| !fields.contains(number));
+        self.selectors.retain(|(_, position)| position.is_none_or(|position| !selectors.contains(&position)));
+    }
+
+    /// A mistyped key must not look like an erased person.
+    fn warnings(&self) -> Vec<String> {
+        let of_fields = self.fields.iter().map(|(_, field)| format!("no selected record has a value at {field}"));
+
+        let count = self.selectors.len();
+        let all = self.selector_count;
+        let shown = self.selectors.iter().take(UNUSED_SELECTORS_SHOWN).map(|(number, _)| number.to_string());
+        let shown = Vec::from_iter(shown).join(", ");
+        let more = if count > UNUSED_SELECTORS_SHOWN { ", …" } else { "" };
+        let of_selectors = format!("no record matches {count} of {all} selectors: number {shown}{more}");
+        of_fields.chain((count > 0).then_some(of_selectors)).collect()
+    }
+}
+
+fn keys(selectors: &[Selector]) -> impl Iterator<Item = &Bytes> {
+    selectors.iter().filter_map(|selector| if let Selector::Key(key) = selector { Some(key) } else { None })
+}

@@ -1,0 +1,187 @@
+//! Finds the records that a new rule names. Producers choose their own partitions, so a key can be in any of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use daybook_catalog::Topic;
+use daybook_command::{AppendBatch, Command, CommitWrites};
+use daybook_handle::{QueryError, ShardClient, ShardHandle, on_decoding_thread};
+use daybook_record::erasure_rule::{
+    Erasure, ErasureRule, Erasures, NotJson, Selector, SelectorKind, is_letter_of, with_null_fields,
+};
+use daybook_record::event::{METADATA_PREFIX, push_tombstone};
+use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
+use uuid::Uuid;
+
+/// Less than Kafka's consumers fetch by default.
+const TOMBSTONE_BATCH_BYTES: usize = 512 * 1024;
+
+#[derive(Default)]
+pub(crate) struct Matches {
+    pub records: u64,
+    /// Records that cannot be decoded.
+    pub invalid: u64,
+    /// The keys that need a tombstone.
+    pub keys: BTreeMap<PartitionId, BTreeSet<Vec<u8>>>,
+    /// The numbers of the fields that have a value in some record.
+    pub used_fields: BTreeSet<usize>,
+    /// The positions in the rule of the selectors that name some record.
+    pub used_selectors: BTreeSet<usize>,
+    pub not_json: Option<(PartitionIndex, Offset)>,
+    /// A record with a key that is removed, but not by that key. An older record of the key could take its place.
+    pub part_of_key: Option<(PartitionIndex, Offset)>,
+    /// The topic has a tombstone of a selected key, which stays.
+    pub has_tombstones: bool,
+    /// The topic has a dead letter from the rule's origin, or expired records that could be such letters.
+    pub may_have_letters: bool,
+}
+
+struct Scan {
+    shard: ShardHandle,
+    topic: Arc<Topic>,
+    rule: ErasureRule,
+    selected: Erasures,
+    selected_by_key: Erasures,
+    matches: Matches,
+}
+
+/// Whether the records of one key depend on each other. In other topics, a tombstone would only be an empty record.
+pub(crate) fn has_keyed_state(topic: &Topic) -> bool {
+    topic.settings.streams || topic.settings.cleanup_compact
+}
+
+/// Includes the records of open transactions.
+pub(crate) async fn scan(shard: &ShardHandle, topic: &Arc<Topic>, rule: &ErasureRule) -> Result<Matches, QueryError> {
+    let mut scan = Scan::new(shard, topic, rule);
+    let ids = Vec::from_iter(topic.partition_ids());
+    for partition in ids {
+        let ends = shard.partition(partition).ok_or(QueryError::UnknownPartition { partition })?;
+        scan.matches.may_have_letters |= ends.start_offset > Offset(0);
+
+        let mut next = ends.start_offset;
+        while next < ends.end_offset {
+            let step = on_decoding_thread(move || scan.read(partition, next..ends.end_offset).map(|next| (scan, next)));
+            (scan, next) =
+                step.await.ok_or_else(|| QueryError::Failed { cause: "the node is stopping".to_owned() })??;
+        }
+    }
+    Ok(scan.matches)
+}
+
+impl Scan {
+    fn new(shard: &ShardHandle, topic: &Arc<Topic>, rule: &ErasureRule) -> Self {
+        let mut rule = rule.clone();
+        if rule.ends.is_empty() {
+            rule.ends = topic.partition_ids().map(|_| Offset(i64::MAX)).collect();
+        }
+
+        let only = |rule| Erasures::from_iter([Erasure { rules: vec![rule], ..Erasure::default() }]);
+        Self {
+            shard: shard.clone(),
+            topic: Arc::clone(topic),
+            selected: only(rule.clone()),
+            selected_by_key: only(ErasureRule { kinds: vec![SelectorKind::Key], ..rule.clone() }),
+            rule,
+            matches: Matches::default(),
+        }
+    }
+
+    /// Examines the first batches of `offsets`, and returns where to continue.
+    fn read(&mut self, partition: PartitionId, offsets: Range<Offset>) -> Result<Offset, QueryError> {
+        let fetched = match ShardClient::from(self.shard.clone()).batches(partition, offsets.clone()) {
+            Err(QueryError::OffsetOutOfRange { start, .. }) if start > offsets.start => return Ok(start),
+            fetched => fetched?,
+        };
+
+        for batch in batches(fetched.batches) {
+            let (header, bytes) = batch?;
+            if header.is_control() || fetched.aborted.binary_search(&header.base_offset).is_ok() {
+                continue;
+            }
+
+            let mut decoded = decode(&bytes)?;
+            self.matches.invalid += decoded.invalid.map_or(0, |invalid| invalid.count());
+            self.shard.erasures().apply_all(partition, &mut decoded.records);
+            for record in decoded.records.iter().filter(|record| offsets.contains(&record.offset)) {
+                self.examine(partition, record);
+            }
+        }
+        Ok(if fetched.next_offset > offsets.start { fetched.next_offset } else { offsets.end })
+    }
+
+    fn examine(&mut self, partition: PartitionId, record: &Record) {
+        self.matches.may_have_letters |= is_letter_of(record, &self.rule.letters_of);
+        if self.selected.rules_for(partition, record).is_empty() {
+            let deleted = record.key.clone().filter(|_| record.value.is_none() && self.rule.letters_of.is_empty());
+            self.matches.has_tombstones |=
+                deleted.is_some_and(|key| self.rule.position_of(&Selector::Key(key)).is_some());
+            return;
+        }
+        self.matches.used_selectors.extend(self.rule.positions_for(partition.index, record));
+
+        let at = Some((partition.index, record.offset));
+        let removes = self.rule.fields.is_empty();
+        let mut is_changed = removes;
+        for (number, field) in self.rule.fields.iter().enumerate() {
+            match with_null_fields(record.value.as_deref().unwrap_or_default(), &[&field[..]]) {
+                Ok(None) => continue,
+                Ok(Some(_)) => _ = self.matches.used_fields.insert(number),
+                Err(NotJson) => self.matches.not_json = at,
+            }
+            is_changed = true;
+        }
+        self.matches.records += u64::from(is_changed);
+
+        let Some(key) = record.key.as_ref().filter(|_| removes) else { return };
+        if self.selected_by_key.rules_for(partition, record).is_empty() {
+            self.matches.part_of_key = at;
+        } else if has_keyed_state(&self.topic) && self.takes_tombstone(key) {
+            self.matches.keys.entry(partition).or_default().insert(key.to_vec());
+        }
+    }
+
+    fn takes_tombstone(&self, key: &[u8]) -> bool {
+        let settings = &self.topic.settings;
+        let has_ended =
+            || matches!(self.shard.streams().stream(self.topic.id, key), Ok(Some(stream)) if stream.is_tombstoned);
+        let needs_none = settings.streams && (key.starts_with(METADATA_PREFIX.as_bytes()) || has_ended());
+        // Only its source can write to a topic that is mirrored or captured.
+        let has_source =
+            settings.mirror_of.is_some() || self.shard.capturing_source(self.topic.name.as_str()).is_some();
+        !needs_none && !has_source && self.rule.letters_of.is_empty()
+    }
+}
+
+impl Matches {
+    /// The commands that delete the keys, or that permanently delete the streams.
+    pub fn tombstones(&self, shard: &ShardHandle, topic: &Topic) -> Result<Vec<Command>, QueryError> {
+        let now = TimestampMs(shard.clock().record_time_ms());
+        let mut commands = Vec::new();
+        // A deletion cannot violate a unique index.
+        let is_sql_only = shard.definitions().is_sql_only(topic.name.as_str());
+        for (&partition, keys) in &self.keys {
+            let mut keys = keys.iter().peekable();
+            while keys.peek().is_some() {
+                let mut batch = BatchBuilder::new(Compression::None);
+                while let Some(key) = keys.next_if(|_| batch.bytes() < TOMBSTONE_BATCH_BYTES) {
+                    match std::str::from_utf8(key) {
+                        Ok(name) if topic.settings.streams => {
+                            push_tombstone(&mut batch, now, name, Uuid::new_v4().to_string())
+                        }
+                        _ => _ = batch.push(now, Some(&key[..]), None, &[]),
+                    }
+                }
+
+                let append = AppendBatch { partition, batch: batch.build()? };
+                commands.push(if is_sql_only {
+                    CommitWrites { batches: vec![append], ..CommitWrites::default() }.into()
+                } else {
+                    append.into()
+                });
+            }
+        }
+        Ok(commands)
+    }
+}

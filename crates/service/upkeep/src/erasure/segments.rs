@@ -1,0 +1,87 @@
+//! Rewrites the segments of one partition. This includes aborted and open transactions, and records below its start.
+
+use std::sync::Arc;
+
+use daybook_record::erasure_rule::{Erasures, RecordChange};
+use daybook_record::{BatchHeader, Record};
+use daybook_segment::{BatchDecision, LastBatch, PartitionFiles, RewriteFilter};
+use daybook_types::{Offset, PartitionId};
+
+use crate::erasure::eraser::RunError;
+use crate::rewrite::{Pace, Stop, Stopped, Takeover, rewrite_when_idle};
+
+pub(crate) struct PartitionRewrite<'a> {
+    pub erasures: &'a Erasures,
+    pub partition: PartitionId,
+    pub index_interval_bytes: u64,
+    pub pace: Pace,
+    pub has_invalid: bool,
+}
+
+impl PartitionRewrite<'_> {
+    /// Rewrites the segments of the partition that have erased data. The new segments take effect after
+    /// [`Takeover::wait`].
+    pub fn run(&mut self, files: &Arc<PartitionFiles>, takeover: &mut Takeover, stop: &Stop) -> Result<(), RunError> {
+        if files.has_unpublished_rewrites() {
+            takeover.add(files, 0);
+            takeover.wait()?;
+        }
+
+        // Compaction can merge segments meanwhile, so each step looks for the next one by offset.
+        let mut next = Offset(0);
+        let end = self.erasures.end_of(self.partition);
+        while let Some(segment) =
+            files.segments().into_iter().find(|segment| segment.next_offset > next && segment.base_offset < end)
+        {
+            match rewrite_when_idle(files, segment.base_offset, self.index_interval_bytes, self, stop)? {
+                Some(rewritten) => {
+                    next = segment.next_offset;
+                    takeover.add(files, if rewritten.is_replaced { rewritten.bytes_before } else { 0 });
+                    takeover.wait_if_much()?;
+                }
+                None if files.segments().contains(&segment) => {
+                    return Err(RunError::Files(format!(
+                        "the files of partition {} are being removed",
+                        self.partition
+                    )));
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl RewriteFilter for PartitionRewrite<'_> {
+    type Error = Stopped;
+
+    fn keep(&mut self, record: &Record) -> Result<bool, Stopped> {
+        Ok(self.change(record)? != RecordChange::Remove)
+    }
+
+    fn change(&mut self, record: &Record) -> Result<RecordChange, Stopped> {
+        Ok(self.erasures.effect(self.partition, record))
+    }
+
+    fn kept_invalid(&mut self) {
+        self.has_invalid = true;
+    }
+
+    fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, Stopped> {
+        let stays =
+            batch.is_control() || batch.record_count == 0 || batch.base_offset >= self.erasures.end_of(self.partition);
+        Ok(if stays { BatchDecision::KeepBatch } else { BatchDecision::FilterRecords })
+    }
+
+    fn is_thorough(&self) -> bool {
+        true
+    }
+
+    fn last_batch(&self) -> LastBatch {
+        LastBatch::Filter
+    }
+
+    fn worked(&mut self, bytes: u64) -> Result<(), Stopped> {
+        self.pace.worked(bytes)
+    }
+}

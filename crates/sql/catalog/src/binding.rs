@@ -1,0 +1,217 @@
+//! What the names in a materialized view's query meant when its state was created (decision 76).
+//!
+//! The binding is a comment on the last line of the stored statement. A view is planned only from its binding, so a new
+//! column or a new name changes neither its plan nor its state.
+
+use std::collections::BTreeMap;
+
+use daybook_connector_statements::source::CapturedTable;
+use daybook_handle::{Definition, DefinitionKind, Definitions};
+use daybook_query::StoredQuery;
+use daybook_text::Scope;
+use daybook_types::Lsn;
+use serde::{Deserialize, Serialize};
+
+use crate::{CatalogItem, IndexPart, InputTopics, SqlCatalog, conversion_of};
+
+/// The LSN of a definition that is not in the log yet.
+pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
+/// Separates the statement from the JSON.
+const MARKER: &str = "\n-- bound: ";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Binding {
+    /// `None` until the entry that creates the state is known.
+    pub origin: Option<Origin>,
+    pub select: String,
+    /// Of `select`. It leads to the names in `inputs`, so later renames do not change it.
+    #[serde(default, skip_serializing_if = "Scope::is_empty")]
+    pub scope: Scope,
+    /// The time zone in which `select` is planned. `None` is UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// The view's option of this name. It decides at which LSNs a recursive query fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recursion_limit: Option<String>,
+    /// By the stored name that each had when the view was bound.
+    pub inputs: BTreeMap<String, BoundInput>,
+    /// The topics that it reads directly. They are known here even if the query can no longer be planned.
+    pub topics: InputTopics,
+    /// Whether it reads the stored rows of tables with keys. Otherwise it reads their topics, as in release 0.1.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_stored_tables: bool,
+    /// Release 0.1 cannot read a binding with an expression here.
+    pub indexes: BTreeMap<String, Vec<IndexPart>>,
+    /// The state that the view had before it was last replaced.
+    pub replaces: Option<String>,
+    /// The LSN of that replacement.
+    pub switched: Option<Lsn>,
+    /// For a replacement that is being built: the name that it will have.
+    pub future_name: Option<String>,
+    /// For a state that was built for an erasure: the LSN at which the first state of this binding was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_origin: Option<Lsn>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The name of the state's directory, on all members.
+    pub state: String,
+    pub lsn: Lsn,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BoundInput {
+    /// The name that the input has now. A stored text has the name that it had when that text was stored.
+    pub name: String,
+    pub content: Content,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Content {
+    Statement {
+        kind: DefinitionKind,
+        text: String,
+    },
+    /// The stored result of a materialized view.
+    Result {
+        columns: Vec<String>,
+        key: Option<Vec<String>>,
+    },
+}
+
+impl Binding {
+    /// The binding of a materialized view. It has an origin unless its state is not in the log yet.
+    pub fn of(view: &CatalogItem) -> Self {
+        // Without a binding the query is empty, so the view stalls.
+        let mut binding = view.binding().cloned().unwrap_or_default();
+
+        // A statement cannot contain the LSN of its own entry. Each later change, and a rename, stores these values first.
+        if view.altered != UNCOMMITTED {
+            binding.origin.get_or_insert_with(|| Origin::new(&view.name, view.altered));
+            binding.switched = binding.replaces.as_ref().map(|_| binding.switched.unwrap_or(view.altered));
+        }
+        binding
+    }
+
+    /// Derives the binding of a table with keys, which is stored like a view of its records. The binding is not a part
+    /// of the table's text.
+    pub fn of_table(table: &CatalogItem) -> Self {
+        let state = format!("table-{:016x}-{}", table.id.number, table.id.created);
+        let topics = InputTopics::of(table.relation().map(std::slice::from_ref).unwrap_or_default());
+        Self {
+            origin: Some(Origin { state, lsn: conversion_of(table).unwrap_or(table.created) }),
+            topics,
+            indexes: table.index_parts(),
+            ..Self::default()
+        }
+    }
+
+    /// The text to store. `statement` includes the attributes of the view.
+    pub fn text(&self, statement: &str) -> String {
+        format!("{statement}{MARKER}{}", serde_json::to_string(self).expect("plain values become JSON"))
+    }
+
+    /// The reverse of [`Self::text`].
+    pub(crate) fn split(text: &str) -> Option<(&str, Self)> {
+        let (statement, json) = text.rsplit_once(MARKER)?;
+        Some((statement, serde_json::from_str(json).ok()?))
+    }
+
+    pub fn query(&self) -> StoredQuery {
+        StoredQuery::new(&self.select).with_scope(self.scope.clone())
+    }
+
+    pub fn state(&self) -> Option<&str> {
+        self.origin.as_ref().map(|origin| &origin.state[..])
+    }
+
+    pub fn time_zone(&self) -> &str {
+        self.time_zone.as_deref().unwrap_or("UTC")
+    }
+
+    /// The LSN at which the state was created.
+    pub fn origin_lsn(&self) -> Lsn {
+        self.origin.as_ref().map_or(UNCOMMITTED, |origin| origin.lsn)
+    }
+
+    /// The LSN at which the view was first bound to its inputs. The view sees the columns that captured tables had at
+    /// this LSN.
+    pub fn bound_at(&self) -> Lsn {
+        self.first_origin.or(self.origin.as_ref().map(|origin| origin.lsn)).unwrap_or(UNCOMMITTED)
+    }
+
+    /// The LSN of the switch, if the state was built for an erasure.
+    pub fn rebuilt_at(&self) -> Option<Lsn> {
+        self.first_origin.and(self.switched)
+    }
+
+    /// The LSN at which the state was created, or at which a source last changed a table in a way that invalidates it.
+    pub fn version(&self, definitions: &SqlCatalog) -> Lsn {
+        let tables = self.inputs.values().filter_map(|input| definitions.get(&input.name)?.captured_version());
+        tables.fold(self.origin_lsn(), Lsn::max)
+    }
+
+    /// The topics of captured tables that were renamed in their database since the view was bound: each former topic,
+    /// with the one that has the table's records now.
+    pub fn moved_topics(&self, definitions: &SqlCatalog) -> BTreeMap<String, String> {
+        let moved = |input: &BoundInput| {
+            let Content::Statement { text, .. } = &input.content else { return None };
+            let former = CapturedTable::parse(text)?.topic;
+            let current = definitions.get(&input.name)?.captured()?.topic.clone();
+            (former != current).then_some((former, current))
+        };
+        self.inputs.values().filter_map(moved).collect()
+    }
+
+    /// The current names of the materialized views whose results the view reads.
+    pub fn results(&self) -> impl Iterator<Item = &String> {
+        self.inputs.values().filter(|input| matches!(input.content, Content::Result { .. })).map(|input| &input.name)
+    }
+
+    /// The definitions as `select` sees them. A captured table follows its source, except for added columns.
+    pub fn visible(&self, definitions: &SqlCatalog) -> Definitions {
+        let bound_at = self.bound_at();
+        let mut visible = Definitions::default();
+
+        for (name, input) in &self.inputs {
+            let current = definitions.get(&input.name);
+            let (kind, text) = match (&input.content, current.and_then(|table| table.captured())) {
+                (Content::Statement { kind: DefinitionKind::Table, .. }, Some(table)) => {
+                    (DefinitionKind::Table, table.clone().as_of(bound_at.0).text(name))
+                }
+                (Content::Statement { kind, text }, _) => (*kind, text.clone()),
+                (Content::Result { .. }, _) => (DefinitionKind::MaterializedView, String::new()),
+            };
+
+            let (created, altered) = current.map_or((UNCOMMITTED, UNCOMMITTED), |found| (found.created, found.altered));
+            let created_at = current.map(|found| found.created_at).unwrap_or_default();
+            visible.restore(Definition { created_at, altered, ..Definition::new(kind, name.clone(), text, created) });
+        }
+        visible
+    }
+}
+
+impl BoundInput {
+    pub fn statement(used: &CatalogItem) -> Self {
+        let kind = if used.kind == DefinitionKind::MaterializedView { DefinitionKind::View } else { used.kind };
+        Self {
+            name: used.name.clone(),
+            content: Content::Statement { kind, text: used.text_without_binding().to_owned() },
+        }
+    }
+}
+
+impl Origin {
+    /// Names the state of the view `name` that is created at `lsn`. A name that must be changed to fit a file name also
+    /// gets a hash, because two such views can have the same LSN.
+    pub fn new(name: &str, lsn: Lsn) -> Self {
+        let legal = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+        let short: String = name.chars().map(legal).take(64).collect();
+
+        if short == name && !name.contains('-') {
+            return Self { state: format!("{short}-{lsn}"), lsn };
+        }
+        Self { state: format!("{short}-{:016x}-{lsn}", xxhash_rust::xxh3::xxh3_64(name.as_bytes())), lsn }
+    }
+}

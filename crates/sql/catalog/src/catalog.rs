@@ -1,0 +1,226 @@
+//! All definitions at one moment, and the dependencies between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
+
+use daybook_command::{DefinitionChange, DefinitionRefusal};
+use daybook_connector_statements::sink::{SinkDefinition, unknown_connection};
+use daybook_connector_statements::source::CapturedTable;
+use daybook_handle::{Definition, DefinitionKind, Definitions, ShardClient, connection_name};
+use daybook_table::TableDefinition;
+use daybook_text::SqlError;
+use daybook_text::{TEMPORARY_PREFIX, is_temporary};
+use daybook_types::{Lsn, TimestampMs};
+use parking_lot::Mutex;
+
+use crate::CatalogItem;
+use crate::sink_tables::SinksByTable;
+
+/// The typed definitions by name. It dereferences to the stored ones, which answer the questions about names.
+#[derive(Clone, Debug, Default)]
+pub struct SqlCatalog {
+    stored: Arc<Definitions>,
+    /// One for each of `stored`.
+    items: BTreeMap<String, Arc<CatalogItem>>,
+    /// Computed when it is first needed.
+    pub(crate) sinks_by_table: OnceLock<Arc<SinksByTable>>,
+}
+
+/// Follows the definitions of a shard. Clones are cheap, and share what was parsed.
+#[derive(Clone, Debug)]
+pub struct CatalogReader {
+    shard: ShardClient,
+    last: Arc<Mutex<Arc<SqlCatalog>>>,
+}
+
+/// Whether one of the defined tables reads the last row of each key from `topic`.
+pub fn has_keyed_table(definitions: &Definitions, topic: &str) -> bool {
+    SqlCatalog::new(Arc::new(definitions.clone())).tables().any(|table| table.topic == topic && table.is_keyed())
+}
+
+impl CatalogReader {
+    pub fn new(shard: ShardClient) -> Self {
+        Self { shard, last: Arc::default() }
+    }
+
+    /// The catalog after the last applied entry. The same value is returned until a definition changes.
+    pub fn current(&self) -> Arc<SqlCatalog> {
+        let stored = self.shard.definitions();
+        let mut last = self.last.lock();
+        if !Arc::ptr_eq(&last.stored, &stored) {
+            // Another thread can have stored a later catalog since `stored` was read.
+            let stored = self.shard.definitions();
+            if !Arc::ptr_eq(&last.stored, &stored) {
+                *last = Arc::new(last.followed_by(stored));
+            }
+        }
+        Arc::clone(&last)
+    }
+}
+
+impl SqlCatalog {
+    pub fn new(stored: Arc<Definitions>) -> Self {
+        Self::default().followed_by(stored)
+    }
+
+    /// The catalog of `stored`. It shares the items that are the same in this one.
+    fn followed_by(&self, stored: Arc<Definitions>) -> Self {
+        let items = stored.all().map(|each| (each.name.clone(), self.item_in(&stored, each))).collect();
+        Self { stored, items, sinks_by_table: OnceLock::new() }
+    }
+
+    /// This catalog with the temporary definitions of a session. They follow the inputs that other sessions have renamed.
+    pub fn with_temporary(&self, temporary: &[Arc<CatalogItem>]) -> Self {
+        let mut merged = self.clone();
+        for item in temporary {
+            let mut definition = item.stored().clone();
+            for (used, dependency) in definition.uses.iter_mut().zip(&definition.dependencies) {
+                if let Some(input) = self.by_id(dependency.id) {
+                    used.clone_from(&input.name);
+                }
+            }
+
+            let is_same = definition.uses == item.uses;
+            let item =
+                if is_same { Arc::clone(item) } else { Arc::new(CatalogItem::among(&merged, definition.clone())) };
+            merged.items.insert(definition.name.clone(), item);
+            Arc::make_mut(&mut merged.stored).restore(definition);
+        }
+        merged
+    }
+
+    /// The schema `pg_temp`, and then its members.
+    pub fn temporary(&self) -> impl Iterator<Item = &Arc<CatalogItem>> {
+        self.items
+            .range(TEMPORARY_PREFIX.to_owned()..)
+            .map(|(_, item)| item)
+            .take_while(|item| is_temporary(&item.name))
+    }
+
+    /// The definitions as the log has them.
+    pub fn stored(&self) -> &Arc<Definitions> {
+        &self.stored
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Arc<CatalogItem>> {
+        self.items.get(name)
+    }
+
+    /// The item for exactly this version of a definition, which need not be the one in the catalog.
+    pub fn item_of(&self, definition: &Definition) -> Arc<CatalogItem> {
+        self.item_in(&self.stored, definition)
+    }
+
+    fn item_in(&self, stored: &Definitions, definition: &Definition) -> Arc<CatalogItem> {
+        let known = self.get(&definition.name).filter(|known| known.stored() == definition);
+        known.map_or_else(|| Arc::new(CatalogItem::among(stored, definition.clone())), Arc::clone)
+    }
+
+    /// All definitions, in ascending order of their names.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<CatalogItem>> {
+        self.items.values()
+    }
+
+    /// The definitions of one kind, in ascending order of their names.
+    pub fn of_kind(&self, kind: DefinitionKind) -> impl Iterator<Item = &Arc<CatalogItem>> {
+        self.all().filter(move |item| item.kind == kind)
+    }
+
+    /// The tables whose statements can be read.
+    pub fn tables(&self) -> impl Iterator<Item = &TableDefinition> {
+        self.of_kind(DefinitionKind::Table).filter_map(|table| table.table().ok())
+    }
+
+    /// The sinks whose statements can be read.
+    pub fn sinks(&self) -> impl Iterator<Item = &SinkDefinition> {
+        self.of_kind(DefinitionKind::Sink).filter_map(|sink| sink.sink().ok())
+    }
+
+    /// The connection that statements call `name`.
+    pub fn connection(&self, name: &str) -> Result<&Arc<CatalogItem>, SqlError> {
+        let found = self.get(&connection_name(name)).filter(|found| found.kind == DefinitionKind::Connection);
+        found.ok_or_else(|| unknown_connection(name))
+    }
+
+    /// The definitions that depend directly on `name`.
+    pub fn users<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<CatalogItem>> {
+        self.all().filter(move |item| item.uses.iter().any(|used| used == name))
+    }
+
+    /// All definitions, each after those that it uses.
+    pub fn inputs_first(&self) -> Vec<Arc<CatalogItem>> {
+        let mut ordered = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut ahead: Vec<_> = self.all().map(|item| (item, false)).collect();
+
+        while let Some((item, has_inputs)) = ahead.pop() {
+            if has_inputs {
+                ordered.push(Arc::clone(item));
+            } else if seen.insert(&item.name) {
+                ahead.push((item, true));
+                ahead.extend(item.uses.iter().filter_map(|used| Some((self.get(used)?, false))));
+            }
+        }
+        ordered
+    }
+
+    /// The captured tables that a query of the relation `name` reads, directly or through views.
+    pub fn captured_inputs(&self, name: &str) -> Vec<CapturedTable> {
+        let mut ahead = vec![name];
+        let mut found = BTreeMap::new();
+        while let Some(name) = ahead.pop() {
+            if let Some(used) = self.get(name)
+                && found.insert(name, used).is_none()
+            {
+                ahead.extend(used.uses.iter().map(String::as_str));
+            }
+        }
+        found.into_values().filter_map(|used| used.captured().cloned()).collect()
+    }
+
+    /// The source that a captured table follows. The table knows it by its first name.
+    pub fn source_of(&self, table: &CapturedTable) -> Option<&Arc<CatalogItem>> {
+        self.by_first_name(DefinitionKind::Source, &table.source)
+    }
+
+    /// The source or the sink that other systems know by this name. At most one of each kind has it.
+    pub fn by_first_name(&self, kind: DefinitionKind, name: &str) -> Option<&Arc<CatalogItem>> {
+        let mut all = self.get(name).into_iter().chain(self.all());
+        all.find(|item| item.kind == kind && item.connector_name() == Some(name))
+    }
+
+    /// Makes a change as apply would make it. Returns the names that it has freed.
+    pub fn change(
+        &mut self,
+        change: &DefinitionChange,
+        lsn: Lsn,
+        time: TimestampMs,
+    ) -> Result<Vec<String>, DefinitionRefusal> {
+        let freed = Arc::make_mut(&mut self.stored).change(change, lsn, time)?;
+        self.sinks_by_table.take();
+
+        // These can also change the definitions that depend on a name.
+        use DefinitionChange::{Create, Move, Rename};
+        if matches!(change, Create(_) | Rename { .. } | Move { .. }) {
+            *self = self.followed_by(Arc::clone(&self.stored));
+            return Ok(freed);
+        }
+
+        for name in &freed {
+            self.items.remove(name);
+        }
+        if let Some(item) = self.stored.get(change.name()).map(|changed| self.item_of(changed)) {
+            self.items.insert(change.name().clone(), item);
+        }
+        Ok(freed)
+    }
+}
+
+impl Deref for SqlCatalog {
+    type Target = Definitions;
+
+    fn deref(&self) -> &Definitions {
+        &self.stored
+    }
+}

@@ -1,0 +1,35 @@
+//! When an append-only table became a stored one (decision 190). It has no rows of the records that were removed before.
+//!
+//! A change cannot contain the LSN of its own entry. The property is therefore empty at first, and then means the last change
+//! of the table. Each later change, and a rename, stores that LSN first.
+
+use daybook_command::DefinitionChange;
+use daybook_handle::Definition;
+use daybook_types::Lsn;
+
+use crate::UNCOMMITTED;
+
+/// It is part of the disk format.
+const KEY: &str = "converted";
+
+/// The entry that has converted `table`. [`UNCOMMITTED`] if the open transaction does that.
+pub fn conversion_of(table: &Definition) -> Option<Lsn> {
+    Some(table.properties.get(KEY)?.parse().map_or(table.altered, Lsn))
+}
+
+/// Accompanies the change that converts `table`.
+pub fn conversion_change(table: &str) -> DefinitionChange {
+    set(table, String::new())
+}
+
+/// The change that must precede the next one of `table`, if any.
+pub fn conversion_completion(table: &Definition) -> Option<DefinitionChange> {
+    let is_open = table.properties.get(KEY)?.is_empty() && table.altered != UNCOMMITTED;
+    is_open.then(|| set(&table.name, table.altered.0.to_string()))
+}
+
+fn set(table: &str, value: String) -> DefinitionChange {
+    let name = table.to_owned();
+    let key = KEY.to_owned();
+    DefinitionChange::SetProperty { name, key, value: Some(value), must_exist: Vec::new() }
+}

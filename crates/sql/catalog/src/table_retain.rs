@@ -1,0 +1,17 @@
+//! The option `retain` of a table. It is a property of its definition, so a source that rewrites the statement keeps it.
+
+use daybook_command::DefinitionChange;
+use daybook_handle::Definition;
+
+/// It is part of the disk format. The value is the text of the option.
+const KEY: &str = "retain";
+
+/// Sets the option. `None` removes it.
+pub fn retain_change(table: &str, value: Option<String>) -> DefinitionChange {
+    DefinitionChange::SetProperty { name: table.to_owned(), key: KEY.to_owned(), value, must_exist: Vec::new() }
+}
+
+/// The text of the option, if the table has it.
+pub fn retain_of(table: &Definition) -> Option<&str> {
+    table.properties.get(KEY).map(String::as_str)
+}

@@ -1,0 +1,84 @@
+//! Which options of a definition are secret, how they are shown, and when a user must give them again (decision 167).
+
+use std::collections::BTreeMap;
+
+use daybook_text::SqlError;
+
+use crate::options::SecretReference;
+use crate::options::address::Address;
+
+pub(crate) const HIDDEN: &str = "****";
+/// The whole value is a secret if the name of the option contains one of these.
+const SECRET_WORDS: [&str; 9] =
+    ["password", "secret", "token", "credential", "authorization", "api_key", "account_key", "tls_key", "headers"];
+
+/// An option's value for display. A secret is hidden, and an address has only its scheme, host and port.
+pub fn shown_option(name: &str, value: &str) -> String {
+    if is_secret(name) {
+        return HIDDEN.to_owned();
+    }
+    Address::of(name, value).map_or_else(|| value.to_owned(), |address| address.shown)
+}
+
+/// A value that stays the same when only the credentials in an address change. It is not safe to show.
+pub fn without_credentials(name: &str, value: &str) -> String {
+    Address::of(name, value).and_then(|address| address.without_credentials).unwrap_or_else(|| value.to_owned())
+}
+
+/// Whether an option certainly contains a secret, instead of naming one.
+pub fn has_stored_secret(options: &BTreeMap<String, String>) -> bool {
+    options.iter().any(|(name, value)| is_secret(name) || Address::of(name, value).is_some_and(|own| own.has_password))
+}
+
+/// Refuses a change of options that would send a stored secret to another location. No right protects a secret that is in
+/// a definition, so only a user who knows it may decide what it is used for.
+///
+/// Fails if an option for which `redirects` is true differs between `old` and `new`, and `new` keeps a secret that is
+/// not among the options `given`. A change of a secret redirects nothing.
+pub fn refuse_redirected_secrets(
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+    given: &[&str],
+    redirects: impl Fn(&str) -> bool,
+) -> Result<(), SqlError> {
+    let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
+    let mut changed = changed.map(|name| SecretReference::of(name, "").map_or(name.as_str(), |named| named.option));
+    let Some(changed) = changed.find(|name| !is_secret(name) && redirects(name)) else { return Ok(()) };
+
+    let kept = new.iter().filter(|(name, value)| !given.contains(&name.as_str()) && can_be_secret(name, value));
+    let kept = Vec::from_iter(kept.map(|(name, _)| name.as_str())).join(", ");
+    if kept.is_empty() {
+        return Ok(());
+    }
+
+    Err(SqlError::invalid_parameter(format!("a change of {changed} needs these options with secrets again: {kept}"))
+        .with_hint("give them in the same SET, or first replace them with OPTION_file or OPTION_env"))
+}
+
+/// The same options, in which each value that can be a secret is replaced by the name of a file: `prefix` and the option.
+pub fn secrets_in_files(options: &BTreeMap<String, String>, prefix: &str) -> BTreeMap<String, String> {
+    let replaced = options.iter().map(|(name, value)| {
+        if !value.is_empty() && can_be_secret(name, value) {
+            (format!("{name}_file"), format!("{prefix}{name}"))
+        } else {
+            (name.clone(), value.clone())
+        }
+    });
+    replaced.collect()
+}
+
+/// The texts that a message must not contain, each with its replacement.
+pub(crate) fn hidden_parts(name: &str, value: &str) -> Vec<(String, String)> {
+    let mut parts = vec![(value.to_owned(), shown_option(name, value))];
+    parts.extend(Address::of(name, value).into_iter().flat_map(|address| address.hidden_parts));
+    parts.retain(|(part, shown)| !part.is_empty() && part != shown);
+    parts
+}
+
+fn can_be_secret(name: &str, value: &str) -> bool {
+    is_secret(name) || Address::of(name, value).is_some_and(|own| own.can_be_secret)
+}
+
+fn is_secret(name: &str) -> bool {
+    SecretReference::of(name, "").is_none() && SECRET_WORDS.iter().any(|word| name.contains(word))
+}

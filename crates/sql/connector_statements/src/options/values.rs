@@ -1,0 +1,128 @@
+//! Options by name, and how their values are read.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use daybook_text::SqlError;
+
+use crate::options::hide::{HIDDEN, hidden_parts};
+use crate::options::{ConnectorPolicy, PostgresConnection, SecretReference};
+
+/// The options of a source or a sink. `Debug` shows only their names.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct ConnectorOptions {
+    values: BTreeMap<String, String>,
+    /// Each with its replacement in messages. Longest first, because one can contain another.
+    secrets: Vec<(String, String)>,
+}
+
+impl ConnectorOptions {
+    /// Replaces each `X_env` and `X_file` by `X`, with the current content of the variable or file. Also reads the files
+    /// that a connection string of PostgreSQL names.
+    pub fn resolve(&self, policy: &ConnectorPolicy) -> Result<Self, SqlError> {
+        let mut resolved = Self::default();
+        for (name, value) in self.all() {
+            let (name, value) = match SecretReference::of(name, value) {
+                Some(secret) => {
+                    let content = policy.read(secret)?;
+                    resolved.secrets.push((content.clone(), HIDDEN.to_owned()));
+                    (secret.option, content)
+                }
+                None => (name, value.to_owned()),
+            };
+
+            resolved.secrets.extend(hidden_parts(name, &value));
+            if resolved.values.insert(name.to_owned(), value).is_some() {
+                return Err(SqlError::invalid_parameter(format!(
+                    "give only one of {name}, {name}_env and {name}_file"
+                )));
+            }
+        }
+
+        for (option, file) in PostgresConnection::files(resolved.text("connection").unwrap_or_default()) {
+            let content = policy.read(SecretReference::of_file(option, &file))?;
+            resolved.secrets.push((content.clone(), HIDDEN.to_owned()));
+            if resolved.values.insert(option.to_owned(), content).is_some() {
+                return Err(SqlError::invalid_parameter(format!(
+                    "give either the option {option}, or its file in the option connection"
+                )));
+            }
+        }
+
+        resolved.secrets.sort_by_key(|(secret, _)| std::cmp::Reverse(secret.len()));
+        Ok(resolved)
+    }
+
+    /// Hides the secrets that [`Self::resolve`] has found, and shortens the addresses.
+    pub fn redact(&self, message: &str) -> String {
+        self.secrets.iter().fold(message.to_owned(), |message, (secret, shown)| message.replace(secret, shown))
+    }
+
+    pub fn values(&self) -> &BTreeMap<String, String> {
+        &self.values
+    }
+
+    pub fn insert(&mut self, name: &str, value: String) {
+        self.values.insert(name.to_owned(), value);
+    }
+
+    /// Removes the option in all its forms. Returns whether it was set.
+    pub fn remove(&mut self, name: &str) -> bool {
+        SecretReference::forms_of(name).iter().filter_map(|form| self.values.remove(form)).count() > 0
+    }
+
+    pub fn contains(&self, name: &str) -> bool {
+        self.values.contains_key(name)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// The value of the option `name`, or `None` if it is missing or empty.
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    pub fn text_or(&self, name: &str, default: &str) -> String {
+        self.text(name).unwrap_or(default).to_owned()
+    }
+
+    pub fn flag(&self, name: &str, default: bool) -> Result<bool, SqlError> {
+        let parse = |text: &str| match text.to_ascii_lowercase().as_str() {
+            "true" | "on" | "yes" | "1" => Some(true),
+            "false" | "off" | "no" | "0" => Some(false),
+            _ => None,
+        };
+        Ok(self.read(name, "true or false", parse)?.unwrap_or(default))
+    }
+
+    /// The option `name` as an integer, or `default` if it is missing. Fails unless it is in `min..=max`.
+    pub fn number<T>(&self, name: &str, default: T, min: T, max: T) -> Result<T, SqlError>
+    where
+        T: FromStr + PartialOrd + fmt::Display,
+    {
+        let parse = |text: &str| text.parse().ok().filter(|number: &T| *number >= min && *number <= max);
+        Ok(self.read(name, &format!("an integer from {min} to {max}"), parse)?.unwrap_or(default))
+    }
+
+    fn read<T>(&self, name: &str, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, SqlError> {
+        let invalid =
+            |text| SqlError::invalid_parameter(format!("{name} must be {expected}, not '{}'", self.redact(text)));
+        self.text(name).map(|text| parse(text).ok_or_else(|| invalid(text))).transpose()
+    }
+}
+
+impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for ConnectorOptions {
+    fn from_iter<I: IntoIterator<Item = (N, V)>>(options: I) -> Self {
+        let values = options.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        Self { values, ..Self::default() }
+    }
+}
+
+impl fmt::Debug for ConnectorOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.values.keys()).finish()
+    }
+}

@@ -1,0 +1,26 @@
+//! Sink definitions, their statements, and the interface through which SQL reaches the running sinks (decision 96).
+//!
+//! No connection is made here, and the options of a target are not interpreted.
+//!
+//! - Statements, and what the log stores: `statement`, `definition`
+//! - Running sinks and their inputs: `control`, `table`
+//! - Data that a sink no longer updates: `written`
+
+mod control;
+mod definition;
+mod statement;
+mod table;
+mod written;
+
+pub use crate::options::{
+    ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, ConnectorOptions as SinkOptions,
+    ConnectorPolicy, SecretReference, secret_names, secrets_in_files, unknown_connection, without_credentials,
+};
+pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, Verification};
+pub use definition::{ExcludedTable, SinkDefinition, SinkInput, SinkMode, sink_of_view};
+pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
+pub use table::{ColumnDescription, SinkTableName, TableDescription};
+pub use written::WrittenLocations;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,113 @@
+//! The interface between the SQL engine and the runtime of sinks.
+
+use async_trait::async_trait;
+use daybook_text::SqlError;
+use daybook_types::{Lsn, NodeId, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+use crate::sink::SinkDefinition;
+
+/// The caller checks the rights. No error contains a secret.
+#[async_trait]
+pub trait SinkControl: Send + Sync {
+    /// The query of the materialized view that must be created with the sink, if any.
+    fn view_needed(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError>;
+
+    /// Connects, checks rights and types, and creates a missing table. Returns warnings. With `is_new`, neither the sink
+    /// nor its view is in the log yet.
+    async fn check(&self, sink: &SinkDefinition, is_new: bool) -> Result<Vec<String>, SqlError>;
+
+    /// One for each sink.
+    fn statuses(&self) -> Result<Vec<SinkStatus>, SqlError>;
+
+    fn parked(&self, name: &str) -> Result<Vec<ParkedRow>, SqlError>;
+
+    /// Sends one parked row again, or all. Returns their number.
+    async fn retry(&self, name: &str, id: Option<u64>) -> Result<u64, SqlError>;
+
+    /// Discards one parked row, or all. Returns their number.
+    async fn skip(&self, name: &str, id: Option<u64>) -> Result<u64, SqlError>;
+
+    async fn verify(&self, name: &str, repair: bool) -> Result<Verification, SqlError>;
+
+    /// Prepares the target for the writes of an application, such as its sequences. Returns notices.
+    async fn finish(&self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError>;
+
+    /// Returns when every change up to `lsn` is written or parked. The caller limits the time.
+    async fn wait(&self, name: &str, lsn: Lsn) -> Result<(), SqlError>;
+}
+
+/// The progress of a sink.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SinkStatus {
+    pub name: String,
+    pub state: SinkState,
+    /// Every change up to here is written or parked.
+    pub lsn: Option<Lsn>,
+    /// The age of the oldest change that is not written yet.
+    pub lag_ms: Option<u64>,
+    pub rows_written: u64,
+    pub parked_rows: u64,
+    pub last_error: Option<String>,
+    /// The member that runs it.
+    pub member: Option<NodeId>,
+}
+
+/// What a sink is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SinkState {
+    #[default]
+    Starting,
+    /// A source is copying a table of its input, or its restored view has erased records.
+    Waiting,
+    /// It sends the whole contents.
+    Loading,
+    Running,
+    Paused,
+    /// The target is unavailable.
+    Retrying,
+    /// Someone must correct an option, a right or a type.
+    Failed,
+}
+
+/// A row that the target has refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ParkedRow {
+    pub id: u64,
+    pub lsn: Lsn,
+    pub parked_at: TimestampMs,
+    /// Set if the sink has several tables.
+    pub table: Option<String>,
+    pub is_delete: bool,
+    /// As a JSON object.
+    pub row: String,
+    pub reason: String,
+}
+
+/// How a target differs from the input of its sink.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verification {
+    pub lsn: Lsn,
+    /// The rows of the input.
+    pub rows: u64,
+    pub missing: u64,
+    pub different: u64,
+    pub extra: u64,
+    pub repaired: u64,
+    /// Describes the first differences.
+    pub examples: Vec<String>,
+}
+
+impl SinkState {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Waiting => "waiting",
+            Self::Loading => "loading",
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Retrying => "retrying",
+            Self::Failed => "failed",
+        }
+    }
+}

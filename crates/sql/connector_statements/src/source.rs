@@ -1,0 +1,50 @@
+//! Source definitions: statements, options and table selection.
+//!
+//! No connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
+//!
+//! - Statements: `statement`, `inquiry`
+//! - Options: `definition`, `kind`, `database`
+//! - Which tables are captured: `selection`, `exclusion`, `scratch_tables`, `check_selection`
+//! - What is withheld after a rename or a migration, and which tables wait: `lineage`
+//! - The topic and the SQL table of a captured table: `topic_names`, `captured_table`
+//! - Running sources: `control`, `status`, `comparison`, `table_lag`
+
+mod captured_table;
+mod check_selection;
+mod comparison;
+mod control;
+mod database;
+mod definition;
+mod exclusion;
+mod inquiry;
+mod kind;
+mod lineage;
+mod scratch_tables;
+mod selection;
+mod statement;
+mod status;
+mod table_lag;
+mod topic_names;
+
+pub use crate::options::{
+    ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, shown_option, unknown_connection,
+};
+pub use captured_table::{CapturedColumn, CapturedTable, TableUsage};
+pub use check_selection::{TableOutline, check_selection};
+pub use comparison::{ComparisonReason, RowDifference, TableDifference};
+pub use control::{
+    CaughtUp, Polled, SourceColumn, SourceControl, UpstreamTable, Verified, VerifiedTable, VerifyRequest,
+};
+pub use database::{ChosenServer, DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
+pub use daybook_text::{SqlError, quote_identifier};
+pub use definition::{Promotion, SourceDefinition};
+pub use inquiry::{InquiryAction, SourceInquiry};
+pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
+pub use lineage::{ColumnFacts, Lineage, NameChange, TableFacts, Treatment};
+pub use selection::{ColumnName, TableName, TableSelection};
+pub use statement::{Alteration, SourceStatement};
+pub use status::{CopyingRows, KnownDifference, SourceState, SourceStatus, SourceTable, TableStop};
+pub use table_lag::TableLag;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! The interface between the SQL engine and the service that runs sources.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use daybook_types::Lsn;
+use serde::{Deserialize, Serialize};
+
+use crate::source::{SourceDefinition, SourceState, SourceStatus, SourceTable, SqlError, TableDifference, TableName};
+
+/// A table that a source captures, as the upstream catalog describes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpstreamTable {
+    pub oid: u32,
+    pub name: TableName,
+    pub topic: String,
+    /// The captured columns, in table order.
+    pub columns: Vec<SourceColumn>,
+    /// Why some changes of the table are not captured, and the remedy.
+    pub warning: Option<String>,
+}
+
+impl UpstreamTable {
+    pub fn has_key(&self) -> bool {
+        self.columns.iter().any(|column| column.is_key)
+    }
+
+    pub(crate) fn has_column(&self, name: &str) -> bool {
+        self.columns.iter().any(|column| column.name == name)
+    }
+}
+
+/// A column of a table upstream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceColumn {
+    /// Identifies the column in its table, also after it is renamed.
+    pub number: u32,
+    pub name: String,
+    /// The column's type in Daybook SQL.
+    pub sql_type: String,
+    pub is_key: bool,
+    /// Whether its captured values are never NULL.
+    #[serde(default)]
+    pub is_required: bool,
+    /// PostgreSQL's name of its type in the database, with modifiers. `None` if it is masked, or has no such name.
+    #[serde(default)]
+    pub upstream_type: Option<String>,
+}
+
+/// The answer to a request that waits only briefly for a running source. The caller repeats it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Polled<T> {
+    Reached(T),
+    NotYet(SourceState),
+}
+
+/// The result of waiting for a source. At `lsn`, the log has everything that the database had committed at some time,
+/// except in the `unfinished` tables.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaughtUp {
+    pub lsn: Lsn,
+    pub unfinished: Vec<SourceTable>,
+}
+
+/// What `VERIFY SOURCE` asks of a source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifyRequest {
+    /// A random number that identifies the repetitions of this request.
+    pub id: u64,
+    pub source: String,
+    /// Empty for all tables.
+    pub tables: Vec<TableName>,
+    pub repairs: bool,
+}
+
+/// The result of `VERIFY SOURCE`. The log has all repairs at `lsn`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    pub lsn: Lsn,
+    pub tables: Vec<VerifiedTable>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifiedTable {
+    pub name: TableName,
+    pub topic: String,
+    /// The error says why the table was not compared.
+    pub difference: Result<TableDifference, String>,
+}
+
+#[async_trait]
+pub trait SourceControl: Send + Sync {
+    /// Checks that a source can work as defined and returns warnings. Creates nothing. With `is_new`, the objects it
+    /// would create upstream must not exist yet.
+    async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SqlError>;
+
+    /// Describes the tables that the source captures, and its outbox. Creates nothing.
+    async fn tables(&self, source: &SourceDefinition) -> Result<Vec<UpstreamTable>, SqlError>;
+
+    /// Creates the topics of tables, unless they exist.
+    /// Each name comes with whether its table has a key.
+    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError>;
+
+    /// The position here that replaces a checkpoint of an upstream reader.
+    async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError>;
+
+    /// Removes the upstream objects of a dropped source and returns their descriptions.
+    async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError>;
+
+    /// Waits briefly until the source has everything that its database had committed `age` ago. The caller repeats the
+    /// call for the same point in time. Only the leader can reach it.
+    async fn catch_up(&self, name: &str, age: Duration) -> Result<Polled<CaughtUp>, SqlError>;
+
+    /// Compares the topics of tables with the database. The comparison continues while the caller repeats the call.
+    async fn verify(&self, request: &VerifyRequest) -> Result<Polled<Verified>, SqlError>;
+
+    /// Returns the current status of a source, or `None` if it is not known yet or has been removed.
+    fn status(&self, name: &str) -> Option<SourceStatus>;
+}

@@ -1,0 +1,36 @@
+//! Finds the tables of a database by id, by name and by parent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::TableFacts;
+use crate::source::TableName;
+
+/// The tables of a catalog, for lookups.
+pub(super) struct Catalog<'a> {
+    pub by_id: BTreeMap<u32, &'a TableFacts>,
+    pub by_name: BTreeMap<&'a TableName, &'a TableFacts>,
+    children: BTreeMap<u32, Vec<u32>>,
+}
+
+impl<'a> Catalog<'a> {
+    pub fn of(tables: &'a [TableFacts]) -> Self {
+        let mut children = BTreeMap::<_, Vec<_>>::new();
+        for table in tables {
+            table.parents.iter().for_each(|parent| children.entry(*parent).or_default().push(table.id));
+        }
+        Self {
+            by_id: tables.iter().filter(|table| table.id != 0).map(|table| (table.id, table)).collect(),
+            by_name: tables.iter().map(|table| (&table.name, table)).collect(),
+            children,
+        }
+    }
+
+    pub fn descendants(&self, id: u32) -> BTreeSet<u32> {
+        let mut found = BTreeSet::new();
+        let mut pending = vec![id];
+        while let Some(parent) = pending.pop() {
+            pending.extend(self.children.get(&parent).into_iter().flatten().filter(|child| found.insert(**child)));
+        }
+        found
+    }
+}

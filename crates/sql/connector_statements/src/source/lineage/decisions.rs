@@ -1,0 +1,169 @@
+//! Finds the tables that wait for a decision, and tells the user what is withheld and why.
+
+use daybook_text::quoted;
+
+use super::{ColumnFacts, Followed, FollowedColumn, Kinship, Lineage, TableFacts, Treatment, name_hash};
+use crate::source::scratch_tables::{is_copy_of, is_scratch};
+use crate::source::{ColumnName, DatabaseSource, SqlError, TableName};
+
+impl Lineage {
+    /// Whether the table waits for a decision.
+    pub fn waits(&self, id: u32, table: &TableName) -> bool {
+        self.of(id, table).any(Followed::waits) || self.row_rules.was_excluded(id, table)
+    }
+
+    /// Whether the source has applied this mask. The column can have been renamed or dropped since.
+    pub(crate) fn has_mask(&self, mask: &ColumnName) -> bool {
+        let mut entries = self.followed.iter().filter(|entry| entry.origin == mask.table && entry.listed.is_empty());
+        entries.any(|entry| entry.columns.iter().any(|column| column.origin == mask.column))
+    }
+
+    /// The same for a column list.
+    pub(crate) fn has_list(&self, table: &TableName, listed: &[String]) -> bool {
+        !listed.is_empty() && self.followed.iter().any(|entry| entry.origin == *table && entry.listed == listed)
+    }
+
+    /// Whether the condition that the options have for this name has followed a table to another name.
+    pub(crate) fn has_moved_condition(&self, table: &TableName) -> bool {
+        self.row_rules.has_moved_condition(table)
+    }
+
+    pub(super) fn find_suspects(&mut self, source: &DatabaseSource, tables: &[TableFacts]) {
+        self.followed.retain(|entry| !entry.waits() || !source.has_decided(&entry.table));
+        if self.followed.is_empty() || (!self.has_begun && tables.iter().all(|table| !table.is_known)) {
+            return;
+        }
+
+        for copy in tables.iter().filter(|table| is_scratch(&table.name)) {
+            let original = tables.iter().find(|table| table.is_known && is_copy_of(&copy.name, &table.name));
+            if let Some(original) = original.filter(|original| !self.waits(original.id, &original.name)) {
+                self.note_migration(&original.name);
+            }
+        }
+        for table in tables.iter().filter(|table| !table.is_known) {
+            if !self.migrated.contains(&table.name) {
+                self.suspect(source, table);
+            }
+        }
+    }
+
+    /// Lets a new table wait, if it has a column that can be a copy of a withheld one.
+    pub(super) fn suspect(&mut self, source: &DatabaseSource, table: &TableFacts) {
+        if !table.is_selected
+            || source.has_decided(&table.name)
+            || self.of(table.id, &table.name).any(|entry| !entry.waits())
+        {
+            return;
+        }
+
+        let mut suspects = Vec::new();
+        for entry in self.followed.iter().filter(|entry| !entry.waits()) {
+            let suspect = |found: &ColumnFacts| {
+                let by_name = entry.columns.iter().find(|column| column.has_had(&found.name));
+                let holds_rows = entry.id != 0 && found.row_type == entry.id && !entry.columns.is_empty();
+                let origin = by_name.map(|column| column.origin.clone()).or(holds_rows.then(String::new))?;
+                Some(FollowedColumn { origin, number: found.number, ..FollowedColumn::new(&found.name) })
+            };
+            let columns = Vec::from_iter(table.columns.iter().filter_map(suspect));
+            if !columns.is_empty() {
+                let seen = table.names().map(name_hash).collect();
+                suspects.push(Followed {
+                    columns,
+                    seen,
+                    kinship: Kinship::Suspect,
+                    ..entry.moved_to(table.id, &table.name)
+                });
+            }
+        }
+        suspects.into_iter().for_each(|entry| _ = self.add(entry));
+    }
+}
+
+impl DatabaseSource {
+    /// Whether the options name the table itself, so that the user has decided about it.
+    pub(super) fn has_decided(&self, table: &TableName) -> bool {
+        self.names(table)
+            || self.mask.iter().any(|mask| mask.table == *table)
+            || self.outbox.as_ref().is_some_and(|outbox| outbox.table == *table)
+    }
+
+    /// Why capturing the table would publish what is withheld, with the statements that decide.
+    pub fn withholding_obstacle(&self, table: &TableFacts) -> Option<SqlError> {
+        let source = quoted(&self.name);
+        let name = &table.name;
+        let excluded = self.options().text("exclude_tables").into_iter().map(str::to_owned).chain([name.to_string()]);
+        let exclude = self.statement_to_set("exclude_tables", excluded);
+
+        if self.lineage.row_rules.was_excluded(table.id, name) {
+            let what = format!("{name} waits for a decision: its rows were excluded under another name");
+            let publish = format!("ALTER SOURCE {source} ADD TABLE {name};");
+            let hint = format!("To omit the table: {exclude} To publish it as it is: {publish}");
+            return Some(SqlError::invalid_parameter(what).with_hint(hint));
+        }
+
+        let waiting = Vec::from_iter(self.lineage.of(table.id, name).filter(|entry| entry.waits()));
+        let Some(first) = waiting.first() else {
+            let columns = Vec::from_iter(table.columns.iter().map(|column| (column.name.as_str(), column.is_key)));
+            let mut treated = columns.iter().zip(self.treatments(table.id, name, &columns));
+            let ((key, _), _) = treated.find(|((_, is_key), treatment)| *is_key && *treatment != Treatment::Publish)?;
+            let what = format!("the key of {name} includes the column {}, which is masked or omitted", quoted(key));
+            let hint = format!("To publish the column, change the option mask or tables. To omit the table: {exclude}");
+            return Some(SqlError::invalid_parameter(what).with_hint(hint));
+        };
+
+        let is_suspect = |column: &&ColumnFacts| waiting.iter().any(|entry| entry.withholds(&column.name));
+        let suspects = Vec::from_iter(table.columns.iter().filter(is_suspect));
+        let listed = Vec::from_iter(waiting.iter().flat_map(|entry| &entry.columns).map(|column| quoted(&column.name)));
+        let what = format!(
+            "{name} waits for a decision: it is new, and can have a copy of values that are withheld in {} ({})",
+            first.origin,
+            Vec::from_iter(std::collections::BTreeSet::from_iter(listed)).join(", ")
+        );
+
+        let mut hint = String::new();
+        if !suspects.is_empty() && suspects.iter().all(|column| !column.is_key) {
+            let new = suspects.iter().map(|column| ColumnName { table: name.clone(), column: column.name.clone() });
+            let masks = self.mask.iter().cloned().chain(new).map(|mask| mask.to_string());
+            hint = format!("To mask them: {} ", self.statement_to_set("mask", masks));
+        }
+        hint +=
+            &format!("To omit the table: {exclude} To publish it as it is: ALTER SOURCE {source} ADD TABLE {name};");
+        Some(SqlError::invalid_parameter(what).with_hint(hint))
+    }
+
+    /// Describes what is withheld although the options do not name it.
+    pub fn withholding_warnings(&self, tables: &[TableFacts]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for table in tables {
+            let name = &table.name;
+            let is_matched = || !self.excludes(name) && self.tables.iter().any(|selection| selection.takes(name));
+            if !table.is_selected && table.parents.is_empty() && self.skips_scratch(name) && is_matched() {
+                warnings.push(format!(
+                    "{name} is not captured, because it is named like a temporary table of a migration tool; to capture it: \
+                     ALTER SOURCE {} ADD TABLE {name}",
+                    quoted(&self.name)
+                ));
+            }
+
+            for entry in self.lineage.of(table.id, name).filter(|entry| table.is_selected && !entry.waits()) {
+                let Some(column) = entry.missing(table.names()).filter(|_| entry.listed.is_empty()) else { continue };
+                let mask = ColumnName { table: entry.origin.clone(), column: column.origin.clone() };
+                warnings.push(format!(
+                    "{name} lacks the column of the mask {mask}, so all columns that have appeared since are masked: \
+                     correct the option mask"
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// Whether the table is omitted because a migration tool seems to own it.
+    pub fn skips_scratch(&self, table: &TableName) -> bool {
+        is_scratch(table) && !self.has_decided(table)
+    }
+
+    fn statement_to_set(&self, option: &str, items: impl Iterator<Item = String>) -> String {
+        let value = Vec::from_iter(items.filter(|item| !item.is_empty())).join(", ").replace('\'', "''");
+        format!("ALTER SOURCE {} SET ({option} = '{value}');", quoted(&self.name))
+    }
+}

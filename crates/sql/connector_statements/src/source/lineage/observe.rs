@@ -1,0 +1,206 @@
+//! Updates a lineage from the options and from the catalog of the database.
+
+use std::collections::BTreeSet;
+
+use super::catalog::Catalog;
+use super::{Followed, FollowedColumn, Kinship, Lineage, REMEMBERED_MAX, TableFacts, name_hash};
+use crate::source::{ColumnName, DatabaseSource, TableName};
+
+impl Lineage {
+    /// Updates the tables and columns to which each mask and column list applies. `tables` is the current catalog.
+    /// `has_caught_up` is whether the source has read all changes from before its options were last changed. Until
+    /// then, a mask that was removed still applies, because it may have been corrected for a rename that the source has
+    /// not reached.
+    pub fn observe(&mut self, source: &DatabaseSource, tables: &[TableFacts], has_caught_up: bool) {
+        let catalog = Catalog::of(tables);
+        if has_caught_up {
+            self.followed.iter_mut().for_each(|entry| entry.release(source));
+            self.followed.retain(|entry| entry.is_in_options(source));
+        }
+
+        self.follow_ids(&catalog);
+        self.bind_options(source, &catalog);
+        self.bind_names(&catalog);
+        self.follow_columns(&catalog);
+        while self.follow_relatives(&catalog) {
+            self.follow_columns(&catalog);
+        }
+
+        self.row_rules.observe(source, &catalog);
+        self.find_suspects(source, tables);
+        self.forget_oldest();
+        self.topics.assign(source, tables);
+        self.has_begun = true;
+    }
+
+    /// Whether something is withheld only until the source has caught up.
+    pub fn awaits_release(&self, source: &DatabaseSource) -> bool {
+        self.followed.iter().any(|entry| {
+            let mut released = entry.clone();
+            released.release(source);
+            released != *entry || !entry.is_in_options(source)
+        })
+    }
+
+    /// Follows renamed and dropped tables.
+    fn follow_ids(&mut self, catalog: &Catalog<'_>) {
+        let mut former_names = Vec::new();
+        for entry in self.followed.iter_mut().filter(|entry| entry.id != 0) {
+            let found = catalog.by_id.get(&entry.id);
+            entry.is_gone = found.is_none();
+            let Some(found) = found.filter(|found| found.name != entry.table) else { continue };
+
+            if !entry.waits() {
+                former_names.push(Followed { is_gone: true, ..entry.moved_to(0, &entry.table) });
+            }
+            entry.table = found.name.clone();
+        }
+        former_names.into_iter().for_each(|entry| _ = self.add(entry));
+    }
+
+    /// Begins to follow new masks and column lists.
+    fn bind_options(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
+        let masks = source.mask.iter().map(|mask| (mask.table.clone(), &[][..], Some(&mask.column)));
+        let lists = source.tables.iter().filter(|selection| !selection.columns.is_empty());
+        let lists = lists.filter_map(|selection| Some((selection.name()?, &selection.columns[..], None)));
+
+        for (origin, listed, masked) in masks.chain(lists) {
+            let is_own = |entry: &Followed| {
+                entry.origin == origin && entry.table == origin && entry.listed == listed && !entry.waits()
+            };
+            if !self.followed.iter().any(is_own) {
+                self.followed.push(Followed::new(&origin, listed));
+            }
+
+            let Some(masked) = masked else { continue };
+            // After a rename, another column can take the name that the option has.
+            let exists = catalog.by_name.get(&origin).is_some_and(|table| table.column(masked).is_some());
+            for entry in self.followed.iter_mut().filter(|entry| is_own(entry)) {
+                let is_followed = entry.columns.iter().any(|column| column.origin == *masked);
+                if !is_followed || (exists && !entry.is_gone && !entry.withholds(masked)) {
+                    entry.columns.push(FollowedColumn::new(masked));
+                }
+            }
+        }
+    }
+
+    /// Gives each table the entries that are known only by its name.
+    fn bind_names(&mut self, catalog: &Catalog<'_>) {
+        let mut bound = Vec::new();
+        self.followed.retain(|entry| {
+            let is_unbound = entry.id == 0 || (entry.is_gone && !entry.waits());
+            let found = catalog.by_name.get(&entry.table).filter(|found| is_unbound && found.id != 0);
+            bound.extend(found.map(|found| entry.moved_to(found.id, &found.name)));
+            found.is_none() || entry.id != 0
+        });
+
+        // The newest entry has the latest names of the columns.
+        bound.into_iter().rev().for_each(|entry| _ = self.add(entry));
+    }
+
+    fn follow_columns(&mut self, catalog: &Catalog<'_>) {
+        for entry in self.followed.iter_mut().filter(|entry| !entry.is_gone) {
+            let found = if entry.id == 0 { catalog.by_name.get(&entry.table) } else { catalog.by_id.get(&entry.id) };
+            if let Some(table) = found {
+                entry.follow_columns(table);
+            }
+        }
+    }
+
+    /// Rows move between a table, its partitions and its children, so all withhold the same columns. Returns whether
+    /// that has changed anything.
+    fn follow_relatives(&mut self, catalog: &Catalog<'_>) -> bool {
+        let mut relatives = Vec::new();
+        for entry in self.followed.iter_mut().filter(|entry| entry.id != 0 && !entry.waits()) {
+            let members = catalog.descendants(entry.id);
+            let former = std::mem::replace(&mut entry.members, members);
+            let relative =
+                |table: &TableFacts| Followed { kinship: Kinship::Relative, ..entry.moved_to(table.id, &table.name) };
+            let detached = former.difference(&entry.members).filter_map(|id| catalog.by_id.get(id));
+            relatives.extend(detached.map(|table| relative(table)));
+
+            let family = entry.members.iter().chain([&entry.id]).filter_map(|id| catalog.by_id.get(id));
+            let parents = BTreeSet::from_iter(family.flat_map(|table| &table.parents));
+            let outside = parents.into_iter().filter(|id| **id != entry.id && !entry.members.contains(id));
+            for parent in outside.filter_map(|id| catalog.by_id.get(id)) {
+                let mut inherited = relative(parent);
+                inherited.columns.retain(|column| parent.column(&column.name).is_some());
+                relatives.extend((!inherited.columns.is_empty()).then_some(inherited));
+            }
+        }
+        relatives.into_iter().map(|entry| self.add(entry)).filter(|has_changed| *has_changed).count() > 0
+    }
+
+    pub(super) fn forget_oldest(&mut self) {
+        // The newest entry for a name in the options always remains.
+        let mut kept = 0;
+        let mut names = BTreeSet::new();
+        self.followed.reverse();
+        self.followed.retain(|entry| {
+            let is_origin = entry.table == entry.origin && names.insert((entry.origin.clone(), entry.listed.clone()));
+            kept += usize::from(entry.is_gone && !is_origin);
+            !entry.is_gone || is_origin || kept <= REMEMBERED_MAX
+        });
+        self.followed.reverse();
+    }
+}
+
+impl Followed {
+    fn new(origin: &TableName, listed: &[String]) -> Self {
+        Self {
+            origin: origin.clone(),
+            listed: listed.to_vec(),
+            table: origin.clone(),
+            id: 0,
+            columns: Vec::new(),
+            seen: BTreeSet::new(),
+            members: BTreeSet::new(),
+            kinship: Kinship::Same,
+            is_gone: false,
+        }
+    }
+
+    /// Removes the masks that the options no longer have. A column that holds whole rows has no origin.
+    fn release(&mut self, source: &DatabaseSource) {
+        let has_mask = |mask: &ColumnName, column: &FollowedColumn| {
+            mask.table == self.origin && (mask.column == column.origin || column.origin.is_empty())
+        };
+        if self.listed.is_empty() {
+            self.columns.retain(|column| source.mask.iter().any(|mask| has_mask(mask, column)));
+        }
+    }
+
+    fn is_in_options(&self, source: &DatabaseSource) -> bool {
+        if self.listed.is_empty() {
+            return !self.columns.is_empty();
+        }
+        let mut named = source.tables.iter().filter(|selection| selection.name().as_ref() == Some(&self.origin));
+        named.any(|selection| selection.columns == self.listed)
+    }
+
+    fn follow_columns(&mut self, table: &TableFacts) {
+        // Without ids, the catalog can be ahead of the statements that rename and drop columns.
+        for column in self.columns.iter_mut().filter(|_| table.id != 0) {
+            let by_number = table.columns.iter().find(|found| found.number == column.number);
+            match by_number.or_else(|| table.column(&column.name)) {
+                Some(found) => {
+                    column.number = found.number;
+                    column.name = found.name.clone();
+                    column.is_dropped = false;
+                }
+                None => column.is_dropped |= column.number != 0,
+            }
+        }
+
+        let has_list = self.kinship == Kinship::Same && !self.listed.is_empty();
+        for found in table.columns.iter().filter(|found| has_list && !found.is_key) {
+            if !self.listed.contains(&found.name) && !self.withholds(&found.name) {
+                self.columns.push(FollowedColumn { number: found.number, ..FollowedColumn::new(&found.name) });
+            }
+        }
+
+        if self.missing(table.names()).is_none() {
+            self.seen = table.names().map(name_hash).collect();
+        }
+    }
+}

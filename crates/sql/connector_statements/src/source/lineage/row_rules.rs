@@ -1,0 +1,217 @@
+//! Follows the tables whose rows a source withholds, with a `WHERE` condition or with the option `exclude_tables`.
+//!
+//! Both options refer to tables by name. After a rename, a pattern in the option `tables` could select all rows under the
+//! new name. So a condition continues to apply to its table, and a table that was excluded waits for a decision.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::catalog::Catalog;
+use super::{NameChange, REMEMBERED_MAX, is_default};
+use crate::source::exclusion::Exclusion;
+use crate::source::scratch_tables::is_scratch;
+use crate::source::{DatabaseSource, TableName};
+
+/// The tables to which each condition and each exclusion of a source applies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RowRules(Vec<FollowedRule>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Rule {
+    /// The condition that the option `tables` has for this name.
+    Condition(TableName),
+    Exclusion(Exclusion),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FollowedRule {
+    rule: Rule,
+    /// The existing tables to which the rule applies, under any name. Empty if the database has no ids.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    ids: BTreeSet<u32>,
+    /// Their partitions and children that have no topic of their own. The rule applies to one that is detached.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    members: BTreeSet<u32>,
+    /// The oldest is first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    aliases: Vec<Alias>,
+}
+
+/// A name that the rule does not match, but that one of its tables has or had. A table that takes it inherits the rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Alias {
+    name: TableName,
+    /// The table that has the name, or had it when it was dropped. Otherwise 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    id: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    is_gone: bool,
+}
+
+impl DatabaseSource {
+    /// Returns the condition that the captured rows of a table must satisfy. It includes the conditions that the options
+    /// have for earlier names of the table.
+    pub fn row_filter(&self, id: u32, table: &TableName) -> Option<String> {
+        let origins = self.lineage.row_rules.0.iter().filter_map(|entry| match &entry.rule {
+            Rule::Condition(origin) if entry.ids.contains(&id) || entry.has_alias(id, table) => Some(origin),
+            _ => None,
+        });
+        let conditions = origins.chain([table]).filter_map(|name| self.selection(name)?.filter.clone());
+        BTreeSet::from_iter(conditions).into_iter().reduce(|all, next| format!("({all}) AND ({next})"))
+    }
+}
+
+impl RowRules {
+    /// Whether the table was excluded under another name, and the user has not decided about its new name.
+    pub fn was_excluded(&self, id: u32, table: &TableName) -> bool {
+        self.0.iter().any(|entry| matches!(entry.rule, Rule::Exclusion(_)) && entry.has_alias(id, table))
+    }
+
+    /// Whether the condition for `origin` has followed a table to another name.
+    pub fn has_moved_condition(&self, origin: &TableName) -> bool {
+        let rule = Rule::Condition(origin.clone());
+        self.0.iter().any(|entry| entry.rule == rule && !entry.aliases.is_empty())
+    }
+
+    /// Follows the changes that the catalog shows. In a database without ids, it only follows the options.
+    pub fn observe(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
+        self.bind_options(source);
+        if catalog.by_id.is_empty() {
+            return;
+        }
+        for entry in &mut self.0 {
+            entry.follow_ids(source, catalog);
+            entry.follow_names(source, catalog);
+            entry.forget_oldest();
+        }
+    }
+
+    /// Follows one statement of a database without ids.
+    pub fn apply(&mut self, source: &DatabaseSource, change: &NameChange) {
+        self.bind_options(source);
+        for entry in &mut self.0 {
+            entry.apply(source, change);
+            entry.forget_oldest();
+        }
+    }
+
+    pub fn forget_ids(&mut self) {
+        for entry in &mut self.0 {
+            entry.ids.clear();
+            entry.members.clear();
+            entry.aliases.iter_mut().for_each(|alias| alias.id = 0);
+        }
+    }
+
+    /// Begins to follow new rules, and forgets the rules and names that the options have released.
+    fn bind_options(&mut self, source: &DatabaseSource) {
+        let filtered = source.tables.iter().filter(|selection| selection.filter.is_some());
+        let conditions = filtered.filter_map(|selection| selection.name()).map(Rule::Condition);
+        let rules = Vec::from_iter(conditions.chain(source.excluded.iter().cloned().map(Rule::Exclusion)));
+
+        self.0.retain(|entry| rules.contains(&entry.rule));
+        for entry in &mut self.0 {
+            entry.aliases.retain(|alias| !entry.rule.is_overridden(source, &alias.name));
+        }
+        for rule in rules {
+            if self.0.iter().all(|entry| entry.rule != rule) {
+                self.0.push(FollowedRule { rule, ids: BTreeSet::new(), members: BTreeSet::new(), aliases: Vec::new() });
+            }
+        }
+    }
+}
+
+impl Rule {
+    fn matches(&self, source: &DatabaseSource, table: &TableName) -> bool {
+        match self {
+            Self::Condition(origin) => origin == table,
+            // The temporary table of a migration tool replaces its original, which can be a captured table.
+            Self::Exclusion(exclusion) => exclusion.matches(table) && !source.names(table) && !is_scratch(table),
+        }
+    }
+
+    /// Whether the user has chosen to capture a table with this name, even if it was excluded before.
+    fn is_overridden(&self, source: &DatabaseSource, table: &TableName) -> bool {
+        matches!(self, Self::Exclusion(_)) && source.has_decided(table) && !self.matches(source, table)
+    }
+}
+
+impl FollowedRule {
+    fn has_alias(&self, id: u32, table: &TableName) -> bool {
+        self.aliases.iter().any(|alias| alias.name == *table || (id != 0 && alias.id == id))
+    }
+
+    fn applies_to_name(&self, source: &DatabaseSource, table: &TableName) -> bool {
+        self.rule.matches(source, table) || self.has_alias(0, table)
+    }
+
+    fn follow_ids(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
+        for (id, table) in &catalog.by_id {
+            if self.applies_to_name(source, &table.name) {
+                self.ids.insert(*id);
+            }
+        }
+
+        let descendants = |ids: &BTreeSet<u32>| BTreeSet::from_iter(ids.iter().flat_map(|id| catalog.descendants(*id)));
+        let attached = descendants(&self.ids);
+        self.ids.extend(self.members.difference(&attached));
+        self.ids.retain(|id| catalog.by_id.get(id).is_some_and(|table| !self.rule.is_overridden(source, &table.name)));
+
+        self.members = descendants(&self.ids);
+        self.members.retain(|id| catalog.by_id.get(id).is_some_and(|table| !table.is_selected));
+    }
+
+    fn follow_names(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
+        for alias in &mut self.aliases {
+            alias.is_gone = true;
+            if catalog.by_id.contains_key(&alias.id) {
+                alias.id = 0;
+            }
+        }
+        for table in Vec::from_iter(self.ids.iter().filter_map(|id| catalog.by_id.get(id))) {
+            self.note_name(source, table.id, &table.name);
+        }
+    }
+
+    fn apply(&mut self, source: &DatabaseSource, change: &NameChange) {
+        match change {
+            NameChange::Rename { from, to } => {
+                self.note_gone(|name| name == from);
+                if self.applies_to_name(source, from) || self.has_alias(0, to) {
+                    self.note_name(source, 0, to);
+                }
+            }
+            NameChange::Create { table, .. } | NameChange::CreateLike { table, .. } if self.has_alias(0, table) => {
+                self.note_name(source, 0, table);
+            }
+            NameChange::Drop(table) => self.note_gone(|name| name == table),
+            NameChange::DropSchema(schema) => self.note_gone(|name| name.schema == *schema),
+            _ => {}
+        }
+    }
+
+    /// Records the current name of a table to which the rule applies.
+    fn note_name(&mut self, source: &DatabaseSource, id: u32, name: &TableName) {
+        if self.rule.matches(source, name) || self.rule.is_overridden(source, name) {
+            return;
+        }
+        let new = Alias { name: name.clone(), id, is_gone: false };
+        match self.aliases.iter_mut().find(|alias| alias.name == *name) {
+            Some(old) => *old = new,
+            None => self.aliases.push(new),
+        }
+    }
+
+    fn note_gone(&mut self, is_gone: impl Fn(&TableName) -> bool) {
+        self.aliases.iter_mut().for_each(|alias| alias.is_gone |= is_gone(&alias.name));
+    }
+
+    fn forget_oldest(&mut self) {
+        let mut newer = self.aliases.iter().filter(|alias| alias.is_gone).count();
+        self.aliases.retain(|alias| {
+            newer -= usize::from(alias.is_gone);
+            !alias.is_gone || newer < REMEMBERED_MAX
+        });
+    }
+}

@@ -1,0 +1,166 @@
+//! Updates a lineage from statements, for a database whose tables and columns have no ids.
+//!
+//! The statements must be applied in the order of the database's log, each exactly once.
+
+use super::{ColumnFacts, Followed, Kinship, Lineage, TableFacts, is_same_name, name_hash};
+use crate::source::scratch_tables::{is_copy_of, is_scratch};
+use crate::source::{DatabaseSource, TableName};
+
+/// What a statement does to the names of tables and columns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NameChange {
+    Create {
+        table: TableName,
+        columns: Vec<String>,
+    },
+    CreateLike {
+        table: TableName,
+        like: TableName,
+    },
+    Drop(TableName),
+    DropSchema(String),
+    Rename {
+        from: TableName,
+        to: TableName,
+    },
+    /// The tables exchange rows.
+    Exchange(TableName, TableName),
+    /// Each old name with the new one, or with `None` if the column is dropped. All take effect at once.
+    Columns {
+        table: TableName,
+        changes: Vec<(String, Option<String>)>,
+    },
+}
+
+impl Lineage {
+    /// Lets all that is withheld follow one statement that changes names. `is_selected` says whether the source
+    /// would capture a table.
+    pub fn apply(&mut self, source: &DatabaseSource, change: &NameChange, is_selected: impl Fn(&TableName) -> bool) {
+        self.row_rules.apply(source, change);
+        match change {
+            NameChange::Create { table, .. } if is_scratch(table) && !is_selected(table) => {
+                let originals = self.followed.iter().filter(|entry| is_copy_of(table, &entry.table));
+                let copies = Vec::from_iter(originals.map(|entry| entry.moved_to(0, table)));
+                copies.into_iter().for_each(|entry| _ = self.add(entry));
+            }
+            NameChange::Create { table, columns } => {
+                self.note_existence(table);
+                let column = |name: &String| ColumnFacts { name: name.clone(), ..ColumnFacts::default() };
+                let facts = TableFacts {
+                    id: 0,
+                    name: table.clone(),
+                    columns: columns.iter().map(column).collect(),
+                    parents: Vec::new(),
+                    is_selected: is_selected(table),
+                    is_known: false,
+                };
+                self.suspect(source, &facts);
+            }
+            NameChange::CreateLike { table, like } => self.create_like(source, table, like),
+            NameChange::Drop(table) => self.drop_tables(|name| name == table),
+            NameChange::DropSchema(schema) => self.drop_tables(|name| name.schema == *schema),
+            NameChange::Rename { from, to } if from == to => {}
+            NameChange::Rename { from, to } => self.rename(from, to),
+            NameChange::Exchange(one, other) => {
+                let shared = [(one, other), (other, one)].into_iter().flat_map(|(from, to)| self.copies(from, to));
+                for mut entry in Vec::from_iter(shared) {
+                    if !entry.waits() {
+                        entry.kinship = Kinship::Relative;
+                    }
+                    self.add(entry);
+                }
+            }
+            NameChange::Columns { table, changes } => {
+                let entries = self.followed.iter_mut().filter(|entry| entry.table == *table);
+                entries.for_each(|entry| entry.change_columns(changes));
+            }
+        }
+        self.forget_oldest();
+    }
+
+    fn create_like(&mut self, source: &DatabaseSource, table: &TableName, like: &TableName) {
+        self.note_existence(table);
+        let is_migration = is_copy_of(table, like);
+        let has_own = self.of(0, table).any(|entry| !entry.waits());
+
+        for mut entry in self.copies(like, table) {
+            if !is_migration && !has_own {
+                entry.kinship = Kinship::Suspect;
+                entry.columns.retain(|column| !column.is_dropped);
+            }
+            if !entry.waits() || !(entry.columns.is_empty() || source.has_decided(table)) {
+                self.replace(entry);
+            }
+        }
+    }
+
+    fn rename(&mut self, from: &TableName, to: &TableName) {
+        if is_copy_of(to, from) && !self.waits(0, from) {
+            self.note_migration(from);
+        }
+        let moved = self.copies(from, to);
+        self.drop_tables(|name| name == from);
+        self.note_existence(to);
+
+        // The catalog has shown the new name before this statement was read.
+        if moved.iter().any(|entry| !entry.waits()) {
+            self.followed.retain(|entry| entry.table != *to || !entry.waits());
+        }
+
+        let is_replacement = self.of(0, to).any(|entry| !entry.waits());
+        for mut entry in moved {
+            if entry.waits() && is_replacement {
+                let Some(old) = self.of(0, to).find(|old| old.has_rule_of(&entry)) else { continue };
+                entry.kinship = old.kinship;
+            }
+            self.replace(entry);
+        }
+    }
+
+    fn drop_tables(&mut self, is_dropped: impl Fn(&TableName) -> bool) {
+        self.followed.retain_mut(|entry| {
+            entry.is_gone |= is_dropped(&entry.table);
+            !entry.is_gone || !(entry.waits() || (is_scratch(&entry.table) && entry.table != entry.origin))
+        });
+    }
+
+    fn note_existence(&mut self, table: &TableName) {
+        self.followed.iter_mut().filter(|entry| entry.table == *table).for_each(|entry| entry.is_gone = false);
+    }
+
+    fn copies(&self, from: &TableName, to: &TableName) -> Vec<Followed> {
+        self.of(0, from).map(|entry| entry.moved_to(0, to)).collect()
+    }
+
+    /// Adds an entry whose column names are newer than those that the name of its table remembers.
+    fn replace(&mut self, mut new: Followed) {
+        if let Some(at) = self.followed.iter().position(|old| old.table == new.table && old.has_rule_of(&new)) {
+            let old = self.followed.remove(at);
+            new.take_columns(&old);
+            if old.kinship == Kinship::Same {
+                new.kinship = Kinship::Same;
+            }
+        }
+        self.followed.push(new);
+    }
+}
+
+impl Followed {
+    fn change_columns(&mut self, changes: &[(String, Option<String>)]) {
+        for column in &mut self.columns {
+            match changes.iter().find(|(old, _)| is_same_name(old, &column.name)) {
+                Some((_, Some(new))) => {
+                    column.name = new.clone();
+                    column.is_dropped = false;
+                }
+                Some((_, None)) => column.is_dropped = true,
+                None => {}
+            }
+        }
+
+        let before = self.seen.clone();
+        changes.iter().for_each(|(old, _)| _ = self.seen.remove(&name_hash(old)));
+        let renamed = changes.iter().filter(|(old, _)| before.contains(&name_hash(old)));
+        self.seen.extend(renamed.filter_map(|(_, new)| new.as_deref().map(name_hash)));
+    }
+}

@@ -1,0 +1,126 @@
+//! Decides which values of a table are published.
+
+use super::{Followed, FollowedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
+use crate::source::{DatabaseSource, TableName};
+
+/// What happens to the values of a column. If several apply, the later variant counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Treatment {
+    Publish,
+    Mask,
+    Omit,
+}
+
+impl DatabaseSource {
+    /// The treatment of each column, which is given by its name and whether it is part of the key. If a column of the key
+    /// is not published, the table cannot be captured.
+    pub fn treatments(&self, id: u32, table: &TableName, columns: &[(&str, bool)]) -> Vec<Treatment> {
+        let own_list = self.selection(table).map_or(&[][..], |selection| &selection.columns[..]);
+        let masks = Vec::from_iter(self.mask.iter().filter(|mask| mask.table == *table));
+        let by_options = |&(name, is_key): &(&str, bool)| match masks.iter().any(|mask| mask.column == name) {
+            _ if !is_key && is_unlisted(own_list, name) => Treatment::Omit,
+            true => Treatment::Mask,
+            false => Treatment::Publish,
+        };
+        let mut treatments = Vec::from_iter(columns.iter().map(by_options));
+
+        for entry in self.lineage.of(id, table) {
+            let lacks_column = entry.missing(columns.iter().map(|(name, _)| *name)).is_some();
+            let has_list = entry.kinship == Kinship::Same && !entry.members.contains(&id);
+            for (treatment, &(name, is_key)) in treatments.iter_mut().zip(columns) {
+                // PostgreSQL reserves this name for the system column that tells the children of a table apart.
+                let is_system_column = id != 0 && name == "tableoid";
+                let may_be_missing_column = lacks_column && !is_system_column && !entry.seen.contains(&name_hash(name));
+                // A column list omits a new column anyway, unless it is part of the key.
+                let is_unknown = may_be_missing_column && !(is_key && entry.treatment() == Treatment::Omit);
+                if entry.withholds(name) || is_unknown || (has_list && !is_key && is_unlisted(&entry.listed, name)) {
+                    *treatment = entry.treatment().max(*treatment);
+                }
+            }
+        }
+        treatments
+    }
+
+    /// Changes if the topic of a table or the treatment of its existing columns does. The earlier records are then out of
+    /// date. Empty if all columns are published to the default topic.
+    pub fn treatment_summary(&self, id: u32, table: &TableName, columns: &[(&str, bool)]) -> String {
+        let listed = self.selection(table).map_or(&[][..], |selection| &selection.columns[..]);
+        let treated = columns.iter().zip(self.treatments(id, table, columns));
+        let withheld =
+            treated.filter(|((name, _), treatment)| *treatment != Treatment::Publish && !is_unlisted(listed, name));
+        let withheld = Vec::from_iter(withheld.map(|((name, _), _)| *name));
+
+        let topic = self.topic_of(table);
+        let is_default = topic == format!("{}.{}.{}", self.first_name(), table.schema, table.table);
+        if is_default && listed.is_empty() && withheld.is_empty() {
+            return String::new();
+        }
+        format!("{topic}|{}|{}", listed.join(","), withheld.join(","))
+    }
+}
+
+impl Lineage {
+    /// The treatment of the column with this number, whatever its name is.
+    pub fn treatment_by_number(&self, id: u32, number: u32) -> Treatment {
+        let withheld = self.numbered(id).filter(|(_, column)| column.number == number);
+        withheld.map(|(entry, _)| entry.treatment()).max().unwrap_or(Treatment::Publish)
+    }
+
+    /// The treatments that follow from the positions of the columns. `logged` are the columns that `table` had at some earlier
+    /// time, in their order. `denied` are the numbers of more columns to omit.
+    pub fn treatments_by_position(&self, table: &TableFacts, logged: &[&str], denied: &[u32]) -> Vec<Treatment> {
+        let followed = self.numbered(table.id);
+        let followed =
+            followed.map(|(entry, column)| (column.number, [&*column.origin, &*column.name], entry.treatment()));
+        let denied = table.columns.iter().filter(|column| denied.contains(&column.number));
+        let denied = denied.map(|column| (column.number, [&*column.name; 2], Treatment::Omit));
+
+        let mut treatments = vec![Treatment::Publish; logged.len()];
+        for (number, names, treatment) in followed.chain(denied) {
+            for position in possible_positions(table, logged, number, names) {
+                treatments[position] = treatment.max(treatments[position]);
+            }
+        }
+        treatments
+    }
+
+    /// Whether any table withholds a column with this name.
+    pub fn withholds_name(&self, name: &str) -> bool {
+        self.followed.iter().any(|entry| entry.withholds(name))
+    }
+
+    fn numbered(&self, id: u32) -> impl Iterator<Item = (&Followed, &FollowedColumn)> {
+        let entries = self.followed.iter().filter(move |entry| entry.id == id);
+        entries
+            .flat_map(|entry| entry.columns.iter().map(move |column| (entry, column)))
+            .filter(|(_, column)| column.number != 0)
+    }
+}
+
+impl FollowedColumn {
+    pub(super) fn has_had(&self, name: &str) -> bool {
+        is_same_name(&self.name, name) || is_same_name(&self.origin, name)
+    }
+}
+
+fn is_unlisted(listed: &[String], name: &str) -> bool {
+    !listed.is_empty() && listed.iter().all(|column| column != name)
+}
+
+/// Where the column with this number can be in `logged`. The catalog does not say when a column was dropped, so each
+/// dropped column before it can shift it by one.
+fn possible_positions(table: &TableFacts, logged: &[&str], number: u32, names: [&str; 2]) -> Vec<usize> {
+    let current = table.columns.iter().position(|column| column.number == number);
+    let is_unchanged = logged.len() <= table.columns.len() && table.names().zip(logged).all(|(now, then)| now == *then);
+    if is_unchanged {
+        return current.filter(|position| *position < logged.len()).into_iter().collect();
+    }
+
+    let first = table.columns.iter().filter(|column| column.number < number).count();
+    let possible = first..logged.len().min(number as usize);
+    let is_other = |name: &str| table.columns.iter().any(|column| column.name == name && column.number != number);
+    let named = possible.clone().find(|position| names.contains(&logged[*position]) && !is_other(logged[*position]));
+    // A column that still exists can have had the name of another, after which it was swapped.
+    let unnamed = possible.filter(|position| current.is_some() || !is_other(logged[*position]));
+    named.map_or_else(|| unnamed.collect(), |position| vec![position])
+}

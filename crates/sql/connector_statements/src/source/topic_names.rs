@@ -1,0 +1,103 @@
+//! Gives each table of a source a topic of its own (decision 195).
+//!
+//! The *plain* name is the option `topic` with `_` for each character that a topic cannot have. If the plain names of
+//! several tables collide, all but their holder get a suffix that depends only on the table's name.
+//!
+//! Invariant: once a table has a topic, no other table changes its name.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::source::database::legal_topic;
+use crate::source::{DatabaseSource, TableFacts, TableName};
+
+const TOPIC_BYTES_MAX: usize = 249;
+/// A dash and eight hexadecimal digits.
+const SUFFIX_BYTES: usize = 9;
+
+/// For each plain name that has collided, or in which characters were replaced, the tables that may use it. Both are
+/// hashed, because the progress must be small. A dropped table remains, since its topic does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TopicHolders(BTreeMap<u64, Vec<u32>>);
+
+struct Claim {
+    table: u32,
+    plain: String,
+    is_known: bool,
+    /// No character was replaced.
+    is_exact: bool,
+}
+
+impl DatabaseSource {
+    /// The topic of a table's records.
+    pub fn topic_of(&self, table: &TableName) -> String {
+        let mut topic = legal_topic(&self.written_topic(table));
+        let holders = self.lineage.topics.0.get(&collision_key(&topic));
+        let is_free = holders.is_none_or(|holders| holders.contains(&short_hash(&table.to_string())));
+        if is_free && topic.len() <= TOPIC_BYTES_MAX && topic != self.description_topic() {
+            return topic;
+        }
+
+        topic.truncate(TOPIC_BYTES_MAX - SUFFIX_BYTES);
+        format!("{topic}-{:08x}", short_hash(&table.to_string()))
+    }
+
+    fn written_topic(&self, table: &TableName) -> String {
+        let topic = self.topic.replace("{source}", self.first_name());
+        topic.replace("{schema}", &table.schema).replace("{table}", &table.table)
+    }
+}
+
+impl TopicHolders {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn assign(&mut self, source: &DatabaseSource, tables: &[TableFacts]) {
+        let mut claims = BTreeMap::<_, Vec<_>>::new();
+        // The rows of an outbox that are not valid events go to its topic.
+        let selected = tables.iter().filter(|table| table.is_selected).map(|table| (&table.name, table.is_known));
+        for (name, is_known) in selected.chain(source.outbox.iter().map(|outbox| (&outbox.table, true))) {
+            let plain = legal_topic(&source.written_topic(name));
+            let is_exact = [&name.schema, &name.table].into_iter().all(|part| legal_topic(part) == *part);
+            let key = collision_key(&plain);
+            claims.entry(key).or_default().push(Claim {
+                table: short_hash(&name.to_string()),
+                plain,
+                is_known,
+                is_exact,
+            });
+        }
+
+        for (key, claims) in claims.into_iter().filter(|(_, claims)| claims.len() > 1 || !claims[0].is_exact) {
+            let holders = claims.iter().filter(|claim| claims.iter().all(|other| claim.holds_against(other)));
+            self.0.entry(key).or_insert_with(|| holders.map(|claim| claim.table).collect());
+        }
+    }
+}
+
+impl Claim {
+    /// Captured tables keep names that are only similar. Between equal claims, neither holds, so that the result does
+    /// not depend on an order.
+    fn holds_against(&self, other: &Self) -> bool {
+        self.table == other.table
+            || (self.is_known && self.plain != other.plain)
+            || (self.is_known, self.is_exact) > (other.is_known, other.is_exact)
+    }
+}
+
+/// Kafka takes `.` and `_` as equal, and many targets of sinks ignore case.
+fn collision_key(topic: &str) -> u64 {
+    hash(&topic.to_ascii_lowercase().replace('.', "_"))
+}
+
+/// FNV-1a. The results are stored and appear in names, so it must not change.
+fn hash(text: &str) -> u64 {
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+pub(crate) fn short_hash(text: &str) -> u32 {
+    let whole = hash(text);
+    (whole ^ (whole >> 32)) as u32
+}

@@ -1,0 +1,275 @@
+//! Reads a chunk. All pages of the wanted columns are loaded and verified before the first row is returned, so a scan can
+//! still take the rows from their source if the file is damaged.
+
+use std::any::Any;
+use std::fmt;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::buf::Reader as BytesReader;
+use bytes::{Buf, Bytes};
+use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::error::ArrowError;
+use datafusion::common::DataFusionError;
+use daybook_types::Lsn;
+use daybook_types::codec::{Codec, Reader};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder, RowSelection,
+};
+use parquet::errors::ParquetError;
+use parquet::file::metadata::ParquetMetaDataReader;
+use parquet::file::reader::{ChunkReader, Length};
+
+use crate::column_cache::files::{Files, Size};
+use crate::column_cache::set::{Layout, SetInner};
+use crate::column_cache::stored_types::with_type;
+use crate::column_cache::summary::Summary;
+use crate::column_cache::{CacheError, ChunkSet, bloom};
+
+pub(crate) const BATCH_ROWS: usize = 8192;
+
+/// The rows of a read, one batch at a time.
+pub type Batches = Box<dyn Iterator<Item = Result<RecordBatch, DataFusionError>> + Send>;
+
+/// A handle to one immutable file of cached rows. Clones are cheap, and equal. A replaced chunk stays readable while a
+/// clone exists, unless it is erased.
+#[derive(Clone)]
+pub struct Chunk(Arc<ChunkInner>);
+
+struct ChunkInner {
+    id: u64,
+    summary: Summary,
+    size: Size,
+    files: Arc<Files>,
+    set: Weak<SetInner>,
+    /// Whether the last clone deletes the file.
+    is_replaced: AtomicBool,
+    covers: OnceLock<Option<Box<dyn Any + Send + Sync>>>,
+}
+
+/// What to read from a chunk.
+pub(crate) struct Wanted<'a> {
+    pub columns: &'a [usize],
+    /// The schema of the result.
+    pub schema: SchemaRef,
+    /// `None` means all.
+    pub rows: Option<BooleanBuffer>,
+    pub batch_rows: usize,
+}
+
+/// Verified pages, each with its position in the file.
+struct Pages(Vec<(u64, Bytes)>);
+
+impl Chunk {
+    /// A number that identifies the chunk within this process.
+    pub fn id(&self) -> u64 {
+        self.0.id
+    }
+
+    /// The description of the rows that was given to [`crate::column_cache::ChunkWriter::finish`]. It is decoded once. `None` if it
+    /// has another type.
+    pub fn covers<T: Codec + Send + Sync + 'static>(&self) -> Option<&T> {
+        let decoded = self.0.covers.get_or_init(|| {
+            let mut from = Reader::new(self.0.summary.covers.clone());
+            let value = from.get::<T>().ok().filter(|_| from.is_at_end())?;
+            Some(Box::new(value) as Box<dyn Any + Send + Sync>)
+        });
+        decoded.as_ref()?.downcast_ref()
+    }
+
+    pub fn lsn(&self) -> Lsn {
+        self.0.summary.lsn
+    }
+
+    pub fn rows(&self) -> usize {
+        self.0.summary.rows
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.0.size.disk_bytes
+    }
+
+    /// Reads all rows of some columns of the set's schema, in the order in which they were written. Blocks.
+    ///
+    /// Damage is found before this returns, and removes the chunk from its set.
+    pub fn read(&self, columns: &[usize]) -> Result<Batches, CacheError> {
+        let schema = Arc::new(self.layout()?.schema.project(columns)?);
+        self.read_wanted(Wanted { columns, schema, rows: None, batch_rows: BATCH_ROWS })
+    }
+
+    pub(crate) fn new(id: u64, summary: Summary, size: Size, set: &ChunkSet) -> Self {
+        Self(Arc::new(ChunkInner {
+            id,
+            summary,
+            size,
+            files: Arc::clone(&set.0.files),
+            set: Arc::downgrade(&set.0),
+            is_replaced: AtomicBool::new(false),
+            covers: OnceLock::new(),
+        }))
+    }
+
+    pub(crate) fn summary(&self) -> &Summary {
+        &self.0.summary
+    }
+
+    pub(crate) fn size(&self) -> Size {
+        self.0.size
+    }
+
+    pub(crate) fn set(&self) -> Option<ChunkSet> {
+        self.0.set.upgrade().map(ChunkSet)
+    }
+
+    pub(crate) fn mark_replaced(&self) {
+        self.0.is_replaced.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn read_wanted(&self, wanted: Wanted<'_>) -> Result<Batches, CacheError> {
+        let Wanted { columns, schema, rows, batch_rows } = wanted;
+        assert!(rows.as_ref().is_none_or(|rows| rows.len() == self.rows()), "a selection has one bit for each row");
+
+        let count = rows.as_ref().map_or(self.rows(), BooleanBuffer::count_set_bits);
+        if columns.is_empty() || count == 0 {
+            return Ok(Box::new((0..count).step_by(batch_rows).map(move |start| {
+                let options = RecordBatchOptions::new().with_row_count(Some(batch_rows.min(count - start)));
+                Ok(RecordBatch::try_new_with_options(Arc::clone(&schema), Vec::new(), &options)?)
+            })));
+        }
+
+        // Parquet returns each column once, in the order of the file.
+        let mut sorted = columns.to_vec();
+        sorted.sort_unstable();
+        sorted.dedup();
+        let indexes = Vec::from_iter(columns.iter().map(|column| sorted.partition_point(|other| other < column)));
+
+        let rows = rows.filter(|_| count < self.rows());
+        let batches = self.open(&sorted, rows, batch_rows).inspect_err(|error| self.discard(error))?;
+        Ok(Box::new(batches.map(move |batch| {
+            let batch = batch?;
+            let columns = indexes.iter().zip(schema.fields());
+            let columns = columns.map(|(at, field)| with_type(batch.column(*at), field.data_type()));
+            Ok(RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, ArrowError>>()?)?)
+        })))
+    }
+
+    /// False only if the Bloom filter of the column has none of the hashes.
+    pub(crate) fn may_contain(&self, column: usize, hashes: &[u64]) -> bool {
+        let column = &self.0.summary.columns[column];
+        let search = || {
+            let file = self.0.files.open(self.0.id)?;
+            let mut block = [0; bloom::BLOCK_BYTES];
+            for hash in hashes {
+                let number = bloom::block_of(*hash, column.bloom_blocks);
+                file.read_exact_at(&mut block, column.bloom_start + number * bloom::BLOCK_BYTES as u64)?;
+                if bloom::may_contain(&block, column.bloom_seed(), number, *hash).ok_or(CacheError::Damaged)? {
+                    return Ok(true);
+                }
+            }
+            Ok::<_, CacheError>(false)
+        };
+        column.bloom_blocks == 0 || search().inspect_err(|error| self.discard(error)).unwrap_or(true)
+    }
+
+    fn open(
+        &self,
+        columns: &[usize],
+        rows: Option<BooleanBuffer>,
+        batch_rows: usize,
+    ) -> Result<ParquetRecordBatchReader, CacheError> {
+        let ChunkInner { id, summary, files, .. } = &*self.0;
+        let file = files.open(*id)?;
+        let footer = match files.footers.get(id) {
+            Some(footer) => footer,
+            None => {
+                let metadata = ParquetMetaDataReader::decode_metadata(&summary.footer.read(&file)?)?;
+                let options = ArrowReaderOptions::new().with_schema(self.layout()?.stored);
+                let footer = ArrowReaderMetadata::try_new(Arc::new(metadata), options)?;
+                files.footers.insert(*id, footer.clone());
+                footer
+            }
+        };
+
+        let extents = columns.iter().map(|column| summary.columns[*column].pages);
+        let pages = extents.map(|pages| Ok((pages.start, pages.read(&file)?))).collect::<Result<_, CacheError>>()?;
+
+        let projection = ProjectionMask::roots(footer.parquet_schema(), columns.iter().copied());
+        let mut reader = ParquetRecordBatchReaderBuilder::new_with_metadata(Pages(pages), footer)
+            .with_projection(projection)
+            .with_batch_size(batch_rows);
+        if let Some(rows) = rows {
+            reader = reader.with_row_selection(RowSelection::from_boolean_buffer(rows));
+        }
+        Ok(reader.build()?)
+    }
+
+    fn layout(&self) -> Result<Layout, CacheError> {
+        self.set().ok_or(CacheError::Deleted)?.layout()
+    }
+
+    /// Removes the chunk, so that its owner writes it again.
+    fn discard(&self, error: &CacheError) {
+        if self.set().is_some_and(|set| set.remove(std::slice::from_ref(self)) > 0) {
+            metrics::counter!("daybook_column_cache_unreadable_chunks_total").increment(1);
+            tracing::info!(chunk = self.0.id, %error, "removed a chunk of the column cache that cannot be read");
+        }
+    }
+}
+
+impl PartialEq for Chunk {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Chunk {}
+
+impl fmt::Debug for Chunk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Chunk").field("id", &self.0.id).field("rows", &self.rows()).finish_non_exhaustive()
+    }
+}
+
+impl Drop for ChunkInner {
+    fn drop(&mut self) {
+        if *self.is_replaced.get_mut() {
+            self.files.remove(self.id);
+        }
+    }
+}
+
+impl Pages {
+    /// From `position` to the end of its column.
+    fn rest(&self, position: u64) -> Result<Bytes, ParquetError> {
+        let (start, bytes) = self.0.iter().rfind(|(start, _)| *start <= position).ok_or_else(not_loaded)?;
+        let offset = (position - start) as usize;
+        (offset <= bytes.len()).then(|| bytes.slice(offset..)).ok_or_else(not_loaded)
+    }
+}
+
+fn not_loaded() -> ParquetError {
+    ParquetError::General("a page of a chunk is outside its column".to_owned())
+}
+
+impl Length for Pages {
+    fn len(&self) -> u64 {
+        self.0.last().map_or(0, |(start, bytes)| start + bytes.len() as u64)
+    }
+}
+
+impl ChunkReader for Pages {
+    type T = BytesReader<Bytes>;
+
+    fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
+        Ok(self.rest(start)?.reader())
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
+        let rest = self.rest(start)?;
+        (length <= rest.len()).then(|| rest.slice(..length)).ok_or_else(not_loaded)
+    }
+}

@@ -1,0 +1,29 @@
+//! The options of the cache.
+
+/// The settings with which a [`crate::column_cache::ColumnCache`] is opened.
+#[derive(Clone, Debug)]
+pub struct CacheOptions {
+    /// The budget on disk. 0 turns the cache off.
+    pub disk_bytes_max: u64,
+    /// The rows of a full chunk.
+    pub chunk_rows: usize,
+    /// For tests: [`crate::column_cache::ChunkSet::request`] does the work before it returns, scans verify some of the chunks that they
+    /// skip, and chunks are not compressed, so that a search for bytes finds their values.
+    pub is_immediate: bool,
+    /// Chunks that were written with another text are deleted at the start. It must change if the log can have lost
+    /// entries, or if records can be decoded differently.
+    pub origin: String,
+}
+
+impl Default for CacheOptions {
+    fn default() -> Self {
+        Self { disk_bytes_max: 10 << 30, chunk_rows: 128 * 1024, is_immediate: false, origin: String::new() }
+    }
+}
+
+impl CacheOptions {
+    /// Options for tests: chunks have `chunk_rows` rows and are written at once.
+    pub fn immediate(chunk_rows: usize) -> Self {
+        Self { chunk_rows, is_immediate: true, ..Self::default() }
+    }
+}

@@ -1,0 +1,389 @@
+//! The operator that scans chunks, and the rows beside them.
+//!
+//! Chunks are skipped during planning, so that the statistics describe the remaining ones, and the threads get equal shares.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use datafusion::arrow::array::{AsArray, BooleanArray, RecordBatch};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::compute::{concat_batches, filter_record_batch};
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{ColumnStatistics, DataFusionError, Statistics, internal_err};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::Expr;
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
+use datafusion::physical_plan::coop::make_cooperative;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
+use datafusion::physical_plan::metrics::{Count, ExecutionPlanMetricsSet, MetricBuilder, MetricsSet};
+use datafusion::physical_plan::stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter};
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
+};
+use futures::stream::{self, BoxStream, Fuse, StreamExt};
+
+use crate::column_cache::chunk::{BATCH_ROWS, Wanted};
+use crate::column_cache::condition::{Condition, evaluate};
+use crate::column_cache::statistics::estimate;
+use crate::column_cache::{Batches, CacheError, Chunk};
+
+/// A row from the source takes about this many times as long as one from a chunk.
+const SOURCE_ROW_COST: usize = 16;
+/// The batches of a source that are buffered ahead of the consumer.
+const BATCHES_AHEAD: usize = 2;
+/// Batches are split only for the small sizes of tests, because each slice counts with the memory of its whole batch.
+const SPLIT_BELOW_ROWS: usize = 1024;
+/// Limits the batch into which the parts of a small scan are combined.
+const COMBINED_BYTES_MAX: usize = 16 << 20;
+/// How many of the skipped chunks a scan verifies in tests.
+const VERIFIED_CHUNKS_MAX: usize = 3;
+
+type Result<T, E = DataFusionError> = std::result::Result<T, E>;
+type Rows = BoxStream<'static, Result<RecordBatch>>;
+
+/// Some rows of a scan: those of a chunk, or rows that have none.
+pub trait Part: Send + Sync {
+    fn chunk(&self) -> Option<&Chunk>;
+
+    /// The estimated number of rows.
+    fn rows(&self) -> usize;
+
+    /// Which rows of the chunk belong to the part, with one bit for each row. `None` means all. It is called only if the
+    /// chunk is not skipped, and can use [`Chunk::read`]. After an error, the scan calls [`Self::read_source`].
+    fn selection(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        Ok(None)
+    }
+
+    /// The estimated number of rows that the part has in addition to those of its chunk. It is 0 only if it has none.
+    fn additional_rows(&self) -> usize {
+        0
+    }
+
+    /// Those rows, with these columns. They are read even if the chunk is skipped. After an error, the scan calls
+    /// [`Self::read_source`], which includes them.
+    fn read_additional(&self, _columns: &[usize]) -> Result<Batches, CacheError> {
+        Ok(Box::new(std::iter::empty()))
+    }
+
+    /// Estimates for a column of the whole relation. They are used if the chunks have too few of its rows.
+    fn estimate(&self, _column: usize) -> ColumnStatistics {
+        ColumnStatistics::new_unknown()
+    }
+
+    /// The same rows without the chunk, with these columns. It is called if the part has no chunk, or if that is damaged
+    /// or gone; no row of the chunk has been returned then. It runs on a thread that may block.
+    fn read_source(&self, columns: &[usize]) -> Result<Batches>;
+}
+
+/// A scan of parts. It also works without any chunk.
+pub struct ChunkScan<'a> {
+    /// Shown by `EXPLAIN`.
+    pub name: String,
+    /// The schema of the relation. Chunks have these columns first, and can have more.
+    pub schema: SchemaRef,
+    pub projection: Option<&'a [usize]>,
+    /// Conditions on `schema`, pushed down as `Inexact`. The scan uses the comparisons with constants among them to omit
+    /// chunks and rows. It evaluates nothing that can fail.
+    pub filters: &'a [Expr],
+    pub parts: Vec<Arc<dyn Part>>,
+    /// The most partitions of the plan. Each gets consecutive parts, so with 1 the rows keep their order.
+    pub threads: usize,
+    /// `EXPLAIN ANALYZE` shows the rows that `read_source` has returned under this name, such as `rows_from_log`.
+    pub source_metric: &'static str,
+    /// Whether `EXPLAIN ANALYZE` may show the numbers of chunks and rows to this user. If not, the statistics do not depend on
+    /// any value, because the order of a join's result would reveal the values of hidden rows.
+    pub shows_counts: bool,
+}
+
+struct ChunkScanExec {
+    name: String,
+    reader: Arc<PartReader>,
+    partitions: Vec<Vec<Arc<dyn Part>>>,
+    properties: Arc<PlanProperties>,
+    statistics: OnceLock<Arc<Statistics>>,
+    /// `None` if they are not shown.
+    metrics: Option<ExecutionPlanMetricsSet>,
+}
+
+struct PartReader {
+    columns: Vec<usize>,
+    /// The schema of these columns.
+    schema: SchemaRef,
+    condition: Condition,
+    chunks_read: Count,
+    source_rows: Count,
+    additional_rows: Count,
+}
+
+/// The additional rows of a part whose chunk is skipped.
+struct WithoutChunk(Arc<dyn Part>);
+
+impl ChunkScan<'_> {
+    /// Creates the execution plan of the scan. It has the statistics of the parts that are not skipped.
+    pub fn plan(self) -> Result<Arc<dyn ExecutionPlan>> {
+        let columns = self.projection.map_or_else(|| (0..self.schema.fields().len()).collect(), <[usize]>::to_vec);
+        let schema = Arc::new(self.schema.project(&columns)?);
+        let condition = Condition::of_filters(self.filters, &self.schema);
+
+        let statistics = if self.shows_counts {
+            OnceLock::new()
+        } else {
+            let rows = self.parts.iter().map(|part| part.rows()).fold(0, usize::saturating_add);
+            OnceLock::from(Arc::new(estimate(&schema, &columns, &[], rows)))
+        };
+
+        let set = self.parts.iter().find_map(|part| part.chunk()?.set());
+        let is_needed = |part: &Arc<dyn Part>| part.chunk().is_none_or(|chunk| condition.may_match(chunk));
+        let (mut parts, skipped): (Vec<_>, Vec<_>) = self.parts.into_iter().partition(is_needed);
+        if let Some(set) = set {
+            set.note_scan();
+            if set.0.options.is_immediate {
+                verify_skipped(&skipped, self.filters, &self.schema)?;
+            }
+        }
+
+        let metrics = ExecutionPlanMetricsSet::new();
+        let count = |name: &'static str| MetricBuilder::new(&metrics).counter(name, 0);
+        let chunks_read = count("chunks_read");
+        count("chunks_skipped").add(skipped.len());
+        metrics::counter!("daybook_column_cache_skipped_chunks_total").increment(skipped.len() as u64);
+        let source_rows = count(self.source_metric);
+
+        let changed = skipped.into_iter().filter(|part| part.additional_rows() > 0);
+        parts.extend(changed.map(|part| Arc::new(WithoutChunk(part)) as Arc<dyn Part>));
+        let has_additional = parts.iter().any(|part| part.additional_rows() > 0);
+        let additional_rows = if has_additional { count("changed_rows") } else { Count::new() };
+
+        let partitions = divide(parts, self.threads);
+        let properties = PlanProperties::new(
+            EquivalenceProperties::new(Arc::clone(&schema)),
+            Partitioning::UnknownPartitioning(partitions.len()),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        Ok(Arc::new(ChunkScanExec {
+            name: self.name,
+            reader: Arc::new(PartReader { columns, schema, condition, chunks_read, source_rows, additional_rows }),
+            partitions,
+            properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)),
+            statistics,
+            metrics: self.shows_counts.then_some(metrics),
+        }))
+    }
+}
+
+impl Part for WithoutChunk {
+    fn chunk(&self) -> Option<&Chunk> {
+        None
+    }
+
+    fn rows(&self) -> usize {
+        self.0.additional_rows()
+    }
+
+    fn additional_rows(&self) -> usize {
+        self.0.additional_rows()
+    }
+
+    fn read_additional(&self, columns: &[usize]) -> Result<Batches, CacheError> {
+        self.0.read_additional(columns)
+    }
+
+    fn estimate(&self, column: usize) -> ColumnStatistics {
+        self.0.estimate(column)
+    }
+
+    /// The rows of the skipped chunk do not pass the filters, so it does no harm to return them too.
+    fn read_source(&self, columns: &[usize]) -> Result<Batches> {
+        self.0.read_source(columns)
+    }
+}
+
+/// At least one and at most `threads` runs of parts, with about the same cost.
+fn divide(parts: Vec<Arc<dyn Part>>, threads: usize) -> Vec<Vec<Arc<dyn Part>>> {
+    let cost = |part: &Arc<dyn Part>| {
+        let is_cached = part.chunk().is_some() || part.additional_rows() > 0;
+        (part.rows() as u128 + 1) * if is_cached { 1 } else { SOURCE_ROW_COST as u128 }
+    };
+    let total: u128 = parts.iter().map(cost).sum();
+
+    let mut runs = vec![Vec::new(); threads.max(1)];
+    let mut before = 0;
+    for part in parts {
+        let run = (before + cost(&part) / 2) * runs.len() as u128 / total;
+        before += cost(&part);
+        runs[run as usize].push(part);
+    }
+
+    runs.retain(|run| !run.is_empty());
+    runs.resize_with(runs.len().max(1), Vec::new);
+    runs
+}
+
+/// Fails if a row of a skipped chunk satisfies the filters.
+fn verify_skipped(skipped: &[Arc<dyn Part>], filters: &[Expr], schema: &SchemaRef) -> Result<()> {
+    let passing = |rows: RecordBatch, filter: &Expr| {
+        let result = evaluate(filter, &rows)?;
+        filter_record_batch(&rows, result.as_boolean_opt().unwrap_or(&BooleanArray::new_null(rows.num_rows()))).ok()
+    };
+
+    let columns = Vec::from_iter(0..schema.fields().len());
+    let sample = skipped.iter().step_by(skipped.len().div_ceil(VERIFIED_CHUNKS_MAX).max(1));
+    for chunk in sample.filter_map(|part| part.chunk()) {
+        let wanted = Wanted { columns: &columns, schema: Arc::clone(schema), rows: None, batch_rows: BATCH_ROWS };
+        for rows in chunk.read_wanted(wanted).into_iter().flatten() {
+            if filters.iter().try_fold(rows?, passing).is_some_and(|rows| rows.num_rows() > 0) {
+                return internal_err!(
+                    "the scan has skipped chunk {}, in which a row satisfies {filters:?}",
+                    chunk.id()
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Later operators spread batches over threads. The rows of a small relation keep their order only in one batch.
+fn combined(rows: Rows, schema: SchemaRef) -> Rows {
+    let next = |(mut rows, schema): (Fuse<Rows>, SchemaRef)| async move {
+        let mut batches = Vec::new();
+        let mut bytes = 0;
+        while bytes < COMBINED_BYTES_MAX
+            && let Some(batch) = rows.next().await.transpose()?
+        {
+            bytes += batch.get_array_memory_size();
+            batches.push(batch);
+        }
+
+        let batch = (!batches.is_empty()).then(|| concat_batches(&schema, &batches)).transpose()?;
+        Ok::<_, DataFusionError>(batch.map(|batch| (batch, (rows, schema))))
+    };
+    stream::try_unfold((rows.fuse(), schema), next).boxed()
+}
+
+impl PartReader {
+    fn open(self: &Arc<Self>, part: Arc<dyn Part>, batch_rows: usize) -> Rows {
+        if let Ok(Some(batches)) = self.read_cached(&*part, batch_rows) {
+            return stream::iter(batches).boxed();
+        }
+
+        let mut stream = RecordBatchReceiverStream::builder(Arc::clone(&self.schema), BATCHES_AHEAD);
+        let reader = Arc::clone(self);
+        let out = stream.tx();
+        stream.spawn_blocking(move || {
+            let piece_rows = if batch_rows < SPLIT_BELOW_ROWS { batch_rows } else { usize::MAX };
+            for rows in part.read_source(&reader.columns)?.take_while(|_| !out.is_closed()) {
+                let rows = rows?;
+                reader.source_rows.add(rows.num_rows());
+                for start in (0..rows.num_rows()).step_by(piece_rows) {
+                    let _ = out.blocking_send(Ok(rows.slice(start, piece_rows.min(rows.num_rows() - start))));
+                }
+            }
+            Ok(())
+        });
+        stream.build().boxed()
+    }
+
+    /// `None` if the part has only its source.
+    fn read_cached(&self, part: &dyn Part, batch_rows: usize) -> Result<Option<Batches>, CacheError> {
+        let additional = (part.additional_rows() > 0).then(|| part.read_additional(&self.columns)).transpose()?;
+        let of_chunk = part.chunk().map(|chunk| self.read_chunk(part, chunk, batch_rows)).transpose()?;
+        if of_chunk.is_some() {
+            self.chunks_read.add(1);
+            metrics::counter!("daybook_column_cache_read_chunks_total").increment(1);
+        }
+
+        let Some(additional) = additional else { return Ok(of_chunk) };
+        let count = self.additional_rows.clone();
+        let additional = additional.inspect(move |rows| count.add(rows.as_ref().map_or(0, RecordBatch::num_rows)));
+        Ok(Some(Box::new(of_chunk.into_iter().flatten().chain(additional))))
+    }
+
+    fn read_chunk(&self, part: &dyn Part, chunk: &Chunk, batch_rows: usize) -> Result<Batches, CacheError> {
+        let rows = match self.condition.select(chunk)? {
+            Some(matching) if matching.count_set_bits() == 0 => Some(matching),
+            Some(matching) => Some(part.selection()?.map_or_else(|| matching.clone(), |own| &own & &matching)),
+            None => part.selection()?,
+        };
+        chunk.read_wanted(Wanted { columns: &self.columns, schema: Arc::clone(&self.schema), rows, batch_rows })
+    }
+}
+
+impl ChunkScanExec {
+    fn statistics_of(&self, partitions: &[Vec<Arc<dyn Part>>]) -> Arc<Statistics> {
+        let parts = || partitions.iter().flatten();
+        let chunks = Vec::from_iter(parts().filter_map(|part| part.chunk().cloned()));
+        let rows = parts().map(|part| part.rows()).fold(0, usize::saturating_add);
+        let mut statistics = estimate(&self.reader.schema, &self.reader.columns, &chunks, rows);
+
+        if let Some(part) = parts().next().filter(|_| statistics.total_byte_size.get_value().is_none()) {
+            statistics.column_statistics = self.reader.columns.iter().map(|column| part.estimate(*column)).collect();
+        }
+        Arc::new(statistics)
+    }
+}
+
+impl fmt::Debug for ChunkScanExec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChunkScanExec").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl DisplayAs for ChunkScanExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let columns = Vec::from_iter(self.reader.schema.fields().iter().map(|field| field.name().as_str()));
+        write!(f, "ChunkScanExec: {}, projection=[{}]", self.name, columns.join(", "))
+    }
+}
+
+impl ExecutionPlan for ChunkScanExec {
+    fn name(&self) -> &str {
+        "ChunkScanExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+
+    fn with_new_children(self: Arc<Self>, _: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let Some(parts) = self.partitions.get(partition).cloned() else {
+            return internal_err!("the scan of {} has no partition {partition}", self.name);
+        };
+
+        let reader = Arc::clone(&self.reader);
+        let batch_rows = context.session_config().batch_size().max(1);
+        let is_small = parts.iter().map(|part| part.rows()).fold(0, usize::saturating_add) <= batch_rows;
+        let is_divided = parts.len() > 1 && parts.iter().any(|part| part.chunk().is_some());
+
+        let rows = stream::iter(parts).flat_map(move |part| reader.open(part, batch_rows)).boxed();
+        let rows = if is_small && is_divided { combined(rows, Arc::clone(&self.reader.schema)) } else { rows };
+        Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.reader.schema), rows))))
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        self.metrics.as_ref().map(ExecutionPlanMetricsSet::clone_inner)
+    }
+
+    fn statistics_from_inputs(&self, _: &[Arc<Statistics>], args: &StatisticsArgs) -> Result<Arc<Statistics>> {
+        Ok(match args.partition().and_then(|partition| self.partitions.get(partition)) {
+            Some(parts) => self.statistics_of(std::slice::from_ref(parts)),
+            None => Arc::clone(self.statistics.get_or_init(|| self.statistics_of(&self.partitions))),
+        })
+    }
+}

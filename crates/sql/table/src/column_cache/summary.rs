@@ -1,0 +1,156 @@
+//! What is known about a chunk without reading its columns. It ends the file (`docs/formats/column-cache.md`), and stays
+//! in memory.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+
+use bytes::Bytes;
+use datafusion::arrow::array::ArrayRef;
+use daybook_types::Lsn;
+use daybook_types::codec::Codec;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::column_cache::key::{Key, for_each_key};
+use crate::column_cache::{CacheError, SetIdentity};
+
+const FORMAT_VERSION: u8 = 1;
+/// The length and the checksum of the encoded summary follow it.
+const TRAILER_BYTES: u64 = 16;
+const SUMMARY_BYTES_MAX: u64 = 64 << 20;
+/// With this many hashes, an estimate of distinct values has an error of about a fifth.
+pub(crate) const SMALLEST_HASHES: usize = 32;
+
+/// The set to which a file belongs.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub(crate) struct Membership {
+    /// The hash of [`crate::column_cache::CacheOptions::origin`].
+    pub origin: u64,
+    pub identity: SetIdentity,
+    /// The hash of the types of the columns.
+    pub types: u64,
+}
+
+#[derive(Debug, Codec)]
+pub(crate) struct Summary {
+    /// The owner's description.
+    pub covers: Bytes,
+    pub lsn: Lsn,
+    pub rows: usize,
+    /// Parquet's metadata.
+    pub footer: Extent,
+    pub columns: Vec<ColumnSummary>,
+}
+
+/// Bytes of the file.
+#[derive(Clone, Copy, Debug, Default, Codec)]
+pub(crate) struct Extent {
+    pub start: u64,
+    pub length: usize,
+    pub checksum: u64,
+}
+
+#[derive(Debug, Default, Codec)]
+pub(crate) struct ColumnSummary {
+    pub pages: Extent,
+    /// The size as Arrow arrays.
+    pub decoded_bytes: usize,
+    pub nulls: usize,
+    /// No value is outside these limits. `None` if the type has no keys, or if all values are NULL.
+    pub range: Option<(Key<'static>, Key<'static>)>,
+    pub distinct: usize,
+    /// The upper halves of the smallest hashes, in ascending order. They tell how many values several chunks share.
+    pub smallest_hashes: Vec<u32>,
+    pub bloom_start: u64,
+    /// 0 if the column has no Bloom filter.
+    pub bloom_blocks: u64,
+}
+
+impl Summary {
+    /// The end of the file.
+    pub fn encode(&self, membership: &Membership) -> Vec<u8> {
+        let encoded = daybook_types::codec::encode(FORMAT_VERSION, |out| {
+            out.put(membership);
+            out.put(self);
+        });
+        [&encoded[..], &(encoded.len() as u64).to_be_bytes(), &xxh3_64(&encoded).to_be_bytes()].concat()
+    }
+
+    pub fn load(file: &File, file_bytes: u64) -> Result<(Membership, Self), CacheError> {
+        let end = file_bytes.checked_sub(TRAILER_BYTES).ok_or(CacheError::Damaged)?;
+        let mut trailer = [0; TRAILER_BYTES as usize];
+        file.read_exact_at(&mut trailer, end)?;
+        let trailer = u128::from_be_bytes(trailer);
+
+        let length = (trailer >> 64) as u64;
+        let start = end.checked_sub(length).filter(|_| length <= SUMMARY_BYTES_MAX).ok_or(CacheError::Damaged)?;
+        let encoded = Extent { start, length: length as usize, checksum: trailer as u64 }.read(file)?;
+        let decoded = daybook_types::codec::decode(encoded, FORMAT_VERSION, |from| from.get::<(Membership, Self)>());
+        let (membership, summary) = decoded.map_err(|_| CacheError::Damaged)?;
+
+        // A slice would keep all encoded bytes in memory.
+        Ok((membership, Self { covers: Bytes::copy_from_slice(&summary.covers), ..summary }))
+    }
+
+    /// An estimate.
+    pub fn memory_bytes(&self) -> u64 {
+        (512 + 2 * self.covers.len() + self.columns.len() * (size_of::<ColumnSummary>() + 192)) as u64
+    }
+}
+
+impl Extent {
+    pub fn of(file: &[u8], start: usize, end: usize) -> Self {
+        Self { start: start as u64, length: end - start, checksum: xxh3_64(&file[start..end]) }
+    }
+
+    pub fn read(&self, file: &File) -> Result<Bytes, CacheError> {
+        let mut bytes = vec![0; self.length];
+        file.read_exact_at(&mut bytes, self.start)?;
+        if xxh3_64(&bytes) == self.checksum { Ok(bytes.into()) } else { Err(CacheError::Damaged) }
+    }
+}
+
+impl ColumnSummary {
+    /// Describes the values. Also returns their distinct hashes.
+    pub fn of(arrays: &[&ArrayRef]) -> (Self, Vec<u64>) {
+        let mut hashes = Vec::new();
+        let mut range: Option<(Key<'_>, Key<'_>)> = None;
+        for values in arrays {
+            for_each_key(values.as_ref(), |key| {
+                let Some(key) = key else { return };
+                let hash = key.hash();
+                if hashes.last() != Some(&hash) {
+                    hashes.push(hash);
+                }
+
+                match &mut range {
+                    _ if key == Key::NaN => range = Some((Key::Lowest, Key::Highest)),
+                    Some((min, _)) if key < *min => *min = key,
+                    Some((_, max)) if key > *max => *max = key,
+                    Some(_) => {}
+                    None => range = Some((key.clone(), key)),
+                }
+            });
+        }
+        hashes.sort_unstable();
+        hashes.dedup();
+
+        let summary = Self {
+            decoded_bytes: arrays.iter().map(|values| decoded_bytes(values)).sum(),
+            nulls: arrays.iter().map(|values| values.null_count()).sum(),
+            range: range.map(|(min, max)| (min.lower_limit(), max.upper_limit())),
+            distinct: hashes.len(),
+            smallest_hashes: hashes.iter().take(SMALLEST_HASHES).map(|hash| (hash >> 32) as u32).collect(),
+            ..Self::default()
+        };
+        (summary, hashes)
+    }
+
+    /// The seed of the checksums in the Bloom filter. It depends on the values.
+    pub fn bloom_seed(&self) -> u64 {
+        self.pages.checksum
+    }
+}
+
+pub(crate) fn decoded_bytes(values: &ArrayRef) -> usize {
+    values.to_data().get_slice_memory_size().unwrap_or_else(|_| values.get_array_memory_size())
+}

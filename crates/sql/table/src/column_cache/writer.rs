@@ -1,0 +1,203 @@
+//! Encodes a chunk: one row group of Parquet, its Bloom filters and its summary.
+//!
+//! The rows are collected first, because the encoding of a column depends on its number of distinct values.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, RecordBatch};
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
+use datafusion::arrow::error::ArrowError;
+use daybook_types::Lsn;
+use daybook_types::codec::{Codec, Writer};
+use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_writer::ArrowWriterOptions;
+use parquet::basic::{Compression, Encoding};
+use parquet::file::properties::{EnabledStatistics, WriterProperties};
+use parquet::schema::types::ColumnPath;
+
+use crate::column_cache::key::Key;
+use crate::column_cache::set::Layout;
+use crate::column_cache::stored_types::{check_precision, is_stored_as, with_type};
+use crate::column_cache::summary::{ColumnSummary, Extent, Membership, Summary, decoded_bytes};
+use crate::column_cache::{CacheError, CacheOptions, bloom};
+
+/// A chunk with this many bytes of Arrow arrays is full. A writer needs about twice as much memory.
+const CHUNK_BYTES: usize = 32 << 20;
+/// A scan that selects few rows decodes only their pages.
+const PAGE_ROWS: usize = 8192;
+/// A column gets a dictionary if its values occur this often on average.
+const DICTIONARY_REPEATS_MIN: usize = 8;
+/// The length of Parquet's metadata and its magic number.
+const PARQUET_END_BYTES: usize = 8;
+
+/// Collects rows and encodes them as one chunk.
+pub struct ChunkWriter {
+    membership: Arc<Membership>,
+    schema: SchemaRef,
+    stored: SchemaRef,
+    rows_max: usize,
+    compression: Compression,
+    batches: Vec<RecordBatch>,
+    rows: usize,
+    bytes: usize,
+}
+
+/// A chunk that [`crate::column_cache::ChunkSet::replace`] has not added yet. It is in memory, so add each one soon.
+pub struct NewChunk {
+    pub(crate) membership: Arc<Membership>,
+    pub(crate) summary: Summary,
+    pub(crate) file: Vec<u8>,
+}
+
+impl ChunkWriter {
+    pub(crate) fn new(membership: Arc<Membership>, Layout { schema, stored }: Layout, options: &CacheOptions) -> Self {
+        let compression = if options.is_immediate { Compression::UNCOMPRESSED } else { Compression::LZ4_RAW };
+        Self {
+            membership,
+            schema,
+            stored,
+            rows_max: options.chunk_rows,
+            compression,
+            batches: Vec::new(),
+            rows: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Appends rows. They keep their order.
+    pub fn write(&mut self, rows: &RecordBatch) -> Result<(), CacheError> {
+        if rows.num_rows() == 0 {
+            return Ok(());
+        }
+        assert_eq!(rows.num_columns(), self.stored.fields().len(), "the rows have the columns of their set");
+
+        let columns = rows.columns().iter().zip(self.stored.fields()).map(|(values, field)| {
+            assert!(is_stored_as(values.data_type(), field.data_type()), "the rows have the types of their set");
+            check_precision(&values.to_data())?;
+            with_type(values, field.data_type())
+        });
+        let batch = RecordBatch::try_new(Arc::clone(&self.stored), columns.collect::<Result<_, ArrowError>>()?)?;
+
+        self.rows += batch.num_rows();
+        self.bytes += batch.columns().iter().map(decoded_bytes).sum::<usize>();
+        self.batches.push(batch);
+        Ok(())
+    }
+
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// Whether the chunk has enough rows or bytes. Finish it at the next possible boundary; more rows are accepted.
+    pub fn is_full(&self) -> bool {
+        self.rows >= self.rows_max || self.bytes >= CHUNK_BYTES
+    }
+
+    /// Completes the chunk. `covers` describes the rows for [`crate::column_cache::Chunk::covers`]. They were read from the log up to
+    /// `lsn`. A chunk can be empty.
+    pub fn finish<T: Codec>(self, covers: &T, lsn: Lsn) -> Result<NewChunk, CacheError> {
+        let mut encoded = Writer::default();
+        encoded.put(covers);
+        self.encode(Summary {
+            covers: encoded.into_bytes().to_vec().into(),
+            lsn,
+            rows: self.rows,
+            footer: Extent::default(),
+            columns: Vec::new(),
+        })
+    }
+
+    fn encode(&self, mut summary: Summary) -> Result<NewChunk, CacheError> {
+        let mut filtered = Vec::new();
+        for (at, field) in self.stored.fields().iter().enumerate() {
+            let (column, hashes) = ColumnSummary::of(&Vec::from_iter(self.batches.iter().map(|rows| rows.column(at))));
+            // No query can search a column that the owner of the set has added for itself.
+            if !self.schema.field(at).name().starts_with('\0') && needs_bloom_filter(field.data_type(), &column) {
+                filtered.push((at, hashes));
+            }
+            summary.columns.push(column);
+        }
+
+        let mut file = if self.rows == 0 { Vec::new() } else { self.encode_rows(&mut summary)? };
+        for (at, hashes) in filtered {
+            let column = &mut summary.columns[at];
+            let blocks = bloom::build(&hashes, column.bloom_seed());
+            column.bloom_start = file.len() as u64;
+            column.bloom_blocks = (blocks.len() / bloom::BLOCK_BYTES) as u64;
+            file.extend(blocks);
+        }
+
+        file.extend(summary.encode(&self.membership));
+        Ok(NewChunk { membership: Arc::clone(&self.membership), summary, file })
+    }
+
+    /// Returns the Parquet file, and enters the byte ranges of its parts in `summary`.
+    fn encode_rows(&self, summary: &mut Summary) -> Result<Vec<u8>, CacheError> {
+        let options =
+            ArrowWriterOptions::new().with_properties(self.properties(summary)).with_skip_arrow_metadata(true);
+        let mut file = Vec::new();
+        let mut writer = ArrowWriter::try_new_with_options(&mut file, Arc::clone(&self.stored), options)?;
+        self.batches.iter().try_for_each(|rows| writer.write(rows))?;
+        let metadata = writer.close()?;
+        assert_eq!(metadata.num_row_groups(), 1, "a chunk is one row group");
+
+        // The leaves of a nested column are adjacent.
+        let mut byte_ranges = vec![(usize::MAX, 0); summary.columns.len()];
+        for (leaf, pages) in metadata.row_group(0).columns().iter().enumerate() {
+            let (start, length) = pages.byte_range();
+            let byte_range = &mut byte_ranges[metadata.file_metadata().schema_descr().get_column_root_idx(leaf)];
+            *byte_range = (byte_range.0.min(start as usize), byte_range.1.max((start + length) as usize));
+        }
+        for (column, (start, end)) in summary.columns.iter_mut().zip(byte_ranges) {
+            column.pages = Extent::of(&file, start, end);
+        }
+
+        let end = file.len() - PARQUET_END_BYTES;
+        let length = u32::from_le_bytes([file[end], file[end + 1], file[end + 2], file[end + 3]]);
+        summary.footer = Extent::of(&file, end - length as usize, end);
+        Ok(file)
+    }
+
+    fn properties(&self, summary: &Summary) -> WriterProperties {
+        let mut properties = WriterProperties::builder()
+            .set_compression(self.compression)
+            .set_max_row_group_row_count(None)
+            .set_data_page_row_count_limit(PAGE_ROWS)
+            .set_statistics_enabled(EnabledStatistics::None)
+            .set_offset_index_disabled(true);
+
+        for (field, column) in self.stored.fields().iter().zip(&summary.columns) {
+            if column.distinct * DICTIONARY_REPEATS_MIN > self.rows - column.nulls {
+                let path = ColumnPath::from(field.name().as_str());
+                properties = properties
+                    .set_column_dictionary_enabled(path.clone(), false)
+                    .set_column_encoding(path, encoding_without_dictionary(field.data_type()));
+            }
+        }
+        properties.build()
+    }
+}
+
+fn encoding_without_dictionary(data_type: &DataType) -> Encoding {
+    use DataType::*;
+    match data_type {
+        // Parquet stores up to 18 digits as an integer.
+        Int16 | Int32 | Int64 | Date32 | Time64(_) | Timestamp(..) | Decimal128(2..=18, _) => {
+            Encoding::DELTA_BINARY_PACKED
+        }
+        Utf8 | LargeUtf8 | Binary | LargeBinary => Encoding::DELTA_LENGTH_BYTE_ARRAY,
+        _ => Encoding::PLAIN,
+    }
+}
+
+/// Identifiers are texts, bytes or whole numbers. The range is enough for numbers that fill most of it.
+fn needs_bloom_filter(data_type: &DataType, column: &ColumnSummary) -> bool {
+    match &column.range {
+        Some((Key::Number(min), Key::Number(max))) => {
+            let is_whole = data_type.is_integer() || matches!(data_type, DataType::Decimal128(_, 0));
+            is_whole && max.abs_diff(*min) > 2 * column.distinct as u128
+        }
+        Some((Key::Bytes(_), _)) => column.distinct > 1,
+        _ => false,
+    }
+}

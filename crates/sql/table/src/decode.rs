@@ -1,0 +1,198 @@
+//! Decodes records into rows.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use daybook_handle::ShardClient;
+use daybook_record::{DecodedRecords, InvalidRecords, Record};
+use daybook_text::SqlError;
+use daybook_types::codec::DecodeError;
+use daybook_types::{Offset, PartitionId, TimestampMs};
+
+use crate::definition::TableDefinition;
+use crate::error::RelationError;
+use crate::events::EventsDecoder;
+use crate::table::{Identity, TableDecoder};
+use crate::uncommitted::UNCOMMITTED_OFFSET;
+use crate::watermark::Lateness;
+
+const FORMAT_VERSION: u8 = 1;
+/// Maximum bytes retained from the value of a rejected record.
+const REJECTED_BYTES_MAX: usize = 1024;
+/// Limits a rejection reason, which may quote input.
+const REASON_BYTES_MAX: usize = 512;
+
+/// Decodes records into rows, per partition in the order in which they become visible. The decoder has state, which the
+/// caller must store in order to resume later.
+#[derive(Debug)]
+pub struct Decoder(Kind);
+
+#[derive(Debug)]
+enum Kind {
+    Table(Box<TableDecoder>),
+    Events(Box<EventsDecoder>),
+}
+
+/// The result of decoding records.
+#[derive(Clone, Debug)]
+pub struct Decoded {
+    /// Rows with all columns of the relation.
+    pub rows: RecordBatch,
+    /// The offset of each row's record.
+    pub offsets: Vec<Offset>,
+    /// The key changes of a keyed relation, in record order. `None` for an append-only relation.
+    pub changes: Option<Vec<Change>>,
+    pub rejected: Vec<Rejected>,
+}
+
+/// A change to one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// Identifies the key within the relation. Can be a slice of a whole batch of records.
+    pub key: Bytes,
+    /// The index of the new row in `Decoded::rows`, or `None` for a deletion.
+    pub row: Option<usize>,
+    /// Orders the changes within a partition. One that arrives later with a lower offset must be ignored.
+    pub offset: Offset,
+    /// The record's timestamp, which orders the last changes of a key in different partitions.
+    pub time: TimestampMs,
+    /// Columns omitted from the change, which keep their values from the key's previous row.
+    pub kept: Vec<usize>,
+    /// If set, `key` is a prefix and all keys of the partition with that prefix are deleted.
+    pub clears: bool,
+    /// If set, the table has no key, and `key` identifies all equal rows. The change adds or removes one of them.
+    pub is_copy: bool,
+}
+
+/// A record that does not match the table definition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejected {
+    pub partition: PartitionId,
+    pub offset: Offset,
+    /// The number of records from `offset` on. More than one only for a batch that cannot be decoded.
+    pub records: u64,
+    /// The record's timestamp.
+    pub time: TimestampMs,
+    pub reason: String,
+    /// The columns that are NULL because their values do not fit, or because the record has none of their fields.
+    /// Empty if the whole row is omitted.
+    pub null_columns: Vec<usize>,
+    /// The first bytes of its value.
+    pub value: Option<Bytes>,
+}
+
+impl Decoder {
+    pub(crate) fn table(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
+        Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, shard)?))))
+    }
+
+    pub(crate) fn with_lateness(mut self, lateness: Option<Lateness>) -> Self {
+        if let Kind::Table(table) = &mut self.0 {
+            table.lateness = lateness;
+        }
+        self
+    }
+
+    pub(crate) fn events(shard: ShardClient) -> Self {
+        Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
+    }
+
+    /// Identifies each row by the bytes of its record's key, as the stored state of a view from release 0.1 does.
+    #[must_use]
+    pub fn with_key_bytes(mut self) -> Self {
+        if let Kind::Table(table) = &mut self.0 {
+            table.identity = Identity::Bytes;
+        }
+        self
+    }
+
+    /// The [`Change::key`] of new records with these keys.
+    pub(crate) fn identities(&mut self, keys: &[Bytes], partition: PartitionId) -> Result<Vec<Bytes>, RelationError> {
+        let table = match &mut self.0 {
+            Kind::Table(table) if !matches!(table.identity, Identity::Bytes) => table,
+            _ => return Ok(keys.to_vec()),
+        };
+
+        let record = |key: &Bytes| Record {
+            offset: UNCOMMITTED_OFFSET,
+            timestamp: TimestampMs::NONE,
+            key: Some(key.clone()),
+            value: None,
+            headers: Vec::new(),
+        };
+        let records = Vec::from_iter(keys.iter().map(record));
+        Ok(table.identities(records.iter(), partition).map_err(|error| SqlError::internal(error.to_string()))?)
+    }
+
+    /// Like [`Self::decode`], and rejects the invalid and the late records of the chunk.
+    pub fn decode_chunk(&mut self, chunk: &DecodedRecords, partition: PartitionId) -> Result<Decoded, RelationError> {
+        if let Kind::Table(table) = &mut self.0
+            && let Some(lateness) = &mut table.lateness
+        {
+            lateness.begin_chunk(chunk, partition);
+        }
+
+        let mut decoded = self.decode(&chunk.records, partition)?;
+        decoded.rejected.extend(chunk.invalid.iter().map(|invalid| Rejected::of_invalid(invalid, partition)));
+        Ok(decoded)
+    }
+
+    /// Decodes records of one partition, which must be in the order of their offsets.
+    pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
+        match &mut self.0 {
+            Kind::Table(table) => table.decode(records, partition),
+            Kind::Events(events) => events.decode(records, partition),
+        }
+    }
+
+    /// Encodes the decoder's state for [`Self::restore`].
+    pub fn encode(&self) -> Bytes {
+        let remembered = match &self.0 {
+            Kind::Table(_) => Remembered::new(),
+            Kind::Events(events) => events.remembered(),
+        };
+        daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&remembered))
+    }
+
+    pub fn restore(&mut self, state: Bytes) -> Result<(), DecodeError> {
+        let remembered: Remembered =
+            daybook_types::codec::decode(state, FORMAT_VERSION, daybook_types::codec::Reader::get)?;
+        if let Kind::Events(events) = &mut self.0 {
+            events.remember(remembered);
+        }
+        Ok(())
+    }
+}
+
+/// The position that a decoder of events has reached in each partition.
+pub(crate) type Remembered = BTreeMap<PartitionId, i64>;
+
+impl Rejected {
+    pub(crate) fn of_invalid(invalid: &InvalidRecords, partition: PartitionId) -> Self {
+        Self {
+            partition,
+            offset: invalid.offsets.start,
+            records: invalid.count(),
+            time: invalid.timestamp,
+            reason: invalid.reason.clone(),
+            null_columns: Vec::new(),
+            value: None,
+        }
+    }
+
+    pub(crate) fn new(record: &Record, partition: PartitionId, mut reason: String) -> Self {
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        // Copy the bytes, so that a small slice does not keep the whole read buffer alive.
+        let first = |value: &Bytes| Bytes::copy_from_slice(&value[..value.len().min(REJECTED_BYTES_MAX)]);
+        Self {
+            partition,
+            offset: record.offset,
+            records: 1,
+            time: record.timestamp,
+            reason,
+            null_columns: Vec::new(),
+            value: record.value.as_ref().map(first),
+        }
+    }
+}

@@ -1,0 +1,533 @@
+//! The last records of each key of a table, and how its rows change with them (decision 175).
+//!
+//! A stored table keeps this on disk. A query that replays the log, and a write that reads the records which its table has
+//! not applied yet, keep it in memory. A row is only a function of its records, so another definition or an erasure can
+//! decode it again when the log no longer has them.
+//!
+//! Invariant: the sum of all returned changes is the rows of the records that are stored now.
+
+mod hashed_deletions;
+mod incomplete;
+mod key_records;
+mod marked;
+mod omitted;
+mod rows;
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use daybook_dataflow::{DataflowError, KeyedChange, Keys, LastRows, RowChanges, RowVersion, ZBatch};
+use daybook_handle::{Cut, Erasures, ShardClient};
+use daybook_kv::{Tables, TablesBatch};
+use daybook_record::{DecodedRecords, Record};
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+
+use self::incomplete::IncompleteChange;
+use self::key_records::KeyRecords;
+use self::omitted::Omitted;
+use crate::decode::{Change, Decoded, Decoder, Rejected};
+use crate::definition::{Envelope, TableDefinition};
+use crate::error::RelationError;
+use crate::relation::Relation;
+use crate::scan_report::RecordCounts;
+
+/// The keys of one part of a truncation, and of one batch of rows.
+const PART_KEYS_MAX: usize = 8192;
+const PART_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The keys that SQL gives to the records of these rows. `None` if a row cannot have one.
+pub type KeysOfRows = Box<dyn Fn(&RecordBatch) -> Option<Vec<Bytes>> + Send>;
+
+/// The changes of the rows, and the rejected records.
+type Copied = (Vec<ZBatch>, Vec<Rejected>);
+
+/// Keeps the last records of each key of a table, and computes how new records change its rows.
+pub struct LastRecords {
+    /// It has applied at least the records that are visible at this cut. Its owner advances it.
+    pub position: Cut,
+    /// The deletions that it has forgotten are all visible at this LSN. Its owner advances it.
+    pub forgotten_at: Lsn,
+    relation: Arc<Relation>,
+    topic: TopicId,
+    decoder: Decoder,
+    /// For records that were accepted before, and so are not late.
+    stored_decoder: Decoder,
+    rows: LastRows,
+    omitted: Omitted,
+    /// Only the row of a change event is kept with NULL for an invalid value.
+    has_change_events: bool,
+    keys_of_rows: Option<KeysOfRows>,
+    /// The changes since [`Self::take_outranked`] that have lost against another partition.
+    outranked: Vec<KeyedChange>,
+}
+
+/// Decoded records of one partition that are being applied.
+pub struct RecordBatchChanges {
+    partition: PartitionIndex,
+    records: Vec<Record>,
+    decoded: Decoded,
+    /// Their field `row` is an index into `records`.
+    changes: VecDeque<KeyedChange>,
+    /// The keys that the truncation at the front of `changes` has not reached.
+    clearing: Option<Keys>,
+    is_in_truncation: bool,
+}
+
+/// The last record of a key in one partition.
+#[derive(Clone, Debug)]
+pub struct KeyVersion {
+    pub partition: PartitionIndex,
+    pub offset: Offset,
+    pub time: TimestampMs,
+    /// `None` for a deletion.
+    pub record: Option<Record>,
+}
+
+/// The stored records of some keys, as [`LastRecords::find`] returns them.
+#[derive(Debug)]
+pub struct FoundKeys {
+    pub topic: TopicId,
+    /// See [`LastRecords::position`].
+    pub position: Cut,
+    /// See [`LastRecords::forgotten_at`].
+    pub forgotten_at: Lsn,
+    /// A record whose key is not the one that SQL gives to its row.
+    pub misplaced: Option<(PartitionIndex, Offset)>,
+    keys: Vec<(Bytes, Vec<RowVersion>)>,
+}
+
+impl LastRecords {
+    /// Opens the state of a table with keys. Without `tables`, everything stays in memory.
+    pub fn open(
+        table: &TableDefinition,
+        topic: TopicId,
+        shard: &ShardClient,
+        tables: Option<&Tables>,
+    ) -> Result<Self, RelationError> {
+        let relation = Arc::new(Relation::table(table.clone()));
+        let (omitted, is_empty) = Omitted::open(tables)?;
+        Ok(Self {
+            position: Cut::empty(),
+            forgotten_at: Lsn(0),
+            decoder: relation.decoder(shard)?,
+            stored_decoder: Decoder::table(table, shard)?,
+            relation,
+            topic,
+            rows: LastRows::open(tables, is_empty)?,
+            omitted,
+            has_change_events: table.envelope == Envelope::Debezium,
+            keys_of_rows: None,
+            outranked: Vec::new(),
+        })
+    }
+
+    /// Enables the detection of records whose keys differ from those that SQL would write for their rows.
+    #[must_use]
+    pub fn checking_keys(self, keys_of_rows: Option<KeysOfRows>) -> Self {
+        Self { keys_of_rows, ..self }
+    }
+
+    pub fn topic(&self) -> TopicId {
+        self.topic
+    }
+
+    /// Decodes the next records of a partition. The result must be applied with [`Self::apply_part`].
+    pub fn decode(
+        &mut self,
+        chunk: DecodedRecords,
+        partition: PartitionIndex,
+    ) -> Result<RecordBatchChanges, RelationError> {
+        let decoded = self.decoder.decode_chunk(&chunk, self.partition(partition))?;
+        self.omitted.read += chunk.count();
+        Ok(self.changes_of(partition, chunk.records, decoded))
+    }
+
+    /// Applies the next changes of `batch`, and returns how the rows change. `None` when all are applied.
+    pub fn apply_part(&mut self, batch: &mut RecordBatchChanges) -> Result<Option<ZBatch>, RelationError> {
+        let Some(first) = batch.changes.front() else { return Ok(None) };
+        let mut effects = Effects { records: &batch.records, replaced: Vec::new(), bytes: 0, is_respelled: false };
+
+        batch.is_in_truncation = first.clears;
+        if first.clears {
+            let keys = batch.clearing.get_or_insert_with(|| self.rows.keys());
+            let mut has_ended = false;
+            while !has_ended && effects.replaced.len() < PART_KEYS_MAX && effects.bytes < PART_BYTES_MAX {
+                match keys.next() {
+                    Some(key) => self.rows.clear(first, &key?, &mut effects)?,
+                    None => has_ended = true,
+                }
+            }
+            if has_ended {
+                self.omitted.forget_before(batch.partition, Offset(first.offset), true);
+                batch.changes.pop_front();
+                batch.clearing = None;
+            }
+        } else {
+            while let Some(change) = batch.changes.pop_front_if(|change| !change.clears) {
+                self.recall_deletions(&change.key)?;
+                if self.rows.apply(&change, &mut effects)? {
+                    self.outranked.push(change);
+                }
+            }
+        }
+
+        self.omitted.superseded += self.rows.take_superseded();
+        self.omitted.has_respelled_keys |= effects.is_respelled;
+        let replaced = effects.replaced.into_iter().map(|(records, weight)| Ok((records?, weight)));
+        let replaced = replaced.collect::<Result<Vec<_>, DataflowError>>()?;
+        self.changed_rows(&replaced, Some((batch.partition, &batch.decoded))).map(Some)
+    }
+
+    /// Applies the next records of a partition, for a caller that does not need the changes of the rows.
+    pub fn apply(&mut self, chunk: DecodedRecords, partition: PartitionIndex) -> Result<(), RelationError> {
+        let mut batch = self.decode(chunk, partition)?;
+        while self.apply_part(&mut batch)?.is_some() {}
+        self.outranked.clear();
+        Ok(())
+    }
+
+    /// The changes since the last call that were written after the row of their key, but did not replace it. A later
+    /// change in another partition can have made the two equal.
+    pub fn take_outranked(&mut self) -> Result<Vec<KeyedChange>, RelationError> {
+        let mut outranked = Vec::new();
+        for change in std::mem::take(&mut self.outranked) {
+            let mut versions = versions_of(self.rows.versions(&change.key)?)?;
+            let value = |version: &KeyVersion| version.record.as_ref().map(|record| record.value.clone());
+            let current = versions.pop().as_ref().and_then(value);
+            let differs = |version: &KeyVersion| version.partition.0 == change.partition && value(version) != current;
+            outranked.extend(versions.iter().any(differs).then(|| change.clone()));
+        }
+        Ok(outranked)
+    }
+
+    /// The rows, in batches, without those of the keys that `newer` has changed.
+    pub fn into_rows(mut self, newer: Option<&Self>) -> impl Iterator<Item = Result<RecordBatch, RelationError>> {
+        let mut keys = self.rows.keys();
+        std::iter::from_fn(move || self.next_rows(&mut keys, newer).transpose())
+    }
+
+    /// One batch of [`Self::into_rows`]. `None` after the last of its `keys`.
+    pub fn next_rows(&mut self, keys: &mut Keys, newer: Option<&Self>) -> Result<Option<RecordBatch>, RelationError> {
+        let mut current = Vec::new();
+        let mut bytes = 0;
+        while current.len() < PART_KEYS_MAX
+            && bytes < PART_BYTES_MAX
+            && let Some(key) = keys.next().transpose()?
+        {
+            let is_replaced = newer.map(|newer| newer.rows.versions(&key)).transpose()?;
+            let row = self.rows.versions(&key)?.pop().and_then(|version| version.row);
+            if let Some(row) = row.filter(|_| is_replaced.is_none_or(|versions| versions.is_empty())) {
+                bytes += row.len();
+                current.push(KeyRecords::decode(row)?);
+            }
+        }
+        let rows = (!current.is_empty()).then(|| self.rows_of(current.iter(), None)).transpose()?;
+        Ok(rows.map(|rows| rows.rows))
+    }
+
+    /// Looks up the keys that records with these `keys` would change.
+    pub fn find(&mut self, keys: &[Bytes]) -> Result<FoundKeys, RelationError> {
+        let partition = self.partition(PartitionIndex(0));
+        let keys = self.stored_decoder.identities(keys, partition)?;
+        let with_versions = |key: Bytes| -> Result<_, DataflowError> {
+            let mut versions = self.rows.versions(&key)?;
+            versions.extend(self.hashed_deletions(&key)?);
+            Ok((key, versions))
+        };
+
+        Ok(FoundKeys {
+            topic: self.topic,
+            position: self.position.clone(),
+            forgotten_at: self.forgotten_at,
+            misplaced: self.omitted.misplaced.first().map(|(position, _)| *position),
+            keys: keys.into_iter().map(with_versions).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Loads the records that [`Self::find`] has returned from another instance, so that later changes apply to them.
+    pub fn restore(&mut self, found: FoundKeys) -> Result<(), RelationError> {
+        for (key, versions) in found.keys {
+            versions.into_iter().try_for_each(|version| self.rows.restore(&key, version))?;
+        }
+        Ok(())
+    }
+
+    /// The keys as of this moment, for [`Self::copy_keys`].
+    pub fn keys(&self) -> Keys {
+        self.rows.keys()
+    }
+
+    /// Reads the records of the next few of `keys`. `None` after the last key.
+    pub fn next_records(&self, keys: &mut Keys) -> Result<Option<Vec<(PartitionIndex, Record)>>, RelationError> {
+        let Some(key) = keys.next().transpose()? else { return Ok(None) };
+        let mut found = Vec::new();
+        for row in self.rows.versions(&key)?.into_iter().filter_map(|version| version.row) {
+            let KeyRecords { partition, records } = KeyRecords::decode(row)?;
+            found.extend(records.into_iter().map(|(record, _)| (partition, record)));
+        }
+        Ok(Some(found))
+    }
+
+    /// Applies the records that `old` has for the next of its `keys`, as `erasures` leave them. `None` after the last key.
+    pub fn copy_keys(
+        &mut self,
+        old: &Self,
+        keys: &mut Keys,
+        erasures: Option<&Erasures>,
+    ) -> Result<Option<Copied>, RelationError> {
+        let mut by_partition = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
+        let mut deletions = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
+        while count < PART_KEYS_MAX
+            && bytes < PART_BYTES_MAX
+            && let Some(key) = keys.next().transpose()?
+        {
+            count += 1;
+            let (with_rows, deleted): (Vec<_>, Vec<_>) =
+                old.rows.versions(&key)?.into_iter().partition(|version| version.row.is_some());
+
+            for row in with_rows.into_iter().filter_map(|version| version.row) {
+                bytes += row.len();
+                let KeyRecords { partition, records } = KeyRecords::decode(row)?;
+                let mut records = Vec::from_iter(records.into_iter().map(|(record, _)| record));
+                erasures.inspect(|erasures| erasures.apply_all(self.partition(partition), &mut records));
+                by_partition.entry(partition).or_default().extend(records.into_iter().map(|each| (each.offset, each)));
+            }
+            deletions.extend(deleted.into_iter().map(|version| (key.clone(), version)));
+        }
+
+        // A deletion comes first, because it can hide the record of another partition.
+        deletions.into_iter().try_for_each(|(key, version)| self.copy_deletion(&key, version, erasures.is_some()))?;
+
+        let mut changes = Vec::new();
+        let mut rejected = Vec::new();
+        for (partition, records) in by_partition {
+            let records = Vec::from_iter(records.into_values());
+            let decoded = self.stored_decoder.decode(&records, PartitionId { topic: self.topic, index: partition })?;
+            let mut batch = self.changes_of(partition, records, decoded);
+
+            // An update of a row without a key has removed the previous row already.
+            batch.changes.retain(|change| change.row.is_some());
+            while let Some(change) = self.apply_part(&mut batch)? {
+                changes.push(change);
+            }
+            rejected.append(&mut batch.decoded.rejected);
+        }
+        self.outranked.clear();
+        Ok((count > 0).then_some((changes, rejected)))
+    }
+
+    /// Takes the counts of `old` that its records do not determine. After an erasure, their reasons must not remain.
+    pub fn copy_counts(&mut self, old: &Self, is_erased: bool) {
+        self.omitted.copy_from(&old.omitted, is_erased);
+    }
+
+    /// Notes that the log has lost records before they were applied.
+    pub fn note_lost(&mut self, records: &Rejected) {
+        self.omitted.add_without_key(records, true);
+    }
+
+    /// The records that were read, and those that the rows lack now.
+    pub fn counts(&self) -> RecordCounts {
+        self.omitted.counts(self.topic)
+    }
+
+    /// The number of current change events whose rows lack a value, or are omitted.
+    pub fn unfit_rows(&self) -> u64 {
+        if self.has_change_events { self.omitted.rejected.count() } else { 0 }
+    }
+
+    /// Notes that the applied records are visible at `lsn`. Returns the last LSN at which an incomplete row was removed.
+    pub fn publish_corrections(&mut self, lsn: Lsn) -> Lsn {
+        self.omitted.incomplete.publish(lsn)
+    }
+
+    /// The indexes of the `rows` that had NULL in place of a value at `at`, with the reasons. `None` if `at` is too old.
+    pub fn incomplete_rows(&self, at: Lsn, rows: &RecordBatch) -> Result<Option<Vec<(usize, String)>>, RelationError> {
+        Ok(self.omitted.incomplete.find(at, rows)?)
+    }
+
+    /// The number of rows that a record in another partition has replaced or deleted.
+    pub fn superseded(&self) -> u64 {
+        self.omitted.superseded.max(0).unsigned_abs()
+    }
+
+    /// Whether the topic has had two encodings of one key. Compaction takes them for different keys.
+    pub fn has_respelled_keys(&self) -> bool {
+        self.omitted.has_respelled_keys
+    }
+
+    /// Forgets the oldest deleted keys, like [`LastRows::forget_deletions`], and the rejected records without a key
+    /// before `start`.
+    pub fn forget(
+        &mut self,
+        partition: PartitionIndex,
+        start: Offset,
+        is_final: &dyn Fn(i64, i64) -> bool,
+    ) -> Result<(), RelationError> {
+        self.omitted.forget_before(partition, start, false);
+        Ok(self.rows.forget_deletions(partition.0, is_final)?)
+    }
+
+    /// The approximate size in memory.
+    pub fn bytes(&self) -> usize {
+        self.rows.bytes()
+    }
+
+    /// The size of what is not committed.
+    pub fn dirty_bytes(&self) -> usize {
+        self.rows.dirty_bytes() + self.omitted.dirty_bytes()
+    }
+
+    /// Frees about half of the memory, as far as it is committed.
+    pub fn evict(&mut self) {
+        self.rows.evict();
+    }
+
+    /// Puts the changes since the last commit into `batch`. The caller must commit `batch` before the next change, or
+    /// drop this value.
+    pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RelationError> {
+        self.rows.commit_into(batch)?;
+        Ok(self.omitted.commit_into(batch).map_err(DataflowError::State)?)
+    }
+
+    fn partition(&self, index: PartitionIndex) -> PartitionId {
+        PartitionId { topic: self.topic, index }
+    }
+
+    /// An invalid record is stored like a valid one. Its key is reported until a later record replaces it.
+    fn changes_of(
+        &mut self,
+        partition: PartitionIndex,
+        records: Vec<Record>,
+        mut decoded: Decoded,
+    ) -> RecordBatchChanges {
+        let mut without_change: HashSet<_> = decoded.rejected.iter().map(|rejected| rejected.offset).collect();
+        let mut changes = VecDeque::new();
+        for Change { key, row, offset, time, kept, clears, is_copy } in decoded.changes.take().unwrap_or_default() {
+            // An update of a row without a key removes the previous row first. Its rejection is about the new row.
+            let is_rejected = (row.is_some() || !is_copy) && without_change.remove(&offset);
+            let row = (row.is_some() || is_rejected).then(|| records.partition_point(|record| record.offset < offset));
+            let partition = partition.0;
+            let offset = offset.0;
+            let time_ms = time.0;
+            changes.push_back(KeyedChange { key, row, partition, offset, time_ms, kept, clears, is_copy });
+        }
+
+        let cleared_to = changes.iter().rfind(|change| change.clears).map_or(-1, |change| change.offset);
+        for rejected in decoded.rejected.iter().filter(|rejected| without_change.contains(&rejected.offset)) {
+            if rejected.offset.0 > cleared_to {
+                self.omitted.add_without_key(rejected, false);
+            }
+        }
+        RecordBatchChanges { partition, records, decoded, changes, clearing: None, is_in_truncation: false }
+    }
+
+    /// Decodes the rows that have come and gone, and notes which of them are invalid.
+    fn changed_rows(
+        &mut self,
+        replaced: &[(KeyRecords, i64)],
+        known: Option<(PartitionIndex, &Decoded)>,
+    ) -> Result<ZBatch, RelationError> {
+        let decoded = self.rows_of(replaced.iter().map(|(records, _)| records), known)?;
+        let expected_keys = self.keys_of_rows.as_ref().map(|keys_of| keys_of(&decoded.rows));
+
+        let mut weights = Vec::with_capacity(decoded.rows.num_rows());
+        let mut incomplete = Vec::new();
+        for ((records, weight), (has_row, reason)) in replaced.iter().zip(decoded.outcomes) {
+            let (last, _) = &records.records[0];
+            let position = (records.partition, last.offset);
+            let expected = expected_keys.as_ref().filter(|_| has_row);
+            let is_misplaced =
+                expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[weights.len()]) != last.key.as_ref());
+
+            if let Some(reason) = reason.clone().filter(|_| has_row && self.has_change_events) {
+                incomplete.push(IncompleteChange { row: weights.len(), weight: *weight, reason });
+            }
+
+            let Omitted { rejected, misplaced, .. } = &mut self.omitted;
+            rejected.set(position, reason.filter(|_| *weight > 0)).map_err(DataflowError::State)?;
+            misplaced.set(position, (is_misplaced && *weight > 0).then(String::new)).map_err(DataflowError::State)?;
+            weights.extend(has_row.then_some(*weight));
+        }
+
+        self.omitted.incomplete.apply(&decoded.rows, incomplete)?;
+        self.omitted.find_first().map_err(DataflowError::State)?;
+        Ok(ZBatch { rows: decoded.rows, weights })
+    }
+}
+
+impl RecordBatchChanges {
+    pub fn rejected(&self) -> &[Rejected] {
+        &self.decoded.rejected
+    }
+
+    /// Whether the last part belonged to a truncation. Applying the partition again from any earlier offset then gives
+    /// the same rows, so the state may be stored with such an offset.
+    pub fn is_in_truncation(&self) -> bool {
+        self.is_in_truncation
+    }
+}
+
+impl FoundKeys {
+    /// For each key, its last record in each partition. The last of them determines the row.
+    pub fn into_versions(self) -> Result<Vec<Vec<KeyVersion>>, RelationError> {
+        self.keys.into_iter().map(|(_, versions)| versions_of(versions)).collect()
+    }
+}
+
+fn versions_of(versions: Vec<RowVersion>) -> Result<Vec<KeyVersion>, RelationError> {
+    let convert = |RowVersion { partition, offset, time_ms, row }| -> Result<KeyVersion, RelationError> {
+        let record = row.map(KeyRecords::decode).transpose()?.map(|mut found| found.records.swap_remove(0).0);
+        Ok(KeyVersion {
+            partition: PartitionIndex(partition),
+            offset: Offset(offset),
+            time: TimestampMs(time_ms),
+            record,
+        })
+    };
+    versions.into_iter().map(convert).collect()
+}
+
+/// The records that one part has made the row of their key (weight 1), or has replaced (weight -1).
+struct Effects<'r> {
+    records: &'r [Record],
+    replaced: Vec<(Result<KeyRecords, DataflowError>, i64)>,
+    bytes: usize,
+    is_respelled: bool,
+}
+
+impl Effects<'_> {
+    /// Whether the record of `change` has other bytes for its key than the `replaced` one.
+    fn respells(&self, change: &KeyedChange, replaced: &KeyRecords) -> bool {
+        let index = self.records.partition_point(|record| record.offset.0 < change.offset);
+        let key = self.records.get(index).and_then(|record| record.key.as_ref()).filter(|_| !change.clears);
+        key.zip(replaced.records[0].0.key.as_ref()).is_some_and(|(new, old)| new != old)
+    }
+}
+
+impl RowChanges for Effects<'_> {
+    fn row(&mut self, change: &KeyedChange, index: usize, previous: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError> {
+        let previous = previous.filter(|_| !change.kept.is_empty()).map(|row| KeyRecords::decode(row.into()));
+        let records = KeyRecords::after(previous.transpose()?, change, self.records[index].clone());
+        Ok(records.encode())
+    }
+
+    fn replaced(&mut self, change: &KeyedChange, _key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
+        self.bytes += before.as_ref().map_or(0, |row| row.len());
+        if let Some(before) = before.map(KeyRecords::decode) {
+            self.is_respelled |= before.as_ref().is_ok_and(|before| self.respells(change, before));
+            self.replaced.push((before, -1));
+        }
+
+        let Some(after) = after else { return };
+        let records = match change.row.filter(|_| change.kept.is_empty() && KeyRecords::is_of(after, change)) {
+            Some(index) => Ok(KeyRecords::after(None, change, self.records[index].clone())),
+            None => KeyRecords::decode(after.into()),
+        };
+        self.replaced.push((records, 1));
+    }
+}

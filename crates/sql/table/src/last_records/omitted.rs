@@ -1,0 +1,176 @@
+//! What the rows of a table lack, for the notices of queries.
+//!
+//! A row whose last record was rejected counts until a valid record, a deletion or a truncation corrects it. A rejected
+//! record without a key counts for as long as the log has it.
+
+use std::collections::BTreeMap;
+
+use daybook_dataflow::DataflowError;
+use daybook_kv::{Table, Tables, TablesBatch, TablesError};
+use daybook_types::codec::{Codec, Reader};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+
+use super::incomplete::IncompleteRows;
+use super::marked::MarkedRecords;
+use crate::decode::Rejected;
+use crate::error::RelationError;
+use crate::scan_report::RecordCounts;
+
+const COUNTS: &str = "record counts";
+const REJECTED: &str = "rejected records";
+const MISPLACED: &str = "misplaced records";
+/// The other keys of [`COUNTS`] belong to [`IncompleteRows`].
+const KEY: &[u8] = b"counts";
+const FORMAT_VERSION: u8 = 1;
+
+const ERASED_REASON: &str = "the reason is no longer available after an erasure";
+
+pub(super) struct Omitted {
+    /// All records that were applied.
+    pub read: u64,
+    /// The rows that lose against another partition.
+    pub superseded: i64,
+    /// The last records of keys whose rows are missing or incomplete, with the reasons.
+    pub rejected: MarkedRecords,
+    /// The rows of those records.
+    pub incomplete: IncompleteRows,
+    /// The last records whose keys are not those that SQL gives to their rows.
+    pub misplaced: MarkedRecords,
+    /// Whether a record has ever replaced one whose key has other bytes.
+    pub has_respelled_keys: bool,
+    /// Whether some deletions were stored under the hashes of their keys.
+    pub has_hashed_deletions: bool,
+    without_key: BTreeMap<PartitionIndex, WithoutKey>,
+    table: Option<Table>,
+}
+
+/// The rejected records of one partition that changed no key.
+#[derive(Clone, Codec)]
+struct WithoutKey {
+    count: u64,
+    first: Offset,
+    /// That of the first.
+    reason: String,
+    last: Offset,
+    /// Whether the log has removed some before they were read.
+    has_lost: bool,
+}
+
+#[derive(Default, Codec)]
+struct StoredCounts {
+    read: u64,
+    superseded: i64,
+    rejected: u64,
+    misplaced: u64,
+    without_key: BTreeMap<PartitionIndex, WithoutKey>,
+    has_respelled_keys: bool,
+    has_hashed_deletions: bool,
+}
+
+impl Omitted {
+    /// Also returns whether nothing was committed yet.
+    pub fn open(tables: Option<&Tables>) -> Result<(Self, bool), RelationError> {
+        let open = |name| tables.map(|tables| tables.table(name)).transpose().map_err(DataflowError::State);
+        let table = open(COUNTS)?;
+        let stored = table.as_ref().map(|table| table.get(KEY)).transpose().map_err(DataflowError::State)?.flatten();
+        let is_empty = stored.is_none();
+        let stored =
+            stored.map(|bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredCounts>));
+        let StoredCounts {
+            read,
+            superseded,
+            rejected,
+            misplaced,
+            without_key,
+            has_respelled_keys,
+            has_hashed_deletions,
+        } = stored.transpose()?.unwrap_or_default();
+
+        let rejected = MarkedRecords::open(open(REJECTED)?, rejected).map_err(DataflowError::State)?;
+        let misplaced = MarkedRecords::open(open(MISPLACED)?, misplaced).map_err(DataflowError::State)?;
+        let omitted = Self {
+            read,
+            superseded,
+            rejected,
+            misplaced,
+            has_respelled_keys,
+            has_hashed_deletions,
+            without_key,
+            incomplete: IncompleteRows::open(table.clone()),
+            table,
+        };
+        Ok((omitted, is_empty))
+    }
+
+    pub fn add_without_key(&mut self, rejected: &Rejected, is_lost: bool) {
+        let first = rejected.offset;
+        let reason = &rejected.reason;
+        let new = || WithoutKey { count: 0, first, reason: reason.clone(), last: first, has_lost: false };
+        let known = self.without_key.entry(rejected.partition.index).or_insert_with(new);
+
+        if is_lost && !known.has_lost {
+            *known = WithoutKey { count: known.count, last: known.last, has_lost: true, ..new() };
+        }
+        known.count += rejected.records;
+        known.last = known.last.max(first);
+    }
+
+    /// Forgets the records without a key if all of them are before `start`. Only a truncation makes up for lost ones.
+    pub fn forget_before(&mut self, partition: PartitionIndex, start: Offset, is_truncation: bool) {
+        let is_gone = |known: &WithoutKey| known.last < start && (is_truncation || !known.has_lost);
+        self.without_key.retain(|index, known| *index != partition || !is_gone(known));
+    }
+
+    pub fn copy_from(&mut self, old: &Self, is_erased: bool) {
+        self.read = old.read;
+        self.has_respelled_keys |= old.has_respelled_keys;
+        self.without_key.clone_from(&old.without_key);
+        for known in self.without_key.values_mut().filter(|known| is_erased && !known.has_lost) {
+            ERASED_REASON.clone_into(&mut known.reason);
+        }
+    }
+
+    pub fn find_first(&mut self) -> Result<(), TablesError> {
+        self.rejected.find_first()?;
+        self.misplaced.find_first()
+    }
+
+    pub fn counts(&self, topic: TopicId) -> RecordCounts {
+        let without_key = self.without_key.iter().map(|(index, known)| ((*index, known.first), &known.reason));
+        let first = without_key.chain(self.rejected.first().map(|(position, reason)| (*position, reason))).min();
+        let first_rejected = first.map(|((index, offset), reason)| Rejected {
+            partition: PartitionId { topic, index },
+            offset,
+            records: 1,
+            time: TimestampMs::NONE,
+            reason: reason.clone(),
+            null_columns: Vec::new(),
+            value: None,
+        });
+
+        let rejected = self.rejected.count() + self.without_key.values().map(|known| known.count).sum::<u64>();
+        RecordCounts { read: self.read.max(rejected), rejected, first_rejected }
+    }
+
+    pub fn dirty_bytes(&self) -> usize {
+        self.rejected.dirty_bytes() + self.misplaced.dirty_bytes() + self.incomplete.dirty_bytes()
+    }
+
+    pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), TablesError> {
+        let Some(table) = &self.table else { return Ok(()) };
+        let counts = StoredCounts {
+            read: self.read,
+            superseded: self.superseded,
+            rejected: self.rejected.count(),
+            misplaced: self.misplaced.count(),
+            without_key: self.without_key.clone(),
+            has_respelled_keys: self.has_respelled_keys,
+            has_hashed_deletions: self.has_hashed_deletions,
+        };
+        batch.put(table, KEY, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&counts)))?;
+
+        self.rejected.commit_into(batch)?;
+        self.incomplete.commit_into(batch)?;
+        self.misplaced.commit_into(batch)
+    }
+}

@@ -1,0 +1,79 @@
+//! Log records as typed rows: tables over topics, events and rejected records.
+//!
+//! A [`Relation`] defines rows, a [`Decoder`] builds them from records, and [`RelationTable`] scans a relation as of a
+//! cut for batch queries. Incremental and batch reads give the same rows, because both use the same decoder in log
+//! order.
+//!
+//! A record that does not match the definition is rejected with a reason, and decoding continues. Rejection never
+//! depends on which columns are requested.
+//!
+//! Where to look:
+//!
+//! - The syntax of `CREATE TABLE`, and its changes by `ALTER TABLE`: `parse`. The result is in `definition`. `infer`
+//!   finds the columns of a table that declares none.
+//! - The kinds of relations: `relation`, `events`, `records`, and `versions` for `FOR SYSTEM_TIME AS OF`.
+//! - From records to rows: `decode` and `table`. Types are in `columns`, change events in `debezium`, late rows in
+//!   `watermark`.
+//! - Which schema reads a record: `reader`, `subject` and `renamed_fields`.
+//! - From rows to records: `record_encoder`, and `record_patcher` for the bytes that an `UPDATE` changes.
+//! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
+//! - Scans: `scan`, `scan_report` and `uncommitted`. `scan/conditions` chooses the offsets to read.
+//! - Rows in the column cache, and when they are current: `chunks`.
+//! - `column_cache`: the column cache: immutable Parquet files that hold copies of rows, and the scan that reads them
+//!   (decision 186).
+//! - `write`: turns the rows that SQL statements write into records, and commits them (decisions 85 and 86).
+
+pub mod column_cache;
+pub mod write;
+
+mod chunks;
+mod columns;
+mod debezium;
+mod decode;
+mod definition;
+mod error;
+mod events;
+mod infer;
+mod jsonb;
+mod last_records;
+mod parse;
+mod reader;
+mod record_encoder;
+mod record_patcher;
+mod records;
+mod relation;
+mod renamed_fields;
+mod scan;
+mod scan_report;
+mod subject;
+mod table;
+mod time_unit;
+mod uncommitted;
+mod versions;
+mod watermark;
+
+pub use chunks::{ChunkBuilder, ChunkReader, ChunkRows, ScannedRanges, TopicChunks};
+pub use daybook_format::{JsonPath, Step, schema_type_of_option};
+pub use decode::{Change, Decoded, Decoder, Rejected};
+pub use definition::{
+    Check, Column, ColumnIdentity, ColumnOrigin, Envelope, Format, Generation, OwnTopic, PG_TYPE_KEY, RecordPart,
+    TableDefinition, Watermark,
+};
+pub use error::RelationError;
+pub use infer::Inferred;
+pub use last_records::{FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges};
+pub use parse::{CreateTable, OnCommit, UniqueConstraint};
+pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};
+pub use record_patcher::{Assignment, RecordPatcher};
+pub use relation::{Relation, RelationId};
+pub use renamed_fields::refuse_renamed_fields;
+pub use scan::RelationTable;
+pub use scan_report::{RecordCounts, ScanReport};
+pub use subject::with_schema_ids;
+pub use table::{REMOVAL_HEADER, comparable, is_removal};
+pub use time_unit::TimeUnit;
+pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
+pub use watermark::watermark_id;
+
+#[cfg(test)]
+mod tests;

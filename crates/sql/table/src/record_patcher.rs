@@ -1,0 +1,199 @@
+//! Changes some fields of a stored value for `UPDATE` (decision 140).
+//!
+//! Every field that is not assigned keeps its name and its value, whether the table declares it or not. If that is not
+//! possible, the change is refused.
+
+mod notation;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use daybook_format::json::{Kind, Slot, WantedPaths};
+use daybook_format::{Codec, Format, JsonPath, Mismatch, Payload, RegistryFormat, split_prefix};
+use daybook_handle::ShardClient;
+use daybook_record::Record;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{Offset, PartitionId, SchemaId};
+use serde_json::Value;
+
+use crate::definition::{Column, TableDefinition};
+use crate::reader::Reader;
+use crate::record_encoder::RecordEncoder;
+use crate::subject::{codec_of, schema_of};
+use crate::table::TableDecoder;
+
+/// Changes the values of one table. It is meant for one batch of rows, because it keeps all schemas that it has used.
+#[derive(Debug)]
+pub struct RecordPatcher<'a> {
+    reader: Reader,
+    /// See `TableDefinition::has_own_json`.
+    has_own_json: bool,
+    /// The fields of dropped columns, if the latest schema omits them for that reason.
+    dropped_fields: &'a [String],
+    schemas: WriterSchemas<'a>,
+    /// For a value whose own schema cannot have the change.
+    encoder: &'a RecordEncoder,
+}
+
+/// The new value of one column.
+#[derive(Debug)]
+pub struct Assignment<'a> {
+    pub column: &'a Column,
+    /// In the notation of `to_json`. `None` is NULL.
+    pub json: Option<String>,
+}
+
+/// The registered schemas of values, without the names and defaults of the table's schema.
+#[derive(Debug)]
+struct WriterSchemas<'a> {
+    shard: &'a ShardClient,
+    format: Option<&'a RegistryFormat>,
+    known: BTreeMap<SchemaId, Codec>,
+}
+
+/// A path in the value, and its new JSON. `None` removes the field.
+type Edit<'a> = (&'a JsonPath, Option<String>);
+
+impl<'a> RecordPatcher<'a> {
+    pub fn new(
+        table: &'a TableDefinition,
+        shard: &'a ShardClient,
+        encoder: &'a RecordEncoder,
+    ) -> Result<Self, SqlError> {
+        let format = if let Format::Registry(format) = &table.format { Some(format) } else { None };
+        let schemas = WriterSchemas { shard, format, known: BTreeMap::new() };
+        let reader = TableDecoder::new(table, shard)?.value_reader;
+        let dropped_fields = if table.own_topic.is_some() { &table.dropped_fields[..] } else { &[] };
+        Ok(Self { reader, has_own_json: table.has_own_json(), dropped_fields, schemas, encoder })
+    }
+
+    /// Returns the value of `record` with the assignments applied. The caller must check that the table reads the
+    /// intended row from it.
+    pub fn patch(
+        &mut self,
+        record: &Record,
+        partition: PartitionId,
+        assignments: &[Assignment<'_>],
+    ) -> Result<Vec<u8>, SqlError> {
+        let value = record.value.as_deref().unwrap_or_default();
+        self.patch_value(value, partition, record.offset, assignments).map_err(|cause| {
+            SqlError::new(sqlstate::DATA_EXCEPTION, format!("cannot update the record of the row: {cause}"))
+                .with_hint("assign a value that its schema allows, or write the whole record with a Kafka client")
+        })
+    }
+
+    fn patch_value(
+        &mut self,
+        value: &[u8],
+        partition: PartitionId,
+        offset: Offset,
+        assignments: &[Assignment<'_>],
+    ) -> Result<Vec<u8>, Mismatch> {
+        let (payload, body) = self.reader.open(value, partition, offset)?;
+        let edits = edits(payload, body, assignments, self.has_own_json)?;
+        let writer = self.schemas.of(value)?;
+
+        let patched = edits.iter().try_fold(body.to_vec(), |body, (path, json)| match (payload, writer) {
+            (Payload::Json, Some(writer)) => writer.patch(&body, path, json.as_deref()),
+            _ => payload.patch(&body, path, json.as_deref()),
+        });
+        let (cause, writer) = match (patched, writer) {
+            (Ok(patched), _) => return Ok([&value[..value.len() - body.len()], &patched].concat()),
+            (Err(cause), Some(writer)) if writer.id() != self.encoder.schema_id() => (cause, writer),
+            (Err(cause), _) => return Err(cause),
+        };
+
+        // The topic's schema can have a field that the value's own lacks, for example after ADD COLUMN.
+        let lossy = || format!("{cause}, and the topic's latest schema would change other fields");
+        if !writer.is_kept_in_json(value) {
+            return Err(lossy());
+        }
+        let mut old = payload.to_json(body)?.unwrap_or_default().as_bytes().to_vec();
+        for field in self.dropped_fields {
+            old = Payload::Json.patch(&old, &JsonPath::field(field), None)?;
+        }
+        let old = String::from_utf8_lossy(&old);
+        let json = edits
+            .iter()
+            .try_fold(old.as_bytes().to_vec(), |json, (path, new)| Payload::Json.patch(&json, path, new.as_deref()))?;
+        let converted = self.encoder.value(&json).map_err(|error| error.message)?.into_owned();
+
+        let (payload, body) = self.reader.open(&converted, partition, offset)?;
+        let new = payload.to_json(body)?.unwrap_or_default();
+        if !is_kept(&unassigned(&old, &edits)?, &unassigned(&new, &edits)?) {
+            return Err(lossy());
+        }
+        Ok(converted)
+    }
+}
+
+impl WriterSchemas<'_> {
+    /// The schema that the prefix of `value` names. `None` if the table does not use the registry.
+    fn of(&mut self, value: &[u8]) -> Result<Option<&Codec>, Mismatch> {
+        let (Some(format), Some((id, _))) = (self.format, split_prefix(value)) else { return Ok(None) };
+        Ok(Some(match self.known.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(vacant) => {
+                let codec = schema_of(id, self.shard).and_then(|schema| codec_of(&schema, format, None));
+                vacant.insert(codec.map_err(|error| error.message)?)
+            }
+        }))
+    }
+}
+
+/// The changes to `body` that the assignments need, in the notation of the values that they replace.
+fn edits<'a>(
+    payload: &Payload,
+    body: &[u8],
+    assignments: &[Assignment<'a>],
+    has_own_json: bool,
+) -> Result<Vec<Edit<'a>>, Mismatch> {
+    let mut wanted = WantedPaths::default();
+    let mut slots = Vec::new();
+    for path in assignments.iter().flat_map(|assignment| assignment.column.value_paths()) {
+        wanted.add(path, slots.len());
+        slots.push(Slot::default());
+    }
+    let text = payload.extract(body, &wanted, &mut slots)?.unwrap_or_default();
+
+    let mut edits = Vec::new();
+    let mut slots = slots.into_iter();
+    for Assignment { column, json } in assignments {
+        let paths = column.value_paths();
+        let stored = Vec::from_iter(paths.iter().zip(slots.by_ref().take(paths.len())));
+        let count = edits.len();
+        for (path, slot) in stored.into_iter().filter(|(_, slot)| slot.kind != Kind::Missing) {
+            let new = match json {
+                Some(json) => Some(notation::like(column, json, &text, slot).unwrap_or_else(|| json.clone())),
+                None if has_own_json && column.pg_type == Some("jsonb") => None,
+                None => Some("null".to_owned()),
+            };
+            edits.push((path, new));
+        }
+
+        // A missing field is NULL already.
+        if edits.len() == count && json.is_some() {
+            edits.extend(paths.first().map(|path| (path, json.clone())));
+        }
+    }
+
+    // One field of a Protobuf `oneof` must be cleared before another one is set.
+    edits.sort_by_key(|(_, json)| json.as_ref().is_some_and(|json| json != "null"));
+    Ok(edits)
+}
+
+/// The value `json` without the edited fields.
+fn unassigned(json: &str, edits: &[Edit<'_>]) -> Result<Value, Mismatch> {
+    let rest =
+        edits.iter().try_fold(json.as_bytes().to_vec(), |json, (path, _)| Payload::Json.patch(&json, path, None))?;
+    serde_json::from_slice(&rest).map_err(|error| error.to_string())
+}
+
+/// Whether `new` has all that `old` has. A missing field equals null, and an object that was null can have been created.
+fn is_kept(old: &Value, new: &Value) -> bool {
+    match old {
+        Value::Object(fields) => new.is_object() && fields.iter().all(|(name, old)| is_kept(old, &new[name])),
+        Value::Null => new.is_null() || new.is_object(),
+        _ => old == new,
+    }
+}

@@ -1,0 +1,263 @@
+//! Divides the scan of a relation without keys into parts: chunks, records that have no chunk, and uncommitted records.
+//!
+//! The parts are in the order of partitions and offsets. A part has the same rows and counts with and without its chunk.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use datafusion::arrow::array::AsArray;
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::datatypes::Int64Type;
+use datafusion::common::DataFusionError;
+use daybook_handle::{PartitionCut, StoredForm};
+use daybook_types::{Offset, PartitionId, TimestampMs};
+
+use super::conditions::WantedRecords;
+use super::{RelationTable, external};
+use crate::chunks::{LogChunk, TopicChunks, count, divide, stable_end};
+use crate::column_cache::{Batches, CacheError, Chunk, Part};
+use crate::decode::Rejected;
+use crate::scan_report::{PartId, RecordCounts};
+use crate::uncommitted::UNCOMMITTED_OFFSET;
+
+/// Fewer rows than this are not worth another thread.
+pub(super) const THREAD_ROWS_MIN: usize = 16 * 1024;
+
+/// What the parts of one scan share.
+pub(super) struct PartScan {
+    pub table: RelationTable,
+    /// See [`crate::ScanReport::begin_scan`].
+    pub number: u64,
+    pub threads: usize,
+    /// Whether the scan can end before its last part. Otherwise the records of a skipped chunk count as read.
+    pub has_limit: bool,
+}
+
+struct LogPart {
+    scan: Arc<PartScan>,
+    partition: PartitionId,
+    cut: PartitionCut,
+    offsets: Range<Offset>,
+    chunk: Option<LogChunk>,
+}
+
+struct UncommittedPart(Arc<PartScan>);
+
+impl PartScan {
+    pub fn parts(self, partitions: &[(PartitionId, PartitionCut)], wanted: &WantedRecords) -> Vec<Arc<dyn Part>> {
+        let scan = Arc::new(self);
+        let table = &scan.table;
+        table.chunks.values().for_each(TopicChunks::begin_read);
+        let forms = table.shard.stored_forms(partitions.iter().map(|(id, _)| *id).collect());
+
+        let mut parts = Vec::<Arc<dyn Part>>::new();
+        for (partition, cut) in partitions {
+            for part in scan.parts_of(*partition, cut, forms.get(partition), wanted) {
+                if let Some(counts) = part.known_counts().filter(|_| !scan.has_limit) {
+                    part.report(&counts);
+                }
+                parts.push(Arc::new(part));
+            }
+        }
+
+        if table.uncommitted.is_some() {
+            parts.push(Arc::new(UncommittedPart(Arc::clone(&scan))));
+        }
+        parts
+    }
+
+    fn parts_of(
+        self: &Arc<Self>,
+        partition: PartitionId,
+        cut: &PartitionCut,
+        form: Option<&StoredForm>,
+        wanted: &WantedRecords,
+    ) -> Vec<LogPart> {
+        // If the partition was deleted, reading it reports that.
+        let mut start = form.map_or(Offset(0), |form| form.start);
+        if wanted.offsets(partition.index, start..cut.end).is_empty() {
+            return Vec::new();
+        }
+
+        let chunks = self.table.chunks.get(&partition.topic).zip(form);
+        let chunks = chunks.map(|(chunks, form)| chunks.usable(partition, cut, form)).unwrap_or_default();
+        if let Some(since) = wanted.since(partition.index) {
+            start = self.first_since(partition, since, start..cut.end, &chunks);
+        }
+
+        // A chunk knows only how many of all its records were rejected.
+        let pieces = wanted.offsets(partition.index, start..cut.end).into_iter().flat_map(|offsets| {
+            divide(offsets, (&chunks, stable_end(cut)), |chunk, part| chunk.rejected == 0 || chunk.offsets == *part)
+        });
+        let part = |offsets, chunk| LogPart { scan: Arc::clone(self), partition, cut: cut.clone(), offsets, chunk };
+        let mut parts = Vec::new();
+        for (offsets, chunk) in pieces {
+            match chunk {
+                Some(_) => parts.push(part(offsets, chunk)),
+                None => parts.extend(split(offsets, self.threads).map(|offsets| part(offsets, None))),
+            }
+        }
+        parts
+    }
+
+    /// An offset before which all records of `offsets` are earlier than `since`. The later ones can have any time.
+    fn first_since(
+        &self,
+        partition: PartitionId,
+        since: TimestampMs,
+        offsets: Range<Offset>,
+        chunks: &[LogChunk],
+    ) -> Offset {
+        let shard = &self.table.shard;
+        let mut start = offsets.start;
+        for chunk in chunks {
+            if chunk.offsets.start > start {
+                break;
+            } else if chunk.latest < since {
+                start = start.max(chunk.offsets.end);
+            } else if shard.local_from(partition).is_none_or(|local| start < local) {
+                // The search would download the batch that it finds.
+                return start;
+            } else {
+                break;
+            }
+        }
+
+        match shard.offset_for_timestamp(partition, since) {
+            Ok(found) => found.map_or(offsets.end, |(first, _)| first.max(start)),
+            // If the records cannot be read either, the scan reports that.
+            Err(_) => start,
+        }
+    }
+}
+
+impl LogPart {
+    /// The counts that follow from the chunk without reading it.
+    fn known_counts(&self) -> Option<RecordCounts> {
+        let chunk = self.chunk.as_ref()?;
+        if chunk.offsets != self.offsets {
+            let has_all_offsets = chunk.read == count(&chunk.offsets);
+            return has_all_offsets.then(|| RecordCounts { read: count(&self.offsets), ..RecordCounts::default() });
+        }
+
+        let rejected = |(offset, reason): (Offset, String)| Rejected {
+            partition: self.partition,
+            offset,
+            records: 1,
+            time: TimestampMs::NONE,
+            reason,
+            null_columns: Vec::new(),
+            value: None,
+        };
+        let first_rejected = chunk.first_rejected.clone().map(rejected);
+        Some(RecordCounts { read: chunk.read, rejected: chunk.rejected, first_rejected })
+    }
+
+    /// The indexes in `chunk` of the rows of this part, which is only a part of it.
+    fn rows_in(&self, chunk: &LogChunk) -> Result<Range<usize>, CacheError> {
+        if chunk.0.rows() as u64 == count(&chunk.offsets) {
+            let index_of = |offset: Offset| count(&(chunk.offsets.start..offset)) as usize;
+            return Ok(index_of(self.offsets.start)..index_of(self.offsets.end));
+        }
+
+        let mut rows = 0..0;
+        for batch in chunk.0.read(&[self.scan.table.relation.schema().fields().len()])? {
+            let batch = batch.map_err(CacheError::of_source)?;
+            let offsets = batch.column(0).as_primitive::<Int64Type>().values();
+            rows.start += offsets.partition_point(|offset| *offset < self.offsets.start.0);
+            rows.end += offsets.partition_point(|offset| *offset < self.offsets.end.0);
+        }
+        Ok(rows)
+    }
+
+    fn id(&self) -> PartId {
+        PartId { partition: self.partition, scan: self.scan.number, start: self.offsets.start }
+    }
+
+    fn report(&self, counts: &RecordCounts) {
+        self.scan.table.report.set_records(self.id(), counts);
+    }
+}
+
+impl Part for LogPart {
+    fn chunk(&self) -> Option<&Chunk> {
+        self.chunk.as_ref().map(|chunk| &chunk.0)
+    }
+
+    fn rows(&self) -> usize {
+        let offsets = count(&self.offsets) as usize;
+        self.chunk.as_ref().map_or(offsets, |chunk| chunk.0.rows().min(offsets))
+    }
+
+    fn selection(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        let Some(chunk) = self.chunk.as_ref().filter(|chunk| chunk.offsets != self.offsets) else {
+            self.known_counts().inspect(|counts| self.report(counts));
+            return Ok(None);
+        };
+
+        let rows = self.rows_in(chunk)?;
+        self.report(&RecordCounts { read: rows.len() as u64, ..RecordCounts::default() });
+        Ok(Some(BooleanBuffer::collect_bool(chunk.0.rows(), |row| rows.contains(&row))))
+    }
+
+    fn read_source(&self, columns: &[usize]) -> Result<Batches, DataFusionError> {
+        let scan = Arc::clone(&self.scan);
+        let id = self.id();
+        let columns = columns.to_vec();
+        let table = &self.scan.table;
+        table.check_history(&[id.partition.topic])?;
+
+        let mut decoder = table.relation.decoder(&table.shard).map_err(external)?;
+        let mut counts = RecordCounts::default();
+        let rows = table.shard.visible_in(id.partition, self.offsets.clone(), &self.cut).map(move |records| {
+            let records = records.map_err(external)?;
+            let decoded = decoder.decode_chunk(&records, id.partition).map_err(external)?;
+            counts.add_decoded(&records, &decoded);
+            scan.table.report.set_records(id, &counts);
+            Ok(decoded.rows.project(&columns)?)
+        });
+
+        let scan = Arc::clone(&self.scan);
+        let offsets = self.offsets.clone();
+        let cut = self.cut.clone();
+        let end = std::iter::once_with(move || {
+            if let Some(chunks) = scan.table.chunks.get(&id.partition.topic) {
+                chunks.note_scanned(id.partition, offsets, &cut);
+            }
+            scan.table.check_history(&[id.partition.topic]).err().map(Err)
+        });
+        Ok(Box::new(rows.chain(end.flatten())))
+    }
+}
+
+impl Part for UncommittedPart {
+    fn chunk(&self) -> Option<&Chunk> {
+        None
+    }
+
+    fn rows(&self) -> usize {
+        1
+    }
+
+    fn read_source(&self, columns: &[usize]) -> Result<Batches, DataFusionError> {
+        let RelationTable { relation, shard, uncommitted, .. } = &self.0.table;
+        let mut decoder = relation.decoder(shard).map_err(external)?;
+        let uncommitted = uncommitted.clone();
+        let columns = columns.to_vec();
+
+        let batches = (0..).map_while(move |number| uncommitted.as_ref()?.batch(number));
+        Ok(Box::new(batches.map(move |batch| {
+            let (partition, mut records) = batch.map_err(external)?;
+            records.iter_mut().for_each(|record| record.offset.0 += UNCOMMITTED_OFFSET.0);
+            Ok(decoder.decode(&records, partition).map_err(external)?.rows.project(&columns)?)
+        })))
+    }
+}
+
+/// At most `threads` consecutive ranges.
+fn split(offsets: Range<Offset>, threads: usize) -> impl Iterator<Item = Range<Offset>> {
+    let total = count(&offsets);
+    let parts = (total / THREAD_ROWS_MIN as u64).clamp(1, threads as u64);
+    let limit = move |part: u64| offsets.start.plus((total.div_ceil(parts) * part).min(total) as i64);
+    (0..parts).map(move |part| limit(part)..limit(part + 1))
+}

@@ -1,0 +1,153 @@
+//! The subjects of a table's topic, and the schemas that a new table takes from them (decision 91).
+
+use std::collections::BTreeMap;
+
+use daybook_catalog::SchemaSettings;
+use daybook_format::{Codec, Format, RegistryFormat};
+use daybook_handle::ShardClient;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{RegisteredSchema, SchemaId, SchemaKey};
+
+use crate::definition::TableDefinition;
+use crate::parse::CreateTable;
+use crate::reader::invalid_schema;
+use crate::renamed_fields::refuse_renamed_fields;
+
+/// A part of a record that has a format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    /// The defaults if the topic does not exist.
+    pub fn settings(self, shard: &ShardClient, topic: &str) -> SchemaSettings {
+        match (shard.catalog().topic(topic), self) {
+            (Some(topic), Self::Key) => topic.settings.key_schema.clone(),
+            (Some(topic), Self::Value) => topic.settings.value_schema.clone(),
+            (None, _) => SchemaSettings::of(self.name(), &BTreeMap::new()),
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+}
+
+impl TableDefinition {
+    /// The subjects whose schemas the table decodes. A `*` at the end of one stands for any text.
+    pub fn subjects(&self) -> Vec<String> {
+        let parts = [Part::Key, Part::Value].into_iter();
+        let registered = parts.filter(|part| matches!(self.format_of(*part), Some(Format::Registry(_))));
+        registered.map(|part| self.subject_of(part)).collect()
+    }
+
+    /// Depends only on the definition, so that a later config of the topic cannot change the rows.
+    pub(crate) fn subject_of(&self, part: Part) -> String {
+        self.declared_subject(part)
+            .unwrap_or_else(|| SchemaSettings::of(part.name(), &BTreeMap::new()).subject_of(&self.topic))
+    }
+
+    fn declared_subject(&self, part: Part) -> Option<String> {
+        match self.format_of(part)? {
+            Format::Registry(format) => format.subject.clone(),
+            _ => None,
+        }
+    }
+
+    fn format_of(&self, part: Part) -> Option<&Format> {
+        match part {
+            Part::Key => self.key_format.as_deref(),
+            Part::Value => Some(&self.format),
+        }
+    }
+}
+
+/// Adds to a `CREATE TABLE` statement the subjects that its topic's configs name, and the ids of their latest schemas, so
+/// that later changes of these cannot change its rows. A statement without columns also takes its format from the subject,
+/// instead of plain JSON. `may_read` is called for each subject before it is read.
+pub fn with_schema_ids(
+    written: &CreateTable,
+    shard: &ShardClient,
+    may_read: &dyn Fn(&str) -> Result<(), SqlError>,
+) -> Result<CreateTable, SqlError> {
+    let table = &written.definition;
+    let mut create = written.clone();
+
+    for part in [Part::Key, Part::Value] {
+        let declared = match table.format_of(part) {
+            Some(Format::Registry(format)) => Some(format),
+            Some(Format::Json) if table.columns.is_empty() => None,
+            _ => continue,
+        };
+        let settings = match &table.own_topic {
+            Some(topic) => SchemaSettings::of(part.name(), &topic.configs),
+            None => part.settings(shard, &table.topic),
+        };
+        let subject = table.declared_subject(part).or(settings.subject);
+        let name = subject.clone().unwrap_or_else(|| table.subject_of(part));
+        may_read(&name)?;
+
+        // The schemas of a new topic follow the columns of its table.
+        let latest = table.own_topic.is_none().then(|| shard.schema(SchemaKey::Latest(name.clone()))).flatten();
+        let reader = latest.as_ref().map(|latest| latest.id);
+        let pinned = match (declared, latest) {
+            (Some(format), _) => {
+                format.reader.map_or(Ok(()), |id| check_version(shard, &name, id))?;
+                RegistryFormat { subject, reader: format.reader.or(reader), ..format.clone() }
+            }
+            (None, Some(latest)) => {
+                RegistryFormat { schema_type: latest.source.schema.schema_type, subject, reader, message: None }
+            }
+            (None, None) => continue,
+        };
+        if declared != Some(&pinned) {
+            create = create.with_format(part, &pinned)?;
+        }
+    }
+
+    refuse_renamed_fields(&create.definition, &create.definition.columns, shard)?;
+    Ok(create)
+}
+
+/// The right to read a topic includes only its own subjects.
+fn check_version(shard: &ShardClient, subject: &str, id: SchemaId) -> Result<(), SqlError> {
+    if shard.first_registration(id, subject.to_owned()).is_some() {
+        return Ok(());
+    }
+
+    Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("schema {id} is not a version of the subject \"{subject}\""))
+        .with_hint("omit SCHEMA ID to use the latest version"))
+}
+
+/// The schema that `SCHEMA ID` names.
+pub(crate) fn reader_of(format: &RegistryFormat, shard: &ShardClient) -> Result<Option<Codec>, SqlError> {
+    format.reader.map(|id| codec_of(&schema_of(id, shard)?, format, None)).transpose()
+}
+
+pub(crate) fn schema_of(id: SchemaId, shard: &ShardClient) -> Result<RegisteredSchema, SqlError> {
+    let unknown = || SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("schema {id} is not registered"));
+    shard.schema(SchemaKey::Id(id)).ok_or_else(unknown)
+}
+
+pub(crate) fn codec_of(
+    schema: &RegisteredSchema,
+    format: &RegistryFormat,
+    reader: Option<&Codec>,
+) -> Result<Codec, SqlError> {
+    let found = schema.source.schema.schema_type;
+    if found != format.schema_type {
+        let message = format!("schema {} has the format {found}, not {}", schema.id, format.schema_type);
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+    }
+
+    let mut codec = Codec::new(schema.id, &schema.source, format.message.as_deref()).map_err(invalid_schema)?;
+    if let Some(reader) = reader.filter(|_| format.reader != Some(schema.id)) {
+        codec.resolve(reader);
+    }
+    Ok(codec)
+}

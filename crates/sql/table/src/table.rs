@@ -1,0 +1,593 @@
+//! Decodes the records of a table's topic into rows.
+//!
+//! An invalid record never leaves the previous row of its key in the table.
+
+mod identity;
+mod removals;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::{AsArray, LargeBinaryArray};
+use datafusion::arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::compute::filter_record_batch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::error::ArrowError;
+use datafusion::arrow::row::{RowConverter, SortField};
+use daybook_format::JsonPath;
+use daybook_format::json::{self, Slot, WantedPaths};
+use daybook_handle::ShardClient;
+use daybook_record::Record;
+use daybook_text::SqlError;
+use daybook_types::{Offset, PartitionId};
+use daybook_value::Numeric;
+
+pub(crate) use self::identity::Identity;
+pub use self::identity::comparable;
+pub use self::removals::{REMOVAL_HEADER, is_removal};
+use crate::columns::{Builder, Cell, Mismatch};
+use crate::debezium::{Debezium, Operation};
+use crate::decode::{Change, Decoded, Rejected};
+use crate::definition::{Column, ColumnOrigin, Envelope, RecordPart, TableDefinition, VersionRows};
+use crate::error::RelationError;
+use crate::reader::Reader;
+use crate::subject::Part;
+use crate::watermark::Lateness;
+
+/// The reason for a late record, which is valid but ignored.
+const LATE: &str = "late";
+/// The reason for a record whose row is kept, although the table is probably not meant for it.
+const NO_COLUMN: &str = "the value has none of the table's fields, so their columns are NULL; compare the names, PATH and \
+                         ENVELOPE with the records";
+/// Maximum bytes of a record key in a reason.
+const SHOWN_KEY_BYTES_MAX: usize = 100;
+
+#[derive(Debug)]
+pub(crate) struct TableDecoder {
+    schema: SchemaRef,
+    columns: Vec<ColumnBuilder>,
+    pub value_reader: Reader,
+    key_reader: Option<Reader>,
+    envelope: Enveloped,
+    pub identity: Identity,
+    /// The paths to extract from values and keys, and the slots that they fill.
+    value: WantedPaths,
+    value_slots: Vec<Slot>,
+    key: WantedPaths,
+    key_slots: Vec<Slot>,
+    key_text: String,
+    pub lateness: Option<Lateness>,
+    /// Whether the output is the rows that are late, instead of the others.
+    is_late_rows: bool,
+    versions: Option<Box<VersionRows>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ColumnBuilder {
+    name: String,
+    nullable: bool,
+    source: Source,
+    builder: Builder,
+}
+
+/// Where a column's cell comes from.
+#[derive(Debug)]
+enum Source {
+    Value(usize),
+    /// See `TableDefinition::stores_json_as_text`.
+    JsonText(usize),
+    /// See `TableDefinition::has_own_json`.
+    Jsonb(usize),
+    WholeValue,
+    Key(usize),
+    WholeKey,
+    Header(String),
+    Timestamp,
+    Partition,
+    Offset,
+    Printed(RecordPart),
+}
+
+#[derive(Debug)]
+enum Enveloped {
+    Append,
+    Upsert,
+    Debezium { debezium: Box<Debezium>, keys: Keys },
+    Changes { keys: Keys },
+}
+
+/// The columns that identify a row whose record has no key.
+#[derive(Debug)]
+struct Keys {
+    /// Whether they are the primary key. Otherwise they are all columns of the value, and rows can be equal.
+    are_unique: bool,
+    indexes: Vec<usize>,
+    converter: RowConverter,
+}
+
+/// The output for the records decoded so far.
+#[derive(Default)]
+struct Output {
+    /// For each row that was built, whether it stays.
+    keep: Vec<bool>,
+    kept: usize,
+    offsets: Vec<Offset>,
+    changes: Vec<PendingChange>,
+    rejected: Vec<Rejected>,
+}
+
+/// A change whose key may have to be derived from the columns of a built row.
+struct PendingChange {
+    key: KeyFrom,
+    row: Option<usize>,
+    offset: Offset,
+    kept: Vec<usize>,
+    clears: bool,
+}
+
+enum KeyFrom {
+    Record(Bytes),
+    BuiltRow(usize),
+    /// One of several equal rows. A NULL that replaces an invalid value does not equal a real NULL.
+    Copy {
+        built: usize,
+        is_valid: bool,
+    },
+}
+
+impl TableDecoder {
+    pub fn new(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
+        let schema = definition.schema();
+        let reader = |format, part| Reader::new(format, definition.subject_of(part), definition.created, shard);
+        let mut value = WantedPaths::default();
+        let mut key = WantedPaths::default();
+        let mut values = Vec::new();
+        let mut keys = 0;
+        let mut columns = Vec::new();
+        for (index, column) in definition.columns.iter().enumerate() {
+            let source = match &column.origin {
+                ColumnOrigin::Value(_) if definition.format.is_whole() => Source::WholeValue,
+                ColumnOrigin::Value(path) => {
+                    values.push((index, std::slice::from_ref(path)));
+                    match values.len() - 1 {
+                        slot if definition.stores_json_as_text(index) => Source::JsonText(slot),
+                        slot if definition.has_own_json() && column.pg_type == Some("jsonb") => Source::Jsonb(slot),
+                        slot => Source::Value(slot),
+                    }
+                }
+                ColumnOrigin::AnyValue(paths) => {
+                    values.push((index, &paths[..]));
+                    Source::Value(values.len() - 1)
+                }
+                ColumnOrigin::Key(None) if definition.key_format.is_none() => Source::WholeKey,
+                ColumnOrigin::Key(path) => {
+                    let path = path.clone().unwrap_or_default();
+                    key.add(&path, keys);
+                    if definition.envelope == Envelope::Debezium {
+                        key.add(&path.below("payload"), keys);
+                    }
+                    keys += 1;
+                    Source::Key(keys - 1)
+                }
+                ColumnOrigin::Header(name) => Source::Header(name.clone()),
+                ColumnOrigin::Timestamp => Source::Timestamp,
+                ColumnOrigin::Partition => Source::Partition,
+                ColumnOrigin::Offset => Source::Offset,
+                ColumnOrigin::Printed(part) => Source::Printed(*part),
+            };
+            columns.push(ColumnBuilder::new(column, source)?);
+        }
+        let envelope = match definition.envelope {
+            Envelope::Append => Enveloped::Append,
+            Envelope::Upsert => Enveloped::Upsert,
+            Envelope::Changes => {
+                Enveloped::Changes { keys: Keys::new(definition, &Vec::from_iter(0..columns.len()), &schema)? }
+            }
+            Envelope::Debezium => {
+                let (indexes, paths): (Vec<_>, Vec<_>) = values.iter().copied().unzip();
+                let debezium = Box::new(Debezium::new(&paths, &mut value));
+                Enveloped::Debezium { debezium, keys: Keys::new(definition, &indexes, &schema)? }
+            }
+        };
+        let mut slots = values.len();
+        match &envelope {
+            Enveloped::Debezium { debezium, .. } => slots = debezium.slots(),
+            _ => {
+                for (slot, (_, paths)) in values.iter().enumerate() {
+                    paths.iter().for_each(|path| value.add(path, slot));
+                }
+
+                // A value that has `customer` matches the path `$.customer.name`, even if that field is null.
+                for parent in values.iter().flat_map(|(_, paths)| *paths).filter_map(JsonPath::first_of_several) {
+                    value.add_kind(&parent, values.len());
+                    slots = values.len() + 1;
+                }
+            }
+        }
+        Ok(Self {
+            identity: Identity::of(definition, &columns)?,
+            schema,
+            columns,
+            value_reader: reader(&definition.format, Part::Value)?,
+            key_reader: definition.key_format.as_deref().map(|format| reader(format, Part::Key)).transpose()?,
+            envelope,
+            value,
+            value_slots: vec![Slot::default(); slots],
+            key,
+            key_slots: vec![Slot::default(); keys],
+            key_text: String::new(),
+            lateness: None,
+            is_late_rows: definition.is_late_rows,
+            versions: definition.versions.clone(),
+        })
+    }
+
+    pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
+        let mut output = Output::default();
+        output.keep.reserve(records.len());
+        output.offsets.reserve(records.len());
+        for record in records {
+            if let Err(reason) = self.take(record, partition, &mut output)
+                && !self.is_late_rows
+            {
+                if let Some(key) = &record.key
+                    && matches!(self.envelope, Enveloped::Upsert | Enveloped::Debezium { .. })
+                    && reason != LATE
+                {
+                    output.change(KeyFrom::Record(key.clone()), None, record.offset);
+                }
+                output.rejected.push(Rejected::new(record, partition, reason));
+            }
+        }
+
+        let decoded = self.finish(output, records);
+        if let (Ok(decoded), Some(_)) = (&decoded, &self.versions) {
+            VersionRows::refuse_truncation(decoded, partition)?;
+        }
+        let decoded = decoded.and_then(|mut decoded| {
+            self.identify(decoded.changes.as_deref_mut().unwrap_or_default(), records, partition)?;
+            match &self.versions {
+                Some(versions) => versions.convert(decoded, partition, self.lateness.as_ref()),
+                None => Ok(decoded),
+            }
+        });
+        Ok(decoded.map_err(|error| SqlError::syntax(error.to_string()))?)
+    }
+
+    fn take(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
+        if let Enveloped::Debezium { .. } = self.envelope {
+            return self.take_debezium(record, partition, output);
+        }
+        // A table without fields, such as `records()`, shows the records themselves.
+        if is_removal(record) && !self.value_slots.is_empty() {
+            return self.take_removal(record, partition, output);
+        }
+        let is_keyed = matches!(self.envelope, Enveloped::Upsert);
+        let key = if is_keyed { Some(record.key.as_ref().ok_or("the record has no key")?) } else { None };
+        if let (Some(key), None) = (key, &record.value) {
+            output.change(KeyFrom::Record(key.clone()), None, record.offset);
+            return Ok(());
+        }
+        let text = self.read_value(record, partition)?;
+        self.read_key(record, partition)?;
+        let first = 0;
+        self.push(record, partition, text.as_deref(), first, output)?;
+        if self.value_slots.iter().all(|slot| slot.kind == json::Kind::Missing)
+            && text.is_some_and(|text| !is_empty_object(&text))
+        {
+            self.report_no_column(record, partition, output);
+        }
+        if let Some(key) = key {
+            output.change(KeyFrom::Record(key.clone()), Some(output.kept - 1), record.offset);
+        } else if let Enveloped::Changes { .. } = self.envelope {
+            let key = KeyFrom::Copy { built: output.keep.len() - 1, is_valid: true };
+            output.change(key, Some(output.kept - 1), record.offset);
+        }
+        Ok(())
+    }
+
+    fn take_debezium(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
+        let of_record = record.key.clone();
+        if record.value.is_none() {
+            // A tombstone follows a delete event so that compaction can remove the key.
+            if let Some(key) = of_record {
+                output.change(KeyFrom::Record(key), None, record.offset);
+            }
+            return Ok(());
+        }
+        let text = self.read_value(record, partition)?.ok_or("the record has no value")?;
+        self.read_key(record, partition)?;
+        let Enveloped::Debezium { debezium, keys } = &mut self.envelope else { return Ok(()) };
+        debezium.learn_schema(&text, &self.value_slots);
+        let operation = debezium.operation(&text, &self.value_slots)?;
+        if operation == Operation::Clear {
+            let key = KeyFrom::Record(Bytes::new());
+            let offset = record.offset;
+            output.changes.push(PendingChange { key, row: None, offset, kept: Vec::new(), clears: true });
+            return Ok(());
+        }
+        let before = debezium.before(&self.value_slots);
+        let matches_no_column = debezium.matches_no_column(&self.value_slots);
+        let is_copy = of_record.is_none() && !keys.are_unique;
+        if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {
+            return Err(
+                "the record has no key; the table needs a PRIMARY KEY, or all such records in partition 0".to_owned()
+            );
+        }
+        let key = |built, is_valid| match &of_record {
+            Some(key) => KeyFrom::Record(key.clone()),
+            None if is_copy => KeyFrom::Copy { built, is_valid },
+            None => KeyFrom::BuiltRow(built),
+        };
+        if operation == Operation::Delete || (is_copy && matches!(operation, Operation::Put { is_update: true, .. })) {
+            let built = output.keep.len();
+            let mut is_valid = true;
+            if of_record.is_none() {
+                let first = before.ok_or("the record has no key and does not contain the previous row")?;
+                is_valid = self.build(record, partition, Some(&text), first).is_empty();
+                output.keep.push(false);
+            }
+            output.change(key(built, is_valid), None, record.offset);
+        }
+        if let Operation::Put { first, is_update } = operation {
+            let built = output.keep.len();
+            let is_valid = self.push(record, partition, Some(&text), first, output).inspect_err(|reason| {
+                if of_record.is_none() && !is_copy && reason != LATE {
+                    output.change(KeyFrom::BuiltRow(built), None, record.offset);
+                }
+            })?;
+            if matches_no_column && is_valid && !is_update {
+                self.report_no_column(record, partition, output);
+            }
+            let key = key(built, is_valid);
+            let row = Some(output.kept - 1);
+            let kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
+            output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
+        }
+        Ok(())
+    }
+
+    /// Reports a record that has none of the table's fields. Its row stays, so that `ADD COLUMN` cannot add rows.
+    fn report_no_column(&self, record: &Record, partition: PartitionId, output: &mut Output) {
+        let is_field =
+            |at: &usize| matches!(self.columns[*at].source, Source::Value(_) | Source::JsonText(_) | Source::Jsonb(_));
+        let null_columns = Vec::from_iter((0..self.columns.len()).filter(is_field));
+        if !null_columns.is_empty() {
+            output.rejected.push(Rejected { null_columns, ..Rejected::new(record, partition, NO_COLUMN.to_owned()) });
+        }
+    }
+
+    /// Columns whose values an update leaves out.
+    fn unchanged(&self, text: &str, first: usize) -> Vec<usize> {
+        let is_unchanged = |column: &ColumnBuilder| match column.source {
+            Source::Value(index) => Debezium::is_unchanged(text, self.value_slots[first + index]),
+            _ => false,
+        };
+        let columns = self.columns.iter().enumerate();
+        columns.filter(|(_, column)| is_unchanged(column)).map(|(index, _)| index).collect()
+    }
+
+    /// Fills the slots of the value. Returns `None` if the value is missing or the format is unstructured.
+    fn read_value<'r>(&mut self, record: &'r Record, partition: PartitionId) -> Result<Option<Cow<'r, str>>, Mismatch> {
+        let Some(value) = &record.value else { return Ok(None) };
+        let (payload, value) = self.value_reader.open(value, partition, record.offset)?;
+        payload.extract(value, &self.value, &mut self.value_slots)
+    }
+
+    fn read_key(&mut self, record: &Record, partition: PartitionId) -> Result<(), Mismatch> {
+        self.key_slots.fill(Slot::default());
+        let Some(key) = record.key.as_ref().filter(|_| !self.key_slots.is_empty()) else { return Ok(()) };
+
+        let Some(reader) = &mut self.key_reader else {
+            std::str::from_utf8(key).map_err(|_| "the key is not valid UTF-8")?.clone_into(&mut self.key_text);
+            return json::scan(&self.key_text, &self.key, &mut self.key_slots)
+                .map_err(|fault| format!("the key is not valid JSON at byte {}", fault.at));
+        };
+
+        let opened = reader.open(key, partition, record.offset);
+        let text = opened.and_then(|(payload, key)| payload.extract(key, &self.key, &mut self.key_slots));
+        self.key_text = text.map_err(|reason| format!("key: {reason}"))?.unwrap_or_default().into_owned();
+        Ok(())
+    }
+
+    /// Builds a row and keeps it unless it is invalid or late. Returns whether all its values are valid.
+    ///
+    /// The row of a change event is kept with NULL for invalid values, because later events can omit its other values.
+    fn push(
+        &mut self,
+        record: &Record,
+        partition: PartitionId,
+        text: Option<&str>,
+        first: usize,
+        output: &mut Output,
+    ) -> Result<bool, Mismatch> {
+        let invalid = self.build(record, partition, text, first);
+        let is_event = matches!(self.envelope, Enveloped::Debezium { .. });
+        let fatal = invalid.iter().find(|(index, _)| !is_event || !self.columns[*index].nullable);
+        let mismatch = fatal.map(|(index, reason)| format!("column \"{}\": {reason}", self.columns[*index].name));
+        let mismatch = mismatch.or_else(|| (self.is_late(record.offset) != self.is_late_rows).then(|| LATE.to_owned()));
+        output.keep.push(mismatch.is_none());
+        if let Some(reason) = mismatch {
+            return Err(reason);
+        }
+        output.kept += 1;
+        output.offsets.push(record.offset);
+        if let Some((index, reason)) = invalid.first() {
+            let key = record.key.as_deref().filter(|key| key.len() <= SHOWN_KEY_BYTES_MAX && !key.contains(&0));
+            let row = key.map(|key| format!(" in row {}", String::from_utf8_lossy(key))).unwrap_or_default();
+            let reason = format!("column \"{}\" is NULL{row}: {reason}", self.columns[*index].name);
+            let null_columns = invalid.iter().map(|(index, _)| *index).collect();
+            output.rejected.push(Rejected { null_columns, ..Rejected::new(record, partition, reason) });
+        }
+        Ok(invalid.is_empty())
+    }
+
+    /// Appends one value to every column, using null for invalid values. Returns those columns with the reasons.
+    fn build(
+        &mut self,
+        record: &Record,
+        partition: PartitionId,
+        text: Option<&str>,
+        first: usize,
+    ) -> Vec<(usize, Mismatch)> {
+        let mut invalid = Vec::new();
+        let typed = match &self.envelope {
+            Enveloped::Debezium { debezium, .. } => Some(debezium),
+            _ => None,
+        };
+        for (index, column) in self.columns.iter_mut().enumerate() {
+            let printed;
+            let cell = match &column.source {
+                Source::Value(index) => match (text, self.value_slots.get(first + index)) {
+                    (Some(text), Some(slot)) => match typed {
+                        Some(_) if Debezium::is_unchanged(text, *slot) => Cell::Null,
+                        Some(debezium) => debezium.cell(*index, text, *slot),
+                        None if column.builder.push_directly(text, slot) => continue,
+                        None => Cell::of(text, *slot),
+                    },
+                    _ => Cell::Null,
+                },
+                Source::Jsonb(slot) if text.is_some() && self.value_slots[*slot].kind == json::Kind::Null => {
+                    Cell::Bytes(b"null")
+                }
+                Source::Jsonb(slot) | Source::JsonText(slot) => {
+                    text.map_or(Cell::Null, |text| Cell::of(text, self.value_slots[*slot]))
+                }
+                Source::WholeValue => record.value.as_deref().map_or(Cell::Null, Cell::Bytes),
+                Source::Key(slot) => Cell::of(&self.key_text, self.key_slots[*slot]),
+                Source::WholeKey => record.key.as_deref().map_or(Cell::Null, Cell::Bytes),
+                Source::Header(name) => header(record, name).map_or(Cell::Null, Cell::Bytes),
+                Source::Timestamp => Cell::Millis(record.timestamp.0),
+                Source::Partition => Cell::Integer(partition.index.0.into()),
+                Source::Offset => Cell::Integer(record.offset.0),
+                Source::Printed(part) => {
+                    printed = part.of(record);
+                    printed.as_deref().map_or(Cell::Null, |text| Cell::Bytes(text.as_bytes()))
+                }
+            };
+            let pushed = match cell {
+                Cell::Null if !column.nullable => {
+                    column.builder.push_null();
+                    Err("the value is null".to_owned())
+                }
+                cell if typed.is_some() || matches!(column.source, Source::JsonText(_)) => {
+                    column.builder.push_captured(&cell)
+                }
+                cell => column.builder.push(&cell),
+            };
+            if let Err(reason) = pushed {
+                invalid.push((index, reason));
+            }
+        }
+        invalid
+    }
+
+    fn is_late(&self, offset: Offset) -> bool {
+        let Some(lateness) = &self.lateness else { return false };
+        let time = self.columns.get(lateness.column).and_then(|column| column.builder.last_micros());
+        time.is_some_and(|time_us| lateness.is_late(offset, time_us))
+    }
+
+    fn finish(&mut self, output: Output, records: &[Record]) -> Result<Decoded, ArrowError> {
+        let Output { keep, kept, offsets, changes, rejected } = output;
+        let arrays = self.columns.iter_mut().map(|column| column.builder.finish()).collect::<Result<Vec<_>, _>>()?;
+        let options = RecordBatchOptions::new().with_row_count(Some(keep.len()));
+        // Rows that will be dropped may have nulls in NOT NULL columns, so the real schema is applied after filtering.
+        let lenient = Arc::new(nullable(&self.schema));
+        let built = RecordBatch::try_new_with_options(lenient, arrays, &options)?;
+        let changes = match &mut self.envelope {
+            _ if self.is_late_rows => None,
+            Enveloped::Append => None,
+            Enveloped::Upsert => Some(resolve(changes, records, |_| None)),
+            Enveloped::Debezium { keys, .. } | Enveloped::Changes { keys } => {
+                let made = keys.of_rows(&built, &changes)?;
+                Some(resolve(changes, records, |row| {
+                    made.as_ref().map(|keys| Bytes::copy_from_slice(keys.row(row).as_ref()))
+                }))
+            }
+        };
+        let rows = if kept == keep.len() { built } else { filter_record_batch(&built, &BooleanArray::from(keep))? };
+        let options = RecordBatchOptions::new().with_row_count(Some(kept));
+        let rows = RecordBatch::try_new_with_options(Arc::clone(&self.schema), rows.columns().to_vec(), &options)?;
+        Ok(Decoded { rows, offsets, changes, rejected })
+    }
+}
+
+impl ColumnBuilder {
+    fn new(column: &Column, source: Source) -> Result<Self, SqlError> {
+        let builder = Builder::new(&column.data_type, column.pg_type, column.unit).ok_or_else(|| {
+            SqlError::syntax(format!("column \"{}\" can't have the type {}", column.name, column.data_type))
+        })?;
+        Ok(Self { name: column.name.clone(), nullable: column.nullable, source, builder })
+    }
+}
+
+impl Output {
+    fn change(&mut self, key: KeyFrom, row: Option<usize>, offset: Offset) {
+        self.changes.push(PendingChange { key, row, offset, kept: Vec::new(), clears: false });
+    }
+}
+
+impl Keys {
+    fn new(definition: &TableDefinition, of_value: &[usize], schema: &SchemaRef) -> Result<Self, SqlError> {
+        let indexes = definition.key_columns().unwrap_or(of_value);
+        let fields = indexes.iter().map(|index| SortField::new(schema.field(*index).data_type().clone())).collect();
+        let converter = RowConverter::new(fields).map_err(|error| SqlError::syntax(error.to_string()))?;
+        Ok(Self { are_unique: definition.key_columns().is_some(), indexes: indexes.to_vec(), converter })
+    }
+
+    fn of_rows(
+        &mut self,
+        built: &RecordBatch,
+        changes: &[PendingChange],
+    ) -> Result<Option<datafusion::arrow::row::Rows>, ArrowError> {
+        if changes.iter().all(|change| matches!(change.key, KeyFrom::Record(_))) {
+            return Ok(None);
+        }
+        let columns =
+            self.indexes.iter().map(|index| built.column(*index)).map(|column| match column.as_binary_opt::<i64>() {
+                // 1.0 and 1.00 are the same key.
+                Some(numbers) if self.are_unique => {
+                    Arc::new(numbers.iter().map(|bytes| bytes.map(Numeric::key)).collect::<LargeBinaryArray>()) as _
+                }
+                _ => Arc::clone(column),
+            });
+        let columns: Vec<_> = columns.collect();
+        Ok(Some(self.converter.convert_columns(&columns)?))
+    }
+}
+
+/// Completes the changes, which are in the order of their `records`, with keys and timestamps.
+fn resolve(changes: Vec<PendingChange>, records: &[Record], of_row: impl Fn(usize) -> Option<Bytes>) -> Vec<Change> {
+    let mut records = records.iter().peekable();
+    let resolved = |PendingChange { key, row, offset, kept, clears }| {
+        while records.next_if(|record| record.offset != offset).is_some() {}
+        let time = records.peek().expect("a change has the offset of its record").timestamp;
+        let is_copy = matches!(key, KeyFrom::Copy { .. });
+        let key = match key {
+            KeyFrom::Record(key) => Some(key),
+            KeyFrom::BuiltRow(built) => of_row(built),
+            KeyFrom::Copy { built, is_valid } => {
+                of_row(built).map(|row| [&row[..], &[is_valid.into()]].concat().into())
+            }
+        };
+        key.map(|key| Change { key, row, offset, time, kept, clears, is_copy })
+    };
+    changes.into_iter().filter_map(resolved).collect()
+}
+
+/// A producer that omits nulls writes `{}` for a row of NULLs.
+fn is_empty_object(json: &str) -> bool {
+    json.bytes().filter(|byte| !byte.is_ascii_whitespace()).eq(*b"{}")
+}
+
+fn header<'r>(record: &'r Record, name: &str) -> Option<&'r [u8]> {
+    let found = record.headers.iter().rev().find(|(header, _)| header == name.as_bytes());
+    found.and_then(|(_, value)| value.as_deref())
+}
+
+fn nullable(schema: &SchemaRef) -> datafusion::arrow::datatypes::Schema {
+    let fields = schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true));
+    datafusion::arrow::datatypes::Schema::new(fields.collect::<Vec<_>>())
+}

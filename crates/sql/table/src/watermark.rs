@@ -1,0 +1,124 @@
+//! Event time: which rows are late (decision 80).
+//!
+//! A row is late if its time is before the watermark that was in force when its record became visible. That depends only on
+//! the log, and not on the order in which records are read. A row whose time is null is never late.
+
+use daybook_catalog::Catalog;
+use daybook_handle::{ShardClient, WatermarkId};
+use daybook_query::{Finality, WatermarkKey};
+use daybook_record::DecodedRecords;
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
+
+use crate::definition::{Column, Envelope, TableDefinition};
+use crate::relation::Relation;
+
+/// Judges the rows of one table.
+#[derive(Debug)]
+pub(crate) struct Lateness {
+    pub column: usize,
+    id: WatermarkId,
+    shard: ShardClient,
+    /// The base offset of each batch of the current chunk, and the time before which its rows are late.
+    limits: Vec<(Offset, Option<i64>)>,
+}
+
+impl Lateness {
+    pub fn new(table: &TableDefinition, shard: &ShardClient) -> Option<Self> {
+        let id = table.watermark_id(TopicId::default())?;
+        Some(Self { column: table.watermark?.column, id, shard: shard.clone(), limits: Vec::new() })
+    }
+
+    pub fn begin_chunk(&mut self, chunk: &DecodedRecords, partition: PartitionId) {
+        let id = WatermarkId { topic: partition.topic, ..self.id };
+        let times = self.shard.late_before_us(id, partition.index, chunk.batches.clone());
+        self.limits = chunk.batches.iter().map(|(base, _)| *base).zip(times).collect();
+    }
+
+    pub fn is_late(&self, offset: Offset, time_us: i64) -> bool {
+        Some(time_us) < self.watermark_us(offset)
+    }
+
+    /// The watermark that was in force when the record at `offset` became visible.
+    pub fn watermark_us(&self, offset: Offset) -> Option<i64> {
+        self.limits[..self.limits.partition_point(|(base, _)| *base <= offset)].last()?.1
+    }
+}
+
+impl TableDefinition {
+    /// Identifies the table's watermark in the log. The hash is FNV-1a, and is part of the disk format.
+    pub fn watermark_id(&self, topic: TopicId) -> Option<WatermarkId> {
+        let watermark = self.watermark?;
+        let text = format!(
+            "{} {} {}",
+            self.columns[watermark.column].name,
+            watermark.delay_us,
+            watermark.idle_us.unwrap_or(0)
+        );
+        let clause = text
+            .bytes()
+            .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+        Some(WatermarkId { created: self.created, topic, clause })
+    }
+
+    /// A relation that has the event time of every row, late or not, and the index of that column. Other columns are not
+    /// decoded, unless the envelope needs them.
+    pub fn event_times(&self) -> Option<(Relation, usize)> {
+        let mut table = Self { watermark: None, ..self.clone() };
+        let column = self.watermark?.column;
+        table.columns = self.columns.iter().map(|column| Column { nullable: true, ..column.clone() }).collect();
+        if self.envelope == Envelope::Debezium {
+            return Some((Relation::table(table), column));
+        }
+
+        table.columns = vec![table.columns.swap_remove(column)];
+        table.primary_key = Vec::new();
+        Some((Relation::table(table), 0))
+    }
+}
+
+impl Relation {
+    /// Describes which rows of the relation are final.
+    pub fn finality(&self) -> Finality {
+        let (Self::Table { definition, .. }, Some((column, key))) = (self, self.watermark()) else {
+            return match self.is_keyed() {
+                true => Finality::changing(format!("{self} can update or delete rows, and has no watermark")),
+                false => Finality::growing(format!("{self} has no watermark")),
+            };
+        };
+
+        match &definition.versions {
+            Some(versions) => Finality::of_event_time(versions.start_column(), key),
+            None if self.is_keyed() => {
+                let cause = format!("{self} can update or delete rows that are older than its watermark");
+                Finality::changing(cause).with_versions(column, key)
+            }
+            None => Finality::of_event_time(column, key),
+        }
+    }
+
+    /// The column of the table that has a watermark, and that watermark. Late rows have none.
+    pub fn watermark(&self) -> Option<(usize, WatermarkKey)> {
+        let Self::Table { definition, .. } = self else { return None };
+        let id = definition.watermark_id(TopicId::default()).filter(|_| !definition.is_late_rows)?;
+        let key = WatermarkKey {
+            topic: definition.topic.as_str().into(),
+            clause: id.clause,
+            created: id.created.0,
+            table: definition.name.as_str().into(),
+        };
+        Some((definition.watermark?.column, key))
+    }
+
+    /// The rows that a table omits because they are late. `None` if it has no watermark.
+    pub fn late_rows(&self) -> Option<Self> {
+        let Self::Table { definition, .. } = self else { return None };
+        definition
+            .watermark
+            .map(|_| Self::table(TableDefinition { is_late_rows: true, ..TableDefinition::clone(definition) }))
+    }
+}
+
+/// Returns the id under which the log stores the watermark `key`. `None` if its topic does not exist.
+pub fn watermark_id(key: &WatermarkKey, catalog: &Catalog) -> Option<WatermarkId> {
+    Some(WatermarkId { created: Lsn(key.created), topic: catalog.topic(&key.topic)?.id, clause: key.clause })
+}

@@ -1,0 +1,51 @@
+//! Turns the rows that SQL statements write into records, and commits them (decisions 85 and 86).
+//!
+//! A [`Table`] converts values and encodes rows. [`Writes`] keeps the records of one transaction outside the log, finds
+//! rows among the [`StoredKeys`], and commits. This module plans no queries and checks no rights.
+//!
+//! Where to look:
+//!
+//! - From values to records: `assign` and `input` convert them, and `table` encodes rows.
+//! - The partitions and the timestamp of a record: `destination`.
+//! - An open transaction: `writes`, its `buffer`, and the topics that it `reads`.
+//! - Finding existing rows: `stored_keys` and `key_map`. Unique values: `unique`.
+//! - `UPDATE` and `DELETE` without a key: `removals`.
+//! - Committing, and conflicts between transactions: `commit`. `staging` writes records ahead of the commit.
+//! - Temporary tables: `temporary`.
+
+mod assign;
+mod buffer;
+mod commit;
+mod destination;
+mod error;
+mod input;
+mod key_map;
+mod reads;
+mod removals;
+mod staging;
+mod stored_keys;
+mod table;
+mod temporary;
+mod unique;
+mod writes;
+
+pub use assign::{assign, assigned_text, type_name};
+pub use commit::Commit;
+pub use destination::Destination;
+pub use error::{CommitError, RowError};
+pub use key_map::{KeyHash, KeySet};
+pub use reads::Reads;
+pub use removals::OwnChanges;
+pub use stored_keys::{StoredKeys, TABLE_IS_BEHIND, keys_of_rows};
+pub use table::{Encoded, Table};
+pub use temporary::{TemporaryRows, TemporarySavepoint};
+pub use unique::{ExistingValues, UniqueKey};
+pub use writes::{FindStored, Found, ROW_BYTES_MAX, Savepoint, Writes};
+
+/// Runs work that blocks or computes for long, in the account of the current statement. It starts at once.
+pub fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, daybook_text::SqlError> + Send + 'static,
+) -> impl Future<Output = Result<T, daybook_text::SqlError>> + Send + Sync {
+    let task = tokio::task::spawn_blocking(daybook_account::inherit(work));
+    async { task.await.map_err(error::internal)? }
+}

@@ -1,0 +1,293 @@
+//! Commits the writes of a transaction, unless another one has written one of their keys or unique values, or
+//! removed one of their rows, since the snapshot.
+//!
+//! The records up to the end of this member's log are compared here. Apply decides about those that follow. It does not know
+//! the keys of producers, so a transaction that cannot find a pause between their records stages its own (decision 183).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use daybook_catalog::Topic;
+use daybook_command::{
+    AppendBatch, ChangeDefinitions, CommitRefusal, CommitWrites, CreateTopic, KeysUnchanged, TopicRefusal,
+};
+use daybook_handle::{Cut, QueryError, ShardClient, VisibleError};
+use daybook_record::{BatchBuilder, Compression};
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{Lsn, PartitionId, RulesVersion, TopicId};
+
+use crate::write::error::{CommitError, check_interruption, conflict, internal, unreadable};
+use crate::write::reads::erased_meanwhile;
+use crate::write::staging::Staging;
+use crate::write::writes::{BATCH_BYTES, Start, TopicWrites};
+use crate::write::{KeyHash, Writes, in_background};
+
+/// A larger transaction is written in several entries.
+pub(crate) const TRANSACTION_ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Bounds what repeated attempts add to the log.
+const ATTEMPTS_MAX: u32 = 32;
+/// Staging needs more entries, and leaves aborted records after a conflict, so it begins only after this many attempts.
+const DIRECT_ATTEMPTS_MAX: u32 = 3;
+/// With more keys, the first attempt requires that there is no concurrent write at all. That keeps the entry small.
+const FIRST_HASHES_MAX: usize = 1024;
+/// The same for all attempts and topics together.
+const HASHES_MAX: usize = 2_000_000;
+
+/// All that a commit needs besides the records.
+#[derive(Debug)]
+pub struct Commit {
+    pub shard: ShardClient,
+    pub snapshot: Cut,
+    pub definitions: Option<ChangeDefinitions>,
+    /// The tables whose constraints the rows satisfy, each with the LSN of its last change.
+    pub tables: Vec<(String, Lsn)>,
+    /// The topics of the dropped tables.
+    pub deleted: Vec<TopicId>,
+    /// The names of the topics of the new tables that were not dropped again.
+    pub created: BTreeSet<String>,
+    /// How long it may try while other writers interfere.
+    pub wait: Duration,
+}
+
+impl Commit {
+    /// Commits `writes` and the changes of definitions. Returns the LSN at which everything became visible, or `None`
+    /// if nothing was to be written.
+    pub async fn run(mut self, mut writes: Writes) -> Result<Option<Lsn>, CommitError> {
+        let mut command = self.without_records(&mut writes);
+        if writes.topics.is_empty() && command.definitions.is_none() {
+            return Ok(None);
+        }
+
+        if !self.tables.is_empty() {
+            let unchanged = || ChangeDefinitions { expected: Vec::new(), changes: Vec::new() };
+            command.definitions.get_or_insert_with(unchanged).expected.append(&mut self.tables);
+        }
+
+        let writes = Arc::new(writes);
+        let mut checked = self.check(&writes, self.snapshot.clone()).await?;
+        let bytes = writes.topics.iter().flat_map(|topic| &topic.batches).map(|(_, range)| range.len()).sum();
+        let mut staging = None;
+        writes.reads.check(&self.shard.erasures())?;
+        if bytes > TRANSACTION_ENTRY_BYTES_MAX {
+            staging = Some(self.stage(&writes, bytes, &mut command).await?);
+            checked = self.check(&writes, checked).await?;
+        } else {
+            writes.for_each_batch(|partition, batch| {
+                command.batches.push(AppendBatch { partition, batch });
+                Ok(())
+            })?;
+        }
+
+        let mut started = Instant::now();
+        for attempt in 0..ATTEMPTS_MAX {
+            command.conditions = writes.conditions(&checked, if attempt == 0 { FIRST_HASHES_MAX } else { HASHES_MAX });
+            let applied = self.shard.propose(command.clone()).await?;
+            let changed = match applied.answer {
+                Ok(()) => return Ok(Some(applied.lsn)),
+                Err(CommitRefusal::Unchecked { topic }) => topic,
+                Err(CommitRefusal::Erased { .. }) => {
+                    // The erasure does not cover the records that were staged after it, so its report must name them.
+                    if staging.is_some() {
+                        let notes = writes.topics.iter().map(|each| writes.reads.derivation_from_all(each.topic.id));
+                        self.shard.propose_all(Vec::from_iter(notes)).await?;
+                    }
+                    return Err(erased_meanwhile().into());
+                }
+                Err(refusal) => return Err(refused(refusal)),
+            };
+
+            let _ = tokio::time::timeout(self.wait, self.shard.wait_applied(applied.lsn)).await;
+            checked = self.check(&writes, checked).await?;
+
+            let is_starved = attempt + 1 >= DIRECT_ATTEMPTS_MAX || started.elapsed() >= self.wait;
+            if is_starved && staging.is_none() && self.topics_to_stage(&writes).contains(&changed) {
+                staging = Some(self.stage(&writes, bytes, &mut command).await?);
+                checked = self.check(&writes, checked).await?;
+                started = Instant::now();
+            } else if started.elapsed() >= self.wait {
+                break;
+            }
+        }
+        Err(conflict().with_detail("other clients write to the topic continuously").into())
+    }
+
+    /// Gives the records their offsets, and lets `command` make them visible. The caller must then check the keys again.
+    async fn stage(
+        &self,
+        writes: &Arc<Writes>,
+        bytes: usize,
+        command: &mut CommitWrites,
+    ) -> Result<Staging, CommitError> {
+        // The segments keep the records of a transaction that is aborted, so an erasure must know of them first.
+        if !command.derivations.is_empty() {
+            self.shard.propose_all(command.derivations.clone()).await?;
+        }
+
+        command.staged_topics = self.topics_to_stage(writes);
+        command.batches.clear();
+        let staging = Staging::new(&self.shard, &command.create_topics);
+        command.end = Some(staging.write(writes, bytes).await?);
+        Ok(staging)
+    }
+
+    /// The topics in which a producer's record is no conflict if it follows those of the transaction.
+    fn topics_to_stage(&self, writes: &Writes) -> Vec<TopicId> {
+        if self.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+            return Vec::new();
+        }
+        writes.contested().filter(|writes| !writes.needs_all_records()).map(|writes| writes.topic.id).collect()
+    }
+
+    /// Also removes the writes that a later statement has made irrelevant.
+    fn without_records(&mut self, writes: &mut Writes) -> CommitWrites {
+        let mut names = BTreeSet::new();
+        writes.topics.reverse();
+        writes.topics.retain(|TopicWrites { topic, start, batches, is_validated, unique, .. }| {
+            let has_effect = match start {
+                Start::Created => self.created.contains(topic.name.as_str()),
+                Start::Truncated => true,
+                Start::Existing => !batches.is_empty() || *is_validated || unique.creates_index(),
+            };
+            names.insert(topic.name.clone()) && has_effect && !self.deleted.contains(&topic.id)
+        });
+
+        let with =
+            |start| writes.topics.iter().filter(move |writes| writes.start == start).map(|writes| &*writes.topic);
+        let create = |topic: &Topic| CreateTopic {
+            id: topic.id,
+            name: topic.name.clone(),
+            partitions: topic.partitions,
+            configs: topic.configs.clone().into_iter().collect(),
+        };
+        let catalog = self.shard.catalog();
+        let derivations =
+            writes.topics.iter().filter_map(|each| writes.reads.derivation(&each.topic, &catalog, &self.deleted));
+        CommitWrites {
+            reads: if writes.topics.is_empty() { Vec::new() } else { writes.reads.topics() },
+            derivations: derivations.collect(),
+            create_topics: with(Start::Created).map(create).collect(),
+            truncate_topics: with(Start::Truncated).map(|topic| topic.id).collect(),
+            delete_topics: self.deleted.clone(),
+            definitions: self.definitions.take(),
+            ..CommitWrites::default()
+        }
+    }
+
+    /// Compares the keys with the records that became visible after `from`. Returns the cut that it has reached.
+    async fn check(&self, writes: &Arc<Writes>, from: Cut) -> Result<Cut, SqlError> {
+        if !writes.contested().any(|writes| self.shard.may_have_changed(writes.topic.id, from.lsn)) {
+            return Ok(from);
+        }
+
+        let shard = self.shard.clone();
+        let writes = Arc::clone(writes);
+        in_background(move || {
+            let to = shard.cut_of(&writes.contested().map(|writes| writes.topic.id).collect::<Vec<_>>());
+            writes.contested().try_for_each(|writes| writes.check(&shard, &from, &to))?;
+            Ok(to)
+        })
+        .await
+    }
+}
+
+impl Writes {
+    /// Visits the batches in order. Small ones, such as those of single statements, are combined.
+    pub(crate) fn for_each_batch(
+        &self,
+        mut visit: impl FnMut(PartitionId, Bytes) -> Result<(), SqlError>,
+    ) -> Result<(), SqlError> {
+        let built = |batch: BatchBuilder| batch.build().map_err(internal);
+        for TopicWrites { topic, batches, .. } in &self.topics {
+            let half_bytes = topic.settings.max_message_bytes.min(BATCH_BYTES) / 2;
+            let mut open = BTreeMap::<PartitionId, BatchBuilder>::new();
+            for (index, range) in batches {
+                let partition = PartitionId { topic: topic.id, index: *index };
+                let is_small = range.len() < half_bytes / 2;
+                if open.get(&partition).is_some_and(|batch| !is_small || batch.bytes() > half_bytes) {
+                    open.remove(&partition).map_or(Ok(()), |batch| visit(partition, built(batch)?))?;
+                }
+
+                if is_small {
+                    let batch = open.entry(partition).or_insert_with(|| BatchBuilder::new(Compression::None));
+                    self.buffer.lock().records(range)?.iter().for_each(|record| _ = batch.push_record(record));
+                } else {
+                    let batch = self.buffer.lock().batch(range)?;
+                    visit(partition, batch)?;
+                }
+            }
+            open.into_iter().try_for_each(|(partition, batch)| visit(partition, built(batch)?))?;
+        }
+        Ok(())
+    }
+
+    /// The topics in which another transaction can have written the same keys.
+    fn contested(&self) -> impl Iterator<Item = &TopicWrites> {
+        self.topics.iter().filter(|writes| writes.is_contested && writes.start != Start::Created)
+    }
+
+    fn conditions(&self, checked: &Cut, hashes_max: usize) -> Vec<KeysUnchanged> {
+        let count =
+            |writes: &TopicWrites| writes.keys.len() + writes.unique.claimed.len() + writes.removed.hashes.len();
+        let has_hashes = self.contested().map(count).sum::<usize>() <= hashes_max;
+        let condition = |writes: &TopicWrites| KeysUnchanged {
+            topic: writes.topic.id,
+            checked_to: checked.of_topic(writes.topic.id).map(|(_, cut)| cut.end).collect(),
+            hashes: writes
+                .keys
+                .keys()
+                .chain(writes.unique.claimed.keys())
+                .chain(writes.removed.hashes.keys())
+                .take_while(|_| has_hashes && !writes.needs_all_records())
+                .map(|key| key.short())
+                .collect(),
+        };
+        self.contested().map(condition).collect()
+    }
+}
+
+impl TopicWrites {
+    fn conflicts_with_any(&self) -> bool {
+        self.start == Start::Truncated || self.is_validated
+    }
+
+    /// Whether apply must refuse the commit after any record that this member has not compared.
+    fn needs_all_records(&self) -> bool {
+        self.conflicts_with_any() || self.unique.creates_index()
+    }
+
+    fn check(&self, shard: &ShardClient, from: &Cut, to: &Cut) -> Result<(), SqlError> {
+        for (partition, end) in to.of_topic(self.topic.id) {
+            for chunk in shard.visible(partition, &from.partition(partition).cloned().unwrap_or_default(), end) {
+                check_interruption()?;
+                let chunk = chunk.map_err(|error| match error {
+                    VisibleError::Read(QueryError::Failed { cause }) => unreadable(cause),
+                    error if error.is_unavailable() => unreadable(error),
+                    removed => conflict().with_detail(removed.to_string()),
+                })?;
+
+                let mut keys = chunk.records.iter().filter_map(|record| record.key.as_deref());
+                let has_any = self.conflicts_with_any() && !chunk.records.is_empty();
+                if has_any || keys.any(|key| self.keys.get(&KeyHash::of(key)).is_some()) {
+                    return Err(conflict());
+                }
+                self.unique.check(&chunk.records)?;
+                self.removed.check(&chunk.records)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn refused(refusal: CommitRefusal) -> CommitError {
+    let code = match refusal {
+        CommitRefusal::Definition(refusal) => return refusal.into(),
+        CommitRefusal::Topic(TopicRefusal::Exists { .. }) => sqlstate::DUPLICATE_TABLE,
+        CommitRefusal::Topic(TopicRefusal::Unknown { .. }) | CommitRefusal::Transaction(_) => {
+            sqlstate::SERIALIZATION_FAILURE
+        }
+        _ => sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+    };
+    SqlError::new(code, format!("the transaction was rolled back: {refusal}")).into()
+}

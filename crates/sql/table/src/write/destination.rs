@@ -1,0 +1,35 @@
+//! Chooses the partitions and the timestamp of a record that replaces stored ones (decision 23).
+//!
+//! Only offsets order records reliably, because producers and the log can both set timestamps. A record therefore
+//! follows the records of its key in each partition that could otherwise determine the row.
+
+use daybook_record::partition_of_key;
+use daybook_types::{PartitionIndex, TimestampMs};
+
+use crate::KeyVersion;
+
+/// Where and with which timestamp a transaction writes the records of one key.
+#[derive(Clone, Debug)]
+pub struct Destination {
+    /// Never empty.
+    pub(crate) partitions: Box<[PartitionIndex]>,
+    pub(crate) time: TimestampMs,
+}
+
+impl Destination {
+    /// For a key whose last records are `current`, which determines its row, and `superseded`.
+    pub(crate) fn after(current: &KeyVersion, superseded: &[KeyVersion], now: TimestampMs) -> Self {
+        // An earlier tombstone loses anyway, and the key can leave that partition.
+        let others = superseded.iter().filter(|version| version.record.is_some() || version.time > now);
+        let partitions: Box<[_]> = others.chain([current]).map(|version| version.partition).collect();
+
+        // A reader of several partitions must prefer the first copy that it gets to all the old records.
+        let earliest = TimestampMs(current.time.0.saturating_add(i64::from(partitions.len() > 1)));
+        Self { partitions, time: now.max(earliest) }
+    }
+
+    /// Whether a new `key` would have the same destination, in a topic with `partitions` partitions.
+    pub(crate) fn is_default(&self, key: &[u8], partitions: i32, now: TimestampMs) -> bool {
+        self.time == now && *self.partitions == [partition_of_key(key, partitions)]
+    }
+}

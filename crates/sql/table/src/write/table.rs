@@ -1,0 +1,508 @@
+//! Encodes the rows of a table as records (decision 86).
+//!
+//! A value is a JSON object. A key is the text of its only column, or a JSON object. Equal keys have equal bytes, and
+//! those bytes must never change between releases. An update changes the stored value instead (decision 140).
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray};
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::DataType;
+use daybook_handle::ShardClient;
+use daybook_record::{Record, RecordHeader};
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::calendar::DAY_MICROS;
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use daybook_value::{Cells, EncodeError, Numeric, Zone, write_json, write_json_string, write_text};
+
+use crate::write::assign::{assign, assigned_text, type_name};
+use crate::write::error::{RowError, internal, unreadable};
+use crate::write::key_map::KeyHash;
+use crate::{
+    Assignment, Column, ColumnOrigin, Decoded, Envelope, Format, JsonPath, REMOVAL_HEADER, RecordEncoder,
+    RecordPatcher, Relation, TableDefinition, TimeUnit, UNCOMMITTED_OFFSET,
+};
+
+const RESERVED_BYTES_MAX: usize = 1024 * 1024;
+/// Of each value in the detail of an error, as in PostgreSQL.
+const SHOWN_BYTES_MAX: usize = 64;
+
+/// A table whose rows can be turned into records.
+#[derive(Debug)]
+pub struct Table {
+    pub definition: TableDefinition,
+    pub relation: Arc<Relation>,
+    pub(crate) shard: ShardClient,
+    /// The columns in the key of a record.
+    pub key: Vec<usize>,
+    is_key_object: bool,
+    /// `,"name":` for each column.
+    labels: Vec<String>,
+}
+
+/// The records of some rows.
+#[derive(Debug, Default)]
+pub struct Encoded {
+    /// Empty if the records have no keys.
+    pub hashes: Vec<KeyHash>,
+    keys: Pieces,
+    /// Empty for deletions.
+    values: Pieces,
+    /// Empty unless the records replace others, or remove rows.
+    headers: Vec<Vec<RecordHeader>>,
+    /// Whether the records remove rows from a table without a key.
+    pub(crate) are_removals: bool,
+}
+
+#[derive(Debug, Default)]
+struct Pieces {
+    bytes: Bytes,
+    ranges: Vec<Range<usize>>,
+}
+
+impl Table {
+    pub fn new(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
+        let columns = &definition.columns;
+        let in_key: Vec<_> =
+            (0..columns.len()).filter(|at| matches!(columns[*at].origin, ColumnOrigin::Key(_))).collect();
+        let has_key_path = columns.iter().any(|column| matches!(column.origin, ColumnOrigin::Key(Some(_))));
+        let key = if in_key.is_empty() { definition.primary_key.clone() } else { in_key };
+        if let Some(cause) = obstacle(definition, &key) {
+            return Err(unwritable("write to", definition, &cause));
+        }
+
+        let label = |(at, column): (usize, &Column)| {
+            let mut label = String::from(",");
+            write_json_string(&mut label, definition.field_of(at).unwrap_or(&column.name));
+            label + ":"
+        };
+        Ok(Self {
+            definition: definition.clone(),
+            relation: Arc::new(Relation::table(definition.clone())),
+            shard: shard.clone(),
+            is_key_object: has_key_path || key.len() > 1,
+            key,
+            labels: columns.iter().enumerate().map(label).collect(),
+        })
+    }
+
+    /// Fails unless a row determines a whole new record. The rows of other tables can only be updated and deleted.
+    pub fn check_insertable(&self) -> Result<(), SqlError> {
+        let is_plain = |(at, column): &(usize, &Column)| {
+            self.definition.field_of(*at).is_some() || matches!(column.origin, ColumnOrigin::Key(_))
+        };
+        match self.definition.columns.iter().enumerate().find(|column| !is_plain(column)) {
+            Some((_, column)) => Err(unwritable("insert into", &self.definition, &not_plain(column))),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if an update cannot assign to the column with this index.
+    pub fn check_assignable(&self, at: usize) -> Result<(), SqlError> {
+        let Column { name, origin: ColumnOrigin::Header(_), .. } = &self.definition.columns[at] else { return Ok(()) };
+        Err(SqlError::unsupported(format!("SQL cannot change column \"{name}\", which is a header"))
+            .with_hint("write the record with a Kafka client"))
+    }
+
+    /// Converts one array per column to the table's types, and checks NOT NULL.
+    pub fn rows(&self, values: &[ArrayRef], zone: Zone) -> Result<RecordBatch, RowError> {
+        let arrays = values.iter().zip(&self.definition.columns).map(|(values, column)| assign(values, column, zone));
+        self.typed_rows(arrays.collect::<Result<_, _>>()?)
+    }
+
+    /// The same for arrays that have the table's types.
+    pub fn typed_rows(&self, arrays: Vec<ArrayRef>) -> Result<RecordBatch, RowError> {
+        for (array, column) in arrays.iter().zip(&self.definition.columns) {
+            let nulls = array.nulls().filter(|_| !column.nullable);
+            if let Some(row) = nulls.and_then(|nulls| nulls.iter().position(|is_valid| !is_valid)) {
+                let column = &column.name;
+                let table = &self.definition.name;
+                let message =
+                    format!("null value in column \"{column}\" of relation \"{table}\" violates not-null constraint");
+                return Err(RowError::new(row, SqlError::new(sqlstate::NOT_NULL_VIOLATION, message)));
+            }
+        }
+        Ok(RecordBatch::try_new(Arc::clone(self.relation.schema()), arrays).map_err(internal)?)
+    }
+
+    /// The columns of the table, from a result of a query that begins with them. In such a result, the type of a
+    /// `timestamptz` has the zone of the session.
+    pub fn stored_columns(&self, result: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
+        let columns = result.columns().iter().zip(&self.definition.columns);
+        columns.map(|(values, column)| cast(values, &column.data_type).map_err(internal)).collect()
+    }
+
+    /// The new records for `rows`. The table must pass [`Self::check_insertable`].
+    pub fn encode(&self, rows: &RecordBatch, format: &RecordEncoder) -> Result<Encoded, RowError> {
+        let columns = &self.definition.columns;
+        let in_value = (0..columns.len()).filter(|at| matches!(columns[*at].origin, ColumnOrigin::Value(_)));
+        let cells =
+            in_value.map(|at| Ok((at, self.cells(at, rows.column(at))?))).collect::<Result<Vec<_>, SqlError>>()?;
+
+        let values = Pieces::build(rows.num_rows(), |out, row| {
+            let start = out.len();
+            self.write_object(out, &cells, row).map_err(internal)?;
+            if let Cow::Owned(value) = format.value(&out[start..])? {
+                out.truncate(start);
+                out.extend_from_slice(&value);
+            }
+            Ok(())
+        })?;
+
+        let encoded = Encoded { values, ..self.deletions(rows)? };
+        let is_complex = |column: &Column| {
+            column.data_type.is_nested() || column.unit.is_some() || matches!(column.pg_type, Some("json" | "jsonb"))
+        };
+        let has_other_field = |at: usize| self.definition.field_of(at).is_some_and(|field| field != columns[at].name);
+        if self.definition.format != Format::Json
+            || columns.iter().any(is_complex)
+            || (0..columns.len()).any(has_other_field)
+        {
+            self.verify(rows, &encoded)?;
+        }
+        Ok(encoded)
+    }
+
+    /// The records for `rows`, each of which differs from the row of its `old` record only in the `assigned` columns.
+    /// They keep the headers and all other fields.
+    pub fn patch(
+        &self,
+        old: &[Record],
+        rows: &RecordBatch,
+        assigned: &[usize],
+        format: &RecordEncoder,
+    ) -> Result<Encoded, RowError> {
+        assert_eq!(old.len(), rows.num_rows(), "each row has a record");
+        let columns = &self.definition.columns;
+        let cells = assigned.iter().map(|at| Ok((&columns[*at], self.cells(*at, rows.column(*at))?)));
+        let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
+
+        let partition = self.partition();
+        let mut patcher = RecordPatcher::new(&self.definition, &self.shard, format)?;
+        let values = Pieces::build(rows.num_rows(), |out, row| {
+            let mut assignments = Vec::with_capacity(cells.len());
+            for (column, cells) in &cells {
+                let mut json = BytesMut::new();
+                write_field(&mut json, cells, row).map_err(internal)?;
+                let json = (!cells.is_null(row)).then(|| String::from_utf8_lossy(&json).into_owned());
+                assignments.push(Assignment { column, json });
+            }
+            out.extend_from_slice(&patcher.patch(&old[row], partition, &assignments)?);
+            Ok(())
+        })?;
+
+        let headers = old.iter().map(|record| record.headers.clone()).collect();
+        let encoded = Encoded { values, headers, ..self.deletions(rows)? };
+        self.verify(rows, &encoded)?;
+        Ok(encoded)
+    }
+
+    /// The records that remove `rows` from a table with the envelope `CHANGES`.
+    pub fn removals(&self, rows: &RecordBatch, format: &RecordEncoder) -> Result<Encoded, RowError> {
+        assert!(self.definition.has_removals(), "no other table reads such records");
+        let encoded = self.encode(rows, format)?;
+        // A record with any other value would not find its row.
+        self.verify(rows, &encoded)?;
+
+        let header = (Bytes::from_static(REMOVAL_HEADER.as_bytes()), Some(Bytes::from_static(b"true")));
+        Ok(Encoded { headers: vec![vec![header]; rows.num_rows()], are_removals: true, ..encoded })
+    }
+
+    /// For each row, a hash of all its values. Apply compares those of all members, so it is made from the stable JSON.
+    pub fn row_hashes(&self, rows: &RecordBatch) -> Result<Vec<KeyHash>, SqlError> {
+        let cells = (0..self.labels.len()).map(|at| Ok((at, self.cells(at, rows.column(at))?)));
+        let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
+
+        let mut json = BytesMut::new();
+        let hash = |row: usize| -> Result<KeyHash, SqlError> {
+            json.clear();
+            self.write_object(&mut json, &cells, row).map_err(internal)?;
+            Ok(KeyHash::of(&json))
+        };
+        (0..rows.num_rows()).map(hash).collect()
+    }
+
+    /// The records that delete `rows`.
+    pub fn deletions(&self, rows: &RecordBatch) -> Result<Encoded, SqlError> {
+        self.keys(&self.key.iter().map(|at| Arc::clone(rows.column(*at))).collect::<Vec<_>>())
+    }
+
+    /// Records without values, from one array per column of the key.
+    pub fn keys(&self, values: &[ArrayRef]) -> Result<Encoded, SqlError> {
+        let cells = self.key.iter().zip(values).map(|(at, values)| Ok((*at, canonical(self.cells(*at, values)?))));
+        let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
+
+        let keys = Pieces::build(values.first().map_or(0, |values| values.len()), |out, row| {
+            match &cells[0].1 {
+                _ if self.is_key_object => self.write_object(out, &cells, row).map_err(internal)?,
+                only if only.is_null(row) => {
+                    return Err(SqlError::new(
+                        sqlstate::NOT_NULL_VIOLATION,
+                        "the column that is the record's key cannot be null",
+                    ));
+                }
+                Cells::Bytea(values) => out.extend_from_slice(values.value(row)),
+                only => write_text(out, only, row, Zone::UTC).map_err(internal)?,
+            }
+            Ok(())
+        })?;
+
+        let hashes = keys.ranges.iter().map(|range| KeyHash::of(&keys.bytes[range.clone()])).collect();
+        Ok(Encoded { hashes, keys, ..Encoded::default() })
+    }
+
+    pub fn constraint_name(&self) -> String {
+        format!("{}_pkey", self.definition.name.rsplit('.').next().unwrap_or_default())
+    }
+
+    pub fn duplicate_key(&self, rows: &RecordBatch, row: usize) -> RowError {
+        let name = |at: &usize| self.definition.columns[*at].name.clone();
+        let names: Vec<_> = self.key.iter().map(name).collect();
+        let values: Vec<_> = self.key.iter().filter_map(|at| self.text(rows, *at, row)).collect();
+
+        let message = format!("duplicate key value violates unique constraint \"{}\"", self.constraint_name());
+        let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));
+        RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
+    }
+
+    /// The detail of an error about a row.
+    pub fn failing_row(&self, rows: &RecordBatch, row: usize) -> String {
+        let shown = |at| match self.text(rows, at, row) {
+            Some(text) if text.len() > SHOWN_BYTES_MAX => {
+                format!("{}...", &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)])
+            }
+            text => text.unwrap_or_else(|| "null".to_owned()),
+        };
+        format!("Failing row contains ({}).", Vec::from_iter((0..rows.num_columns()).map(shown)).join(", "))
+    }
+
+    /// The records must have ascending offsets from [`UNCOMMITTED_OFFSET`].
+    pub(crate) fn decode(&self, records: &[Record]) -> Result<Decoded, SqlError> {
+        self.relation.decoder(&self.shard).map_err(unreadable)?.decode(records, self.partition()).map_err(unreadable)
+    }
+
+    fn partition(&self) -> PartitionId {
+        let topic =
+            self.shard.catalog().topic(&self.definition.topic).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
+        PartitionId { topic, index: PartitionIndex(0) }
+    }
+
+    /// Fails unless the table reads `rows` from the records. A schema can have narrower types than the table, and
+    /// decoders limit the depth of a value.
+    fn verify(&self, rows: &RecordBatch, encoded: &Encoded) -> Result<(), RowError> {
+        let lost = |row: usize, cause: &str| {
+            let message = format!("the format of table \"{}\" cannot store the row: {cause}", self.definition.name);
+            RowError::new(row, SqlError::new(sqlstate::DATA_EXCEPTION, message))
+        };
+
+        let decoded = self.decode(&(0..rows.num_rows()).map(|row| encoded.record(row)).collect::<Vec<_>>())?;
+        if let Some(rejected) = decoded.rejected.iter().find(|rejected| rejected.null_columns.is_empty()) {
+            return Err(lost((rejected.offset.0 - UNCOMMITTED_OFFSET.0) as usize, &rejected.reason));
+        }
+
+        for at in (0..rows.num_columns()).filter(|at| rows.column(*at) != decoded.rows.column(*at)) {
+            if let Some(row) =
+                (0..rows.num_rows()).find(|row| self.text(rows, at, *row) != self.text(&decoded.rows, at, *row))
+            {
+                return Err(lost(
+                    row,
+                    &format!("column \"{}\" would have another value", self.definition.columns[at].name),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn text(&self, rows: &RecordBatch, at: usize, row: usize) -> Option<String> {
+        let texts = assigned_text(&rows.column(at).slice(row, 1), &self.definition.columns[at], Zone::UTC).ok()?;
+        texts.iter().next()?.map(str::to_owned)
+    }
+
+    fn cells(&self, at: usize, values: &ArrayRef) -> Result<Cells, SqlError> {
+        fn as_strings(cells: Cells) -> Cells {
+            match cells {
+                Cells::Json(texts) | Cells::Jsonb(texts) => Cells::Text(texts),
+                Cells::Array(lists, items, kind) => Cells::Array(lists, Box::new(as_strings(*items)), kind),
+                other => other,
+            }
+        }
+
+        let cells = Cells::of(self.relation.schema().field(at), values).map_err(internal)?;
+        Ok(match self.definition.columns[at].unit {
+            Some(unit) => as_numbers(cells, unit),
+            None if self.definition.stores_json_as_text(at) => as_strings(cells),
+            None => cells,
+        })
+    }
+
+    fn write_object(&self, out: &mut BytesMut, columns: &[(usize, Cells)], row: usize) -> Result<(), EncodeError> {
+        out.put_u8(b'{');
+        let start = out.len();
+        for (at, cells) in columns {
+            // `null` is a value of this type.
+            if matches!(cells, Cells::Jsonb(values) if values.is_null(row)) {
+                continue;
+            }
+
+            let is_first = out.len() == start;
+            out.extend_from_slice(&self.labels[*at].as_bytes()[usize::from(is_first)..]);
+            write_field(out, cells, row)?;
+        }
+        out.put_u8(b'}');
+        Ok(())
+    }
+}
+
+impl Encoded {
+    /// The keys of the records.
+    pub fn keys(&self) -> Vec<Bytes> {
+        self.keys.ranges.iter().map(|range| self.keys.bytes.slice(range.clone())).collect()
+    }
+
+    pub(crate) fn key(&self, row: usize) -> Option<&[u8]> {
+        self.keys.get(row)
+    }
+
+    pub(crate) fn value(&self, row: usize) -> Option<&[u8]> {
+        self.values.get(row)
+    }
+
+    pub(crate) fn headers(&self, row: usize) -> &[RecordHeader] {
+        self.headers.get(row).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn record(&self, row: usize) -> Record {
+        Record {
+            offset: Offset(UNCOMMITTED_OFFSET.0 + row as i64),
+            timestamp: TimestampMs::NONE,
+            key: self.key(row).map(|key| self.keys.bytes.slice_ref(key)),
+            value: self.value(row).map(|value| self.values.bytes.slice_ref(value)),
+            headers: self.headers(row).to_vec(),
+        }
+    }
+}
+
+impl Pieces {
+    fn build(
+        rows: usize,
+        mut write: impl FnMut(&mut BytesMut, usize) -> Result<(), SqlError>,
+    ) -> Result<Self, RowError> {
+        let mut out = BytesMut::new();
+        let mut ranges = Vec::with_capacity(rows);
+        for row in 0..rows {
+            let start = out.len();
+            write(&mut out, row).map_err(|error| RowError::new(row, error))?;
+            ranges.push(start..out.len());
+
+            // Most rows are about as long as the first, and growing would copy them.
+            if row == 0 {
+                out.reserve(RESERVED_BYTES_MAX.min(out.len() * (rows - 1) * 5 / 4));
+            }
+        }
+        Ok(Self { bytes: out.freeze(), ranges })
+    }
+
+    fn get(&self, row: usize) -> Option<&[u8]> {
+        self.ranges.get(row).map(|range| &self.bytes[range.clone()])
+    }
+}
+
+fn write_field(out: &mut BytesMut, cells: &Cells, row: usize) -> Result<(), EncodeError> {
+    match cells {
+        Cells::Float8(values) if values.is_valid(row) && values.value(row).is_finite() => {
+            out.extend_from_slice(ryu::Buffer::new().format_finite(values.value(row)).as_bytes());
+            Ok(())
+        }
+        _ => write_json(out, cells, row, Zone::UTC),
+    }
+}
+
+/// Converts dates and times into numbers of `unit`. An infinite one remains a string.
+fn as_numbers(cells: Cells, unit: TimeUnit) -> Cells {
+    let json = |micros: Option<i64>| {
+        let micros = micros?;
+        Some(
+            unit.number(micros).unwrap_or_else(|| if micros < 0 { "\"-infinity\"" } else { "\"infinity\"" }.to_owned()),
+        )
+    };
+    let of_days = |days: Option<i32>| json(days.map(|days| i64::from(days).saturating_mul(DAY_MICROS)));
+
+    match cells {
+        Cells::Date(days) => Cells::Json(days.iter().map(of_days).collect::<StringArray>()),
+        Cells::Time(times) => Cells::Json(times.iter().map(json).collect()),
+        Cells::Timestamp(times) | Cells::TimestampTz(times) => Cells::Json(times.iter().map(json).collect()),
+        Cells::Array(lists, items, kind) => Cells::Array(lists, Box::new(as_numbers(*items, unit)), kind),
+        other => other,
+    }
+}
+
+/// 1.0 and 1.00 are the same key, and so are 0 and -0.
+fn canonical(cells: Cells) -> Cells {
+    match cells {
+        Cells::AnyNumeric(values) => {
+            Cells::AnyNumeric(values.iter().map(|value| value.as_ref().map(Numeric::trimmed)).collect())
+        }
+        Cells::Float4(values) => Cells::Float4(values.unary(|value| value + 0.0)),
+        Cells::Float8(values) => Cells::Float8(values.unary(|value| value + 0.0)),
+        other => other,
+    }
+}
+
+const KEY_AND_WATERMARK: &str = "it has both a PRIMARY KEY and a WATERMARK";
+
+fn unwritable(action: &str, table: &TableDefinition, cause: &str) -> SqlError {
+    let hint = if cause == KEY_AND_WATERMARK {
+        "omit the key, insert each version as a row, and use ASOF JOIN; or write to a topic with a Kafka client"
+    } else {
+        "define the table without that, or write to a topic with a Kafka client"
+    };
+    SqlError::unsupported(format!("SQL cannot {action} table \"{}\": {cause}", table.name)).with_hint(hint)
+}
+
+fn not_plain(column: &Column) -> String {
+    format!("column \"{}\" is neither the key nor a field with the same name", column.name)
+}
+
+/// Why no statement can write to the table.
+fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
+    let is_supported = |(at, column): &(usize, &Column)| match &column.origin {
+        ColumnOrigin::Key(Some(path)) => *path == JsonPath::field(&column.name),
+        ColumnOrigin::Key(None) => key.len() == 1,
+        ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_) => !table.format.is_whole(),
+        ColumnOrigin::Header(_) => !key.contains(at),
+        _ => false,
+    };
+    if let Some((_, column)) = table.columns.iter().enumerate().find(|column| !is_supported(column)) {
+        return Some(not_plain(column));
+    }
+
+    // Fields are matched without regard to case.
+    let mut names = HashSet::new();
+    if let Some(column) = table.columns.iter().find(|column| !names.insert(column.name.to_ascii_lowercase())) {
+        return Some(format!("the name of column \"{}\" differs from another one only in case", column.name));
+    }
+
+    let has_many_forms = |column: &&Column| {
+        matches!(column.data_type, DataType::List(_) | DataType::Interval(_))
+            || matches!(column.pg_type, Some("json" | "jsonb"))
+    };
+    if let Some(column) = key.iter().map(|at| &table.columns[*at]).find(has_many_forms) {
+        return Some(format!("its key has a column of type {}", type_name(&column.field())));
+    }
+
+    let is_primary = key.len() == table.primary_key.len() && key.iter().all(|at| table.primary_key.contains(at));
+    let cause = match table.envelope {
+        _ if table.key_format.is_some() => "it has a KEY FORMAT",
+        Envelope::Debezium => "its records are the change events of another database",
+        Envelope::Upsert if key.is_empty() || !is_primary => {
+            "the key of its records is not declared as its PRIMARY KEY"
+        }
+        Envelope::Upsert if table.watermark.is_some() => KEY_AND_WATERMARK,
+        Envelope::Upsert | Envelope::Append | Envelope::Changes => return None,
+    };
+    Some(cause.to_owned())
+}

@@ -1,0 +1,430 @@
+//! What one transaction has written. Nothing reaches the log before its commit, so a rollback only drops this value.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use daybook_catalog::Topic;
+use daybook_record::{BatchBuilder, Compression, Record, partition_of_key};
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use parking_lot::Mutex;
+
+use crate::write::buffer::Buffer;
+use crate::write::error::{RowError, conflict, internal};
+use crate::write::key_map::KeyMap;
+use crate::write::removals::RemovedRows;
+use crate::write::unique::UniqueValues;
+use crate::write::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, Table};
+use crate::{RelationError, UNCOMMITTED_OFFSET, Uncommitted};
+
+/// A lookup by key reads a whole batch.
+pub(crate) const BATCH_BYTES: usize = 64 * 1024;
+/// More than the header of a batch and the lengths of one record.
+const OVERHEAD_BYTES: usize = 96;
+/// The two lengths of a record's header.
+const HEADER_BYTES: usize = 10;
+/// The maximum size of a row. It keeps an entry of the log small enough for other members, whatever the topic allows.
+pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The temporary file shares its disk with the log.
+const TRANSACTION_BYTES_MAX: usize = 16 << 30;
+
+#[derive(Debug)]
+pub struct Writes {
+    pub(crate) buffer: Arc<Mutex<Buffer>>,
+    /// Of several with the same name, the last one counts. The others remain for a rollback to a savepoint.
+    pub(crate) topics: Vec<TopicWrites>,
+    /// What the records were computed from.
+    pub reads: Reads,
+    /// For a rollback: the claims that other rows have replaced, each with the index of its topic, its value and its key.
+    pub(crate) replaced_claims: Vec<(usize, KeyHash, Bytes)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct TopicWrites {
+    pub topic: Arc<Topic>,
+    pub start: Start,
+    pub batches: Vec<(PartitionIndex, Range<usize>)>,
+    /// The last record of each key: the number of its batch, and its number in that batch.
+    pub keys: KeyMap<(u32, u32)>,
+    /// The keys that are not written like new ones. A key keeps its destination, even if a compaction removes the
+    /// records that it follows, so that the records of the transaction stay in order.
+    destinations: KeyMap<Destination>,
+    /// Whether a concurrent write to one of the keys is a conflict. After a truncation, any write is one.
+    pub is_contested: bool,
+    /// Whether the transaction has validated a constraint for the stored rows. Any concurrent write is then a conflict.
+    pub is_validated: bool,
+    pub unique: UniqueValues,
+    pub removed: RemovedRows,
+}
+
+/// What precedes the records of the transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    Existing,
+    Truncated,
+    Created,
+}
+
+/// A state of the writes to which a transaction can roll back. The default is the start of the transaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Savepoint {
+    topics: usize,
+    bytes: usize,
+    replaced_claims: usize,
+}
+
+/// Looks up keys in a topic, at the snapshot of the transaction.
+pub type FindStored<'a> = &'a dyn Fn(TopicId, &[Bytes]) -> Result<StoredKeys, SqlError>;
+
+/// The rows that some keys have.
+#[derive(Debug)]
+pub struct Found {
+    /// For each key, whether it has a row.
+    pub exists: Vec<bool>,
+    /// In the order of the keys.
+    pub rows: RecordBatch,
+    /// Whether a key without a row can have had one at the snapshot. Writing such a key is a conflict at the commit.
+    pub may_lack_rows: bool,
+    records: Vec<Record>,
+}
+
+impl Writes {
+    /// Begins without writes. Records that do not fit in memory go to a temporary file in `directory`.
+    pub fn new(directory: PathBuf) -> Self {
+        Self::with_buffer(Buffer::new(directory))
+    }
+
+    pub(crate) fn with_buffer(buffer: Buffer) -> Self {
+        Self {
+            buffer: Arc::new(Mutex::new(buffer)),
+            topics: Vec::new(),
+            reads: Reads::default(),
+            replaced_claims: Vec::new(),
+        }
+    }
+
+    pub fn create_topic(&mut self, topic: Topic) {
+        self.begin(Arc::new(topic), Start::Created);
+    }
+
+    /// Removes all rows of a table without a key. If `has_snapshot`, the commit fails rather than remove later rows.
+    pub fn truncate(&mut self, table: &Table, has_snapshot: bool) -> Result<(), SqlError> {
+        let before = self.open(table)?;
+        let topic = Arc::clone(&before.topic);
+        let is_new = before.start == Start::Created;
+        self.begin(topic, if is_new { Start::Created } else { Start::Truncated });
+        self.open(table)?.is_contested = has_snapshot;
+        Ok(())
+    }
+
+    /// Makes the commit fail if `topic` has a record after the snapshot.
+    pub fn require_unchanged(&mut self, topic: &Arc<Topic>) {
+        if self.of_topic(topic.name.as_str()).is_none() {
+            self.begin(Arc::clone(topic), Start::Existing);
+        }
+        if let Some(writes) = self.topics.iter_mut().rfind(|writes| writes.topic.name == topic.name) {
+            writes.is_contested = true;
+            writes.is_validated = true;
+        }
+    }
+
+    /// Appends the given `rows` of `records`. `destinations` is empty, or comes from [`Self::destinations`] for these rows.
+    pub fn push(
+        &mut self,
+        table: &Table,
+        records: &Encoded,
+        rows: &[usize],
+        destinations: Vec<Option<Destination>>,
+        time: TimestampMs,
+    ) -> Result<(), RowError> {
+        let buffer = Arc::clone(&self.buffer);
+        let mut buffer = buffer.lock();
+        let writes = self.open(table)?;
+        if buffer.end() > TRANSACTION_BYTES_MAX {
+            let message = format!("a transaction can write at most {TRANSACTION_BYTES_MAX} bytes");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often").into());
+        }
+
+        let count = writes.topic.partitions;
+        for (row, destination) in rows.iter().zip(destinations) {
+            if let (Some(key), Some(destination)) = (records.key(*row), destination)
+                && !destination.is_default(key, count, time)
+                && writes.destinations.get(&records.hashes[*row]).is_none()
+            {
+                writes.destinations.insert(records.hashes[*row], destination);
+            }
+        }
+
+        // Records without keys stay together, and so in order.
+        let shared = match writes.batches.first() {
+            // Each step of a reader takes the partitions in ascending order, so it has the row before its removal.
+            _ if records.are_removals => PartitionIndex(count - 1),
+            Some((first, _)) => *first,
+            None => partition_of_key(&time.0.to_be_bytes(), count),
+        };
+        let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+        for row in rows {
+            if let Some(destination) = records.hashes.get(*row).and_then(|key| writes.destinations.get(key)) {
+                for partition in &destination.partitions {
+                    by_partition.entry(*partition).or_default().push((*row, destination.time));
+                }
+                continue;
+            }
+
+            let partition = records.key(*row).filter(|_| count > 1).map_or(shared, |key| partition_of_key(key, count));
+            by_partition.entry(partition).or_default().push((*row, time));
+        }
+
+        writes.is_contested |= table.definition.replaces_by_key();
+        for (partition, rows) in by_partition {
+            let mut rest = &rows[..];
+            while !rest.is_empty() {
+                rest = &rest[writes.push_batch(&mut buffer, partition, records, rest)?..];
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds where the records of `keys` must go to replace the stored ones. `now` is the time of the transaction. Blocks.
+    pub fn destinations(
+        &self,
+        table: &Table,
+        stored: FindStored<'_>,
+        keys: &[Bytes],
+        now: TimestampMs,
+    ) -> Result<Vec<Option<Destination>>, SqlError> {
+        let Some(topic) = self.stored_topic(table)? else { return Ok(Vec::new()) };
+
+        let StoredKeys { versions, .. } = stored(topic, keys)?;
+        let last = versions.iter().map(|versions| versions.split_last());
+        Ok(last.map(|last| last.map(|(current, superseded)| Destination::after(current, superseded, now))).collect())
+    }
+
+    /// Looks up keys, with the changes of this transaction. Blocks.
+    pub fn find(&self, table: &Table, stored: FindStored<'_>, keys: &[Bytes]) -> Result<Found, SqlError> {
+        let writes = self.of_topic(&table.definition.topic);
+        let mut by_batch = BTreeMap::<_, Vec<_>>::new();
+        let mut others = Vec::new();
+        for (number, key) in keys.iter().enumerate() {
+            match writes.and_then(|writes| Some((writes, writes.keys.get(&KeyHash::of(key))?))) {
+                Some((writes, (batch, record))) => {
+                    let range = &writes.batches[*batch as usize].1;
+                    by_batch.entry((range.start, range.end)).or_default().push((number, *record as usize));
+                }
+                None => others.push((number, key.clone())),
+            }
+        }
+
+        let (numbers, others): (Vec<usize>, Vec<Bytes>) = others.into_iter().unzip();
+        let stored = self.stored_topic(table)?.map(|topic| stored(topic, &others)).transpose()?.unwrap_or_default();
+        let records = stored.versions.into_iter().map(|mut versions| versions.pop()?.record);
+        let mut found = Vec::from_iter(numbers.into_iter().zip(records).filter_map(|(at, record)| Some((at, record?))));
+        for ((start, end), wanted) in by_batch {
+            let records = self.buffer.lock().records(&(start..end))?;
+            for (number, at) in wanted {
+                let copy = |bytes: &Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
+                found.push((
+                    number,
+                    Record { key: copy(&records[at].key), value: copy(&records[at].value), ..records[at].clone() },
+                ));
+            }
+        }
+
+        found.sort_unstable_by_key(|(number, _)| *number);
+        Ok(Found { may_lack_rows: stored.may_lack_rows, ..Found::decode(table, keys.len(), found)? })
+    }
+
+    /// The keys that the transaction has written to `topic`.
+    pub fn written_keys(&self, topic: &str) -> KeySet {
+        self.of_topic(topic).into_iter().flat_map(|writes| writes.keys.keys().copied()).collect()
+    }
+
+    /// What a scan of `topic` must add to the log. Later writes do not change it.
+    pub fn uncommitted(&self, topic: &str) -> Option<Arc<dyn Uncommitted>> {
+        let writes = self.of_topic(topic)?;
+        let buffer = Arc::clone(&self.buffer);
+        let batches = writes.batches.clone();
+        Some(Arc::new(Overlay { buffer, topic: writes.topic.id, start: writes.start, batches }))
+    }
+
+    pub fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            topics: self.topics.len(),
+            bytes: self.buffer.lock().end(),
+            replaced_claims: self.replaced_claims.len(),
+        }
+    }
+
+    pub fn roll_back(&mut self, to: Savepoint) -> Result<(), SqlError> {
+        self.restore_claims(to.replaced_claims);
+        self.topics.truncate(to.topics);
+        for writes in &mut self.topics {
+            let kept = writes.batches.partition_point(|(_, range)| range.start < to.bytes);
+            if kept < writes.batches.len() && !writes.keys.is_empty() {
+                writes.keys = keys_of(&self.buffer.lock(), &writes.batches[..kept])?;
+            }
+            writes.batches.truncate(kept);
+        }
+        Ok(())
+    }
+
+    /// Whether the commit creates or truncates a topic.
+    pub fn replaces_topics(&self) -> bool {
+        self.topics.iter().any(|writes| writes.start != Start::Existing)
+    }
+
+    /// The topic with the stored rows of `table`. `None` if this transaction has created or truncated it.
+    pub fn stored_topic(&self, table: &Table) -> Result<Option<TopicId>, SqlError> {
+        match self.of_topic(&table.definition.topic) {
+            Some(writes) => Ok((writes.start == Start::Existing).then_some(writes.topic.id)),
+            None => Ok(Some(topic_of(table)?.id)),
+        }
+    }
+
+    pub(crate) fn of_topic(&self, name: &str) -> Option<&TopicWrites> {
+        self.topics.iter().rfind(|writes| writes.topic.name.as_str() == name)
+    }
+
+    pub(crate) fn open(&mut self, table: &Table) -> Result<&mut TopicWrites, SqlError> {
+        let known = self.topics.iter().rposition(|writes| writes.topic.name.as_str() == table.definition.topic);
+        let at = known.unwrap_or(self.topics.len());
+        if known.is_none() {
+            self.begin(topic_of(table)?, Start::Existing);
+        }
+
+        let writes = &mut self.topics[at];
+        let cause = match &writes.topic.settings {
+            settings if settings.mirror_of.is_some() => "is a read-only mirror until ALTER SOURCE … PROMOTE",
+            settings if settings.internal => "is internal",
+            settings if settings.streams => "is an event topic; append with an event client",
+            settings if settings.is_compacted() && table.key.is_empty() => {
+                "is compacted; use a table with a PRIMARY KEY"
+            }
+            _ => return Ok(writes),
+        };
+        Err(SqlError::unsupported(format!("SQL cannot write to topic \"{}\", which {cause}", table.definition.topic)))
+    }
+
+    fn begin(&mut self, topic: Arc<Topic>, start: Start) {
+        self.topics.push(TopicWrites {
+            topic,
+            start,
+            batches: Vec::new(),
+            keys: KeyMap::default(),
+            destinations: KeyMap::default(),
+            is_contested: false,
+            is_validated: false,
+            unique: UniqueValues::default(),
+            removed: RemovedRows::default(),
+        });
+    }
+}
+
+impl TopicWrites {
+    /// Stores a batch of the first `rows`, and returns their number.
+    fn push_batch(
+        &mut self,
+        buffer: &mut Buffer,
+        partition: PartitionIndex,
+        records: &Encoded,
+        rows: &[(usize, TimestampMs)],
+    ) -> Result<usize, RowError> {
+        let bytes_max = self.topic.settings.max_message_bytes.min(ROW_BYTES_MAX);
+        let mut batch = BatchBuilder::new(Compression::None).capacity(BATCH_BYTES.min(rows.len() * 256));
+        for (row, time) in rows {
+            let key = records.key(*row);
+            let value = records.value(*row);
+            let headers = records.headers(*row);
+            let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+            let header_bytes = headers.iter().map(|(name, value)| name.len() + length(value.as_deref()) + HEADER_BYTES);
+            let bytes = length(key) + length(value) + header_bytes.sum::<usize>() + OVERHEAD_BYTES;
+            if bytes > bytes_max {
+                let message = format!("a row has {bytes} bytes, but topic \"{}\" accepts {bytes_max}", self.topic.name);
+                let hint = format!("the limit is its config max.message.bytes, and at most {ROW_BYTES_MAX}");
+                return Err(RowError::new(
+                    *row,
+                    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint(hint),
+                ));
+            }
+            if !batch.is_empty() && batch.bytes() + bytes > bytes_max.min(BATCH_BYTES) {
+                break;
+            }
+            batch.push(*time, key, value, headers);
+        }
+
+        let count = batch.len();
+        let number = self.batches.len() as u32;
+        self.batches.push((partition, buffer.push(batch.build().map_err(internal)?)?));
+        let hashes = rows[..count].iter().filter_map(|(row, _)| records.hashes.get(*row));
+        self.keys.extend(hashes.zip(0..).map(|(hash, record)| (*hash, (number, record))));
+        Ok(count)
+    }
+}
+
+impl Found {
+    /// The record of each key. Fails with SQLSTATE 40001 if a key has no row.
+    pub fn into_all_records(self) -> Result<Vec<Record>, SqlError> {
+        if self.exists.contains(&false) { Err(conflict()) } else { Ok(self.records) }
+    }
+
+    fn decode(table: &Table, keys: usize, found: Vec<(usize, Record)>) -> Result<Self, SqlError> {
+        let numbered = |(number, record)| Record { offset: Offset(UNCOMMITTED_OFFSET.0 + number as i64), ..record };
+        let records: Vec<_> = found.into_iter().map(numbered).collect();
+        let mut exists = vec![false; keys];
+        if records.is_empty() {
+            let rows = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
+            return Ok(Self { exists, rows, may_lack_rows: false, records });
+        }
+
+        let decoded = table.decode(&records)?;
+        decoded.offsets.iter().for_each(|offset| exists[(offset.0 - UNCOMMITTED_OFFSET.0) as usize] = true);
+        Ok(Self { exists, rows: decoded.rows, may_lack_rows: false, records })
+    }
+}
+
+#[derive(Debug)]
+struct Overlay {
+    buffer: Arc<Mutex<Buffer>>,
+    topic: TopicId,
+    start: Start,
+    batches: Vec<(PartitionIndex, Range<usize>)>,
+}
+
+impl Uncommitted for Overlay {
+    fn hides_log(&self) -> bool {
+        self.start != Start::Existing
+    }
+
+    fn batch(&self, number: usize) -> Option<Result<(PartitionId, Vec<Record>), SqlError>> {
+        let (index, range) = self.batches.get(number)?;
+        Some(
+            self.buffer
+                .lock()
+                .records(range)
+                .map(|records| (PartitionId { topic: self.topic, index: *index }, records)),
+        )
+    }
+}
+
+pub(crate) fn keys_of(
+    buffer: &Buffer,
+    batches: &[(PartitionIndex, Range<usize>)],
+) -> Result<KeyMap<(u32, u32)>, SqlError> {
+    let mut keys = KeyMap::default();
+    for ((_, range), batch) in batches.iter().zip(0..) {
+        let records = buffer.records(range)?.into_iter().zip(0..);
+        keys.extend(records.filter_map(|(record, number)| Some((KeyHash::of(&record.key?), (batch, number)))));
+    }
+    Ok(keys)
+}
+
+fn topic_of(table: &Table) -> Result<Arc<Topic>, SqlError> {
+    let topic = &table.definition.topic;
+    let missing =
+        || SqlError::new(sqlstate::UNDEFINED_TABLE, RelationError::UnknownTopic { topic: topic.clone() }.to_string());
+    table.shard.catalog().topic(topic).cloned().ok_or_else(missing)
+}

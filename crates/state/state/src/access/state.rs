@@ -1,0 +1,188 @@
+//! Decides the commands for users, tokens and rules. A refused command changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use daybook_command::{
+    AccessRefusal, Acl, AlterAcls, ApiToken, DeleteUser, Permission, PutApiToken, PutUser, ScramMechanism,
+    ScramVerifier, SecretBytes, SetDecoyKey,
+};
+use daybook_types::TimestampMs;
+use daybook_types::codec::Codec;
+
+use crate::access::{AccessChanges, AclIndex};
+
+// These limits are rules of apply.
+const USERS_MAX: usize = 100_000;
+const TOKENS_MAX: usize = 100_000;
+/// Users create their own tokens, so one user must not be able to reach the limit for all.
+const TOKENS_PER_USER_MAX: usize = 100;
+const ACLS_MAX: usize = 100_000;
+
+/// A stored user, with the verifiers of its password. A user without verifiers can sign in only with a token or a
+/// certificate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
+pub struct User {
+    /// Rules do not apply to an administrator.
+    pub administrator: bool,
+    pub verifiers: BTreeMap<ScramMechanism, ScramVerifier>,
+}
+
+/// All users, tokens and rules. Methods that change it add what the next checkpoint must store to `changes`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccessState {
+    pub(crate) users: BTreeMap<String, User>,
+    pub(crate) roles: BTreeSet<String>,
+    /// The direct roles of each member. No set is empty.
+    pub(crate) memberships: BTreeMap<String, BTreeSet<String>>,
+    pub(crate) tokens: BTreeMap<String, ApiToken>,
+    pub(crate) acls: AclIndex,
+    pub(crate) decoy_key: Option<SecretBytes>,
+}
+
+impl AccessState {
+    pub fn has_users(&self) -> bool {
+        !self.users.is_empty()
+    }
+
+    /// Whether any access rule exists. If not, users have only the rights that definitions give them.
+    pub fn has_rules(&self) -> bool {
+        self.acls().next().is_some()
+    }
+
+    pub fn user(&self, name: &str) -> Option<&User> {
+        self.users.get(name)
+    }
+
+    /// All users, by name.
+    pub fn users(&self) -> impl Iterator<Item = (&String, &User)> {
+        self.users.iter()
+    }
+
+    pub fn token(&self, id: &str) -> Option<&ApiToken> {
+        self.tokens.get(id)
+    }
+
+    /// All tokens, by id. Some may have expired.
+    pub fn tokens(&self) -> impl Iterator<Item = (&String, &ApiToken)> {
+        self.tokens.iter()
+    }
+
+    /// All rules, by principal.
+    pub fn acls(&self) -> impl Iterator<Item = &Acl> {
+        self.acls.iter()
+    }
+
+    pub fn acl_index(&self) -> &AclIndex {
+        &self.acls
+    }
+
+    /// See [`SetDecoyKey`].
+    pub fn decoy_key(&self) -> Option<&SecretBytes> {
+        self.decoy_key.as_ref()
+    }
+
+    pub fn put_user(&mut self, put: &PutUser, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
+        let name = put.name.clone();
+        let mut user = match (self.users.get(&name), put.must_exist) {
+            (Some(_), Some(false)) => return Err(AccessRefusal::UserExists { name }),
+            (None, _) if self.is_role(&name) => return Err(AccessRefusal::RoleExists { name }),
+            (None, Some(true)) => return Err(AccessRefusal::UnknownUser { name }),
+            (Some(user), _) => user.clone(),
+            (None, _) => check_limit(self.users.len() + 1, "users", USERS_MAX).map(|()| User::default())?,
+        };
+        user.administrator = put.administrator.unwrap_or(user.administrator);
+        for (mechanism, verifier) in &put.verifiers {
+            if let Some(verifier) = verifier {
+                user.verifiers.insert(*mechanism, verifier.clone());
+            } else if user.verifiers.remove(mechanism).is_none() {
+                return Err(AccessRefusal::UnknownVerifier { name, mechanism: *mechanism });
+            }
+        }
+        let loses_password = user.verifiers.is_empty() && !put.verifiers.is_empty();
+        if !user.administrator || loses_password {
+            self.check_not_last_administrator(&name)?;
+        }
+        changes.user(&name, Some(&user));
+        self.users.insert(name, user);
+        Ok(())
+    }
+
+    pub fn delete_user(&mut self, delete: &DeleteUser, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
+        let name = &delete.name;
+        self.check_deletable(name)?;
+        self.users.remove(name);
+        changes.user(name, None);
+        self.remove_tokens(|token| token.user == *name, changes);
+        self.remove_rights(name, changes)
+    }
+
+    /// Fails unless `name` is a user, and is not the last administrator.
+    pub fn check_deletable(&self, name: &str) -> Result<(), AccessRefusal> {
+        self.user(name).ok_or_else(|| AccessRefusal::UnknownUser { name: name.to_owned() })?;
+        self.check_not_last_administrator(name)
+    }
+
+    /// Removes the memberships of a deleted user or role, and the rules that allow it something.
+    pub(crate) fn remove_rights(&mut self, name: &str, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
+        self.remove_memberships(name, changes);
+
+        let principal = Acl::principal_of(name);
+        let granted = self.acls().filter(|acl| acl.principal == principal && acl.permission == Permission::Allow);
+        let revoke = AlterAcls { remove: granted.cloned().collect(), create: Vec::new() };
+        self.alter_acls(&revoke, changes)
+    }
+
+    pub fn put_token(
+        &mut self,
+        put: &PutApiToken,
+        time: TimestampMs,
+        changes: &mut AccessChanges,
+    ) -> Result<(), AccessRefusal> {
+        if let Some(token) = &put.token {
+            if !self.users.contains_key(&token.user) {
+                return Err(AccessRefusal::UnknownUser { name: token.user.clone() });
+            }
+            let valid = self.tokens.values().filter(|other| other.expires > time);
+            check_limit(valid.clone().count() + 1, "tokens", TOKENS_MAX)?;
+            let own = valid.filter(|other| other.user == token.user);
+            check_limit(own.count() + 1, "tokens per user", TOKENS_PER_USER_MAX)?;
+            self.remove_tokens(|other| other.expires <= time, changes);
+            self.tokens.insert(put.id.clone(), token.clone());
+        } else if self.tokens.remove(&put.id).is_none() {
+            return Err(AccessRefusal::UnknownToken { id: put.id.clone() });
+        }
+        changes.token(&put.id, put.token.as_ref());
+        Ok(())
+    }
+
+    pub fn alter_acls(&mut self, alter: &AlterAcls, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
+        let added = alter.create.iter().filter(|acl| !self.acls.contains(acl)).count();
+        check_limit(self.acls.count() + added, "rules", ACLS_MAX)?;
+        for removed in alter.remove.iter().filter_map(|acl| self.acls.remove(acl)) {
+            changes.acl(&removed, false);
+        }
+        for acl in &alter.create {
+            self.acls.insert(acl);
+            changes.acl(acl, true);
+        }
+        Ok(())
+    }
+
+    pub fn set_decoy_key(&mut self, set: &SetDecoyKey, changes: &mut AccessChanges) {
+        changes.decoy_key(self.decoy_key.get_or_insert_with(|| set.0.clone()));
+    }
+
+    fn remove_tokens(&mut self, is_removed: impl Fn(&ApiToken) -> bool, changes: &mut AccessChanges) {
+        self.tokens.extract_if(.., |_, token| is_removed(token)).for_each(|(id, _)| changes.token(&id, None));
+    }
+
+    fn check_not_last_administrator(&self, name: &str) -> Result<(), AccessRefusal> {
+        let is_last = self.user(name).is_some_and(|user| user.administrator)
+            && !self.users().any(|(other, user)| user.administrator && other != name);
+        if is_last { Err(AccessRefusal::LastAdministrator { name: name.to_owned() }) } else { Ok(()) }
+    }
+}
+
+pub(crate) fn check_limit(count: usize, what: &'static str, max: usize) -> Result<(), AccessRefusal> {
+    if count > max { Err(AccessRefusal::TooMany { what, max }) } else { Ok(()) }
+}

@@ -1,0 +1,183 @@
+//! Makes a stopped data shard continue the stopped main shard, for a restore, a recovery or a repair (decision 129).
+//!
+//! Apply never calls this. The caller stores both states as the results of new entries, with which new logs begin.
+//!
+//! Either shard can have lost entries, so both states may change. In `recover`, the main shard is complete and keeps
+//! running, so only the replica changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Range;
+
+use daybook_catalog::Topic;
+use daybook_command::state_machine::EntryId;
+use daybook_command::{Decision, MemberId};
+use daybook_types::{Lsn, NodeId, Offset, PartitionId, PartitionIndex, ShardId, Term, TopicName};
+use serde::Serialize;
+
+use super::spread::topic_decision;
+use crate::apply::{RestoreError, ShardState};
+use crate::partition::AppendContext;
+
+/// Offsets that only one of the two shards had.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Mismatch {
+    pub kind: MismatchKind,
+    pub topic: TopicName,
+    pub partition: PartitionIndex,
+    pub offsets: Range<Offset>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MismatchKind {
+    /// The data shard lacks these records. Their offsets stay unused.
+    Lost,
+    /// The main shard lacks the entries that ordered them, with all other effects of these entries.
+    Kept,
+}
+
+impl ShardState {
+    /// The entry of each data shard that this state has last ordered. Omits abandoned shards.
+    pub fn data_shard_positions(&self) -> BTreeMap<ShardId, Lsn> {
+        self.derived.copy_shard_map().active().map(|(id, _)| (id, self.queue(id).lock().at)).collect()
+    }
+
+    /// Leaves `replica` with all decisions placed and nothing staged. There is no mismatch if it is at its position.
+    /// `uncommitted_term` is the last term of its log, unless all its entries were committed.
+    pub fn align_replica(
+        &mut self,
+        shard: ShardId,
+        replica: &mut Self,
+        uncommitted_term: Option<Term>,
+    ) -> Result<Vec<Mismatch>, RestoreError> {
+        let queue = self.derived.queue(shard).ok_or(RestoreError::Misfit { shard })?;
+        if uncommitted_term.is_some_and(|term| term < queue.lock().term) {
+            // A later leader can have staged other batches under these numbers.
+            replica.derived.staged.lock().batches.restart_at(0);
+        }
+
+        let mismatches = match self.place_pending(shard, replica) {
+            Some(()) => Vec::new(),
+            None => self.align_topics(shard, replica).ok_or(RestoreError::Misfit { shard })?,
+        };
+
+        let progress = queue.lock().progress();
+        replica.counters.placed = progress.decided;
+        replica.derived.staged.lock().batches.restart_at(progress.ordered.0);
+        Ok(mismatches)
+    }
+
+    /// Gives the staged batches of `replica` their offsets, as far as this state has ordered them. Unlike
+    /// [`Self::align_replica`], it removes nothing. The result can be read, but it cannot continue the shard.
+    pub fn place_ordered(&self, shard: ShardId, replica: &mut Self, last_term: Term) {
+        if self.derived.queue(shard).is_some_and(|queue| queue.lock().term <= last_term) {
+            self.place_pending(shard, replica);
+        }
+    }
+
+    /// Makes `node` the only replica of an aligned shard, whose log has reached `last`. Returns the new identity of the
+    /// replica, and the entry at which it must be stored.
+    pub fn adopt_data_shard(&mut self, shard: ShardId, node: NodeId, last: EntryId) -> (MemberId, EntryId) {
+        self.counters.last_incarnation = self.counters.last_incarnation.wrapping_add(1);
+        let member = MemberId { node, incarnation: self.counters.last_incarnation };
+
+        let queue = self.queue(shard);
+        let mut order = queue.lock();
+        order.term = Term(order.term.max(last.term).0 + 1);
+        order.at = order.at.max(last.lsn).next();
+        order.decisions.forget_below(u64::MAX);
+
+        let mut map = self.derived.copy_shard_map();
+        map.adopt(shard, member, order.term);
+        self.derived.set_shard_map(map);
+        (member, EntryId { term: order.term, lsn: order.at })
+    }
+
+    /// Places as many decisions as possible. `None` unless the replica then has exactly the partitions of this state.
+    fn place_pending(&self, shard: ShardId, replica: &mut Self) -> Option<()> {
+        let queue = self.queue(shard);
+        let placed = replica.counters.placed.0;
+        let order = queue.lock();
+        let Range { start, end } = order.decisions.numbers();
+        (start..=end).contains(&placed).then_some(())?;
+
+        for (_, decision) in order.decisions.range(placed..end) {
+            let mut decision = decision.clone();
+            if let Decision::Compact { compacted, .. } = &mut decision {
+                // The replica's files can still have the records of aborted transactions.
+                compacted.done_to = Offset(0);
+            }
+            replica.place(replica.applied, &decision)?;
+        }
+
+        // After an interrupted alignment, only the numbers agree.
+        let end_in = |state: &Self, id| state.partitions.get(id).map(|partition| partition.stored().end);
+        replica.partitions.keys().all(|id| end_in(self, id) == end_in(replica, id)).then_some(())
+    }
+
+    /// Replaces the decisions that one of the shards has lost.
+    fn align_topics(&mut self, shard: ShardId, replica: &mut Self) -> Option<Vec<Mismatch>> {
+        let catalog = self.derived.catalog();
+        let lsn = replica.applied;
+        let own: BTreeSet<_> = self.partitions.keys().copied().filter(|id| self.shard_of(*id) == Some(shard)).collect();
+        let own_in = |topic: &Topic| topic.partition_ids().filter(|id| own.contains(id)).collect::<Vec<_>>();
+
+        let others: Vec<_> = replica.partitions.keys().copied().filter(|id| !own.contains(id)).collect();
+        replica.remove_partitions(others);
+        for topic in replica.derived.catalog().topics().filter(|topic| own_in(topic).is_empty()) {
+            replica.place(lsn, &Decision::Delete(topic.id))?;
+        }
+        replica.place(lsn, &Decision::Defaults(catalog.topic_defaults()))?;
+
+        let mut mismatches = Vec::new();
+        for topic in catalog.topics().filter(|topic| !own_in(topic).is_empty()) {
+            replica.place(lsn, &topic_decision(topic))?;
+            for id in own_in(topic) {
+                let (kind, offsets) = self.align_partition(id, replica)?;
+                mismatches.push(Mismatch { kind, topic: topic.name.clone(), partition: id.index, offsets });
+            }
+        }
+
+        mismatches.retain(|mismatch| !mismatch.offsets.is_empty());
+        Some(mismatches)
+    }
+
+    fn align_partition(&mut self, id: PartitionId, replica: &mut Self) -> Option<(MismatchKind, Range<Offset>)> {
+        let (ordered, placement) = self.partitions.get(&id).and_then(|own| Some((own.stored(), own.placement()?)))?;
+        if !replica.partitions.contains_key(&id) {
+            replica
+                .place(replica.applied, &Decision::Open { partition: id, from: placement.from.max(ordered.start) })?;
+        }
+
+        let leader_epoch = placement.epoch(self.queue(placement.shard).lock().term);
+        let copy = replica.partitions.get_mut(&id)?;
+        let stored = copy.stored();
+        self.partitions
+            .get_mut(&id)?
+            .align(copy, AppendContext { leader_epoch, time: self.clock, log_append_time: false });
+
+        // A replica begins at `from` without any trim.
+        let start = if stored.start > placement.from { stored.start.max(ordered.start) } else { ordered.start };
+        for state in [self, replica] {
+            state.changed.append(id);
+            state.advance_start(state.applied.next(), id, Some(start)).ok()?;
+        }
+
+        Some(match stored.end < ordered.end {
+            true => (MismatchKind::Lost, stored.end.max(start)..ordered.end),
+            false => (MismatchKind::Kept, ordered.end.max(start)..stored.end),
+        })
+    }
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, topic, partition, offsets } = self;
+        let outcome = match kind {
+            MismatchKind::Lost => "lost",
+            MismatchKind::Kept => "kept, although other writes of that time are lost",
+        };
+        write!(f, "{outcome}: topic {topic} partition {partition}, offsets {} to {}", offsets.start, offsets.end.0 - 1)
+    }
+}

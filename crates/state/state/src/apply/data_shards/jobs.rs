@@ -1,0 +1,34 @@
+//! Applies the commands about jobs and about the health of data shards (decisions 153 and 154).
+
+use daybook_command::{ExtendJob, StopJob};
+use daybook_types::{RulesVersion, ShardId, TimestampMs};
+
+use crate::apply::ShardState;
+
+impl ShardState {
+    /// Whether the rules in force record jobs, and the shards that are down.
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.rules() >= RulesVersion::CLUSTER_OPERATIONS
+    }
+
+    pub(crate) fn extend_job(&mut self, time: TimestampMs, extend: ExtendJob) {
+        let mut map = self.derived.copy_shard_map();
+        map.jobs.extend(extend, time);
+        self.derived.set_shard_map(map);
+    }
+
+    pub(crate) fn stop_job(&mut self, time: TimestampMs, stop: StopJob) -> bool {
+        let mut map = self.derived.copy_shard_map();
+        let was_running = map.stop_job(stop, time, &mut self.counters.last_incarnation);
+        self.derived.set_shard_map(map);
+        was_running
+    }
+
+    pub(crate) fn set_down_shards(&mut self, shards: &[ShardId]) {
+        if self.has_jobs() {
+            let mut map = self.derived.copy_shard_map();
+            map.down = shards.iter().copied().filter(|shard| map.find(*shard).is_ok()).collect();
+            self.derived.set_shard_map(map);
+        }
+    }
+}

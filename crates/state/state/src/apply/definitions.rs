@@ -1,0 +1,245 @@
+//! Applies changes to definitions, and to what is stored for them elsewhere. The changes are made on a copy, so a refused
+//! command changes nothing and wakes no watcher.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use daybook_command::state_machine::EntryId;
+use daybook_command::{
+    ChangeDefinitions, DefinitionChange, DefinitionId, DefinitionKind, DefinitionRefusal, InitProducer, ReserveValues,
+    ReservedValues, SOURCE_TRANSACTION_PREFIX, SequenceRefusal,
+};
+use daybook_types::{Lsn, RulesVersion, TimestampMs, TransactionalId};
+
+use crate::apply::Metadata;
+use crate::apply::state::ShardState;
+use crate::definition::{Definition, Definitions, PUBLIC_SCHEMA, SequencesOfDefinition};
+
+/// The result of changes that were checked.
+pub(crate) struct DefinitionsAfter {
+    pub definitions: Definitions,
+    /// In the order of the changes. For a source or a sink that has moved, with its new name.
+    freed: Vec<(String, Option<String>)>,
+    sequences: BTreeMap<DefinitionId, SequencesOfDefinition>,
+}
+
+impl ShardState {
+    /// Pauses all sources and sinks until a statement resumes them. A promotion calls this when it begins its timeline.
+    pub fn pause_connectors(&mut self) {
+        let before = self.definitions();
+        let mut after = Definitions::clone(&before);
+        for connector in before.all().filter(|definition| is_connector(definition)) {
+            let mut paused = Definition::clone(connector);
+            paused.pause_for_promotion();
+            after.restore(paused);
+        }
+        self.publish_definitions(after);
+    }
+
+    /// Returns the names that the change has freed.
+    pub(crate) fn change_definition(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        change: DefinitionChange,
+    ) -> Result<Vec<String>, DefinitionRefusal> {
+        let after = self.definitions_after(at, time, &ChangeDefinitions { expected: vec![], changes: vec![change] })?;
+        let freed = after.freed.iter().map(|(name, _)| name.clone()).collect();
+        self.store_definitions(at, time, after);
+        Ok(freed)
+    }
+
+    pub(crate) fn change_all_definitions(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        all: &ChangeDefinitions,
+    ) -> Result<(), DefinitionRefusal> {
+        let after = self.definitions_after(at, time, all)?;
+        self.store_definitions(at, time, after);
+        Ok(())
+    }
+
+    pub(crate) fn definitions_after(
+        &self,
+        at: EntryId,
+        time: TimestampMs,
+        all: &ChangeDefinitions,
+    ) -> Result<DefinitionsAfter, DefinitionRefusal> {
+        self.check_expected(all)?;
+
+        let before = self.definitions();
+        let definitions = Definitions::clone(&before);
+        let mut after = DefinitionsAfter { definitions, freed: Vec::new(), sequences: BTreeMap::new() };
+        for change in &all.changes {
+            self.check_allowed(change)?;
+            self.add_change(&mut after, change, at.lsn, time)?;
+        }
+
+        let renames = all.changes.iter().filter(|change| matches!(change, DefinitionChange::Rename { .. }));
+        renames.clone().try_for_each(|rename| after.definitions.check_vacated(rename.name()))?;
+        if renames.count() > 0 && all.changes.iter().any(|change| matches!(change, DefinitionChange::Move { .. })) {
+            after.definitions.check_no_cycle()?;
+        }
+
+        if self.has_ids() {
+            note_former_names(&before, &mut after.definitions, at.lsn);
+        } else {
+            after.definitions.keep_initial_format();
+        }
+        Ok(after)
+    }
+
+    pub(crate) fn check_expected(&self, all: &ChangeDefinitions) -> Result<(), DefinitionRefusal> {
+        let current = self.definitions();
+        for (name, altered) in &all.expected {
+            if current.get(name).is_none_or(|found| found.altered != *altered) {
+                return Err(DefinitionRefusal::Changed { name: name.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn reserve_values(&mut self, reserve: &ReserveValues) -> Result<ReservedValues, SequenceRefusal> {
+        if !self.has_ids() {
+            return Err(DefinitionRefusal::NeedsUpgrade.into());
+        }
+        let definitions = self.definitions();
+        let definition = definitions.by_id(reserve.definition).ok_or(SequenceRefusal::UnknownDefinition)?;
+
+        let mut all = self.derived.sequences.write();
+        let mut sequences = all.of(definition.id);
+        let (reserved, last) = reserve.after(sequences.get(&reserve.column))?;
+        sequences.set(&definition.name, &reserve.column, Some(last))?;
+        all.put(definition.id, sequences);
+        Ok(reserved)
+    }
+
+    pub(crate) fn definitions(&self) -> Arc<Definitions> {
+        Arc::clone(&self.derived.definitions.borrow())
+    }
+
+    /// Whether the rules have the ids, owners, roles and sequences of decision 168.
+    pub(crate) fn has_ids(&self) -> bool {
+        self.rules() >= RulesVersion::CLUSTER_OPERATIONS
+    }
+
+    pub(crate) fn publish_definitions(&mut self, after: Definitions) {
+        let before = self.definitions();
+        self.changed.definitions.extend(before.differences(&after).cloned());
+        self.changed.has_definition_values |=
+            before.public_schema() != after.public_schema() || before.former_names() != after.former_names();
+
+        let mut sequences = self.derived.sequences.write();
+        let changed = before.differences(&after).filter_map(|name| before.get(name));
+        changed.filter(|former| after.by_id(former.id).is_none()).for_each(|dropped| sequences.forget(dropped.id));
+        drop(sequences);
+
+        self.derived.definitions.send_modify(|definitions| {
+            self.derived.note_change(Metadata::Definitions);
+            *definitions = Arc::new(after);
+        });
+    }
+
+    fn check_allowed(&self, change: &DefinitionChange) -> Result<(), DefinitionRefusal> {
+        if !self.has_ids() {
+            return if change.needs_upgrade() { Err(DefinitionRefusal::NeedsUpgrade) } else { Ok(()) };
+        }
+
+        let new_name = match change {
+            DefinitionChange::Create(create) => &create.name,
+            DefinitionChange::Rename { to, .. } => to,
+            _ => "",
+        };
+        if new_name == PUBLIC_SCHEMA {
+            return Err(DefinitionRefusal::Exists { kind: DefinitionKind::Schema, name: new_name.to_owned() });
+        }
+
+        let access = self.derived.access();
+        let unknown = change.required_roles().iter().find(|role| !access.knows(role));
+        unknown.map_or(Ok(()), |role| Err(DefinitionRefusal::UnknownRole { name: role.clone() }))
+    }
+
+    fn add_change(
+        &self,
+        after: &mut DefinitionsAfter,
+        change: &DefinitionChange,
+        lsn: Lsn,
+        time: TimestampMs,
+    ) -> Result<(), DefinitionRefusal> {
+        let freed = after.definitions.change(change, lsn, time)?;
+        match change {
+            DefinitionChange::Move { name, to } => {
+                if after.definitions.get(to).is_some_and(is_connector) {
+                    after.freed.push((name.clone(), Some(to.clone())));
+                }
+            }
+            DefinitionChange::SetSequence { name, column, value } => {
+                if let Some(id) = after.definitions.get(name).map(|found| found.id) {
+                    let stored = || self.derived.sequences.read().of(id);
+                    after.sequences.entry(id).or_insert_with(stored).set(name, column, *value)?;
+                }
+            }
+            DefinitionChange::Drop(_) => {
+                // A definition that this entry creates later can get the same id.
+                after.sequences.retain(|id, _| after.definitions.by_id(*id).is_some());
+                after.freed.extend(freed.into_iter().map(|name| (name, None)));
+            }
+            _ => after.freed.extend(freed.into_iter().map(|name| (name, None))),
+        }
+        Ok(())
+    }
+
+    fn store_definitions(&mut self, at: EntryId, time: TimestampMs, after: DefinitionsAfter) {
+        // First, so that a reader who sees a new name also finds its progress.
+        for (name, to) in &after.freed {
+            match to {
+                Some(to) => self.move_connector(at, time, name, to),
+                None => self.forget_connector(name),
+            }
+        }
+        for (id, sequences) in after.sequences {
+            self.derived.sequences.write().put(id, sequences);
+        }
+        self.publish_definitions(after.definitions);
+    }
+
+    fn forget_connector(&mut self, name: &str) {
+        let catalog = self.derived.catalog();
+        self.derived.sources.write().forget(name, move |topic| catalog.topic(topic).is_some());
+        self.derived.sinks.write().forget(name);
+        self.pass_mirrored_topics(name, None);
+    }
+
+    fn move_connector(&mut self, at: EntryId, time: TimestampMs, name: &str, to: &str) {
+        self.derived.sources.write().rename(name, to, at.lsn);
+        self.derived.sinks.write().rename(name, to);
+        self.pass_mirrored_topics(name, Some(to));
+
+        // The source continues under another transactional id, so it would never end a transaction of the former one.
+        let transactional_id = TransactionalId::new(&format!("{SOURCE_TRANSACTION_PREFIX}{name}"));
+        if self.derived.transactions.read().get(&transactional_id).is_some() {
+            let fenced =
+                self.init_producer(at, time, &InitProducer { transactional_id, timeout_ms: i32::MAX, expected: None });
+            assert!(fenced.is_ok(), "a known transactional id accepts a new producer");
+        }
+    }
+}
+
+fn note_former_names(before: &Definitions, after: &mut Definitions, lsn: Lsn) {
+    let has_changed = |name: &&String| {
+        let [old, new] =
+            [before, &*after].map(|all| all.get(name).filter(|found| is_connector(found)).map(|found| found.id));
+        old != new && (old.is_some() || new.is_some_and(|id| id.created != lsn))
+    };
+    for name in Vec::from_iter(before.differences(after).filter(has_changed).cloned()) {
+        after.note_former_name(&name, lsn);
+    }
+}
+
+fn is_connector(definition: &Arc<Definition>) -> bool {
+    matches!(definition.kind, DefinitionKind::Source | DefinitionKind::Sink)
+}
+
+#[cfg(test)]
+mod tests;

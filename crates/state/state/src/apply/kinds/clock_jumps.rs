@@ -1,0 +1,40 @@
+//! Stores the periods after jumps of the clock.
+
+use std::hash::Hash;
+use std::sync::Arc;
+
+use daybook_command::state_machine::CheckpointContent;
+use daybook_kv::Store;
+
+use crate::apply::RestoreError;
+use crate::apply::clock_jumps::ClockJumps;
+use crate::apply::digest::KindHasher;
+use crate::apply::kind::Kind;
+use crate::apply::state::ShardState;
+use crate::apply::stored::{get_meta, put_meta};
+
+const KEY: &str = "clock jumps";
+
+pub(super) struct ClockJumpsKind;
+
+impl Kind for ClockJumpsKind {
+    fn name(&self) -> &'static str {
+        KEY
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        *state.derived.clock_jumps.write() = get_meta(kv, KEY, ClockJumps::decode)?.unwrap_or_default();
+        Ok(())
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let jumps = state.derived.clock_jumps.read();
+        if !jumps.is_empty() {
+            content.ops.push(put_meta(KEY, jumps.encode()));
+        }
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
+        state.derived.clock_jumps.read().encode().hash(out);
+    }
+}

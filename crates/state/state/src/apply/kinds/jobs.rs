@@ -1,0 +1,65 @@
+//! In the main shard: the data shards that are down, the jobs, and the replicas of standbys. Members of release 0.1 do
+//! not know this value, so it is stored only under newer rules.
+
+use std::hash::Hash;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_command::state_machine::CheckpointContent;
+use daybook_kv::Store;
+use daybook_types::codec::{DecodeError, Reader};
+
+use crate::apply::RestoreError;
+use crate::apply::digest::KindHasher;
+use crate::apply::kind::Kind;
+use crate::apply::state::ShardState;
+use crate::apply::stored::{get_meta, put_meta};
+
+const KEY: &str = "jobs";
+const FORMAT_VERSION: u8 = 1;
+
+pub(super) struct JobsKind;
+
+impl Kind for JobsKind {
+    fn name(&self) -> &'static str {
+        "jobs"
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        get_meta(kv, KEY, |value| daybook_types::codec::decode(value, FORMAT_VERSION, |from| read(state, from)))
+            .map(drop)
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let is_stored = state.has_jobs() && state.derived.has_data_shards();
+        content.ops.extend(is_stored.then(|| put_meta(KEY, encode(state))));
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
+        encode(state).hash(out);
+    }
+}
+
+fn encode(state: &ShardState) -> Bytes {
+    let map = state.derived.shard_map.borrow();
+    daybook_types::codec::encode(FORMAT_VERSION, |out| {
+        out.put(&map.down);
+        out.put(&map.jobs);
+        map.shards.values().for_each(|info| out.put(&info.standbys));
+    })
+}
+
+fn read(state: &ShardState, from: &mut Reader) -> Result<(), DecodeError> {
+    let mut map = state.derived.copy_shard_map();
+    map.down = from.get()?;
+    map.jobs = from.get()?;
+    for info in map.shards.values_mut() {
+        info.standbys = from.get()?;
+    }
+
+    if map.jobs.running_moves().any(|(_, running)| !map.shards.contains_key(&running.shard)) {
+        return Err(DecodeError::Malformed);
+    }
+    state.derived.set_shard_map(map);
+    Ok(())
+}

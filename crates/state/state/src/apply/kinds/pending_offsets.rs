@@ -1,0 +1,41 @@
+//! Offsets that open transactions will commit, by group, partition and producer.
+
+use bytes::Bytes;
+use daybook_kv::Space;
+use daybook_types::ProducerId;
+use daybook_types::codec::DecodeError;
+
+use crate::apply::kind::MapKind;
+use crate::apply::state::ShardState;
+use crate::apply::stored::GroupPartition;
+use crate::consumer_group::{decode_pending, encode_pending};
+
+pub(super) struct PendingOffsetsKind;
+
+impl MapKind for PendingOffsetsKind {
+    const NAME: &'static str = "pending offsets";
+    const SPACE: Space = Space::PendingOffsets;
+    type Key = (GroupPartition, ProducerId);
+
+    fn restore_value(state: &mut ShardState, key: Self::Key, value: Bytes) -> Result<(), DecodeError> {
+        let (GroupPartition(group, partition), producer) = key;
+        state.derived.groups.write().restore_pending(group, partition, producer, decode_pending(value)?);
+        Ok(())
+    }
+
+    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
+        let changes = state.derived.groups.write().take_pending_changes().into_iter();
+        changes
+            .map(|change| {
+                let key = (GroupPartition(change.group, change.partition), change.producer);
+                (key, change.offset.as_ref().map(encode_pending))
+            })
+            .collect()
+    }
+
+    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
+        for (group, partition, producer, pending) in state.derived.groups.read().pending() {
+            visit((GroupPartition(group.clone(), partition), producer), encode_pending(pending));
+        }
+    }
+}

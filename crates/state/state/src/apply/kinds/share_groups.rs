@@ -1,0 +1,44 @@
+//! The delivery state of share groups, by group and partition.
+
+use bytes::Bytes;
+use daybook_kv::Space;
+use daybook_types::codec::DecodeError;
+
+use crate::apply::kind::MapKind;
+use crate::apply::state::ShardState;
+use crate::apply::stored::GroupPartition;
+use crate::consumer_group::{decode_share_partition, encode_share_partition};
+
+pub(super) struct ShareGroupsKind;
+
+impl MapKind for ShareGroupsKind {
+    const NAME: &'static str = "share groups";
+    const SPACE: Space = Space::ShareGroups;
+    type Key = GroupPartition;
+
+    fn restore_value(
+        state: &mut ShardState,
+        GroupPartition(group, partition): Self::Key,
+        value: Bytes,
+    ) -> Result<(), DecodeError> {
+        state.derived.share_groups.write().restore(group, partition, decode_share_partition(value)?);
+        Ok(())
+    }
+
+    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
+        let changes = state.derived.share_groups.write().take_changes().into_iter();
+        changes
+            .map(|change| {
+                (GroupPartition(change.group, change.partition), change.state.as_ref().map(encode_share_partition))
+            })
+            .collect()
+    }
+
+    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
+        for (group, partitions) in state.derived.share_groups.read().groups() {
+            for (partition, value) in partitions {
+                visit(GroupPartition(group.clone(), *partition), encode_share_partition(value));
+            }
+        }
+    }
+}

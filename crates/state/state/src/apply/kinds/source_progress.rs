@@ -1,0 +1,33 @@
+//! The progress of sources, by name.
+
+use bytes::Bytes;
+use daybook_kv::Space;
+use daybook_types::codec::DecodeError;
+
+use crate::apply::kind::MapKind;
+use crate::apply::state::ShardState;
+use crate::definition::Progress;
+
+pub(super) struct SourceProgressKind;
+
+impl MapKind for SourceProgressKind {
+    const NAME: &'static str = "source progress";
+    const SPACE: Space = Space::Sources;
+    type Key = String;
+
+    fn restore_value(state: &mut ShardState, name: Self::Key, value: Bytes) -> Result<(), DecodeError> {
+        state.derived.sources.write().restore(name, Progress::decode(value)?);
+        Ok(())
+    }
+
+    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
+        let changes = state.derived.sources.write().take_changes().into_iter();
+        changes.map(|(name, progress)| (name, progress.as_ref().map(Progress::encode))).collect()
+    }
+
+    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
+        for (name, progress) in state.derived.sources.read().all() {
+            visit(name.to_owned(), progress.encode());
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The stream index. Most of it stays in the index store; `daybook-state` defines its keys and values.
+
+use std::hash::Hash;
+use std::sync::Arc;
+
+use daybook_command::state_machine::CheckpointContent;
+use daybook_kv::Store;
+
+use crate::apply::RestoreError;
+use crate::apply::digest::KindHasher;
+use crate::apply::kind::Kind;
+use crate::apply::state::ShardState;
+use crate::event_stream::EventStreams;
+
+pub(super) struct StreamsKind;
+
+impl Kind for StreamsKind {
+    fn name(&self) -> &'static str {
+        "streams"
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        state.streams = EventStreams::restore(kv)?;
+        let shared = Arc::get_mut(&mut state.derived).expect("the state has no readers until it is restored");
+        shared.streams = Arc::clone(state.streams.index());
+        Ok(())
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let frozen = state.streams.freeze();
+        let mut written = frozen.clone();
+        content.deferred_ops.push(Box::new(move |kv| written.ops(kv)));
+        content.on_published.push(Box::new(move || frozen.release_memory()));
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
+        state.streams.digest().hash(out);
+    }
+}

@@ -1,0 +1,78 @@
+//! Which member runs the sink, the changelog or the watermark of a definition (decision 216).
+//!
+//! Invariants:
+//! - the number of a definition's lease never decreases, so a lease that has ended never returns;
+//! - no command under a lease is applied after that lease has ended.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use daybook_command::{DefinitionId, LeaseId, TakeLease};
+use daybook_types::codec::Codec;
+use daybook_types::{NodeId, NodeRole, TimestampMs};
+
+use crate::apply::DerivedState;
+use crate::apply::state::ShardState;
+use crate::definition::StoredLease;
+
+const FORMAT_VERSION: u8 = 1;
+
+#[derive(Debug, Default, Codec)]
+#[codec(version = FORMAT_VERSION)]
+pub(crate) struct Leases(BTreeMap<DefinitionId, StoredLease>);
+
+impl Leases {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl DerivedState {
+    /// The last lease that was taken for each definition. Those of dropped definitions stay until another is taken.
+    pub fn leases(&self) -> BTreeMap<DefinitionId, StoredLease> {
+        self.leases.read().0.clone()
+    }
+}
+
+impl ShardState {
+    pub(crate) fn take_lease(&mut self, time: TimestampMs, take: &TakeLease) -> bool {
+        let TakeLease { replaces, holder, unused_ms } = *take;
+        if !self.is_latest(replaces) || !self.may_hold_leases(holder) {
+            return false;
+        }
+
+        let definitions = self.definitions();
+        let leases = &mut self.derived.leases.write().0;
+        if leases.get(&replaces.definition).is_some_and(|lease| !lease.is_unused_for(unused_ms, time)) {
+            return false;
+        }
+
+        leases.retain(|id, _| definitions.by_id(*id).is_some());
+        leases.insert(replaces.definition, StoredLease { number: replaces.number + 1, holder, renewed_at: time });
+        true
+    }
+
+    /// Renews a lease. Returns false instead if the lease has ended.
+    pub(crate) fn renew_lease(&mut self, time: TimestampMs, id: LeaseId) -> bool {
+        let holder = self.derived.leases.read().0.get(&id.definition).map(|lease| lease.holder);
+        let is_held = self.is_latest(id) && holder.is_none_or(|holder| self.may_hold_leases(holder));
+
+        if is_held && let Some(lease) = self.derived.leases.write().0.get_mut(&id.definition) {
+            lease.renewed_at = time;
+        }
+        is_held
+    }
+
+    fn is_latest(&self, id: LeaseId) -> bool {
+        let number = self.derived.leases.read().0.get(&id.definition).map_or(0, |lease| lease.number);
+        let altered = self.definitions().by_id(id.definition).map(|found| found.altered);
+        self.has_ids() && number == id.number && altered == Some(id.altered)
+    }
+
+    fn may_hold_leases(&self, node: NodeId) -> bool {
+        let members = self.derived.members();
+        members.is_empty() || (members.get(node).is_some() && members.roles().role(node) != NodeRole::Standby)
+    }
+}

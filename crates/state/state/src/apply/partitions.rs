@@ -1,0 +1,192 @@
+//! Appends to partitions, trims and compacts them, and creates and removes them.
+
+use std::sync::Arc;
+
+use daybook_catalog::Topic;
+use daybook_command::state_machine::EntryId;
+use daybook_command::{
+    AppendBatch, AppendRefusal, Appended, CompactedTo, CompactionBounds, CompactionRefusal, TrimPartition, TrimRefusal,
+};
+use daybook_kv::KvError;
+use daybook_types::{Lsn, Offset, PartitionId, TimestampMs};
+
+use crate::apply::events::{circumstances, facts_of, too_long_key};
+use crate::apply::state::{Removed, ShardState};
+use crate::event_stream::{BatchToIndex, STREAM_KEY_BYTES_MAX};
+use crate::partition::Partition;
+
+impl ShardState {
+    pub(crate) fn append(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        append: &AppendBatch,
+    ) -> Result<Result<Appended, AppendRefusal>, KvError> {
+        let id = append.partition;
+        let unknown = AppendRefusal::UnknownPartition { partition: id };
+        let Some(topic) = self.derived.catalog.read().topic_by_id(id.topic).map(Arc::clone) else {
+            return Ok(Err(unknown));
+        };
+        let Some(partition) = self.partitions.get_mut(&id) else { return Ok(Err(unknown)) };
+        if topic.settings.internal {
+            return Ok(Err(AppendRefusal::InternalTopic { name: topic.name.clone() }));
+        }
+
+        let circumstances = circumstances(at, time, &topic);
+        if !topic.settings.streams {
+            let appended = partition.append(&append.batch, circumstances).map(|(appended, count)| {
+                if count > 0 {
+                    self.changed.append(id);
+                    partition.log().wake();
+                }
+                appended
+            });
+            return Ok(appended);
+        }
+
+        match partition.repeated(&append.batch) {
+            Ok(None) => {}
+            Ok(Some(answer)) => return Ok(Ok(answer)),
+            Err(refusal) => return Ok(Err(refusal)),
+        }
+        let Ok(facts) = facts_of(&append.batch) else {
+            return Ok(Err(AppendRefusal::DamagedBatch));
+        };
+
+        if let Some(bytes) = too_long_key(&facts) {
+            return Ok(Err(AppendRefusal::KeyTooLong { bytes, max: STREAM_KEY_BYTES_MAX }));
+        }
+        if let Err(refusal) = self.streams.check_expectations(id.topic, &facts)? {
+            return Ok(Err(refusal));
+        }
+
+        match partition.append(&append.batch, circumstances) {
+            Ok((appended, _)) => {
+                self.changed.append(id);
+
+                // While the index is being built, new records are indexed after the earlier ones.
+                if self.streams.pending(id.topic, id.index).is_none() {
+                    let base = appended.base_offset;
+                    self.streams.index_batches(&[BatchToIndex {
+                        topic: id.topic,
+                        partition: id.index,
+                        base,
+                        facts: &facts,
+                    }])?;
+                }
+                partition.log().wake();
+                Ok(Ok(appended))
+            }
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    }
+
+    pub(crate) fn trim(&mut self, lsn: Lsn, trim: &TrimPartition) -> Result<Offset, TrimRefusal> {
+        let id = trim.partition;
+        let (Some(topic), true) =
+            (self.derived.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.contains_key(&id))
+        else {
+            return Err(TrimRefusal::UnknownPartition { partition: id });
+        };
+        if !topic.settings.cleanup_delete {
+            return Err(TrimRefusal::Policy { partition: id });
+        }
+
+        self.advance_start(lsn, id, trim.to)
+    }
+
+    /// Trims a partition, whatever the policy of its topic.
+    pub(crate) fn advance_start(
+        &mut self,
+        lsn: Lsn,
+        id: PartitionId,
+        to: Option<Offset>,
+    ) -> Result<Offset, TrimRefusal> {
+        let partition = self.partitions.get_mut(&id).ok_or(TrimRefusal::UnknownPartition { partition: id })?;
+        self.changed.partitions.insert(id);
+
+        // Locked first, so that a reader who has missed records also sees their removal.
+        let mut removals = self.derived.removals.write();
+        let before = partition.stored().start;
+        let start = partition.trim(to)?;
+        if start > before {
+            removals.of(id.topic).trimmed = lsn;
+        }
+
+        self.derived.note_trim();
+        Ok(start)
+    }
+
+    pub(crate) fn compact(
+        &mut self,
+        lsn: Lsn,
+        time: TimestampMs,
+        compacted: &CompactedTo,
+    ) -> Result<CompactionBounds, CompactionRefusal> {
+        let id = compacted.partition;
+        let (Some(topic), Some(partition)) =
+            (self.derived.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.get(&id))
+        else {
+            return Err(CompactionRefusal::UnknownPartition { partition: id });
+        };
+        // A data shard would remove tombstones whose older values remain in the main shard.
+        if !topic.settings.is_compacted() || partition.has_unspread_records() {
+            return Err(CompactionRefusal::Policy { partition: id });
+        }
+
+        self.advance_compaction(lsn, time, compacted, topic.settings.delete_retention_ms)
+    }
+
+    pub(crate) fn advance_compaction(
+        &mut self,
+        lsn: Lsn,
+        time: TimestampMs,
+        compacted: &CompactedTo,
+        grace_ms: i64,
+    ) -> Result<CompactionBounds, CompactionRefusal> {
+        let id = compacted.partition;
+        let partition = self.partitions.get_mut(&id).ok_or(CompactionRefusal::UnknownPartition { partition: id })?;
+        self.changed.partitions.insert(id);
+
+        let bounds = partition.compact(compacted, time, grace_ms)?;
+        self.derived.removals.write().of(id.topic).compacted = lsn;
+        Ok(bounds)
+    }
+
+    pub(crate) fn create_partitions(&mut self, ids: impl Iterator<Item = PartitionId>) {
+        let mut logs = self.derived.logs.write();
+        for id in ids {
+            let partition = Partition::create(id);
+            logs.insert(id, Arc::clone(partition.log()));
+            self.partitions.insert(id, Box::new(partition));
+            self.changed.append(id);
+        }
+    }
+
+    pub(crate) fn delete_partitions(&mut self, topic: &Topic) {
+        self.remove_partitions(topic.partition_ids());
+
+        self.streams.drop_topic(topic.id);
+        self.derived.removals.write().forget(topic.id);
+        self.derived.groups.write().forget_topic(topic.id);
+        self.derived.share_groups.write().forget_topic(topic.id);
+    }
+
+    pub(crate) fn remove_partitions(&mut self, ids: impl IntoIterator<Item = PartitionId>) {
+        let mut logs = self.derived.logs.write();
+        for id in ids {
+            logs.remove(&id);
+            self.changed.partitions.remove(&id);
+            self.changed.recent_keys.extend(self.recent_keys.remove(&id).map(|_| id));
+            self.derived.steps.write().forget(id);
+            if let Some(partition) = self.partitions.remove(&id) {
+                partition.close();
+                let producers = partition.producers().into_iter().map(|(id, _)| id).collect();
+                let aborted =
+                    partition.log().look(|tail| tail.aborted.iter().map(|aborted| aborted.last_offset).collect());
+                let was_spread = partition.placement().is_some();
+                self.changed.removed.insert(id, Removed { producers, aborted, was_spread });
+            }
+        }
+    }
+}

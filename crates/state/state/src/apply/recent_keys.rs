@@ -1,0 +1,71 @@
+//! The hashes of the keys that the latest SQL transactions wrote to a partition. With them, apply accepts concurrent
+//! transactions with different keys without reading records.
+
+use std::collections::VecDeque;
+
+use daybook_types::codec::Codec;
+use daybook_types::{Offset, RulesVersion};
+
+/// Enough for the transactions that are in flight at one time. It is a rule of apply.
+const HASHES_MAX: usize = 1024;
+const FORMAT_VERSION: u8 = 1;
+
+/// Includes the key of every record that became visible from `start` up to `end`.
+///
+/// From `RulesVersion::CLUSTER_OPERATIONS` on, it also includes the keys of all SQL transactions that end after the first item.
+#[derive(Debug, Default, Codec)]
+#[codec(version = FORMAT_VERSION)]
+pub(crate) struct RecentKeys {
+    start: Offset,
+    end: Offset,
+    /// Each with the end of the partition after its transaction, ascending by that.
+    hashes: VecDeque<(Offset, u32)>,
+}
+
+impl RecentKeys {
+    /// Returns key hashes that include those of all records from `start` up to the partition's `end`. `None` if some
+    /// are unknown.
+    pub fn between(&self, start: Offset, end: Offset) -> Option<impl Iterator<Item = u32>> {
+        (end == self.end && (self.start..=end).contains(&start)).then(|| self.after(start))
+    }
+
+    /// Returns key hashes that include those of all SQL transactions that have ended after `start`. `None` if some are
+    /// unknown.
+    pub fn of_sql_after(&self, start: Offset) -> Option<impl Iterator<Item = u32>> {
+        self.hashes.front().is_none_or(|(first, _)| *first <= start).then(|| self.after(start))
+    }
+
+    /// Adds a transaction that has appended its records, or its marker, from `start` up to `end`.
+    pub fn push(&mut self, start: Offset, end: Offset, hashes: &[u32], rules: RulesVersion) {
+        let keeps_all_commits = rules >= RulesVersion::CLUSTER_OPERATIONS;
+        if hashes.is_empty() || hashes.len() > HASHES_MAX {
+            if keeps_all_commits {
+                // The item only marks where the known keys begin.
+                *self = Self { start: end, end, hashes: [(end, 0)].into() };
+            }
+            return;
+        }
+        if start != self.end {
+            let hashes = if keeps_all_commits { std::mem::take(&mut self.hashes) } else { VecDeque::new() };
+            *self = Self { start, end, hashes };
+        }
+
+        self.end = end;
+        self.hashes.extend(hashes.iter().map(|hash| (end, *hash)));
+        let excess = self.hashes.len().saturating_sub(HASHES_MAX);
+        self.start = self.hashes.drain(..excess).next_back().map_or(self.start, |(offset, _)| offset.max(self.start));
+    }
+
+    /// Passes the records of an open transaction, which become visible only with its marker. Returns whether it has changed.
+    pub fn pass_uncommitted(&mut self, start: Offset, end: Offset) -> bool {
+        let is_next = self.end == start;
+        if is_next {
+            self.end = end;
+        }
+        is_next
+    }
+
+    fn after(&self, start: Offset) -> impl Iterator<Item = u32> {
+        self.hashes.iter().rev().take_while(move |(offset, _)| *offset > start).map(|(_, hash)| *hash)
+    }
+}

@@ -1,0 +1,53 @@
+//! Where each partition ended when schemas were registered (decision 91).
+//!
+//! Tables use this to recognize a record that is older than its schema, no matter when they read it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use daybook_command::DefinitionKind;
+use daybook_types::{Lsn, Offset, PartitionId};
+
+use crate::apply::derived::DerivedState;
+use crate::apply::state::ShardState;
+
+#[derive(Debug, Default)]
+pub(crate) struct SchemaMarks {
+    /// Ascending in both parts. A registration adds nothing to a partition that has not grown.
+    pub ends: BTreeMap<PartitionId, Vec<(Lsn, Offset)>>,
+    pub changed: BTreeSet<PartitionId>,
+    /// An entry is marked once, however many schemas it has.
+    marked: Option<Lsn>,
+}
+
+impl ShardState {
+    /// Records where each partition ends now. Must be called before readers can see a schema of this entry.
+    pub(crate) fn mark_registration(&self, lsn: Lsn) {
+        // A table accepts all registrations that are older than itself.
+        let has_tables = self.derived.definitions.borrow().of_kind(DefinitionKind::Table).next().is_some();
+        let mut marks = self.derived.schema_marks.write();
+        let SchemaMarks { ends, changed, marked } = &mut *marks;
+        if !has_tables || marked.replace(lsn) == Some(lsn) {
+            return;
+        }
+
+        changed.extend(ends.extract_if(.., |id, _| !self.partitions.contains_key(id)).map(|(id, _)| id));
+        for (id, partition) in &self.partitions {
+            let (start, end) = partition.log().look(|tail| (tail.start, tail.end));
+            if end > ends.get(id).and_then(|marks| marks.last()).map_or(Offset(0), |(_, end)| *end) {
+                let marks = ends.entry(*id).or_default();
+                marks.retain(|(_, end)| *end > start);
+                marks.push((lsn, end));
+                changed.insert(*id);
+            }
+        }
+    }
+}
+
+impl DerivedState {
+    /// Returns the offset below which the retained records were written before the schemas of the entry `lsn` were registered.
+    pub fn end_at_registration(&self, partition: PartitionId, lsn: Lsn) -> Offset {
+        let all = self.schema_marks.read();
+        let mut marks = all.ends.get(&partition).into_iter().flatten();
+        marks.rfind(|(marked, _)| *marked <= lsn).map_or(Offset(0), |(_, end)| *end)
+    }
+}

@@ -1,0 +1,54 @@
+//! Sinks: their progress, and the records of those that write to a topic.
+
+use daybook_command::state_machine::EntryId;
+use daybook_command::{DefinitionKind, SinkRefusal, UpdateSink};
+use daybook_kv::KvError;
+use daybook_types::TimestampMs;
+
+use crate::apply::state::ShardState;
+
+impl ShardState {
+    pub(crate) fn update_sink(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        update: &UpdateSink,
+    ) -> Result<Result<u64, SinkRefusal>, KvError> {
+        let checked = self.check_sink(update);
+        let answer = checked.and_then(|()| self.derived.sinks.write().update(&update.sink, at.lsn, &update.change));
+
+        for append in update.batches().iter().filter(|_| answer.is_ok()) {
+            // A batch built by the server has no producer sequence, so it is never refused.
+            if let Err(refusal) = self.append(at, time, append)? {
+                tracing::error!(sink = update.sink, %refusal, "a sink's records were refused");
+            }
+        }
+        Ok(answer)
+    }
+
+    fn check_sink(&self, update: &UpdateSink) -> Result<(), SinkRefusal> {
+        let found = self.derived.definitions.borrow().get(&update.sink).map(|found| (found.kind, found.created));
+        if found != Some((DefinitionKind::Sink, update.created)) {
+            return Err(SinkRefusal::UnknownSink);
+        }
+
+        let catalog = self.derived.catalog();
+        for partition in update.batches().iter().map(|append| append.partition) {
+            self.check_writer([partition], None)?;
+            let topic = catalog.topic_by_id(partition.topic).filter(|_| self.partitions.contains_key(&partition));
+            if topic.is_none_or(|topic| topic.settings.streams || topic.settings.internal) {
+                return Err(SinkRefusal::NotWritable { partition });
+            }
+        }
+        Ok(())
+    }
+
+    /// LSNs and offsets after the current ones will be used a second time.
+    pub(crate) fn warn_sinks_of_lost_entries(&self) {
+        let catalog = self.derived.catalog();
+        self.derived.sinks.write().note_lost_entries(self.applied, |topic| {
+            let ids = catalog.topic_by_id(topic).into_iter().flat_map(|topic| topic.partition_ids());
+            ids.filter_map(|id| Some(self.partitions.get(&id)?.cut().end)).collect()
+        });
+    }
+}

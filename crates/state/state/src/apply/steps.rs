@@ -1,0 +1,240 @@
+//! The recent steps of the log: which partitions each entry changed, and their ends afterwards.
+//!
+//! Used to read all partitions as of one LSN. Nothing is stored per record; an entry costs a few words per changed
+//! partition. The oldest steps are dropped to bound memory. This is not replicated state. After a restart, it begins with
+//! the steps that are still exact in the stored history, so that a table which is behind the checkpoint can repeat them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use daybook_types::{Lsn, PartitionId, PartitionIndex, TimestampMs, TopicId};
+
+use crate::partition::PartitionCut;
+
+/// Maximum entries in the history: seconds under the heaviest load, days under light load.
+pub const STEPS_MAX: usize = 131_072;
+/// Changes of partitions that are remembered over all steps.
+const CHANGES_MAX: usize = 262_144;
+
+/// Partitions at one LSN.
+pub type Cuts = BTreeMap<PartitionId, PartitionCut>;
+
+/// The new cuts of the partitions that an entry changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StepChanges {
+    pub lsn: Lsn,
+    pub time: TimestampMs,
+    pub partitions: Vec<(PartitionId, PartitionCut)>,
+}
+
+/// The retained history.
+#[derive(Debug)]
+pub struct Steps {
+    /// The oldest LSN for which cuts are available.
+    from: Lsn,
+    /// The clock at `from`; none if that isn't known.
+    from_time: TimestampMs,
+    /// The LSN up to which steps were noted.
+    to: Lsn,
+    /// The entries after `from` that changed partitions or the clock.
+    steps: VecDeque<Step>,
+    /// The partitions they changed, in the same order.
+    changed: VecDeque<PartitionId>,
+    partitions: BTreeMap<PartitionId, History>,
+    steps_max: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    lsn: Lsn,
+    time: TimestampMs,
+    /// Number of items in `changed` that belong to this step.
+    changes: u32,
+}
+
+/// A partition's cuts.
+#[derive(Debug, Default)]
+struct History {
+    /// The cut at `Steps::from`; `None` if the partition did not exist yet.
+    before: Option<PartitionCut>,
+    /// Later cuts, by LSN.
+    after: VecDeque<(Lsn, PartitionCut)>,
+}
+
+impl Steps {
+    /// Starts the history at `from` with the given cuts.
+    pub(crate) fn new(from: Lsn, partitions: impl Iterator<Item = (PartitionId, PartitionCut)>) -> Self {
+        let history = |cut| History { before: Some(cut), after: VecDeque::new() };
+        Self {
+            from,
+            from_time: TimestampMs::NONE,
+            to: from,
+            steps: VecDeque::new(),
+            changed: VecDeque::new(),
+            partitions: partitions.map(|(id, cut)| (id, history(cut))).collect(),
+            steps_max: STEPS_MAX,
+        }
+    }
+
+    pub(crate) fn with_clock(self, from_time: TimestampMs) -> Self {
+        Self { from_time, ..self }
+    }
+
+    /// Extends the steps to a checkpoint at `lsn` with these partitions. `None` if the steps do not lead to them.
+    pub(crate) fn up_to_checkpoint(mut self, lsn: Lsn, clock: TimestampMs, partitions: &Cuts) -> Option<Self> {
+        for (id, cut) in partitions {
+            self.partitions.entry(*id).or_insert_with(|| History { before: Some(cut.clone()), after: VecDeque::new() });
+        }
+
+        if self.to > lsn || self.time_at(self.to) != clock {
+            return None;
+        }
+        self.to = lsn;
+        (self.at(lsn, None)? == *partitions).then_some(self)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_steps_max(mut self, steps_max: usize) -> Self {
+        self.steps_max = steps_max;
+        self
+    }
+
+    /// Forgets all steps, and keeps the current cuts.
+    pub(crate) fn forget_steps(&mut self) {
+        while !self.steps.is_empty() {
+            self.forget_oldest();
+        }
+    }
+
+    /// Records the new cuts of the partitions that an entry changed. Each partition must appear once.
+    pub(crate) fn note(
+        &mut self,
+        lsn: Lsn,
+        time: TimestampMs,
+        changes: impl Iterator<Item = (PartitionId, PartitionCut)>,
+    ) {
+        self.to = lsn;
+        let before = self.changed.len();
+        for (id, cut) in changes {
+            self.partitions.entry(id).or_default().after.push_back((lsn, cut));
+            self.changed.push_back(id);
+        }
+        let changes = (self.changed.len() - before) as u32;
+        if changes > 0 || time > self.steps.back().map_or(self.from_time, |last| last.time) {
+            // Make room first. One step beyond the limit would double the capacity, and a ring uses all of its memory.
+            while !self.steps.is_empty() && (self.steps.len() >= self.steps_max || self.changed.len() > CHANGES_MAX) {
+                self.forget_oldest();
+            }
+            self.steps.push_back(Step { lsn, time, changes });
+        }
+    }
+
+    /// Removes a deleted partition from all cuts, including earlier ones.
+    pub(crate) fn forget(&mut self, partition: PartitionId) {
+        self.partitions.remove(&partition);
+    }
+
+    /// The oldest and the latest LSN for which cuts are available.
+    pub fn range(&self) -> (Lsn, Lsn) {
+        (self.from, self.to)
+    }
+
+    /// The partitions at `lsn`, all or those of `topics`. `None` if that is out of range.
+    pub fn at(&self, lsn: Lsn, topics: Option<&[TopicId]>) -> Option<Cuts> {
+        if lsn < self.from || lsn > self.to {
+            return None;
+        }
+        let mut cuts = Cuts::new();
+        let mut add = |id: &PartitionId, history: &History| {
+            if let Some(cut) = history.at(lsn) {
+                cuts.insert(*id, cut.clone());
+            }
+        };
+        match topics {
+            None => self.partitions.iter().for_each(|(id, history)| add(id, history)),
+            Some(topics) => {
+                topics.iter().for_each(|topic| self.of_topic(*topic).for_each(|(id, history)| add(id, history)));
+            }
+        }
+        Some(cuts)
+    }
+
+    /// Changes to `topics` after `after`, one item per LSN in ascending order, at most `max`.
+    pub fn changes_after(&self, after: Lsn, topics: &[TopicId], max: usize) -> Vec<StepChanges> {
+        let mut found: BTreeMap<Lsn, Vec<(PartitionId, PartitionCut)>> = BTreeMap::new();
+        for (id, history) in topics.iter().flat_map(|topic| self.of_topic(*topic)) {
+            let first = history.after.partition_point(|(lsn, _)| *lsn <= after);
+            for (lsn, cut) in history.after.range(first..).take(max) {
+                if found.len() >= max && found.last_key_value().is_some_and(|(last, _)| lsn > last) {
+                    break;
+                }
+                found.entry(*lsn).or_default().push((*id, cut.clone()));
+                if found.len() > max {
+                    found.pop_last();
+                }
+            }
+        }
+        let step = |(lsn, partitions)| StepChanges { lsn, time: self.time_at(lsn), partitions };
+        found.into_iter().map(step).collect()
+    }
+
+    /// The first LSN of the history at which the clock is at least `time`, with the clock there.
+    pub fn clock_reaches(&self, time: TimestampMs) -> Option<(Lsn, TimestampMs)> {
+        if self.from_time >= time {
+            return Some((self.from, self.from_time));
+        }
+        self.steps.get(self.steps.partition_point(|step| step.time < time)).map(|step| (step.lsn, step.time))
+    }
+
+    /// The clock at `lsn`.
+    pub fn time_at(&self, lsn: Lsn) -> TimestampMs {
+        match self.steps.partition_point(|step| step.lsn <= lsn) {
+            0 => self.from_time,
+            after => self.steps[after - 1].time,
+        }
+    }
+
+    /// The latest LSN whose entries were all proposed at `time` or before. `None` if that is no longer known.
+    pub fn lsn_at_time(&self, time: TimestampMs) -> Option<Lsn> {
+        match self.steps.iter().position(|step| step.time > time) {
+            None => Some(self.to),
+            Some(0) if self.from_time == TimestampMs::NONE || self.from_time > time => None,
+            Some(first_later) => Some(Lsn(self.steps[first_later].lsn.0 - 1)),
+        }
+    }
+
+    fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &History)> {
+        let first = PartitionIndex(i32::MIN);
+        let last = PartitionIndex(i32::MAX);
+        self.partitions.range(PartitionId { topic, index: first }..=PartitionId { topic, index: last })
+    }
+
+    fn forget_oldest(&mut self) {
+        let Some(step) = self.steps.pop_front() else { return };
+        self.from = step.lsn;
+        self.from_time = step.time;
+        for id in self.changed.drain(..step.changes as usize) {
+            // A deleted partition has no history, or that of a recreated partition.
+            let Some(history) = self.partitions.get_mut(&id) else { continue };
+            while history.after.front().is_some_and(|(lsn, _)| *lsn <= step.lsn) {
+                history.before = history.after.pop_front().map(|(_, cut)| cut);
+            }
+
+            // Otherwise each partition that was once busy would keep the memory for a whole history.
+            if history.after.capacity() > 4 * history.after.len() {
+                history.after.shrink_to(2 * history.after.len());
+            }
+        }
+    }
+}
+
+impl History {
+    fn at(&self, lsn: Lsn) -> Option<&PartitionCut> {
+        match self.after.partition_point(|(changed, _)| *changed <= lsn) {
+            0 => self.before.as_ref(),
+            after => self.after.get(after - 1).map(|(_, cut)| cut),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

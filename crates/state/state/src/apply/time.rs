@@ -1,0 +1,56 @@
+//! Applies the commands that advance the log's clock and the watermarks (decisions 79 and 80).
+
+use std::collections::BTreeSet;
+
+use daybook_command::{AdvanceWatermark, Command};
+use daybook_types::{Lsn, TimestampMs};
+
+use crate::apply::state::ShardState;
+
+impl ShardState {
+    pub(crate) fn advance_watermark(&mut self, lsn: Lsn, time: TimestampMs, advance: &AdvanceWatermark) -> bool {
+        let created = self.derived.definitions.borrow().get(&advance.table).map(|table| table.created);
+        let catalog = self.derived.catalog();
+        let Some(topic) = catalog.topic_by_id(advance.id.topic).filter(|_| created == Some(advance.id.created)) else {
+            return false;
+        };
+
+        let partitions = topic.partition_ids().filter_map(|id| self.partitions.get(&id));
+        let (cuts, starts): (Vec<_>, Vec<_>) =
+            partitions.map(|partition| (partition.cut(), partition.log().look(|tail| tail.start))).unzip();
+        let limited = AdvanceWatermark { time_us: advance.time_us.min(time.0.saturating_mul(1000)), ..advance.clone() };
+
+        // The readers of the topic get a cut at this LSN.
+        self.changed.step.extend(topic.partition_ids().next());
+        self.derived.watermarks.write().advance(&limited, lsn, cuts, &starts)
+    }
+
+    /// Forgets the watermarks of the tables and topics that `commands` have removed.
+    pub(crate) fn forget_watermarks(&self, commands: &[Command]) {
+        use Command::{ChangeDefinitions, DeleteTopic, DropDefinition};
+        let removes = |command| matches!(command, &DropDefinition(_) | &ChangeDefinitions(_) | &DeleteTopic(_));
+        if !commands.iter().any(|command| removes(command) || commits_definitions(command)) {
+            return;
+        }
+
+        let created: BTreeSet<Lsn> = self.derived.definitions.borrow().all().map(|each| each.created).collect();
+        let catalog = self.derived.catalog();
+        self.derived
+            .watermarks
+            .write()
+            .forget(|id| !created.contains(&id.created) || catalog.topic_by_id(id.topic).is_none());
+    }
+}
+
+/// Whether a command advances the clock without changing a partition. A new view must not begin at an old time.
+pub(crate) fn is_tick(command: &Command) -> bool {
+    use Command::{AlterDefinition, ChangeDefinitions, CreateDefinition, Tick};
+    matches!(command, Tick(_) | CreateDefinition(_) | AlterDefinition(_) | ChangeDefinitions(_))
+        || commits_definitions(command)
+}
+
+/// False for a commit that only has conditions on definitions.
+fn commits_definitions(command: &Command) -> bool {
+    let Command::CommitWrites(commit) = command else { return false };
+    commit.definitions.as_ref().is_some_and(|all| all.expected.is_empty() || !all.changes.is_empty())
+}

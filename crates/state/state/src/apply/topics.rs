@@ -1,0 +1,137 @@
+//! Creates, changes and deletes topics, and changes their defaults.
+
+use std::sync::Arc;
+
+use daybook_catalog::{OFFSETS_TOPIC, SPREAD_CONFIG, Topic};
+use daybook_command::state_machine::EntryId;
+use daybook_command::{
+    AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
+    SpreadConflict, TopicRefusal,
+};
+use daybook_types::{TimestampMs, TopicId};
+
+use crate::apply::ShardState;
+
+impl ShardState {
+    pub(crate) fn create_topic(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        create: &CreateTopic,
+    ) -> Result<(), TopicRefusal> {
+        self.check_partition_count(create.partitions)?;
+        let is_spread = match (self.creates_spread(create), self.derived.catalog().topic(create.name.as_str())) {
+            // A client that only makes sure that its topic exists must not fail because the data shards are down.
+            (Err(TopicRefusal::Spread { cause: SpreadConflict::AllShardsDown, .. }), Some(existing)) => {
+                return Err(TopicRefusal::Exists { name: existing.name.clone(), id: existing.id });
+            }
+            (is_spread, _) => is_spread?,
+        };
+
+        let topic = self.change_catalog(|catalog| catalog.create(create))?;
+        self.create_partitions(topic.partition_ids());
+
+        if is_spread {
+            self.spread(&topic);
+        } else if topic.name.as_str() == OFFSETS_TOPIC {
+            self.start_offsets_topic(at, time, &topic);
+        } else {
+            self.sync_stream_index(&topic);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn creates_spread(&self, create: &CreateTopic) -> Result<bool, TopicRefusal> {
+        self.will_be_spread(create.id, &create.name, &create.configs.iter().cloned().collect())
+    }
+
+    pub(crate) fn delete_topic(&mut self, at: EntryId, time: TimestampMs, id: TopicId) -> Result<(), TopicRefusal> {
+        self.check_not_captured(id)?;
+
+        let topic = self.change_catalog(|catalog| catalog.delete(DeleteTopic { id }))?;
+        self.derived.sources.write().forget_released(topic.name.as_str());
+        self.pass_on_derivations(&topic);
+        self.decide_deletion(&topic);
+        self.delete_partitions(&topic);
+        self.publish_offsets(at, time, Some(&topic));
+        Ok(())
+    }
+
+    /// Leaves the catalog alone if it knows all of `from`, because each change makes its readers copy it.
+    pub(crate) fn note_derivation(&mut self, id: TopicId, from: &DerivedFrom) {
+        let is_new =
+            self.derived.catalog.read().topic_by_id(id).is_some_and(|topic| !topic.derived_from.includes(from));
+        if is_new {
+            // Only an internal topic is refused, and nothing derives one.
+            let _ = self.change_catalog(|catalog| catalog.add_derivations(id, from));
+        }
+    }
+
+    /// The topics that were derived from a deleted one still have the data of the topics from which that was derived.
+    fn pass_on_derivations(&mut self, deleted: &Topic) {
+        if deleted.derived_from.is_empty() {
+            return;
+        }
+
+        let name = deleted.name.as_str();
+        let is_derived = |topic: &&Arc<Topic>| topic.derived_from.iter().any(|(from, ..)| from == name);
+        let derived = Vec::from_iter(self.derived.catalog.read().topics().filter(is_derived).cloned());
+        for topic in derived {
+            let mut from = topic.derived_from.clone();
+            from.inherit(name, &deleted.derived_from);
+            self.note_derivation(topic.id, &from);
+        }
+    }
+
+    pub(crate) fn alter_topic_configs(&mut self, alter: &AlterTopicConfigs) -> Result<(), TopicRefusal> {
+        let id = alter.id;
+        let mut alter = alter.clone();
+        // A request that replaces all configs must not hide that the topic is spread.
+        alter.changes.retain(|(name, value)| name != SPREAD_CONFIG || value.is_some() || !self.is_spread(id));
+
+        let before = self.derived.catalog.read().topic_by_id(id).cloned().ok_or(TopicRefusal::Unknown { id })?;
+        let is_spread = self.will_be_spread(id, &before.name, &before.configs_after(&alter.changes))?;
+
+        let derived = Arc::clone(&self.derived);
+        let is_in_transaction = || derived.transactions.read().involves_topic(id);
+        let topic = self.change_catalog(|catalog| catalog.alter_configs(&alter, is_in_transaction))?;
+
+        self.sync_stream_index(&topic);
+        if is_spread {
+            self.spread(&topic);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_partitions(&mut self, create: CreatePartitions) -> Result<(), TopicRefusal> {
+        self.check_partition_count(create.total.max(1))?;
+        if self.is_spread(create.id) && self.are_all_shards_down() {
+            return Err(TopicRefusal::Spread { id: create.id, cause: SpreadConflict::AllShardsDown });
+        }
+
+        let mut before = 0;
+        let topic = self.change_catalog(|catalog| {
+            let (old, new) = catalog.create_partitions(create)?;
+            before = old.partitions as usize;
+            Ok(new)
+        })?;
+
+        self.create_partitions(topic.partition_ids().skip(before));
+        if self.is_spread(topic.id) {
+            self.spread(&topic);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn alter_configs(&mut self, alter: &AlterConfigs) -> Result<(), ConfigsRefusal> {
+        let before = self.derived.catalog.read().topic_defaults();
+        Arc::make_mut(&mut self.derived.catalog_mut()).alter_other_configs(alter)?;
+        self.changed.configs.insert(alter.resource.clone());
+
+        let after = self.derived.catalog.read().topic_defaults();
+        if after != before {
+            self.decide_defaults(&after);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,206 @@
+//! One definition, and its bytes in a checkpoint.
+//!
+//! A definition is stored in the format of release 0.1 whenever that format can represent it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use daybook_command::{DefinitionChange, DefinitionId, DefinitionKind, Grantee, Privilege};
+use daybook_types::codec::{Codec, DecodeError};
+use daybook_types::{Lsn, TimestampMs};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+const INITIAL_VERSION: u8 = 1;
+const VERSION_WITH_ID: u8 = 2;
+
+/// The name by which changes set the owner, the grants and the properties of the schema `public`.
+pub const PUBLIC_SCHEMA: &str = "public.";
+/// The only property that apply interprets. Its value is the name of a topic to which only SQL may write (decision 181).
+pub const SQL_ONLY_TOPIC_KEY: &str = "sql_only_topic";
+/// The property of a source or a sink that has not been resumed since a promotion. Its value is empty.
+const PAUSED_BY_PROMOTION_KEY: &str = "paused_by_promotion";
+const CONNECTION_SUFFIX: &str = " (connection)";
+/// The name of a user or a role has no control characters.
+const KEY_SEPARATOR: &str = "\u{1f}";
+
+/// A table, view or other object as it was defined.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definition {
+    pub id: DefinitionId,
+    pub kind: DefinitionKind,
+    pub name: String,
+    /// The name with which it was created.
+    pub first_name: String,
+    /// The entry that created the definition. Distinguishes it from a later one with the same name.
+    pub created: Lsn,
+    pub created_at: TimestampMs,
+    /// The entry that last changed its text; `created` if none did.
+    pub altered: Lsn,
+    /// The statement that made it.
+    pub text: String,
+    /// The current names of the definitions it depends on.
+    pub uses: Vec<String>,
+    /// One for each of `uses`.
+    pub dependencies: Vec<Dependency>,
+    /// A user or a role. `None` is the server.
+    pub owner: Option<String>,
+    /// No set is empty.
+    pub grants: BTreeMap<Grantee, BTreeSet<Privilege>>,
+    /// Only the SQL engine interprets them, except [`SQL_ONLY_TOPIC_KEY`].
+    pub properties: BTreeMap<String, String>,
+}
+
+/// What a name meant when the text of a definition was last stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
+pub struct Dependency {
+    pub id: DefinitionId,
+    pub bound_name: String,
+}
+
+/// The name of the definition of a connection.
+pub fn connection_name(connection: &str) -> String {
+    format!("{connection}{CONNECTION_SUFFIX}")
+}
+
+/// The name of the definition of a policy. `table` is the name of a definition too.
+pub fn policy_name(table: &str, policy: &str) -> String {
+    format!("{table} (policy {policy})")
+}
+
+/// The key of a property that refers to users or roles. Deleting one of them removes the property.
+pub fn property_key(prefix: &str, roles: &[&str]) -> String {
+    [&[prefix], roles].concat().join(KEY_SEPARATOR)
+}
+
+impl Definition {
+    /// A definition of the server, without dependencies.
+    pub fn new(kind: DefinitionKind, name: String, text: String, created: Lsn) -> Self {
+        Self {
+            id: initial_id(created, &name),
+            kind,
+            first_name: name.clone(),
+            name,
+            created,
+            created_at: TimestampMs(0),
+            altered: created,
+            text,
+            uses: Vec::new(),
+            dependencies: Vec::new(),
+            owner: None,
+            grants: BTreeMap::new(),
+            properties: BTreeMap::new(),
+        }
+    }
+
+    /// The inputs that were renamed since the text was stored, each with its name then and its name now.
+    pub fn renamed_inputs(&self) -> impl Iterator<Item = (&str, &str)> {
+        let names = self.dependencies.iter().zip(&self.uses);
+        names.map(|(bound, name)| (bound.bound_name.as_str(), name.as_str())).filter(|(bound, name)| bound != name)
+    }
+
+    /// For a policy, the name of its table or view, and its own name there.
+    pub fn as_policy(&self) -> Option<(&str, &str)> {
+        let table = self.uses.first().filter(|_| self.kind == DefinitionKind::Policy)?;
+        let policy = self.name.strip_prefix(table.as_str())?.strip_prefix(" (policy ")?.strip_suffix(')')?;
+        Some((table, policy))
+    }
+
+    /// For a connection, the name that users know.
+    pub fn as_connection(&self) -> Option<&str> {
+        self.name.strip_suffix(CONNECTION_SUFFIX).filter(|_| self.kind == DefinitionKind::Connection)
+    }
+
+    /// Pauses a source or a sink, whatever its text says.
+    pub fn pause_for_promotion(&mut self) {
+        self.properties.insert(PAUSED_BY_PROMOTION_KEY.to_owned(), String::new());
+    }
+
+    pub fn is_paused_by_promotion(&self) -> bool {
+        self.properties.contains_key(PAUSED_BY_PROMOTION_KEY)
+    }
+
+    /// The change that undoes [`Self::pause_for_promotion`], if one is needed.
+    pub fn end_of_promotion_pause(&self) -> Option<DefinitionChange> {
+        self.is_paused_by_promotion().then(|| DefinitionChange::SetProperty {
+            name: self.name.clone(),
+            key: PAUSED_BY_PROMOTION_KEY.to_owned(),
+            value: None,
+            must_exist: Vec::new(),
+        })
+    }
+
+    /// The name for messages, without the suffix of a schema or a connection.
+    pub fn shown_name(&self) -> &str {
+        let schema = self.name.strip_suffix('.').filter(|_| self.kind == DefinitionKind::Schema);
+        schema.or(self.as_connection()).unwrap_or(&self.name)
+    }
+
+    /// The properties whose keys [`property_key`] has made from `prefix`, each with its roles.
+    pub fn properties_of_roles<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (Vec<&'a str>, &'a str)> {
+        self.properties.iter().filter_map(move |(key, value)| {
+            let mut parts = key.split(KEY_SEPARATOR);
+            (parts.next() == Some(prefix)).then(|| (parts.collect(), value.as_str()))
+        })
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let has_id = !self.has_initial_format();
+        daybook_types::codec::encode(if has_id { VERSION_WITH_ID } else { INITIAL_VERSION }, |out| {
+            out.put(&self.kind);
+            out.put(&self.created);
+            out.put(&self.created_at);
+            out.put(&self.altered);
+            out.put(&self.text);
+            out.put(&self.uses);
+            if has_id {
+                out.put(&self.id);
+                out.put(&self.first_name);
+                out.put(&self.dependencies);
+                out.put(&self.owner);
+                out.put(&self.grants);
+                out.put(&self.properties);
+            }
+        })
+    }
+
+    /// Decodes a stored definition. The initial format has no `dependencies`. [`crate::definition::Definitions::from_stored`]
+    /// derives them.
+    pub fn decode(name: String, bytes: Bytes) -> Result<Self, DecodeError> {
+        let has_id = bytes.first() != Some(&INITIAL_VERSION);
+        daybook_types::codec::decode(bytes, if has_id { VERSION_WITH_ID } else { INITIAL_VERSION }, |from| {
+            let mut stored = Self::new(from.get()?, name, String::new(), from.get()?);
+            stored.created_at = from.get()?;
+            stored.altered = from.get()?;
+            stored.text = from.get()?;
+            stored.uses = from.get()?;
+            if has_id {
+                stored.id = from.get()?;
+                stored.first_name = from.get()?;
+                stored.dependencies = from.get()?;
+                stored.owner = from.get()?;
+                stored.grants = from.get()?;
+                stored.properties = from.get()?;
+            }
+            Ok(stored)
+        })
+    }
+
+    pub(crate) fn has_initial_format(&self) -> bool {
+        self.id == initial_id(self.created, &self.name)
+            && self.first_name == self.name
+            && self.renamed_inputs().next().is_none()
+            && self.owner.is_none()
+            && self.grants.is_empty()
+            && self.properties.is_empty()
+    }
+}
+
+/// Whether [`property_key`] has made `key` with this role.
+pub(crate) fn key_has_role(key: &str, role: &str) -> bool {
+    key.split(KEY_SEPARATOR).skip(1).any(|part| part == role)
+}
+
+pub(crate) fn initial_id(created: Lsn, name: &str) -> DefinitionId {
+    DefinitionId { created, number: xxh3_64(name.as_bytes()) }
+}

@@ -1,0 +1,21 @@
+//! What the log stores about the lease of a definition (decision 216).
+
+use daybook_types::codec::Codec;
+use daybook_types::{NodeId, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+/// The last lease that a member has taken for one definition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
+pub struct StoredLease {
+    pub number: u64,
+    pub holder: NodeId,
+    /// The time of the last entry that has taken or checked it.
+    pub renewed_at: TimestampMs,
+}
+
+impl StoredLease {
+    /// Whether at least `period_ms` have passed between the last renewal and `now`.
+    pub fn is_unused_for(&self, period_ms: u32, now: TimestampMs) -> bool {
+        now.0.saturating_sub(self.renewed_at.0).max(0) >= i64::from(period_ms)
+    }
+}

@@ -1,0 +1,184 @@
+//! The progress and the parked rows of each sink, for as long as it is defined.
+//!
+//! Stored bytes are copies, so that they do not keep a whole entry in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use daybook_command::{NeededRecords, SinkChange, SinkRefusal};
+use daybook_types::codec::{Codec, DecodeError, Trailing};
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
+use serde::{Deserialize, Serialize};
+
+const FORMAT_VERSION: u8 = 1;
+/// Limits the work of one command. The runtime has a lower limit.
+const PARKED_MAX: usize = 32_768;
+/// The number under which a [`StoredSink`] is stored. Parked rows have the other numbers.
+const HEAD: u64 = 0;
+
+/// All sinks that have begun to run.
+#[derive(Debug, Default)]
+pub struct SinkProgress {
+    sinks: BTreeMap<String, (StoredSink, BTreeMap<u64, StoredParkedRow>)>,
+    changed: BTreeSet<(String, u64)>,
+}
+
+/// What [`SinkChange`] has stored about one sink.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, Codec)]
+#[codec(version = FORMAT_VERSION)]
+pub struct StoredSink {
+    pub epoch: u32,
+    pub progress: Bytes,
+    pub needed: Option<NeededRecords>,
+    /// Of a sink into a topic.
+    pub position: Bytes,
+    pub report: Bytes,
+    /// The last request to commit.
+    pub flush_requested: Lsn,
+    /// The last request to retry or skip.
+    pub parked_edited: Lsn,
+    /// Set if entries were lost after `progress` was stored: the ends of the needed partitions in what remained.
+    pub restored_ends: Option<Vec<Offset>>,
+    #[codec(skip)]
+    pub parked_count: u64,
+    /// The LSN of the last [`SinkChange::Mark`]. A restore moves it to the last entry that remained.
+    #[codec(with = Trailing)]
+    pub mark: Option<Lsn>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, Codec)]
+#[codec(version = FORMAT_VERSION)]
+pub struct StoredParkedRow {
+    pub row: Bytes,
+    pub is_retried: bool,
+}
+
+impl SinkProgress {
+    pub fn get(&self, name: &str) -> StoredSink {
+        let found = self.sinks.get(name);
+        found.map(|(sink, rows)| StoredSink { parked_count: rows.len() as u64, ..sink.clone() }).unwrap_or_default()
+    }
+
+    pub fn parked(&self, name: &str) -> BTreeMap<u64, StoredParkedRow> {
+        self.sinks.get(name).map(|(_, rows)| rows.clone()).unwrap_or_default()
+    }
+
+    /// The first offset that any sink still needs.
+    pub fn needed_from(&self, partition: PartitionId) -> Option<Offset> {
+        let needed = self.sinks.values().filter_map(|(sink, _)| sink.needed.as_ref());
+        let of_topic = needed.filter(|needed| needed.topic == partition.topic);
+        of_topic.map(|needed| needed.from.get(partition.index.0 as usize).copied().unwrap_or_default()).min()
+    }
+
+    /// Applies everything except the records of the change.
+    pub fn update(&mut self, name: &str, lsn: Lsn, change: &SinkChange) -> Result<u64, SinkRefusal> {
+        self.check(name, change)?;
+
+        let (sink, rows) = self.sinks.entry(name.to_owned()).or_default();
+        let mut ids = Vec::new();
+        match change {
+            SinkChange::Claim { epoch_min } => sink.epoch = sink.epoch.saturating_add(1).max(*epoch_min),
+            SinkChange::Advance { progress, needed, parked, .. } => {
+                sink.progress = Bytes::copy_from_slice(progress);
+                sink.needed = needed.clone();
+                sink.restored_ends = None;
+                for (id, row) in parked.iter().filter(|(id, _)| *id != HEAD) {
+                    match row {
+                        Some(row) => {
+                            rows.insert(*id, StoredParkedRow { row: Bytes::copy_from_slice(row), is_retried: false })
+                        }
+                        None => rows.remove(id),
+                    };
+                    ids.push(*id);
+                }
+            }
+            SinkChange::Append { position, .. } => sink.position = Bytes::copy_from_slice(position),
+            SinkChange::Report { report } => sink.report = Bytes::copy_from_slice(report),
+            SinkChange::Flush => sink.flush_requested = lsn,
+            SinkChange::Mark { .. } => sink.mark = Some(lsn),
+            SinkChange::Retry { id } | SinkChange::Skip { id } => {
+                sink.parked_edited = lsn;
+                let chosen = id.map_or(0..=u64::MAX, |id| id..=id);
+                for (id, row) in rows.range_mut(chosen.clone()) {
+                    row.is_retried = true;
+                    ids.push(*id);
+                }
+                if matches!(change, SinkChange::Skip { .. }) {
+                    rows.retain(|id, _| !chosen.contains(id));
+                }
+            }
+        }
+
+        let answer = match change {
+            SinkChange::Claim { .. } => sink.epoch.into(),
+            SinkChange::Mark { .. } => lsn.0,
+            _ => ids.len() as u64,
+        };
+        self.changed.extend(ids.into_iter().chain([HEAD]).map(|id| (name.to_owned(), id)));
+        Ok(answer)
+    }
+
+    fn check(&self, name: &str, change: &SinkChange) -> Result<(), SinkRefusal> {
+        let (SinkChange::Advance { epoch, .. } | SinkChange::Append { epoch, .. } | SinkChange::Mark { epoch }) =
+            change
+        else {
+            return Ok(());
+        };
+        let (_, rows) = self.sinks.get(name).filter(|(sink, _)| sink.epoch == *epoch).ok_or(SinkRefusal::Fenced)?;
+
+        let SinkChange::Advance { parked, .. } = change else { return Ok(()) };
+        let added = parked.iter().filter(|(id, row)| row.is_some() && !rows.contains_key(id)).count();
+        if rows.len() + added > PARKED_MAX { Err(SinkRefusal::TooManyParked) } else { Ok(()) }
+    }
+
+    pub fn forget(&mut self, name: &str) {
+        if let Some((_, rows)) = self.sinks.remove(name) {
+            self.changed.extend(rows.into_keys().chain([HEAD]).map(|id| (name.to_owned(), id)));
+        }
+    }
+
+    /// Keeps the progress and the parked rows of a renamed sink.
+    pub fn rename(&mut self, name: &str, to: &str) {
+        let Some((sink, rows)) = self.sinks.remove(name) else { return };
+        for id in rows.keys().chain(&[HEAD]) {
+            self.changed.extend([(name.to_owned(), *id), (to.to_owned(), *id)]);
+        }
+        self.sinks.insert(to.to_owned(), (sink, rows));
+    }
+
+    /// Records that the targets can contain rows of the entries after `last`, which were lost.
+    pub fn note_lost_entries(&mut self, last: Lsn, ends_of: impl Fn(TopicId) -> Vec<Offset>) {
+        for (name, (sink, _)) in &mut self.sinks {
+            if sink.restored_ends.is_none() {
+                sink.mark = sink.mark.map(|_| last);
+            }
+            let ends = sink.needed.as_ref().map(|needed| ends_of(needed.topic));
+            sink.restored_ends.get_or_insert(ends.unwrap_or_default());
+            self.changed.insert((name.clone(), HEAD));
+        }
+    }
+
+    /// The keys of all stored values.
+    pub fn keys(&self) -> impl Iterator<Item = (String, u64)> {
+        self.sinks.iter().flat_map(|(name, (_, rows))| rows.keys().chain(&[HEAD]).map(|id| (name.clone(), *id)))
+    }
+
+    pub fn take_changed_keys(&mut self) -> BTreeSet<(String, u64)> {
+        std::mem::take(&mut self.changed)
+    }
+
+    pub fn encode(&self, name: &str, id: u64) -> Option<Bytes> {
+        let (sink, rows) = self.sinks.get(name)?;
+        if id == HEAD { Some(sink.encode()) } else { rows.get(&id).map(StoredParkedRow::encode) }
+    }
+
+    pub fn restore(&mut self, name: String, id: u64, value: Bytes) -> Result<(), DecodeError> {
+        let (sink, rows) = self.sinks.entry(name).or_default();
+        if id == HEAD {
+            *sink = StoredSink::decode(value)?;
+        } else {
+            rows.insert(id, StoredParkedRow::decode(value)?);
+        }
+        Ok(())
+    }
+}

@@ -1,1 +1,0 @@
-//! The server seen through librdkafka: everything is in `tests/it`.
