@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use daybook_command::ProposeError;
 use daybook_handle::{Definition, Definitions, ShardClient};
 use daybook_state::access::AccessState;
-use daybook_types::TimestampMs;
+use daybook_types::{SendSync, TimestampMs};
 use daybook_world::{Clock, RealClock};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -24,7 +24,7 @@ const ANONYMOUS: &str = "ANONYMOUS";
 pub(crate) const USER_NAME_BYTES_MAX: usize = 255;
 
 /// Signs clients in. Clones are cheap.
-#[derive(Clone)]
+#[derive(Clone, SendSync)]
 pub struct Access(pub(crate) Arc<AccessInner>);
 
 pub(crate) struct AccessInner {

@@ -12,7 +12,7 @@ use daybook_catalog::{AUDIT_TOPIC, UNCOMMITTED_TOPIC_PREFIX};
 use daybook_command::{Acl, Operation, PatternType, Permission, ResourceType, ScramMechanism, ScramVerifier};
 use daybook_record::event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, can_be_standalone};
 use daybook_state::access::{AccessState, AclIndex, AclQuery};
-use daybook_types::TimestampMs;
+use daybook_types::{SendSync, TimestampMs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -26,7 +26,7 @@ use crate::{Access, Origin, Resource, SignInError};
 const EXPIRY_CHECK_MS_MAX: i64 = 60_000;
 
 /// Who makes a request, and from where. Clones are cheap.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SendSync)]
 pub struct Identity(Arc<SignIn>);
 
 #[derive(Debug)]

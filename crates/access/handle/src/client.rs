@@ -13,7 +13,7 @@ use daybook_catalog::{Catalog, MemberRoles};
 use daybook_command::{Acknowledged, Applied, Command, LeaseId, Outcome, Proposable, ProposeError, Stage};
 use daybook_state::access::AccessState;
 use daybook_state::definition::Definitions;
-use daybook_types::{Lsn, NodeId, ShardId, Term, TopicId};
+use daybook_types::{Lsn, NodeId, SendSync, ShardId, Term, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -61,7 +61,7 @@ pub struct ProposalTerms {
 }
 
 /// Reads from one shard and proposes to it. Clones are cheap.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SendSync)]
 pub struct ShardClient {
     connection: Arc<dyn ShardConnection>,
     terms: ProposalTerms,

@@ -11,7 +11,7 @@ use daybook_command::{
 };
 use daybook_segment::PartitionStore;
 use daybook_state::apply::DerivedState;
-use daybook_types::{Lsn, NodeId, NodeRole, PartitionId, ShardId, Term, TimestampMs, TopicId, TopicName};
+use daybook_types::{Lsn, NodeId, NodeRole, PartitionId, SendSync, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_world::{Clock, RealClock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -25,7 +25,7 @@ use crate::member_reports::MemberReport;
 pub type Proposed<T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Send>>;
 
 /// Proposes to one shard and reads from it. Clones are cheap.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SendSync)]
 pub struct ShardHandle {
     id: ShardId,
     pub(crate) derived: Arc<DerivedState>,

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
-use daybook_types::{GroupId, TopicId, TransactionalId};
+use daybook_types::{GroupId, SendSync, TopicId, TransactionalId};
 
 use crate::handle::ShardHandle;
 
 /// The shards of a node. Clones are cheap.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SendSync)]
 pub struct Shards {
     only: ShardHandle,
 }

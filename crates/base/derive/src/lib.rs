@@ -1,4 +1,6 @@
-//! The macro `#[derive(Codec)]`. Use it through `daybook-types`, which documents and tests it.
+//! The macros `#[derive(Codec)]` and `#[derive(SendSync)]`. Use them through `daybook-types`, which documents and tests them.
+
+mod send_sync;
 
 use proc_macro2::{Literal, TokenStream};
 use quote::{ToTokens, format_ident, quote};
@@ -9,6 +11,12 @@ use syn::{Attribute, Data, DataEnum, DeriveInput, Error, Expr, Fields, LitInt, R
 #[proc_macro_derive(Codec, attributes(codec))]
 pub fn derive_codec(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
     syn::parse(input).and_then(|input| expand(&input)).unwrap_or_else(Error::into_compile_error).into()
+}
+
+/// Decision 224 has the measurements.
+#[proc_macro_derive(SendSync)]
+pub fn derive_send_sync(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
+    syn::parse(input).and_then(|input| send_sync::expand(&input)).unwrap_or_else(Error::into_compile_error).into()
 }
 
 /// The bodies of the two methods of `Codec`.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use daybook_types::SendSync;
 use fjall::config::PartitioningPolicy;
 use fjall::{Database, KeyspaceCreateOptions};
 
@@ -61,6 +62,7 @@ impl Op {
 }
 
 /// An open index store. Only one process can open it at a time.
+#[derive(SendSync)]
 pub struct Store {
     engine: Engine,
     dir: PathBuf,

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
-use daybook_types::FaultKind;
+use daybook_types::{FaultKind, SendSync};
 use fjall::util::prefix_to_range;
 use fjall::{KvPair, PersistMode, Readable as _};
 use thiserror::Error;
@@ -82,7 +82,7 @@ impl Default for TablesOptions {
 }
 
 /// The tables of one directory. Only one process can open them at a time. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, SendSync)]
 pub struct Tables {
     shared: Arc<TablesInner>,
 }

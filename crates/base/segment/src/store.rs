@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use daybook_types::PartitionId;
+use daybook_types::{PartitionId, SendSync};
 use daybook_world::{Disk, DiskError};
 use parking_lot::{Mutex, RwLock};
 
@@ -17,7 +17,7 @@ use crate::tiered::{check_reachable, chunk_list_path};
 use crate::{FileEnds, PartitionFiles, RestoreError, SegmentEnds};
 
 /// All partitions of one shard that have, or will have, files.
-#[derive(Debug)]
+#[derive(Debug, SendSync)]
 pub struct PartitionStore {
     pub(crate) shared: Arc<StoreContext>,
     partitions: RwLock<HashMap<PartitionId, Arc<PartitionFiles>>>,

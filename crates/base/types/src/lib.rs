@@ -30,6 +30,28 @@ mod timeline;
 mod uuid;
 
 pub use constant_text::{ConstantText, intern};
+/// Proves once that a type is `Send` and `Sync`. This only makes the build faster.
+///
+/// Without it, the compiler repeats that proof for all nested fields in each `#[async_trait]` method that holds the type.
+/// Use it for a type that reaches hundreds of others, such as the handle of a shard.
+///
+/// ```
+/// #[derive(daybook_types::SendSync)]
+/// struct Handle(std::sync::Arc<u64>);
+/// ```
+///
+/// A field that is not `Sync`, or not `Send`, is an error:
+///
+/// ```compile_fail,E0277
+/// #[derive(daybook_types::SendSync)]
+/// struct Handle(std::cell::Cell<u64>);
+/// ```
+///
+/// ```compile_fail,E0277
+/// #[derive(daybook_types::SendSync)]
+/// struct Handle(std::sync::MutexGuard<'static, u64>);
+/// ```
+pub use daybook_derive::SendSync;
 pub use fault::FaultKind;
 pub use ident::{
     GroupId, IllegalName, NodeId, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ShardId, TopicId, TopicName,

@@ -31,13 +31,13 @@ pub(crate) trait EstimatedSize {
 macro_rules! commands {
     ($($(#[$answer_doc:meta])* $tag:literal $name:literal $command:ident -> $answer:ty;)*) => {
         /// One request to change the state of a shard.
-        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[derive(Clone, Debug, PartialEq, Eq, daybook_types::SendSync)]
         pub enum Command {
             $($command($command),)*
         }
 
         /// What apply decided about a command. The variant has the name of the command.
-        #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+        #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, daybook_types::SendSync)]
         pub enum Outcome {
             $($(#[$answer_doc])* $command($answer),)*
         }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use daybook_auth::Identity;
 use daybook_handle::ShardHandle;
+use daybook_types::SendSync;
 
 use crate::cache::StreamCache;
 use crate::scavenge::Scavenger;
 
 /// The event store of one shard. Clones are cheap.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SendSync)]
 pub struct EventStore {
     pub(crate) shard: ShardHandle,
     pub(crate) options: Options,

@@ -11,14 +11,14 @@ use daybook_handle::{Definition, DefinitionKind, Definitions, ShardClient, conne
 use daybook_table::TableDefinition;
 use daybook_text::SqlError;
 use daybook_text::{TEMPORARY_PREFIX, is_temporary};
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, SendSync, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::CatalogItem;
 use crate::sink_tables::SinksByTable;
 
 /// The typed definitions by name. It dereferences to the stored ones, which answer the questions about names.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, SendSync)]
 pub struct SqlCatalog {
     stored: Arc<Definitions>,
     /// One for each of `stored`.

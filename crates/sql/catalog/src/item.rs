@@ -14,7 +14,7 @@ use daybook_handle::{Definition, DefinitionKind, Definitions, connection_name};
 use daybook_query::{CreateFunction, CreatePolicy, CreateView, StoredQuery};
 use daybook_table::{CreateTable, Relation, TableDefinition};
 use daybook_text::{NewNames, PUBLIC, Scope, SqlError, is_temporary, quoted, sqlstate, stored_name};
-use daybook_types::Lsn;
+use daybook_types::{Lsn, SendSync};
 
 use crate::attributes::Attributes;
 use crate::binding::Binding;
@@ -26,6 +26,7 @@ type Parsed<T> = OnceLock<Result<T, SqlError>>;
 
 /// A definition, with its statement parsed on first use. It dereferences to the stored definition. The method for one
 /// kind of definition fails for the other kinds.
+#[derive(SendSync)]
 pub struct CatalogItem {
     stored: Definition,
     /// The number of bytes of the name that belong to its schema, with the period. 0 in `public`.

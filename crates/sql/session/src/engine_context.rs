@@ -15,6 +15,7 @@ use daybook_handle::ShardClient;
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
+use daybook_types::SendSync;
 use daybook_view::Views;
 use tokio::sync::{Semaphore, watch};
 
@@ -45,6 +46,7 @@ pub struct SqlParts {
 }
 
 /// State shared by all sessions.
+#[derive(SendSync)]
 pub(crate) struct EngineContext {
     pub shard: ShardClient,
     pub follows_bucket: bool,

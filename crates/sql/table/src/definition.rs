@@ -7,14 +7,14 @@ use datafusion::arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef}
 pub use daybook_format::Format;
 use daybook_format::{JsonPath, Step};
 use daybook_text::Scope;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, SendSync};
 pub use daybook_value::PG_TYPE_KEY;
 use daybook_value::{COMPARISON_KEY, Comparison};
 
 use crate::time_unit::TimeUnit;
 
 /// A table over a topic.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, SendSync)]
 pub struct TableDefinition {
     pub name: String,
     pub topic: String,

@@ -12,7 +12,7 @@ use daybook_format::{Codec, Format, NamedShape, RegistryFormat, Shape, derive_sc
 use daybook_handle::ShardClient;
 use daybook_registry::{Registration, Registry};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{Schema, SchemaId, SchemaKey, SchemaType};
+use daybook_types::{Schema, SchemaId, SchemaKey, SchemaType, SendSync};
 use daybook_value::PG_TYPE_KEY;
 
 use crate::definition::{Column, ColumnOrigin, TableDefinition};
@@ -26,7 +26,7 @@ type MayRegister<'a> = &'a (dyn Fn(&str) -> Result<(), SqlError> + Sync);
 const HIDDEN_CAUSE: &str = "compare the columns with the subject that the config daybook.value.schema.subject names";
 
 /// Encodes values. The default leaves them as JSON. Keys are never encoded, so that no new schema changes their bytes.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, SendSync)]
 pub struct RecordEncoder {
     codec: Option<Arc<Codec>>,
     /// Whether its errors must not name the fields of the schema.

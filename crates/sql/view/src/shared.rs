@@ -8,7 +8,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
 use daybook_handle::{Presence, ShardClient, ViewReport};
 use daybook_sql_catalog::CatalogReader;
-use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, SendSync, TimestampMs, TopicId};
 use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -32,6 +32,7 @@ const ELSEWHERE: &str = "it is placed on other members; daybook.placements lists
 const STOPS_MAX: usize = 1024;
 
 /// One view's state, written by its runner and read by any number of readers.
+#[derive(SendSync)]
 pub(crate) struct SharedView {
     /// It changes with a rename.
     pub name: Mutex<String>,

@@ -28,7 +28,7 @@ use daybook_account::Account;
 use daybook_command::DefinitionId;
 use daybook_handle::{Erasures, ShardClient};
 use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog};
-use daybook_types::{Lsn, NodeId, RulesVersion};
+use daybook_types::{Lsn, NodeId, RulesVersion, SendSync};
 use parking_lot::Mutex;
 
 pub use self::check::Checked;
@@ -52,7 +52,7 @@ use crate::wake_ups::WakeUps;
 type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
 
 /// The views of a shard. Clones are cheap.
-#[derive(Clone)]
+#[derive(Clone, SendSync)]
 pub struct Views {
     inner: Arc<Inner>,
 }

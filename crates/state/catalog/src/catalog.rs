@@ -7,7 +7,7 @@ use daybook_command::{
     AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
     TopicRefusal,
 };
-use daybook_types::{TopicId, TopicName};
+use daybook_types::{SendSync, TopicId, TopicName};
 
 use crate::dynamic_configs::DynamicConfigs;
 use crate::internal_topic::{AUDIT_RETENTION, AUDIT_TOPIC, RESERVED_NAMES, offsets_topic_configs};
@@ -18,7 +18,7 @@ use crate::{MIRROR_CONFIG, Topic, TopicSettings};
 const DERIVATIONS_MAX: usize = 1000;
 
 /// Topics by name and by id, and the configs of other resources. Clones share the topics.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, SendSync)]
 pub struct Catalog {
     by_name: BTreeMap<TopicName, Arc<Topic>>,
     by_id: HashMap<TopicId, Arc<Topic>>,

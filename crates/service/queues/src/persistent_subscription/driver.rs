@@ -9,6 +9,7 @@ use std::sync::Arc;
 use daybook_command::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
 use daybook_event_store::{AppendError, Delete, DeleteKind, EventStore, Expected, ReadError, StreamName};
 use daybook_handle::{Service, ShardHandle, StopSignal};
+use daybook_types::SendSync;
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{error, warn};
@@ -39,7 +40,7 @@ const SUBSCRIPTIONS_MAX: usize = 10_000;
 
 /// A handle to the running persistent subscriptions. Clones are cheap and share the same state. The tasks end when the
 /// last clone and the last consumer are dropped.
-#[derive(Clone)]
+#[derive(Clone, SendSync)]
 pub struct Subscriptions {
     inner: Arc<Inner>,
 }

@@ -9,7 +9,7 @@ use daybook_catalog::{Catalog, Members, ShardMap};
 use daybook_command::SharePartitionState;
 use daybook_record::erasure_rule::Erasures;
 use daybook_types::{
-    BatchNumber, GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, ShardId, Term, Timelines, TopicId,
+    BatchNumber, GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, SendSync, ShardId, Term, Timelines, TopicId,
 };
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -36,7 +36,7 @@ use crate::transaction::Transactions;
 
 /// The state that results from the applied entries of a shard. Shared between apply, which writes, and any number of
 /// readers.
-#[derive(Debug)]
+#[derive(Debug, SendSync)]
 pub struct DerivedState {
     pub(crate) catalog: RwLock<Arc<Catalog>>,
     pub(crate) members: RwLock<Arc<Members>>,
