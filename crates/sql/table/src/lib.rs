@@ -1,4 +1,4 @@
-//! Log records as typed rows: tables over topics, events and rejected records.
+//! Tables over topics: reads log records as typed rows, caches these rows by column, and writes rows as records.
 //!
 //! A [`Relation`] defines rows, a [`Decoder`] builds them from records, and [`RelationTable`] scans a relation as of a
 //! cut for batch queries. Incremental and batch reads give the same rows, because both use the same decoder in log
@@ -18,10 +18,8 @@
 //! - From rows to records: `record_encoder`, and `record_patcher` for the bytes that an `UPDATE` changes.
 //! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
 //! - Scans: `scan`, `scan_report` and `uncommitted`. `scan/conditions` chooses the offsets to read.
-//! - Rows in the column cache, and when they are current: `chunks`.
-//! - `column_cache`: the column cache: immutable Parquet files that hold copies of rows, and the scan that reads them
-//!   (decision 186).
-//! - `write`: turns the rows that SQL statements write into records, and commits them (decisions 85 and 86).
+//! - Copies of rows in Parquet files: `column_cache`. `chunks` decides which offsets they cover, and when they are current.
+//! - The rows that SQL statements write, and their commit: `write`.
 
 pub mod column_cache;
 pub mod write;
