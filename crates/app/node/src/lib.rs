@@ -14,8 +14,7 @@
 //! - A stopped node: `inspect` (verification), `repair`, `export`, `offline_user` and `stopped_shard`.
 //! - Restoring: `restore`, `restored_erasures`, and `follow` for a server that follows a bucket.
 //! - After the loss of a majority or a region: `recover`, `promotion`, `lost_writes` and `new_history`.
-//! - `member`: starts a node as a member of a cluster: connects its settings, engine, tier, membership service and member
-//!   port.
+//! - The node as a member of a cluster: `member` has its replicas, its TLS settings, the scrub and the member port.
 
 pub mod member;
 

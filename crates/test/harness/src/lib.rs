@@ -1,4 +1,4 @@
-//! The built server as a child process, for tests that look at it from outside.
+//! Tools that the tests of many crates share. The main one runs the built server as a child process.
 //!
 //! [`Launch`] configures the start, [`Process`] is a started child, and [`Server`] is a child that has reported that it
 //! is ready. A [`guard`] ensures that no child outlives the test process. When a test fails, the end of the child's log
@@ -9,7 +9,7 @@
 //! - For the tests themselves: `http`, `wait`, `seed`, `s3`, and `fixture` for the oldest supported data.
 //! - `disk`: a simulated disk, which loses what was not fsynced.
 //! - `postgres`: a real PostgreSQL with a data directory and a port of its own, for tests.
-//! - `script`: script tests.
+//! - `script`: runs scripts that list input events with their expected output.
 
 pub mod disk;
 pub mod postgres;

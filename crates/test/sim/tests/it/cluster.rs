@@ -3,6 +3,10 @@
 //! `world` simulates what surrounds a shard, `cluster` acts as its operator, and `workload` as its clients. `journal`
 //! compares the members. The tests are in `random`, `shipped_faults`, `scenarios`, `damage`, `clocks` and `self_checks`.
 //! `data_shards` combines several such clusters, and has its own tests.
+//!
+//! Files:
+//! - The simulator: `run`, `world`, `cluster` and `data_shards`. The checks: `journal` and `workload`.
+//! - The runs: `random`, `scenarios`, `clocks`, `damage`, `shipped_faults` and `self_checks`.
 
 mod clocks;
 mod cluster;

@@ -6,6 +6,10 @@
 //!
 //! `DAYBOOK_CRASH_KILLS` sets the number of kills per test. `DAYBOOK_TEST_SEED` repeats a run's random choices, as far
 //! as timing allows. A failed run keeps its data directory and prints the path.
+//!
+//! Files:
+//! - `campaign` runs the server and kills it, and `tearing` damages the end of its log.
+//! - The clients: `writing`, `reading`, `commits`, `topics` and `network`. What they expect: `history` and `content`.
 
 mod campaign;
 mod commits;
