@@ -2,7 +2,7 @@
 //!
 //! A [`Payload`] reads the values of one [`Format`]. It extracts the parts at given paths, replaces one part, or converts a whole value to JSON.
 //! A [`Codec`] reads and writes the values of one registered schema.
-//! `daybook-format` parses the Avro and Protobuf schemas. This crate does not depend on SQL types, Arrow or the log, and it opens no files.
+//! The module `schema` parses the Avro and Protobuf schemas. This crate does not depend on SQL types, Arrow or the log, and it opens no files.
 //!
 //! Files:
 //! - `payload.rs`, `codec.rs`, `error.rs`: the entry points and their errors.
@@ -12,7 +12,7 @@
 //! - `shape.rs`, `json_schema.rs`, `derive.rs`: the types that a schema describes, and the schema for a list of
 //!   columns.
 //! - `value.rs`, `text.rs`, `typed.rs`: parsing and printing numbers and times.
-//! - `schema`: schemas in Avro, JSON Schema and Protobuf: parsing with references, canonical texts, and compatibility.
+//! - `schema`: parsing schemas, their canonical texts, and their compatibility.
 
 pub mod schema;
 

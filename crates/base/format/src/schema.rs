@@ -1,6 +1,6 @@
 //! Schemas in Avro, JSON Schema and Protobuf: parsing with references, canonical texts, and compatibility.
 //!
-//! Only this module parses Avro and Protobuf schemas. The decoders and encoders of `daybook-format` are built from its results.
+//! Only this module parses Avro and Protobuf schemas. The decoders and encoders of values are built from its results.
 //!
 //! This runs in the process that takes writes, on texts from clients. So all recursion and all work that can grow faster than
 //! the input has a limit. No schema causes a file or a URL to be read.

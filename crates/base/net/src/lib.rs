@@ -4,7 +4,7 @@
 //! - `stream.rs`: a connection with or without TLS.
 //! - `tls.rs`, `pem.rs`: verifying servers, and reading certificates and keys.
 //! - `http.rs`, `blocking.rs`: the HTTP client, and its use from blocking code.
-//! - `ipc`: requests between processes: the table that declares them, and their transport on one machine.
+//! - `ipc`: the table that declares requests between processes, and their transport on one machine.
 
 pub mod ipc;
 

@@ -20,7 +20,7 @@
 //! - `transaction_marker.rs`, `mirror.rs`, `partial.rs`: special batches and records.
 //! - `partitioner.rs`: the partition of a key.
 //! - `erasure_rule`: the rules of erasures, and their effect on records (decision 134).
-//! - `event`: an event as a record: CloudEvents' Kafka binding in binary mode, and what Daybook adds to it.
+//! - `event`: events as records, and the names of streams.
 
 pub mod erasure_rule;
 pub mod event;

@@ -1,4 +1,4 @@
-//! Basic types of Daybook: positions, identifiers and limits.
+//! Basic types of Daybook: positions, identifiers and limits, and their byte encoding.
 //!
 //! Each position has its own type, so that an offset cannot be confused with an LSN. Ranges are half-open. Units come
 //! last in names.

@@ -1,7 +1,7 @@
 //! The contract between a shard and the state that is derived from its log.
 //!
-//! `daybook-state` implements [`StateMachine`]; `daybook-shard` calls it, in its file `apply.rs`. The contract is a crate
-//! of its own so that the state and its readers depend on neither the WAL nor consensus.
+//! `daybook-state` implements [`StateMachine`]; `daybook-shard` calls it, in its file `apply.rs`. The contract is in this
+//! crate so that the state and its readers depend on neither the WAL nor consensus.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

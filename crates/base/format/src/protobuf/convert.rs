@@ -1,4 +1,4 @@
-//! Builds a [`Schema`] from the descriptor that `daybook-format` has compiled.
+//! Builds a [`Schema`] from the descriptor that `crate::schema` has compiled.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! The stream index. Most of it stays in the index store; `daybook-state` defines its keys and values.
+//! The stream index. Most of it stays in the index store; `crate::event_stream` defines its keys and values.
 
 use std::hash::Hash;
 use std::sync::Arc;
