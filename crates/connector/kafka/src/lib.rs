@@ -1,7 +1,7 @@
 //! The connectors for Kafka.
 //!
-//! - `sink`: another Kafka cluster.
-//! - `source`: the source `FROM KAFKA`: mirrors topics with their offsets, and with configs, group offsets and schemas.
+//! - `source`: mirrors the topics of another cluster with their offsets, configs, group offsets and schemas.
+//! - `sink`: writes rows to a topic of another cluster.
 
 pub mod sink;
 pub mod source;

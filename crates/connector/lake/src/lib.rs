@@ -1,9 +1,11 @@
 //! The targets of sinks that write files, and what they share: storage, column types, partitions and Parquet.
 //!
-//! All of this code blocks. [`blocking`] runs it outside the threads of the asynchronous runtime.
+//! All of this code blocks. `blocking` runs it outside the threads of the asynchronous runtime.
 //!
-//! - `files`: `INTO FILES`: Parquet, JSON Lines or CSV, in a local directory or in a bucket.
-//! - `iceberg`: `INTO ICEBERG`: a table of format version 2 in a REST catalog.
+//! - `INTO FILES`, as Parquet, JSON Lines or CSV: `files`
+//! - `INTO ICEBERG`: `iceberg`; commits in `iceberg/table`, and updates in `iceberg/key_index`
+//! - Local directories and buckets: `storage`, `bucket`, `spool`
+//! - The contents of files: `columns`, `partitioning`, `parquet_file`
 
 pub mod files;
 pub mod iceberg;

@@ -1,7 +1,7 @@
 //! The connectors for PostgreSQL.
 //!
-//! - `sink`: tables in PostgreSQL, written over one connection (docs/reference/sinks/postgres.md, decision 200).
-//! - `source`: changes of a PostgreSQL database as records and events, step by step.
+//! - `source`: copies the rows of a database, and captures its changes as records and events.
+//! - `sink`: writes rows to tables, over one connection (decision 200).
 
 pub mod sink;
 pub mod source;

@@ -1,10 +1,8 @@
 //! The SQL statements that define connections, sources and sinks, as typed values. It does not need DataFusion.
 //!
-//! - `options`: the options of sources, sinks and connections: their syntax, their values, and the secrets and local files
-//!   that they may use.
-//! - `sink`: sink definitions, their statements, and the interface through which SQL reaches the running sinks (decision
-//!   96).
-//! - `source`: source definitions: statements, options and table selection.
+//! - `source`: the statements and options of sources, and which tables, columns and rows they capture.
+//! - `sink`: the statements of sinks, and the interface through which SQL reaches the running sinks.
+//! - `options`: connections, the syntax of options, and the secrets and local files that options may use.
 
 pub mod options;
 pub mod sink;
