@@ -1,7 +1,7 @@
 //! The requests between members, on both sides: joining, changes, reports, digests, snapshots, reads of data shards and
 //! copies of views. Also the operator's routes below `/cluster`.
 //!
-//! `daybook-cluster-api` provides the connections, and `daybook-membership` decides about changes.
+//! `peer/` provides the connections, and `daybook-membership` decides about changes.
 //!
 //! Where to look:
 //!
@@ -17,7 +17,6 @@
 //!   `verify_sink.rs`.
 //! - Regions and standbys: `switchover.rs`, `promotion.rs`, `following.rs`.
 //! - The operator's routes: `routes.rs`, `status.rs`, `shard_status.rs`, `placement_status.rs`, `job_status.rs`.
-//! - `peer`: the connections between the members of a cluster (`proto/peer.proto`).
 
 pub mod peer;
 

@@ -1,4 +1,4 @@
-//! What one member can ask of another. `proto/peer.proto` of `daybook-cluster-api` defines the bytes, and `dispatch.rs` answers.
+//! What one member can ask of another. `proto/peer.proto` defines the bytes, and `dispatch.rs` answers.
 //!
 //! The caller and the handler get their message types from the same row, so they cannot disagree about a message.
 

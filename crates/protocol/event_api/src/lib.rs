@@ -10,7 +10,7 @@
 //! - Who may call what: `grpc_methods.rs`, `caller.rs`.
 //! - The memory of requests: `uploads.rs`, `grpc_codec.rs`.
 //! - Generated messages: `proto.rs`.
-//! - `ldes`: publishes a category as a Linked Data Event Stream, LDES 1.0 (`docs/reference/ldes.md`, decision 131).
+//! - Categories as Linked Data Event Streams: `ldes/`.
 
 pub mod ldes;
 

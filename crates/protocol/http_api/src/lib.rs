@@ -1,4 +1,5 @@
-//! The HTTP port: its listener, signing in, the endpoints for operators, and the responses for unknown paths.
+//! The HTTP port: its listener, signing in, and the routes for operators, topics, schemas and telemetry. The routes
+//! for events, SQL and the cluster are in the crates of those protocols.
 //!
 //! `/healthz` reports that no shard has crashed; `/readyz` reports whether it accepts writes, and if not, why; `/metrics`
 //! uses Prometheus' text format. The node merges the routes of other APIs with `routes` and passes them to
@@ -13,10 +14,10 @@
 //! - Health and metrics: `health_and_metrics.rs`, `metric_help.rs`.
 //! - The tools for AI agents: `mcp.rs`, `mcp/tools.rs`.
 //! - Unknown paths: `not_found.rs`.
-//! - `distance`: the HTTP routes below `/distances`.
-//! - `otlp`: receives OpenTelemetry's traces and logs over HTTP and gRPC (`docs/reference/opentelemetry.md`, decision 130).
-//! - `registry`: the REST API of Confluent's schema registry (`docs/reference/schema-registry.md`).
-//! - `topic`: topics, records and groups over HTTP (`docs/reference/http-api.md`).
+//! - Topics, records and groups: `topic/`.
+//! - The schema registry: `registry/`.
+//! - The routes below `/distances`: `distance/`.
+//! - OpenTelemetry's traces and logs: `otlp/`.
 
 pub mod distance;
 pub mod otlp;

@@ -12,7 +12,7 @@
 //! - TLS, and reloading certificates: `tls.rs`, `tls/server.rs`.
 //! - Limits for clients that have not signed in or misbehave: `pending.rs`, `logging_rate_limit.rs`.
 //! - The memory and the threads of large requests: `upload_budget.rs`, `counted_message.rs`, `long_work.rs`.
-//! - `route`: declares each HTTP route once: its method, path, permission and handler (decision 105).
+//! - Declaring HTTP routes, with OpenAPI, paging and problem documents: `route/`.
 
 pub mod route;
 

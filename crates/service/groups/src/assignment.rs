@@ -1,10 +1,10 @@
 //! Server-side partition assignment, shared by consumer groups (KIP-848) and share groups (KIP-932).
 //!
 //! [`Topics`] is a group's view of the catalog, a [`Subscription`] selects topics from it, and an [`Assignor`]
-//! distributes their partitions. The crate is pure: the same members, topics and previous assignment give the same
+//! distributes their partitions. The module is pure: the same members, topics and previous assignment give the same
 //! result.
 //!
-//! Not in this crate: membership, epochs and timers (see the coordinators), and Kafka message types.
+//! Not in this module: membership, epochs and timers (see the coordinators), and Kafka message types.
 
 mod assignor;
 mod subscription;

@@ -1,11 +1,10 @@
 //! Delivery to competing consumers, which acknowledge each record separately.
 //!
-//! - `delivery`: delivery state shared by all kinds of competing consumers: a sequence of numbers, each delivered to one
-//!   holder at a time for a limited time, and finished in any order.
-//! - `persistent_subscription`: competing consumers: a group consumes a sequence together, and each item is held by one
-//!   consumer at a time.
-//! - `share_group`: Kafka's share groups (KIP-932): members consume partitions together, and each record is held by one
-//!   member at a time.
+//! Where to look:
+//!
+//! - Kafka's share groups (KIP-932): `share_group/`.
+//! - KurrentDB's persistent subscriptions: `persistent_subscription/`.
+//! - The state that both use, with open items, holders, deadlines and delivery counts: `delivery/`.
 
 pub mod delivery;
 pub mod persistent_subscription;

@@ -1,4 +1,4 @@
-//! Competing consumers: a group consumes a sequence together, and each item is held by one consumer at a time.
+//! Persistent subscriptions: a group consumes a sequence together, and each item is held by one consumer at a time.
 //!
 //! `core` is a pure state machine with one `Group` per group: it takes inputs and a time, and returns effects and the
 //! next deadline. It does not know about streams. [`Subscriptions`] drives it over the event store, providing

@@ -2,12 +2,12 @@
 //! time.
 //!
 //! `core` is pure: members and assignments, share sessions, and the window of a share-partition, which uses the same
-//! delivery state as persistent subscriptions (`daybook_delivery`). [`ShareCoordinator`] drives the members, on the
+//! delivery state as persistent subscriptions (`delivery`). [`ShareCoordinator`] drives the members, on the
 //! leader of the main shard. [`ShareDelivery`] drives the rest, on the leader of each partition: it reads available
 //! records, stores persistent state in the log before it responds, and releases expired locks.
 //!
 //! A restart preserves the configs of groups and, per share-partition, the start offset, the settled records above it
-//! and the delivery counts (`daybook_consumer_group`). Members, sessions and acquisition locks are not persistent:
+//! and the delivery counts. Members, sessions and acquisition locks are not persistent:
 //! after a restart a member receives `UnknownMember` and joins again, and acquired records become available again.
 //!
 //! Where to look:

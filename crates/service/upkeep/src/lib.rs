@@ -1,14 +1,12 @@
-//! The periodic work of a leader: retention, compaction and transaction timeouts.
-//!
-//! Retention and compaction: finds expired and superseded records and removes them.
+//! The background work on stored records: retention, compaction, erasure and transaction timeouts.
 //!
 //! Visibility changes through commands: `TrimPartition` advances the start of a partition, and `CompactedTo` sets the
 //! offset below which only the latest record of each key must be kept. This crate proposes them based on the clock and
 //! the contents of the files; apply decides. Disk space is freed afterwards: whole files by the checkpoint that
 //! includes the new start, and superseded records by rewriting their segments.
 //!
-//! The rules are those of Apache Kafka's `UnifiedLog` and `LogCleaner`. `retention`, `plan` and [`KeyMap`] do no
-//! I/O. [`Cleaner`] drives them on its own thread, one partition at a time.
+//! The rules are those of Apache Kafka's `UnifiedLog` and `LogCleaner`. `retention`, `compaction_plan` and `key_map`
+//! do no I/O. [`Cleaner`] drives them on its own thread, one partition at a time.
 //!
 //! Where to look:
 //!
@@ -18,7 +16,7 @@
 //! - Records that tables and views still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
 //! - Rewriting segments, also for scavenges and erasures: `rewrite/`.
 //! - Transaction timeouts: `transaction_timeout.rs`.
-//! - `erasure`: erases records or their fields from the log (decisions 134 and 135).
+//! - Erasing records or their fields on request: `erasure/`.
 
 pub mod erasure;
 

@@ -1,4 +1,4 @@
-//! The service `event_store.client.persistent_subscriptions.PersistentSubscriptions`, over `daybook_persistent_subscription`.
+//! The service `event_store.client.persistent_subscriptions.PersistentSubscriptions`, over `daybook_queues`.
 
 use std::fmt::Display;
 

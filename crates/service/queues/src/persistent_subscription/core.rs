@@ -16,7 +16,7 @@
 //! - No deliverable item waits: either no item is ready, or no eligible consumer has a free slot.
 //! - With pinning, items of one affinity are with one consumer at a time.
 //!
-//! Kafka's share groups use the same delivery state (`daybook_delivery`): *acquire* corresponds to a delivery, archived
+//! Kafka's share groups use the same delivery state (`delivery`): *acquire* corresponds to a delivery, archived
 //! to finished, the acquisition lock to `hold_ms`, and the share-partition start offset to the checkpoint.
 
 use std::collections::BTreeSet;
