@@ -225,8 +225,8 @@ impl Window {
 
     pub fn push(&mut self, change: Arc<Change>) {
         let bytes = bytes_of(&change);
-        self.bytes = self.bytes + bytes;
-        self.dirty_bytes = self.dirty_bytes + bytes;
+        self.bytes += bytes;
+        self.dirty_bytes += bytes;
         self.loaded_bytes += bytes;
         self.changes.push_back(Piece { bytes, ..Piece::of(&change) });
         self.trim(TimestampMs::NONE);

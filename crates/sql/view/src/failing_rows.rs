@@ -120,7 +120,7 @@ impl FailingRows {
     pub fn add(&mut self, failure: Failure, record: Option<FailingRecord>) -> Result<(), RunError> {
         let Failure { id, weight, message, row, is_permanent, .. } = failure;
         let new = FailingRow { reason: message, values: row, record, weight };
-        self.count = self.count + weight;
+        self.count += weight;
         self.has_changed = true;
         if self.count < 0 {
             return Err(broken_invariant("the number of failing rows is negative"));

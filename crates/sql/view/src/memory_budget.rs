@@ -78,8 +78,8 @@ impl MemoryShare {
             if size > rest / sharing {
                 break;
             }
-            rest = rest - size;
-            sharing = sharing - 1;
+            rest -= size;
+            sharing -= 1;
         }
         rest / sharing
     }
