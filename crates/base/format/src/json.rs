@@ -330,7 +330,7 @@ impl Scanner<'_> {
             Some(b'[') => self.nested(|scanner| scanner.array(wanted, slots)).map(|()| Kind::Array)?,
             Some(b'"') => {
                 let is_plain = self.string()?;
-                start = start + 1;
+                start += 1;
                 end = Some(self.at - 1);
                 if is_plain { Kind::Plain } else { Kind::Escaped }
             }

@@ -46,7 +46,7 @@ impl BatchCheck {
         while !bytes.is_empty() {
             let (count, completed) = self.take(bytes)?;
             bytes = &bytes[count..];
-            self.received_to = self.received_to + count as u64;
+            self.received_to += count as u64;
 
             if let Some(header) = completed {
                 each(LocatedBatch { at: self.at, header });

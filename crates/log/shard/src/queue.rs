@@ -55,8 +55,8 @@ impl ProposalQueue {
             if count > 0 && (bytes + proposal.bytes > ENTRY_BYTES_MAX || !matches(proposal)) {
                 break;
             }
-            count = count + 1;
-            bytes = bytes + proposal.bytes;
+            count += 1;
+            bytes += proposal.bytes;
         }
         self.bytes -= bytes;
         self.waiting.drain(..count)

@@ -178,7 +178,7 @@ impl Salvage {
                 RecordHeader { crc: 0, payload_bytes, prev, what, kind, seq, synced: seq.before(), log_id };
             let bytes = header.encode(&seed, std::slice::from_ref(&payload));
             file.write_all_at(&[&bytes[..], &payload, padding(payload_bytes)].map(IoSlice::new), at)?;
-            at = at + header.record_bytes();
+            at += header.record_bytes();
             seq = seq.next();
             prev = header.crc;
             Ok::<_, DiskError>(())

@@ -73,7 +73,7 @@ fn each_intact_batch(
     let mut has_skipped = false;
     while at < bytes.len() {
         let Some(mut header) = intact_batch(&bytes[at..]) else {
-            at = at + 1;
+            at += 1;
             has_skipped = true;
             continue;
         };
