@@ -14,8 +14,6 @@
 //! - Sinks with several tables: `group`, `separate`
 //! - The targets that a connection allows: `target_names`
 //! - Rows as text: `row_text`
-//! - `row_text`: cells in PostgreSQL's text format, and keys as one text, for the targets that name rows by strings.
-//! - `target_names`: the names of targets that are compared with those that a connection allows.
 
 pub mod row_text;
 pub mod target_names;

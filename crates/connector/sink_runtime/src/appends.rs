@@ -97,7 +97,7 @@ impl Appends {
             let (partition, end) = ends[index];
             let next = Offset(self.writer.position.offsets[index]);
             self.next_partition = index + 1;
-            passed = passed + 1;
+            passed += 1;
             if next >= end {
                 continue;
             }

@@ -72,8 +72,8 @@ pub(super) fn plan(files: impl Iterator<Item = (Arc<DataFile>, u64)>) -> Vec<Vec
             && (taken < FILES_MIN || bytes < ROUND_BYTES_MAX && count < ROUND_FILES_MAX)
         {
             bytes = bytes.saturating_add(group[taken].bytes);
-            taken = taken + 1;
-            count = count + 1;
+            taken += 1;
+            count += 1;
         }
         group.truncate(taken);
         is_started

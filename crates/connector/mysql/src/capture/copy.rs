@@ -312,7 +312,7 @@ impl Capture {
                 }
                 self.output.flush(&self.progress).await;
             }
-            count = count + 1;
+            count += 1;
             last = Some(row);
         }
         Ok((count, last.map(|row| key_literals(table, &row)).unwrap_or_default()))

@@ -137,7 +137,7 @@ impl<'a> Import<'a> {
                 START_AGAIN,
             ));
         }
-        self.step = self.step + 1;
+        self.step += 1;
         self.last = Some(last);
         self.next_versions.clear();
         self.context.count(0, events.len() as u64);
