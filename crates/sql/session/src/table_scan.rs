@@ -28,7 +28,7 @@ use crate::index_scan::read_range;
 use crate::position::lacks_offsets;
 use crate::relations::TopicScan;
 use crate::removed_input::last_loss;
-use crate::scan_error::PASSED;
+use crate::scan_error::{PASSED, table_error};
 use crate::stored_scan::StoredScan;
 use crate::table_lookup::key_values;
 

@@ -121,7 +121,7 @@ impl Transaction {
     /// Whether a read fixes the position of the later statements. Until an implicit transaction writes or names its
     /// isolation level, each of its queries reads the latest state, as with PostgreSQL's default level.
     pub fn keeps_snapshot(&self) -> bool {
-        let Transaction { state, is_implicit, now_ms, modes, .. } = &self.transaction;
+        let Self { state, is_implicit, now_ms, modes, .. } = self;
         *state == TransactionState::Open && (!is_implicit || now_ms.is_some() || modes.is_serializable.is_some())
     }
 }

@@ -16,7 +16,7 @@ use daybook_view::Draft;
 use crate::engine_context::EngineContext;
 use crate::execute::pending::draft::draft_error;
 use crate::owner_rights::{described, missing_right, own_loss};
-use crate::privileges::default_grants::{DefaultGrant, grantee, stored_in};
+use crate::privileges::default_grants::{DefaultGrant, stored_in};
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, permission_denied, resource_of};
 use crate::session_state::SessionState;
 use crate::statement::ObjectClass;

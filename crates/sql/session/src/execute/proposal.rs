@@ -5,7 +5,6 @@ use daybook_query::SqlError;
 use daybook_types::Lsn;
 
 use super::audit::audited_changes;
-use crate::Answer;
 use crate::define_error::propose;
 use crate::engine_context::EngineContext;
 use crate::session_state::SessionState;

@@ -58,7 +58,7 @@ impl Subscribe {
         let mut resume = None;
         while !words.is_end() {
             if words.accept(&["WITH"]) {
-                options = options(&mut words, &mut resume)?;
+                options = parse_options(&mut words, &mut resume)?;
             } else if words.accept(&["AS", "OF"]) {
                 as_of = Some(from(&mut words)?);
             } else {
@@ -125,7 +125,7 @@ fn from(words: &mut TokenCursor<'_>) -> Result<AsOf, SqlError> {
     Ok(if is_lsn { AsOf::Lsn(expression) } else { AsOf::Timestamp(expression) })
 }
 
-fn options(words: &mut TokenCursor<'_>, resume: &mut Option<Resume>) -> Result<SubscribeOptions, SqlError> {
+fn parse_options(words: &mut TokenCursor<'_>, resume: &mut Option<Resume>) -> Result<SubscribeOptions, SqlError> {
     let mut options = SubscribeOptions { snapshot: true, progress: false };
     words.expect_token(&Token::LParen)?;
     loop {

@@ -33,7 +33,7 @@ pub(super) const WRITTEN: &str = "pg_write";
 
 #[derive(Debug)]
 pub(crate) struct WritePlan {
-    pub(super) table: Arc<Table>,
+    pub table: Arc<Table>,
     pub(super) tag: RowsTag,
     /// The columns that the source of an insert has, in its order. `None` for the first ones of the table.
     pub(super) columns: Option<Vec<usize>>,

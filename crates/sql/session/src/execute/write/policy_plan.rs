@@ -21,7 +21,7 @@ pub(super) enum CheckedRows {
 
 /// For each of [`CheckedRows`], a query that returns one row for each row that passes.
 #[derive(Debug)]
-pub(crate) struct PolicyChecks([Query; 3]);
+pub(crate) struct PolicyChecks(pub(super) [Query; 3]);
 
 impl PolicyChecks {
     pub fn new(write: &Write) -> Result<Self, SqlError> {
