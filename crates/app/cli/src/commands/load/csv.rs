@@ -109,8 +109,8 @@ impl CsvRows {
                 _ => {}
             }
             row.bytes[to] = row.bytes[from];
-            from = from + 1;
-            to = to + 1;
+            from += 1;
+            to += 1;
         }
         row.fields.push(Some((Notation::Sql, start + 1..to)));
         Ok(from + 1)

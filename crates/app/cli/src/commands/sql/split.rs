@@ -71,11 +71,11 @@ fn comment(text: &str) -> Option<usize> {
         at += next;
         let rest = &text[at..];
         if rest.starts_with("*/") {
-            at = at + 2;
-            depth = depth - 1;
+            at += 2;
+            depth -= 1;
         } else if rest.starts_with("/*") {
-            at = at + 2;
-            depth = depth + 1;
+            at += 2;
+            depth += 1;
         } else {
             at += 1;
         }
