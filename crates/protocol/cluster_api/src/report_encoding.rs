@@ -61,7 +61,7 @@ pub(crate) fn decode(report: &Report) -> MemberReport {
         |entry: &CompactedPartition| Some((partition_of(&entry.topic_id, entry.index)?, Offset(entry.offset)));
     MemberReport {
         sources: report.sources.clone().into_iter().collect(),
-        locations: report.locations.iter().cloned().map(decode_location).collect(),
+        places: report.locations.iter().cloned().map(decode_location).collect(),
         in_sync: report.in_sync,
         applied: report.applied_lsn.map(Lsn),
         lag_ms: report.lag_ms,

@@ -5,29 +5,29 @@
 //!
 //! Where to look:
 //!
-//! - Declaring and finding routes: `route.rs`, `routes.rs`.
+//! - Declaring and finding routes: `declaration.rs`, `routes.rs`.
 //! - Arguments, results and errors of handlers: `extract.rs`, `page.rs`, `problem.rs`.
 //! - The OpenAPI document: `openapi.rs`, `signature.rs`.
 //! - Requests for the leader or the SQL process: `forward.rs`.
 //! - Metrics and limits: `meter.rs`, `user_limit.rs`.
 
+mod declaration;
 mod extract;
 mod forward;
 mod meter;
 mod openapi;
 mod page;
 mod problem;
-mod route;
 mod routes;
 mod signature;
 mod user_limit;
 
 pub use axum::extract::State;
+pub use declaration::{JSON, Parameter, Permission, Route};
 pub use extract::{Client, Done, Json, Path, Query, blocking, detached};
 pub use forward::{ForwardedRequest, Leader, ResponseHead};
 pub use page::{Page, PageAsArray, Paging};
 pub use problem::{Problem, ProblemDocument};
-pub use route::{JSON, Parameter, Permission, Route};
 pub use routes::{RouteGroup, RouteTable, Routes};
 pub use signature::{Input, Output};
 pub use user_limit::UserLimit;

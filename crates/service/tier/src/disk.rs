@@ -181,8 +181,8 @@ impl DiskFile for BucketFile {
             let count = (buffer.len() - done).min((chunk.bytes() - from) as usize);
             let failed = |source| DiskError { verb: Verb::Read, path: self.path.clone(), source };
             self.read_chunk(number, &mut buffer[done..done + count], from).map_err(failed)?;
-            number = number + 1;
-            done = done + count;
+            number += 1;
+            done += count;
         }
         Ok(done)
     }

@@ -16,7 +16,7 @@ use crate::error_code::ErrorCode;
 use crate::handlers::config_resource::{self, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::handlers::group_configs;
 use crate::handlers::topic_change;
-use crate::refusal::{Refusal, code_and_text};
+use crate::refusal::Refusal;
 use crate::wire::StrBytes;
 
 /// Kafka's `AlterConfigOp.OpType`.
@@ -72,7 +72,7 @@ macro_rules! reported {
         $outcomes
             .into_iter()
             .map(|(resource_type, name, outcome)| {
-                let (code, message) = code_and_text(&outcome);
+                let (code, message) = crate::refusal::code_and_text(&outcome);
                 $response::default()
                     .with_resource_type(resource_type)
                     .with_resource_name(name)
