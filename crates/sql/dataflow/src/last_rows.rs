@@ -191,7 +191,7 @@ impl LastRows {
         let mut absent = 1_u64;
         while exists(absent)? {
             present = absent;
-            absent = absent * 2;
+            absent *= 2;
         }
         while absent - present > 1 {
             let middle = present.midpoint(absent);

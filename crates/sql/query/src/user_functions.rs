@@ -104,7 +104,7 @@ impl<'a> Expansion<'a> {
         self.depth += 1;
         *expr = self.value_of(&function, call)?;
         self.names = outside;
-        self.depth = self.depth - 1;
+        self.depth -= 1;
         Ok(())
     }
 

@@ -106,7 +106,7 @@ fn for_each_sampled(
                 for record in records.iter().take(limit - read) {
                     each(record, partition);
                     next = record.offset.next();
-                    read = read + 1;
+                    read += 1;
                 }
                 if read == limit {
                     break;

@@ -178,7 +178,7 @@ impl Sessions {
         let mut extend_to = |mut last: i64| {
             while let Some((_, next)) = changes.get(count).filter(|(_, next)| is_near(last, next.first, gap_us)) {
                 last = last.max(next.last);
-                count = count + 1;
+                count += 1;
             }
             last
         };
@@ -261,7 +261,7 @@ fn cover_sessions(mut rows: &mut [TimedRow<'_>], gap_us: i64) {
         let mut count = 1;
         while let Some(next) = rows.get(count).filter(|next| is_near(last, next.first, gap_us)) {
             last = last.max(next.last);
-            count = count + 1;
+            count += 1;
         }
 
         let (session, later) = rows.split_at_mut(count);

@@ -216,8 +216,8 @@ impl NumberedRows {
             let removed = if order.is_le() { before.weights[old] } else { 0 };
             let added = if order.is_ge() { after.weights[new] } else { 0 };
             self.push(row, added - removed);
-            old = old + usize::from(order.is_le());
-            new = new + usize::from(order.is_ge());
+            old += usize::from(order.is_le());
+            new += usize::from(order.is_ge());
         }
     }
 

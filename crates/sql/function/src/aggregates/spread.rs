@@ -68,9 +68,9 @@ impl Accumulator for Moments {
                     self.count * count * (self.sum / self.count - sum / count).powi(2) / (self.count + count),
                 );
             }
-            self.count = self.count + count;
-            self.sum = self.sum + sum;
-            self.squares = self.squares + squares;
+            self.count += count;
+            self.sum += sum;
+            self.squares += squares;
         }
         Ok(())
     }

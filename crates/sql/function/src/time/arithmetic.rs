@@ -179,8 +179,8 @@ fn age(row: &Row<'_>) -> Answer {
     let mut months = (to.0 - from.0) * 12 + to.1 - from.1;
     let mut days = to.2 - from.2 + micros.div_euclid(DAY_MICROS);
     if days < 0 {
-        months = months - 1;
-        days = days + days_of_month(from.0, from.1);
+        months -= 1;
+        days += days_of_month(from.0, from.1);
     }
     interval(sign * months, sign * days, sign * micros.rem_euclid(DAY_MICROS))
 }

@@ -130,7 +130,7 @@ fn balance(expr: &mut Expr, op: &BinaryOperator) {
     while let Expr::BinaryOp { left, op: other, .. } = at
         && other == op
     {
-        depth = depth + 1;
+        depth += 1;
         at = left;
     }
     if depth <= DEPTH {
