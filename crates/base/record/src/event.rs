@@ -6,7 +6,7 @@
 //! Other headers are stored and returned unchanged, so any Kafka record is also an event.
 //!
 //! Files:
-//! - `event.rs`, `header.rs`: an event as a record, and the names of its headers.
+//! - `as_record.rs`, `header.rs`: an event as a record, and the names of its headers.
 //! - `index_fields.rs`: what the stream index reads.
 //! - `stream_name.rs`: which topic and partition store a stream.
 //! - `max_count_and_age.rs`: `$maxCount`, `$maxAge` and `$tb`.
@@ -16,13 +16,13 @@ pub const EVENT_BYTES_MAX: usize = 15 * 1024 * 1024;
 /// The events of one append or one batch, plus their tags. All other writers wait while they are indexed.
 pub const INDEX_ENTRIES_MAX: usize = 100_000;
 
-mod event;
+mod as_record;
 pub mod header;
 mod index_fields;
 mod max_count_and_age;
 mod stream_name;
 
-pub use event::{Event, NewEvent, TYPE_OF_PLAIN_RECORDS, push, push_tombstone, push_valued};
+pub use as_record::{Event, NewEvent, TYPE_OF_PLAIN_RECORDS, push, push_tombstone, push_valued};
 pub use index_fields::{BatchFactsFault, Expectation, Facts, FactsFault, event_hash};
 pub use max_count_and_age::{DELETED, SettingsFault, StreamSettings};
 pub use stream_name::{

@@ -6,12 +6,12 @@
 //! with a format version of one byte: see [`encode`] and [`decode`]. No input makes the reader panic.
 //!
 //! Files:
-//! - `codec.rs`: the trait, and the encodings of standard types.
+//! - `encodings.rs`: the trait, and the encodings of standard types.
 //! - `layout.rs`: other encodings that a field can choose.
 //! - `reader.rs`, `writer.rs`: fields as bytes.
 //! - `json_string.rs`: the escapes of JSON strings.
 
-mod codec;
+mod encodings;
 mod json_string;
 mod layout;
 mod reader;
@@ -20,8 +20,8 @@ mod writer;
 use thiserror::Error;
 
 pub use bytes::Bytes;
-pub use codec::Codec;
 pub use daybook_derive::Codec;
+pub use encodings::Codec;
 pub use json_string::write_json_string;
 pub use layout::{Copied, Each, Framed, Layout, Rest, Shared, ToEnd, Trailing};
 pub use reader::Reader;

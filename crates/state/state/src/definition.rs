@@ -6,32 +6,32 @@
 //! its table, and is not a dependency of anything.
 //!
 //! Files:
-//! - `definition.rs`, `definitions.rs`, `former_names.rs`: what is stored about a definition, and the operations on all
+//! - `stored.rs`, `definitions.rs`, `former_names.rs`: what is stored about a definition, and the operations on all
 //!   of them.
 //! - `source_progress.rs`, `complete_topics.rs`: the progress of sources, and when their tables were complete.
 //! - `sink_progress.rs`, `lease.rs`: the progress of sinks, and the member that runs each.
 //! - `sequences.rs`: the counters of identity columns.
 
 mod complete_topics;
-mod definition;
 mod definitions;
 mod former_names;
 mod lease;
 mod sequences;
 mod sink_progress;
 mod source_progress;
+mod stored;
 
 pub use complete_topics::CompleteTopics;
 pub use daybook_command::DefinitionKind;
-pub use definition::{
-    Definition, Dependency, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY, connection_name, policy_name, property_key,
-};
 pub use definitions::{DEFINITIONS_MAX, Definitions};
 pub use former_names::FormerNames;
 pub use lease::StoredLease;
 pub use sequences::{Sequences, SequencesOfDefinition};
 pub use sink_progress::{SinkProgress, StoredParkedRow, StoredSink};
 pub use source_progress::{Progress, SourceProgress};
+pub use stored::{
+    Definition, Dependency, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY, connection_name, policy_name, property_key,
+};
 
 #[cfg(test)]
 mod tests;

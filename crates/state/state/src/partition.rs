@@ -8,7 +8,7 @@
 //! tail never changes; the last stable offset is where the oldest open transaction begins, or the end, and never goes back.
 //!
 //! Files:
-//! - `partition.rs`, `log.rs`: the side of apply, and the side of readers.
+//! - `decide.rs`, `log.rs`: the side of apply, and the side of readers.
 //! - `producer.rs`: idempotent producers.
 //! - `transaction.rs`, `abort_index.rs`, `cut.rs`: open and aborted transactions.
 //! - `tombstone_delete_retention.rs`: `delete.retention.ms`.
@@ -19,11 +19,11 @@
 mod abort_index;
 mod align;
 mod cut;
+mod decide;
 mod decision_queue;
 mod log;
 mod mirror;
 mod numbered_queue;
-mod partition;
 mod producer;
 mod spread;
 mod stored;
@@ -32,10 +32,10 @@ mod transaction;
 
 pub use abort_index::{AbortedIndex, AbortedTransaction};
 pub use cut::PartitionCut;
+pub use decide::{AppendContext, Partition, PartitionChanges};
 pub use decision_queue::{DecisionQueue, OrderProgress, OrderState};
 pub use log::{Appearance, PartitionLog, Tail, TailBatch, TransactionOutcome};
 pub use numbered_queue::{NumberedQueue, Queued};
-pub use partition::{AppendContext, Partition, PartitionChanges};
 pub use producer::{PRODUCERS_MAX, ProducerWindow};
 pub use spread::{Offered, Placement};
 pub use stored::StoredPartition;

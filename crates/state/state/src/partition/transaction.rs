@@ -7,8 +7,8 @@ use daybook_record::{BatchHeader, Marker, MarkerKind};
 use daybook_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use crate::partition::abort_index::AbortedTransaction;
+use crate::partition::decide::{AppendContext, Partition, stable};
 use crate::partition::log::{PartitionLog, TailBatch};
-use crate::partition::partition::{AppendContext, Partition, stable};
 use crate::partition::spread::Offered;
 
 /// The end of a transaction in one partition, which no reader has seen yet.

@@ -10,7 +10,7 @@ use daybook_command::{DefinitionKind, DefinitionRefusal};
 use daybook_types::Lsn;
 
 use super::{Definitions, other_kind};
-use crate::definition::definition::initial_id;
+use crate::definition::stored::initial_id;
 use crate::definition::{Definition, PUBLIC_SCHEMA, policy_name};
 
 /// New names by former names.

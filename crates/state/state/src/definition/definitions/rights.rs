@@ -5,7 +5,7 @@ use std::sync::Arc;
 use daybook_command::{DefinitionRefusal, Grantee, Privilege};
 
 use super::{Definitions, check_size, other_kind};
-use crate::definition::definition::key_has_role;
+use crate::definition::stored::key_has_role;
 use crate::definition::{Definition, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY};
 
 // These limits are rules of apply, and hold for each definition.
