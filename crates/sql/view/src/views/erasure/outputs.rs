@@ -304,7 +304,9 @@ impl Output<'_> {
             Some(view) if condition != Condition::Clean && view.shared.is_table => "its table is written again first",
             _ if condition != Condition::Clean => "its view is built again first",
             _ if self.is_changelog() => "its rows are written again, unless daybook.views shows a failure",
-            Some(_) if self.topic.is_none() => "it must catch up and have no parked rows; see daybook.sinks",
+            Some(_) if self.topic.is_none() => {
+                "it must catch up and have no parked rows in any table; see daybook.sinks"
+            }
             _ => "it must catch up; see daybook.sinks",
         }
     }
