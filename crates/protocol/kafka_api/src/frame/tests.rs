@@ -70,9 +70,9 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_of_a_known_api_never_panic(
-        row in 0..crate::handlers::TABLE.len(), version in -1i16..20, rest: Vec<u8>,
+        row in 0..crate::TABLE.len(), version in -1i16..20, rest: Vec<u8>,
     ) {
-        let row = &crate::handlers::TABLE[row];
+        let row = &crate::TABLE[row];
         let mut request = Vec::new();
         request.extend_from_slice(&row.key().to_be_bytes());
         request.extend_from_slice(&version.to_be_bytes());
