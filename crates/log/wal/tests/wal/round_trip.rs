@@ -69,9 +69,9 @@ fn reads_respect_their_bounds() {
     assert_eq!(lsns(3, 6, 0), [3], "at least one");
     assert_eq!(lsns(3, 40, 3 * 128), [3, 4, 5]);
     assert_eq!(lsns(38, 1000, 1 << 20), [38, 39]);
-    assert_eq!(lsns(40, 1000, 1 << 20), []);
-    assert_eq!(lsns(6, 6, 1 << 20), []);
-    assert_eq!(lsns(6, 3, 1 << 20), []);
+    assert_eq!(lsns(40, 1000, 1 << 20), Vec::<u64>::new());
+    assert_eq!(lsns(6, 6, 1 << 20), Vec::<u64>::new());
+    assert_eq!(lsns(6, 3, 1 << 20), Vec::<u64>::new());
     assert_eq!(wal.read(Lsn(0), Lsn(40), 1 << 20).unwrap(), records, "over several segments");
 }
 
