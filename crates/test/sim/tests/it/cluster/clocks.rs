@@ -2,7 +2,7 @@
 
 use daybook_shard::ControlError;
 
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{check, sleep_ms};
 use crate::cluster::world::{Crash, Machine, Settings, true_time_ms};
 

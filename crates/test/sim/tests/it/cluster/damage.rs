@@ -7,7 +7,7 @@ use daybook_command::AllocateProducerId;
 use daybook_types::Lsn;
 use daybook_world::Disk;
 
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{chance, check, random, sleep_ms};
 use crate::cluster::scenarios::{under_load, write_for_a_moment};
 use crate::cluster::world::{Crash, Link, Machine, Settings, WAL_DIR, WITNESS};

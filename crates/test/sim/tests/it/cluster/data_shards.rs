@@ -26,7 +26,7 @@ use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId};
 use parking_lot::Mutex;
 
 pub use self::random::random_run;
-use crate::cluster::cluster::{Cluster, trace_status};
+use crate::cluster::operator::{Cluster, trace_status};
 use crate::cluster::run::{sleep_ms, trace, within};
 use crate::cluster::workload::Workload;
 use crate::cluster::world::{Crash, Machine, Settings};

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::cluster::clocks::DAY_MS;
-use crate::cluster::cluster::Cluster;
 use crate::cluster::damage::{Damage, Files, damage, scrub};
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{chance, pick, random, seeds, simulate, sleep_ms, trace, within};
 use crate::cluster::scenarios::{lose_synced_writes, write_for_a_moment};
 use crate::cluster::workload::Workload;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use daybook_command::{AllocateProducerId, ProposeError};
 use daybook_wal::SyncPolicy;
 
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{check, now_ms, sleep_ms, within};
 use crate::cluster::workload::Workload;
 use crate::cluster::world::{Crash, Link, Settings};

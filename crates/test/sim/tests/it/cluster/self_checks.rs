@@ -6,7 +6,7 @@ use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_command::{AllocateProducerId, Entry};
 use daybook_types::TimestampMs;
 
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::random::random_run;
 use crate::cluster::run::{seeds, simulate};
 use crate::cluster::scenarios::{under_load, write_for_a_moment};

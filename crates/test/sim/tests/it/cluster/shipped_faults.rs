@@ -6,7 +6,7 @@ use daybook_command::{AllocateProducerId, CommitOffsets, OffsetToCommit, RemoveM
 use daybook_types::{GroupId, NodeId, Offset};
 use daybook_wal::SyncPolicy;
 
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{check, random, sleep_ms, within};
 use crate::cluster::scenarios::{under_load, write_for_a_moment};
 use crate::cluster::workload::{Topic, Workload};

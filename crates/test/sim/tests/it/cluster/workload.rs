@@ -16,7 +16,7 @@ use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TopicI
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{chance, pick, random, sleep_ms, trace, within};
 use crate::cluster::world::Running;
 

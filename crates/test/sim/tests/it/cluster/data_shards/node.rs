@@ -15,7 +15,7 @@ use daybook_types::{NodeId, ShardId};
 use tokio::sync::watch;
 
 use super::{Sharded, member_info};
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{random, sleep_ms};
 use crate::cluster::world::{Machine, Running, Settings};
 

@@ -13,7 +13,7 @@ use daybook_types::{Lsn, NodeId, ShardId};
 use parking_lot::Mutex;
 
 use super::{BALANCE_MS_MAX, NEVER, Sharded, destroy};
-use crate::cluster::cluster::trace_status;
+use crate::cluster::operator::trace_status;
 use crate::cluster::random::run_seeds;
 use crate::cluster::run::{chance, now_ms, pick, random, simulate, sleep_ms, trace, within};
 use crate::cluster::scenarios::write_for_a_moment;

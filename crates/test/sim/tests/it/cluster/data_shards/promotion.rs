@@ -19,7 +19,7 @@ use daybook_world::Disk;
 use parking_lot::Mutex;
 
 use super::{Sharded, destroy, one_log};
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{random, sleep_ms, trace};
 use crate::cluster::workload::{Topic, Workload};
 use crate::cluster::world::{Crash, Machine, SHARD_DIR, Settings, Snapshot, true_time_ms};

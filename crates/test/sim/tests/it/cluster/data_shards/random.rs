@@ -9,7 +9,7 @@ use daybook_types::NodeId;
 use tokio::task::JoinHandle;
 
 use super::{NEVER, Sharded};
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::random::run_seeds;
 use crate::cluster::run::{chance, pick, random, sleep_ms, trace, within};
 use crate::cluster::workload::Workload;

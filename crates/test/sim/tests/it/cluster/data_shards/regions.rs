@@ -10,7 +10,7 @@ use daybook_types::{NodeId, NodeRole, ShardId};
 use super::operator::{answer, expect};
 use super::promotion::promote;
 use super::{NEVER, Sharded, destroy};
-use crate::cluster::cluster::Cluster;
+use crate::cluster::operator::Cluster;
 use crate::cluster::random::run_seeds;
 use crate::cluster::run::{chance, check_once, pick, random, simulate, sleep_ms, trace};
 use crate::cluster::scenarios::write_for_a_moment;

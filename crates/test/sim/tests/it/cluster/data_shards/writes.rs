@@ -14,8 +14,8 @@ use daybook_types::{NodeId, Offset, PartitionId, PartitionIndex, TimestampMs, To
 
 use super::random::repeat_commands;
 use super::{NEVER, Sharded, destroy};
-use crate::cluster::cluster::Cluster;
 use crate::cluster::damage::Files;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{check_once, simulate, sleep_ms, within};
 use crate::cluster::scenarios::write_for_a_moment;
 use crate::cluster::workload::{Topic, Workload, read};

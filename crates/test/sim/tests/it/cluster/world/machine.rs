@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 
 use super::network::{Link, Socket};
 use super::process::{Crash, Process, ProcessDisk, copy_index};
-use crate::cluster::cluster::Cluster;
 use crate::cluster::journal::Compared;
+use crate::cluster::operator::Cluster;
 use crate::cluster::run::{now_ms, random, sleep_ms, trace_member, within};
 
 pub const SHARD_DIR: &str = "shard-0";
