@@ -8,13 +8,13 @@
 //! - `password.rs`, `scram.rs`, `api_token.rs`, `jwt.rs`: one method each.
 //! - `failure_limit.rs`: the limit on password guessing.
 //! - `identity.rs`, `resource.rs`, `roles.rs`, `rule_names.rs`, `topic_decisions.rs`: whether a request is allowed.
-//! - `change.rs`: who may change users and rules.
+//! - `change_users_and_rules.rs`: who may change users and rules.
 //! - `audit.rs`: the topic `_audit`.
 
 mod access;
 mod api_token;
 mod audit;
-mod change;
+mod change_users_and_rules;
 mod failure_limit;
 mod identity;
 mod jwt;
@@ -28,7 +28,7 @@ mod topic_decisions;
 pub use access::{Access, AccessOptions, Origin, SignInError};
 pub use api_token::NewApiToken;
 pub use audit::AuditEvent;
-pub use change::ChangeError;
+pub use change_users_and_rules::ChangeError;
 pub use daybook_command::{
     AccessRefusal, Acl, Grantee, Operation, PatternType, Permission, Privilege, PutUser, ResourceType, ScramMechanism,
     ScramVerifier,

@@ -12,7 +12,7 @@
 //! - `client.rs`: the interface for SQL; a new read is one row in `client/query.rs`.
 //! - `leader_service.rs`, `leases.rs`: work that only one member may do.
 //! - `applied_state.rs`, `statistics.rs`, `replication.rs`, `member_reports.rs`: reads of metadata.
-//! - `records.rs`, `picked.rs`, `watch.rs`, `decoding.rs`: reading records, waiting for them, and where they are
+//! - `records.rs`, `records_by_offset.rs`, `watch.rs`, `decoding_threads.rs`: reading records, waiting for them, and where they are
 //!   decoded.
 //! - `aborted_records.rs`, `visible.rs`, `cut.rs`, `past_cuts.rs`: which records are visible, now or at an earlier LSN.
 //! - `token.rs`: reading one's own writes.
@@ -26,7 +26,7 @@ mod client;
 mod consistent_prefix;
 mod cut;
 mod data_shards;
-mod decoding;
+mod decoding_threads;
 mod erasures;
 mod handle;
 mod leader_service;
@@ -34,8 +34,8 @@ mod leases;
 mod member_reports;
 mod partition_leader;
 mod past_cuts;
-mod picked;
 mod records;
+mod records_by_offset;
 mod relay;
 mod repeated_errors;
 mod replication;
@@ -70,7 +70,7 @@ pub use daybook_state::event_stream::{
 };
 pub use daybook_state::partition::{AbortedTransaction, PartitionCut, Placement, ProducerWindow};
 pub use daybook_state::transaction::{Open, Phase, Transactional, Transactions};
-pub use decoding::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, on_decoding_thread, report_invalid};
+pub use decoding_threads::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, on_decoding_thread, report_invalid};
 pub use erasures::{ErasureLocation, LocationReport, LocationState};
 pub use handle::{Proposed, ShardHandle};
 pub use leader_service::{Service, ServiceHandle, Services, StopSignal};
@@ -78,8 +78,8 @@ pub use leases::{HeldLease, LeaseKeeper};
 pub use member_reports::{MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport};
 pub use partition_leader::LeadingTerm;
 pub use past_cuts::{NearestCut, PastPosition, TopicHistory};
-pub use picked::{PickedRecord, RecordPicker};
 pub use records::{BatchRange, Fetched, Piece, ReadError};
+pub use records_by_offset::{PickedRecord, RecordPicker};
 pub use relay::{Relay, Stager, Staging};
 pub use repeated_errors::is_new_error;
 pub use routing::Shards;

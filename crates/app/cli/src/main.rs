@@ -21,7 +21,7 @@ use clap::Parser;
 use daybook_account::CountingAllocator;
 use daybook_client::session::{self, Session};
 use daybook_client::sql::ConnectionLost;
-use daybook_client::{advice, profiles};
+use daybook_client::{error_advice, profiles};
 
 use crate::arguments::{Arguments, Command};
 
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
         Err(error) => {
             match commands::sql::explained(&error) {
                 Some(explained) => standard_error::write(explained),
-                None => standard_error::write(format!("error: {}\n", advice::causes(&error))),
+                None => standard_error::write(format!("error: {}\n", error_advice::causes(&error))),
             }
             if let Some(step) = next_step(&error) {
                 standard_error::write(format!("  {step}\n"));
@@ -108,7 +108,7 @@ fn next_step(error: &anyhow::Error) -> Option<&'static str> {
     if daybook_node::repair::is_index_damage(error) {
         return Some("run `daybook log repair` to see whether the index store can be rebuilt");
     }
-    advice::next_step(error)
+    error_advice::next_step(error)
 }
 
 fn is_closed_pipe(error: &anyhow::Error) -> bool {

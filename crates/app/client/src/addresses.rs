@@ -112,7 +112,7 @@ impl Session {
             match self.describe(protocol, &candidate) {
                 Ok(answer) if answer.field("instance")? == instance => return Ok(candidate),
                 Ok(_) => problems.push(format!("another server answers at {candidate}")),
-                Err(error) => problems.push(crate::advice::causes(&error)),
+                Err(error) => problems.push(crate::error_advice::causes(&error)),
             }
         }
         Err(anyhow!("{}; give the address with {}", problems.join("; "), protocol.flag()))

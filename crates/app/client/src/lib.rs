@@ -7,11 +7,11 @@
 //! - Which server a command acts on, and as which user: `addresses`, `profiles` and `credentials`.
 //! - Connections: `session`, `http` and `sql`. `leaders` waits until a new topic takes writes.
 //! - Arguments: `values` and `positions`.
-//! - Printing: `output`, `progress`, and `advice` for errors.
+//! - Printing: `output`, `progress`, and `error_advice` for errors.
 
 pub mod addresses;
-pub mod advice;
 pub mod credentials;
+pub mod error_advice;
 pub mod http;
 pub mod leaders;
 pub mod output;

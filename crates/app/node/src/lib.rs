@@ -3,7 +3,7 @@
 //!
 //! Files:
 //! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line.
-//! - Applying the settings: `engine_options`, `kafka_listeners`, `access` (the first administrator),
+//! - Applying the settings: `engine_options`, `kafka_listeners`, `access_at_startup` (the first administrator),
 //!   `connector_settings` (the list of the kinds of sources) and `declare_connectors` (sources and sinks of the
 //!   configuration file).
 //! - SQL in a child process: `sql_process`. Its `supervisor` restarts the child, and `child` is the child's main
@@ -12,13 +12,13 @@
 //! - Metrics and readers: `node_metrics`, `sql_process/child_metrics` (views and sinks), `distances` and
 //!   `retention_holds`.
 //! - A stopped node: `inspect` (verification), `repair`, `export`, `offline_user` and `stopped_shard`.
-//! - Restoring: `restore`, `restored_erasures`, and `follow` for a server that follows a bucket.
+//! - Restoring: `restore`, `restored_erasures`, and `follow_bucket` for a server that follows a bucket.
 //! - After the loss of a majority or a region: `recover`, `promotion`, `lost_writes` and `new_history`.
 //! - The node as a member of a cluster: `member` has its replicas, its TLS settings, the scrub and the member port.
 
 pub mod member;
 
-mod access;
+mod access_at_startup;
 mod backup_routes;
 mod connector_settings;
 mod console;
@@ -28,7 +28,7 @@ mod engine_options;
 mod erasure_routes;
 mod event_routes;
 pub mod export;
-mod follow;
+mod follow_bucket;
 pub mod inspect;
 mod kafka_listeners;
 pub mod lost_writes;
@@ -49,7 +49,7 @@ mod stopped_shard;
 pub use daybook::FollowFile;
 pub use daybook_state::apply::{Mismatch, MismatchKind};
 pub use erasure_routes::{EraseAnswer, EraseRequest, ErasureReport, HeaderSelector, OffsetSelector};
-pub use follow::begin_following;
+pub use follow_bucket::begin_following;
 pub use node::Node;
 pub use offline_user::put_user_offline;
 pub use recover::{Recovery, recover};

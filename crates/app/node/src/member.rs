@@ -4,13 +4,12 @@
 //! the cluster to its log. `docs/decisions/0028-joining-and-snapshots.md` explains the design.
 //!
 //! Files:
-//! - Start and stop: `local_member`, `ending`, `copied_directory`, `stopped_member` and `start_without_leader`.
+//! - Start and stop: `local_member`, `stop_reason`, `copied_directory`, `stopped_member` and `start_without_leader`.
 //! - Applying the settings: `ports`, `transports` (TLS), `tier` and `own_info`.
 //! - Data shards: `replicas` creates, reopens and deletes the replicas, and `replica` runs one.
 //! - Damage: `scrub` finds it, and `replace_state` replaces an unusable checkpoint.
 
 mod copied_directory;
-mod ending;
 mod local_member;
 mod own_info;
 mod ports;
@@ -19,6 +18,7 @@ mod replica;
 mod replicas;
 mod scrub;
 mod start_without_leader;
+mod stop_reason;
 mod stopped_member;
 mod tier;
 mod transports;
@@ -30,10 +30,10 @@ pub use daybook_cluster_api::{
     RemoteSinks, ShardPin, ShardRow, SinkVerifier, StoredReplica, starting,
 };
 pub use daybook_membership::voters_of;
-pub use ending::Ending;
 pub use local_member::{LocalMember, join_token};
 pub use ports::{Port, member_host};
 pub use scrub::repeat_scrub;
+pub use stop_reason::Ending;
 pub use stopped_member::StoppedMember;
 pub use tier::{tier_directory, tier_options};
 pub use transports::client_transport;

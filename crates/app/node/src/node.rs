@@ -30,7 +30,7 @@ use crate::distances::{Figures, sampler_options};
 use crate::engine_options::engine_options;
 use crate::erasure_routes::ErasureApi;
 use crate::event_routes;
-use crate::follow::Follower;
+use crate::follow_bucket::Follower;
 use crate::kafka_listeners;
 use crate::member::{Ending, LocalMember, Port};
 use crate::node_metrics::NodeMetrics;
@@ -82,7 +82,7 @@ impl Node {
         let (stop, stopped) = watch::channel(false);
         let shards = engine.shards();
         let mut services = Services::new(shards.of_metadata().clone());
-        let access = crate::access::start(settings, shards.of_metadata()).await?;
+        let access = crate::access_at_startup::start(settings, shards.of_metadata()).await?;
         services.add_local(|_, stop| access.clone().run(stop.cancel(std::future::pending())));
         let share_delivery = ShareDelivery::start(&mut services, share_settings(settings), access.clone());
         let coordinators = Coordinators {
@@ -269,7 +269,7 @@ pub(crate) async fn catch_up(
             operator_routes(settings, member, None, move || metrics.render()).while_starting(crate::member::starting);
         let access = daybook_auth::Access::new(
             member.engine().shards().of_metadata().clone(),
-            crate::access::options(settings)?,
+            crate::access_at_startup::options(settings)?,
         );
         // Dropping the listener closes its connections without a grace period.
         tokio::select! {

@@ -5,7 +5,7 @@ use daybook::{Daybook, OpenError};
 use daybook_auth::{Access, PutUser};
 use daybook_settings::Settings;
 
-use crate::access;
+use crate::access_at_startup;
 use crate::engine_options::engine_options;
 
 /// Creates or changes a user in the data directory of a stopped node. Fails for a member of a cluster, whose log must not
@@ -15,14 +15,14 @@ pub async fn put_user_offline(settings: &Settings, put: PutUser) -> anyhow::Resu
     let in_cluster = || {
         anyhow!("{} is for a member of a cluster; omit --data to send the change to a running member", data.display())
     };
-    crate::follow::refuse_follower(data)?;
+    crate::follow_bucket::refuse_follower(data)?;
     ensure!(settings.cluster.join.is_none(), in_cluster());
     ensure!(put.must_exist != Some(true) || data.exists(), "{} does not exist; check --data", data.display());
     let engine = match Daybook::open_with(data, engine_options(settings)).await {
         Err(OpenError::ClusterMember { .. }) => return Err(in_cluster()),
         opened => opened?,
     };
-    let access = Access::new(engine.shards().of_metadata().clone(), access::options(settings)?);
+    let access = Access::new(engine.shards().of_metadata().clone(), access_at_startup::options(settings)?);
     let changed = access.internal().put_user(put).await;
     access.run(async {}).await;
     engine.close().await;

@@ -54,7 +54,7 @@ pub fn recover(
     accept_loss: bool,
     progress: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Recovery> {
-    crate::follow::refuse_follower(path)?;
+    crate::follow_bucket::refuse_follower(path)?;
     let mut data = DataDir::open_existing(path)?;
     let file = MemberFile::read(path, MEMBER_FILE)?;
     let mut remembered = file.get();

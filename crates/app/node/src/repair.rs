@@ -123,7 +123,7 @@ pub fn repair(
     accept_loss: bool,
     mut progress: impl FnMut(u64),
 ) -> anyhow::Result<Report> {
-    crate::follow::refuse_follower(path)?;
+    crate::follow_bucket::refuse_follower(path)?;
     let data = DataDir::open_existing(path)?;
     let tier = tier_options(tier);
     let mut report = Report::default();

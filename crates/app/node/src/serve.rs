@@ -58,7 +58,7 @@ pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         settings.sources.clear();
         settings.defined_sinks.clear();
     }
-    crate::follow::prepare(&mut settings)?;
+    crate::follow_bucket::prepare(&mut settings)?;
     runtime.block_on(run(&settings, options))
 }
 

@@ -97,7 +97,7 @@ impl SqlProcess {
         let shard = member.engine().shards().of_metadata().clone();
         let supervisor = Supervisor {
             program: program.to_owned(),
-            start: Start::new(settings, crate::access::options(settings)?),
+            start: Start::new(settings, crate::access_at_startup::options(settings)?),
             listener,
             shard: Arc::new(ShardServer::new(shard).context("can't share memory with the SQL process")?),
             counters: SharedCounters::create(2)?,

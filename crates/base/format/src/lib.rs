@@ -9,7 +9,7 @@
 //! - `json.rs`, `avro.rs`, `protobuf.rs`: one format each; the logical types of Avro are in `avro/schema.rs`.
 //! - `path.rs`, `extract.rs`, `input.rs`: paths into a value, the output of decoders, and the input of encoders.
 //! - `patch.rs`: which bytes of a record an `UPDATE` changes.
-//! - `shape.rs`, `json_schema.rs`, `derive.rs`: the types that a schema describes, and the schema for a list of
+//! - `shape.rs`, `json_schema.rs`, `schema_for_rows.rs`: the types that a schema describes, and the schema for a list of
 //!   columns.
 //! - `value.rs`, `text.rs`, `typed.rs`: parsing and printing numbers and times.
 //! - `schema`: parsing schemas, their canonical texts, and their compatibility.
@@ -18,7 +18,6 @@ pub mod schema;
 
 mod avro;
 mod codec;
-mod derive;
 mod error;
 mod extract;
 mod input;
@@ -28,16 +27,17 @@ mod patch;
 mod path;
 mod payload;
 mod protobuf;
+mod schema_for_rows;
 mod shape;
 pub mod text;
 mod typed;
 pub mod value;
 
 pub use codec::{Codec, schema_type_of_option, split_prefix};
-pub use derive::{derive_schema, is_derived};
 pub use error::{Mismatch, SchemaError};
 pub use path::{JsonPath, Step};
 pub use payload::{Format, Payload, RegistryFormat};
+pub use schema_for_rows::{derive_schema, is_derived};
 pub use shape::{NamedShape, Shape};
 pub use typed::Typed;
 

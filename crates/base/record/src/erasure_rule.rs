@@ -7,19 +7,19 @@
 //! - `erasures.rs`: what the erasures of a log remove from a record.
 //! - `erasure.rs`, `selector.rs`: one erasure, and the hashes by which it selects records.
 //! - `fields.rs`: erasing fields of a JSON value.
-//! - `letters.rs`: the origins of a dead letter.
+//! - `dead_letters.rs`: the origins of a dead letter.
 
+mod dead_letters;
 mod erasure;
 mod erasures;
 mod fields;
-mod letters;
 mod selector;
 
 pub use crate::RecordChange;
+pub use dead_letters::{earlier_origin_header, is_letter_of};
 pub use erasure::{Erasure, ErasureRule};
 pub use erasures::Erasures;
 pub use fields::{FIELD_STEPS_MAX, NotJson, with_null_fields};
-pub use letters::{earlier_origin_header, is_letter_of};
 pub use selector::{Selector, SelectorKind};
 
 #[cfg(test)]

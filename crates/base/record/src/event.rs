@@ -8,7 +8,7 @@
 //! Files:
 //! - `as_record.rs`, `header.rs`: an event as a record, and the names of its headers.
 //! - `index_fields.rs`: what the stream index reads.
-//! - `stream_name.rs`: which topic and partition store a stream.
+//! - `stream_name_to_topic.rs`: which topic and partition store a stream.
 //! - `max_count_and_age.rs`: `$maxCount`, `$maxAge` and `$tb`.
 
 /// Maximum total bytes of an event's id, type, data and metadata, chosen so that the whole event fits in one append.
@@ -20,12 +20,12 @@ mod as_record;
 pub mod header;
 mod index_fields;
 mod max_count_and_age;
-mod stream_name;
+mod stream_name_to_topic;
 
 pub use as_record::{Event, NewEvent, TYPE_OF_PLAIN_RECORDS, push, push_tombstone, push_valued};
 pub use index_fields::{BatchFactsFault, Expectation, Facts, FactsFault, event_hash};
 pub use max_count_and_age::{DELETED, SettingsFault, StreamSettings};
-pub use stream_name::{
+pub use stream_name_to_topic::{
     IllegalStreamName, METADATA_PREFIX, OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, STREAM_NAME_BYTES_MAX, StreamName,
     can_be_standalone, is_shared_topic,
 };

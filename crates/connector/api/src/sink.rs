@@ -63,7 +63,7 @@ pub struct TargetKind {
     pub options: &'static [&'static str],
     /// The options that decide which server is used, and as which user.
     pub address_options: &'static [&'static str],
-    /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/connector_statements/src/options/hide.rs`).
+    /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/connector_statements/src/options/hide_secrets.rs`).
     pub secret_options: &'static [&'static str],
     /// For a sink with several tables, changes the options of one table so that they name its own target. The runtime calls
     /// it before the functions below, and refuses two tables that then have equal `targets`.

@@ -8,18 +8,17 @@
 //!   `connector_settings`.
 //! - Running and promoting one source: `runner`
 //! - Statements and status: `sources`
-//! - `WAIT FOR SOURCE`: `catch_ups`
+//! - `WAIT FOR SOURCE`: `wait_for_source`
 //! - `VERIFY SOURCE`: `verifications`, `comparison_requests`
 
-mod catch_ups;
 mod comparison_requests;
 mod error;
 mod runner;
 mod sources;
 mod upstream;
 mod verifications;
+mod wait_for_source;
 
-pub use catch_ups::CatchUps;
 pub use comparison_requests::{ComparisonReply, ComparisonRequest, ComparisonRequests};
 pub use error::CaptureError;
 pub use runner::OwnerLoss;
@@ -27,3 +26,4 @@ pub use sources::Sources;
 pub use upstream::{
     NodeParts, SourceContext, Upstream, UpstreamKind, create_table_topics, ensure_table_topic, source_kinds,
 };
+pub use wait_for_source::CatchUps;

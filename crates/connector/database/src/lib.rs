@@ -3,48 +3,48 @@
 //! Invariant: the records, events and progress of a [`Step`] are written atomically, and only applied steps are
 //! confirmed to the database. A crash at any point therefore loses nothing and duplicates nothing.
 //!
-//! - From a capture to the log: `step`, `follow`, `writer`; the stored progress of tables in `tracked_tables`
+//! - From a capture to the log: `step`, `write_changes`, `writer`; the stored progress of tables in `tracked_tables`
 //! - Rows as records: `table`, `dialect`, `debezium_envelope`, `row_template`, `schema`
-//! - The outbox: `outbox`, `stored_events`
+//! - The outbox: `outbox`, `outbox_duplicates`
 //! - A second copy, and its difference: `comparisons`, `comparer`
 //! - Why one table stops, and when it continues: `stopped_tables`, `refused_topics`
 //! - What a source does after a failover or a restore: `lost_position`
 //! - The SQL tables of a source: `follow_columns`, `tables_for_sinks`
-//! - `WAIT FOR SOURCE`: `rounds`
+//! - `WAIT FOR SOURCE`: `wait_for_source`
 //! - The rows that cascades of foreign keys change: `row_index`
 
 mod comparer;
 mod comparisons;
 mod debezium_envelope;
 mod dialect;
-mod follow;
 mod follow_columns;
 mod lost_position;
 mod outbox;
+mod outbox_duplicates;
 mod refused_topics;
-mod rounds;
 mod row_index;
 mod row_template;
 mod schema;
 mod step;
 mod stopped_tables;
-mod stored_events;
 mod table;
 mod tables_for_sinks;
 mod tracked_tables;
+mod wait_for_source;
+mod write_changes;
 mod writer;
 
 pub use comparisons::{ComparedTable, ComparisonInputs, Comparisons};
 pub use debezium_envelope::{ChangeOrigin, Envelope, Operation, put, tombstone};
 pub use dialect::{Dialect, Shape, json_string, json_text};
-pub use follow::Changes;
 pub use lost_position::{Loss, LostPosition, Recovery};
 pub use outbox::{json_problem, outbox_event, outbox_message};
-pub use rounds::Rounds;
 pub use row_index::{Cells, IndexKey, RowIndex, RowSearch};
 pub use row_template::RowTemplate;
 pub use step::{CapturedTopics, Destination, Keeper, Mark, OutboxEvent, Record, Step};
 pub use stopped_tables::{Obstacles, StoppedTables, can_stop_alone};
 pub use table::{Column, ColumnOf, Table, Value, fingerprint};
 pub use tracked_tables::{TableState, TrackedTables, read_progress};
+pub use wait_for_source::Rounds;
+pub use write_changes::Changes;
 pub use writer::StepWriter;

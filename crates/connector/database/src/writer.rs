@@ -21,8 +21,8 @@ use daybook_table::{RecordEncoder, refuse_validating_topic};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TransactionalId};
 
+use crate::outbox_duplicates::StoredEvents;
 use crate::refused_topics::RefusedTopics;
-use crate::stored_events::StoredEvents;
 use crate::{CapturedTopics, OutboxEvent, Record, Step};
 
 /// Records are gathered into batches of about this size: what Kafka's consumers fetch by default.

@@ -5,11 +5,11 @@
 //!
 //! - The kind of source and its options: `kind`, `options`
 //! - One run: `mirror`, `status`, `failure`, `promotion`
-//! - What is copied: `topics`, `records`, `groups`, `schemas`
+//! - What is copied: `topics`, `records`, `group_offsets`, `schemas`
 //! - Writing to the log: `writer`, `progress`
 
 mod failure;
-mod groups;
+mod group_offsets;
 mod kind;
 mod mirror;
 mod options;

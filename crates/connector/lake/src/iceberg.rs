@@ -4,15 +4,15 @@
 //! its position, which [`key_index`] finds.
 
 mod catalog;
+mod create_and_alter_table;
 mod data_file;
-mod definition;
 mod deletes;
-mod expire;
+mod expire_snapshots;
 mod kept_rows;
 mod key_index;
 mod live_files;
 mod manifest;
-mod merge;
+mod merge_files;
 mod metadata;
 mod partition;
 mod schema;
@@ -135,7 +135,7 @@ impl BlockingTarget for Iceberg {
     fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>> {
         self.table.claim(epoch)?;
         // A sink that fails repeatedly adds a snapshot with each claim.
-        expire::expire_snapshots(&mut self.table, self.snapshot_retention)?;
+        expire_snapshots::expire_snapshots(&mut self.table, self.snapshot_retention)?;
         Ok(self.table.state.position.clone())
     }
 
@@ -214,14 +214,14 @@ impl BlockingTarget for Iceberg {
             index.follow(&self.table, &ids)?;
         }
 
-        merge::merge_files(&mut self.table, self.index.as_mut())?;
-        expire::expire_snapshots(&mut self.table, self.snapshot_retention)
+        merge_files::merge_files(&mut self.table, self.index.as_mut())?;
+        expire_snapshots::expire_snapshots(&mut self.table, self.snapshot_retention)
     }
 
     fn check_idle(&mut self) -> Result<()> {
         self.refresh()?;
         self.index.as_ref().map_or(Ok(()), KeyIndex::end_thread)?;
-        expire::expire_snapshots(&mut self.table, self.snapshot_retention)
+        expire_snapshots::expire_snapshots(&mut self.table, self.snapshot_retention)
     }
 }
 

@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use self::event::{FORMAT_DESCRIPTION, HEARTBEAT, ROTATE};
+use crate::binlog_bytes::{Input, Malformed};
 use crate::connection::{Connection, Flavor, SILENCE_MAX, answer, explain, parse_gtids, purged, silence};
 use crate::gtid::GtidSet;
-use crate::input::{Input, Malformed};
 
 /// An idle server reports its position this often.
 const HEARTBEAT_NS: u64 = 250_000_000;

@@ -4,11 +4,11 @@ mod altered_columns;
 mod cascades;
 mod comparisons;
 mod copy;
+mod masks_and_grants;
 mod rows;
 mod stop_tables;
 mod tables;
 mod transactions;
-mod withholding;
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -26,7 +26,6 @@ use self::copy::Copier;
 use self::rows::MappedTable;
 use self::transactions::Transaction;
 use crate::binlog::{Binlog, FilePosition};
-use crate::catalog::Catalog;
 use crate::charset::Charsets;
 use crate::column_changes::HarmlessChanges;
 use crate::connection::Connection;
@@ -34,8 +33,9 @@ use crate::gtid::GtidSet;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::statement::ColumnClause;
+use crate::table_definitions::Catalog;
 use crate::xa::PreparedTransactions;
-use crate::{history, server_settings};
+use crate::{failover_check, server_settings};
 
 /// For `heartbeat_interval_ms = 0`. The position must be stored even then, because the binlog expires.
 const HEARTBEAT_DEFAULT: Duration = Duration::from_secs(10);
@@ -106,7 +106,7 @@ impl Capture {
         } else {
             context.status.send_modify(|status| status.position = Some(progress.captured.to_string()));
         }
-        let (binlog, can_repeat) = history::resume(&mut connection, &source, &mut progress).await?;
+        let (binlog, can_repeat) = failover_check::resume(&mut connection, &source, &mut progress).await?;
 
         let end = connection.binlog_end().await?;
         let mut copier = Copier::new(end);

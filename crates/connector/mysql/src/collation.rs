@@ -5,8 +5,8 @@ use daybook_connector_statements::source::{DatabaseSource, TableName};
 use daybook_types::RulesVersion;
 use daybook_value::Collation;
 
-use crate::catalog::{Catalog, CatalogColumn};
-use crate::value::ColumnType;
+use crate::table_definitions::{Catalog, CatalogColumn};
+use crate::types_and_values::ColumnType;
 
 /// The collations of these character sets have the same weights as those of `utf8mb4`.
 const UNICODE_SUBSETS: [&str; 8] = ["ascii", "ucs2", "utf16", "utf16le", "utf32", "utf8", "utf8mb3", "utf8mb4"];

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use daybook_connector_statements::source::TableName;
 
-use crate::catalog::{Catalog, CatalogColumn, CatalogTable};
 use crate::statement::ColumnClause;
-use crate::value::ColumnType;
+use crate::table_definitions::{Catalog, CatalogColumn, CatalogTable};
+use crate::types_and_values::ColumnType;
 
 /// The changes in the catalog that have kept all values, and whose statements the binlog has not reached.
 #[derive(Debug, Default)]

@@ -8,8 +8,8 @@ use daybook_connector_statements::source::{DatabaseSource, SnapshotMode, TableNa
 use daybook_database::fingerprint;
 use daybook_value::Collation;
 
-use crate::catalog::{Catalog, CatalogTable};
 use crate::collation::ChosenCollation;
+use crate::table_definitions::{Catalog, CatalogTable};
 
 /// Instead of the fingerprint of a table whose cascades are not all followed.
 pub(crate) const NOT_FOLLOWED: u32 = u32::MAX;

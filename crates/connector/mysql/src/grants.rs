@@ -8,8 +8,8 @@ use daybook_connector_statements::source::TableName;
 use mysql_async::Error;
 use mysql_async::prelude::Queryable;
 
+use crate::binlog_bytes::hex;
 use crate::connection::{Connection, answer, quote, quote_table};
-use crate::input::hex;
 
 const ABSENT: &str = "daybook checks its grants";
 

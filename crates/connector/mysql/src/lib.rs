@@ -3,27 +3,26 @@
 //! The position is a set of GTIDs, which is stored with the rows. Existing rows are copied in chunks, and each chunk is
 //! written at the position in the binlog where it was current (`docs/decisions/0114-copying-mysql-tables.md`).
 //!
-//! - Options and the server: `kind`, `connection`, `server_settings`, `catalog`, `grants`
+//! - Options and the server: `kind`, `connection`, `server_settings`, `table_definitions`, `grants`
 //! - One run: `capture`, `output`, `progress`
-//! - Reading the binlog: `binlog`, `input`, `gtid`, `statement`, `xa`
-//! - Values and records: `value`, `charset`, `collation`, `records`
+//! - Reading the binlog: `binlog`, `binlog_bytes`, `gtid`, `statement`, `xa`
+//! - Values and records: `types_and_values`, `charset`, `collation`, `records`
 //! - Copying rows: `capture/copy`, `snapshot`, `transaction_visibility`; second copies in `capture/comparisons`
 //! - Whether an `ALTER TABLE` has changed values: `column_changes`
 //! - Cascades: `foreign_keys` chooses which are followed, and `capture/cascades` applies them
-//! - The checks after a failover or a restore: `history`
+//! - The checks after a failover or a restore: `failover_check`
 
 mod binlog;
+mod binlog_bytes;
 mod capture;
-mod catalog;
 mod charset;
 mod collation;
 mod column_changes;
 mod connection;
+mod failover_check;
 mod foreign_keys;
 mod grants;
 mod gtid;
-mod history;
-mod input;
 mod kind;
 mod output;
 mod progress;
@@ -31,8 +30,9 @@ mod records;
 mod server_settings;
 mod snapshot;
 mod statement;
+mod table_definitions;
 mod transaction_visibility;
-mod value;
+mod types_and_values;
 mod xa;
 
 use async_trait::async_trait;
@@ -43,12 +43,12 @@ use daybook_database::StepWriter;
 
 use crate::binlog::Binlog;
 use crate::capture::Capture;
-use crate::catalog::Catalog;
 use crate::collation::has_collations;
 use crate::connection::Connection;
 use crate::foreign_keys::Cascades;
 pub use crate::kind::KIND;
 use crate::progress::Progress;
+use crate::table_definitions::Catalog;
 
 /// The kind of source `MYSQL`.
 #[derive(Clone, Copy, Debug)]

@@ -8,8 +8,8 @@ use daybook_connector_statements::source::{ComparisonReason, Lineage, TableName}
 use daybook_database::{Comparisons, TableState, TrackedTables, read_progress};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::failover_check::History;
 use crate::gtid::GtidSet;
-use crate::history::History;
 
 type Tables = TrackedTables<TableName, TableProgress>;
 

@@ -11,8 +11,8 @@ use daybook_database::{
     json_string, json_text, put,
 };
 
-use crate::input::{Input, Malformed};
-use crate::value::ColumnType;
+use crate::binlog_bytes::{Input, Malformed};
+use crate::types_and_values::ColumnType;
 
 static DIALECT: Dialect = Dialect {
     connector: "mysql",

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use daybook_connector_api::source::CaptureError;
 
-use crate::catalog::Catalog;
 use crate::connection::{Connection, Flavor};
+use crate::table_definitions::Catalog;
 
 /// A variable that the server does not have is not required.
 const REQUIRED: [(&str, &str); 6] = [

@@ -13,12 +13,12 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Error, Row};
 
 use crate::binlog::FilePosition;
-use crate::catalog::CatalogTable;
+use crate::binlog_bytes::hex;
 use crate::connection::{Connection, Flavor, answer, cell, quote, quote_table};
 use crate::grants::name_condition;
 use crate::gtid::{Gtid, GtidSet};
-use crate::input::hex;
-use crate::value::ColumnType;
+use crate::table_definitions::CatalogTable;
+use crate::types_and_values::ColumnType;
 
 const CHANGED_KEYS_MAX: usize = 100_000;
 /// The server's codes for an unknown column, an unknown table, and a table that is newer than the view.

@@ -7,10 +7,10 @@ use uuid::Uuid;
 
 use crate::binlog::event::Content;
 use crate::binlog::table_map::TableMap;
+use crate::binlog_bytes::Input;
 use crate::charset::{ByteOrder, Charset, Widths};
 use crate::connection::{Flavor, urls};
 use crate::gtid::{Gtid, GtidSet, Origin};
-use crate::input::Input;
 use crate::progress::Progress;
 use crate::server_settings::check_required;
 use crate::statement::{Effect, Statement};

@@ -4,8 +4,8 @@
 //! stored after the rows, and in the same way.
 
 mod client;
-mod row_binary;
 mod table;
+mod types_and_row_binary;
 mod widening;
 
 use std::time::Duration;
@@ -158,7 +158,7 @@ impl ClickHouse {
         out.put_u8(batch.deletes[row].into());
         if self.spec.mode == SinkMode::Append {
             let origin = batch.origins[row];
-            row_binary::write_uuid(out, self.spec.id);
+            types_and_row_binary::write_uuid(out, self.spec.id);
             out.put_u64_le(batch.generation);
             out.put_i64_le(origin.partition.0.into());
             out.put_i64_le(origin.offset.0);

@@ -5,7 +5,7 @@
 
 mod bulk;
 mod client;
-mod index;
+mod index_and_mapping;
 mod position;
 
 use async_trait::async_trait;
@@ -24,7 +24,7 @@ use serde_json::value::RawValue;
 
 use self::bulk::{Action, Bulk};
 use self::client::{Client, Shards};
-use self::index::Index;
+use self::index_and_mapping::Index;
 use self::position::PositionDocument;
 
 pub const KIND: TargetKind = TargetKind {
@@ -48,7 +48,7 @@ fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
 }
 
 fn index_name(spec: &TargetSpec) -> Result<String, TargetError> {
-    index::name_in(spec, "index", &spec.name.to_lowercase())
+    index_and_mapping::name_in(spec, "index", &spec.name.to_lowercase())
 }
 
 /// A longer id fails the whole request.
@@ -95,7 +95,7 @@ async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetE
 async fn connect_table(spec: TargetSpec, client: Client) -> Result<Box<dyn Target>, TargetError> {
     let refreshes = spec.options.parsed("refresh")?.unwrap_or(false);
     let name = index_name(&spec)?;
-    let positions = index::name_in(&spec, "position_index", "daybook-sinks")?;
+    let positions = index_and_mapping::name_in(&spec, "position_index", "daybook-sinks")?;
     if name == positions {
         return Err(TargetError::Invalid(format!("{name} stores the positions of sinks; choose another index")));
     }

@@ -3,7 +3,7 @@
 //! An appended row always has the same id. An upsert gets a new id with each version: a receiver that ignored a repeated
 //! upsert could keep an older value that was sent between the two.
 
-mod endpoint;
+mod sign_and_send;
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use uuid::Uuid;
 
-use self::endpoint::{Endpoint, Message};
+use self::sign_and_send::{Endpoint, Message};
 
 pub const KIND: TargetKind = TargetKind {
     names: &["webhook"],
@@ -40,7 +40,7 @@ fn name_target(options: &mut TargetOptions, _sink: &str, name: &SinkTableName) -
 
 /// The URL itself is always allowed.
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
-    Ok(Vec::from_iter(endpoint::path_in(&spec.options)?.map(str::to_owned)))
+    Ok(Vec::from_iter(sign_and_send::path_in(&spec.options)?.map(str::to_owned)))
 }
 
 /// A failure repeats the whole batch.

@@ -11,31 +11,31 @@
 //! - Options, creating and dropping a source: `kind`, `upstream`, `setup_and_cleanup`
 //! - The server: `connection`, `error`, `slot`, `publication`, `replication_stream`
 //! - One run: `capture`, `assemble_transactions`, `progress`, `stop_tables`
-//! - Tables: `catalog`, `table`; which may be published in `identity`; grants in `table_facts`
-//! - `ALTER TABLE`: `layout`; second copies in `assemble_transactions/comparisons`
+//! - Tables: `catalog`, `table`; which may be published in `replica_identity`; grants in `table_facts`
+//! - `ALTER TABLE`: `column_changes`; second copies in `assemble_transactions/comparisons`
 //! - Children of `INHERITS`: `inheritance`, `assemble_transactions/children`
 //! - Copying rows: `copy_with_changes`, `copy_workers`, `copy_query`, `transaction_visibility`
-//! - Values and types: `value_to_json`, `array_to_json`, `dialect`, `extent`
-//! - The checks after a failover or a restore: `history`
+//! - Values and types: `value_to_json`, `array_to_json`, `dialect`, `numeric_and_array_types`
+//! - The checks after a failover or a restore: `failover_check`
 
 mod array_to_json;
 mod assemble_transactions;
 mod capture;
 mod catalog;
+mod column_changes;
 mod connection;
 mod copy_query;
 mod copy_with_changes;
 mod copy_workers;
 mod dialect;
 mod error;
-mod extent;
-mod history;
-mod identity;
+mod failover_check;
 mod inheritance;
 mod kind;
-mod layout;
+mod numeric_and_array_types;
 mod progress;
 mod publication;
+mod replica_identity;
 mod replication_stream;
 mod setup_and_cleanup;
 mod slot;

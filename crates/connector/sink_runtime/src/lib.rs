@@ -1,7 +1,7 @@
 //! Runs sinks under leases: feeds, positions, retries, parking, verification and status (decisions 93 to 95, and 198).
 //!
 //! The supervisor starts a `runner` for each sink, which connects again after every fault. During one connection, `upserts`,
-//! `appends` or `batches` reads the input, and `writer` keeps the target and the log in step. The changelog of a view is such a
+//! `append_records` or `append_growing_result` reads the input, and `writer` keeps the target and the log in step. The changelog of a view is such a
 //! sink, except that `view_changelog` keeps its position in its topic (decision 182).
 //!
 //! Invariants: a row is sent only after the log durably says that rows of its LSN may be in the target. A refused row is in
@@ -13,18 +13,18 @@
 //!
 //! - Statements about sinks: `control`
 //! - One sink and its retries: `runner`, `fault`
-//! - What a sink reads: `upserts`, `appends`, `batches`, `records`; incomplete tables in `copies`
+//! - What a sink reads: `upserts`, `append_records`, `append_growing_result`, `records`; incomplete tables in `incomplete_tables`
 //! - The common LSN of several tables: `upserts/changes`; loads and their cursors in `upserts/load`
 //! - When a sink commits, and where it continues: `writer`, `writer/resume`, `progress`, `table_progress`
 //! - Refused rows: `parking`
 //! - `VERIFY`: `upserts/verify`, `target_rows`
 //! - Topics of this cluster as targets: `topic_target`, `view_changelog`
 
-mod appends;
-mod batches;
+mod append_growing_result;
+mod append_records;
 mod control;
-mod copies;
 mod fault;
+mod incomplete_tables;
 mod parking;
 mod progress;
 mod records;

@@ -17,15 +17,15 @@ use daybook_view::{DraftError, SinkFeed, SinkPlan, Views, changelog_of};
 use tokio::sync::mpsc;
 
 pub(crate) use self::planning::connect;
-use crate::copies::{CapturedTopics, check_complete};
 use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
+use crate::incomplete_tables::{CapturedTopics, check_complete};
 use crate::parking::shortened;
 use crate::progress::SinkLog;
 use crate::table_progress::{ONLY_TABLE, StoredTables};
 use crate::topic_target::TopicTarget;
 use crate::upserts::VerifyRequest;
 use crate::writer::{ClaimedTable, Connection};
-use crate::{appends, batches, upserts};
+use crate::{append_growing_result, append_records, upserts};
 
 /// How often a sink checks whether the copies of its tables have ended.
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
@@ -251,7 +251,7 @@ impl Runner {
 
         for plan in plans {
             if let SinkFeed::Growing(input) = &plan.feed {
-                batches::check_view(input, shard.applied()).await?;
+                append_growing_result::check_view(input, shard.applied()).await?;
             }
             let can_wait = tables.can_wait(id_of(plan));
             let SinkFeed::View(view) = &plan.feed else { continue };
@@ -321,8 +321,8 @@ impl Runner {
         for plan in plans {
             match (plan.feed, &plan.topics[..]) {
                 (SinkFeed::View(view), _) => views.push(*view),
-                (SinkFeed::Growing(input), _) => return batches::run(connection, *input).await,
-                (SinkFeed::Records(query), [topic]) => return appends::run(connection, *topic, query).await,
+                (SinkFeed::Growing(input), _) => return append_growing_result::run(connection, *input).await,
+                (SinkFeed::Records(query), [topic]) => return append_records::run(connection, *topic, query).await,
                 _ => {
                     let problem = "its input now needs stored state; drop the sink and create it again";
                     return Err(TargetError::invalid(problem).into());

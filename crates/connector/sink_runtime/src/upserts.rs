@@ -26,8 +26,8 @@ use tokio::sync::{mpsc, watch};
 
 use self::load::Load;
 pub(crate) use self::verify::VerifyRequest;
-use crate::copies::CapturedTopics;
 use crate::fault::Fault;
+use crate::incomplete_tables::CapturedTopics;
 use crate::progress::Basis;
 use crate::table_progress::LoadState;
 use crate::writer::{Connection, TargetWriter};

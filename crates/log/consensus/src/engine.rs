@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::clock::ShardClock;
 use crate::config::{Answering, Commands, LogId, Types, lsn_of, term_of};
-use crate::fitness::Fitness;
+use crate::fitness_to_lead::Fitness;
 use crate::forward::{RecentOutcomes, SeenCalls};
 use crate::gate::Gate;
 use crate::log_store::LogStore;

@@ -11,7 +11,7 @@
 //! - `log_store.rs`, `entry_cache.rs`, `openraft_state_machine.rs`, `gate.rs`: the paths to the WAL and to apply.
 //! - `message.rs`, `network.rs`, `peers.rs`, `receive.rs`: messages between members.
 //! - `election.rs`, `leadership.rs`: elections, resigning and handing over.
-//! - `probe.rs`, `fitness.rs`, `clock.rs`: members that should not lead, and wrong clocks.
+//! - `probe.rs`, `fitness_to_lead.rs`, `clock.rs`: members that should not lead, and wrong clocks.
 //! - `forward.rs`: forwarding to the leader.
 //! - `change_members.rs`, `membership.rs`: adding and removing members, and their encoding.
 //! - `lost_state.rs`, `witness.rs`: a lost log or vote.
@@ -25,7 +25,7 @@ mod config;
 mod election;
 mod engine;
 mod entry_cache;
-mod fitness;
+mod fitness_to_lead;
 mod follow;
 mod forward;
 mod gate;
@@ -51,7 +51,7 @@ pub use budget_share::BudgetShare;
 pub use change_members::{ControlError, MemberChange};
 pub use clock::ShardClock;
 pub use engine::{Consensus, Done, Status, Stopped};
-pub use fitness::Fitness;
+pub use fitness_to_lead::Fitness;
 pub use message::MESSAGE_BYTES_MAX;
 pub use openraft_state_machine::{ApplyTarget, Checkpoint, CheckpointError, Flush, RaftMeta};
 pub use options::{ClusterOptions, ElectionFloor, Execution, Lane, StartMode, Transport};

@@ -9,7 +9,7 @@
 //!
 //! Files:
 //! - `shard.rs`, `options.rs`, `storage.rs`: starting a shard, and opening its files.
-//! - `proposer.rs`, `queue.rs`, `flight.rs`, `log_time.rs`: batching commands into entries.
+//! - `proposer.rs`, `queue.rs`, `in_flight_entries.rs`, `log_time.rs`: batching commands into entries.
 //! - `forward.rs`: forwarding to the leader.
 //! - `apply.rs`, `replay.rs`: the callers of apply, in a running and in a stopped shard.
 //! - `checkpoint_trigger.rs`, `archived_log.rs`: when a checkpoint starts, and how much log is kept.
@@ -27,9 +27,9 @@ mod checkpoint;
 mod checkpoint_trigger;
 mod control;
 mod disk_space;
-mod flight;
 mod flush;
 mod forward;
+mod in_flight_entries;
 mod log_time;
 mod options;
 mod proposer;

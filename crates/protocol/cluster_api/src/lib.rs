@@ -8,9 +8,9 @@
 //! - The requests, and which handler answers each: `requests.rs`, `dispatch.rs`.
 //! - This member and its shards: `local.rs`, `local_shard.rs`.
 //! - Forming a cluster, joining it, and finding it at new addresses: `bootstrap.rs`, `join.rs`, `without_leader.rs`.
-//! - Changes of the members: `cluster.rs`, `change.rs`, `safety.rs`.
+//! - Changes of the members: `cluster.rs`, `change.rs`, `can_stop.rs`.
 //! - What members report to each other: `reports.rs`, `node_report.rs`, `replica_reports.rs`, `report_encoding.rs`.
-//! - Members with a full disk: `full_members.rs`.
+//! - Members with a full disk: `full_disks.rs`.
 //! - Copying state: `snapshot.rs`, `view_copies.rs`, `send_rate.rs`.
 //! - Finding and repairing damage: `digests.rs`, `repair.rs`, `recover_shard.rs`.
 //! - Work for other members: `remote_reads.rs`, `forward_http.rs`, `forward_queries.rs`, `leader_sources.rs`,
@@ -21,6 +21,7 @@
 pub mod peer;
 
 mod bootstrap;
+mod can_stop;
 mod change;
 mod cluster;
 mod digests;
@@ -28,8 +29,7 @@ mod dispatch;
 mod following;
 mod forward_http;
 mod forward_queries;
-mod full_members;
-mod hints;
+mod full_disks;
 mod job_status;
 mod join;
 mod leader_sources;
@@ -46,18 +46,19 @@ mod report_encoding;
 mod reports;
 mod requests;
 mod routes;
-mod safety;
 mod send_rate;
 mod shard_pin;
 mod shard_status;
 mod snapshot;
 mod status;
+mod status_hints;
 mod switchover;
 mod verify_sink;
 mod view_copies;
 mod without_leader;
 
 pub use bootstrap::{FirstStart, bootstrap};
+pub use can_stop::{CanStop, StopRisk};
 pub use cluster::Cluster;
 pub use following::{BucketFollower, FollowStatus};
 pub use forward_http::SharedRoutes;
@@ -72,7 +73,6 @@ pub use promotion::{Later, PromoteRequest, PromotionReport, PromotionState, find
 pub use remote_reads::RemoteReader;
 pub use repair::Repairs;
 pub use routes::{routes, starting};
-pub use safety::{CanStop, StopRisk};
 pub use send_rate::SendRate;
 pub use shard_pin::ShardPin;
 pub use shard_status::ShardRow;

@@ -9,15 +9,15 @@ use daybook_world::{Disk, RealDisk};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::hints::hints;
+use crate::can_stop::{StopRisk, stop_risks};
 use crate::job_status::{JobRow, job_rows};
 use crate::local::Local;
 use crate::local_shard::LocalShard;
 use crate::peer::wire::{Description, Empty};
 use crate::placement_status::PlacementRow;
 use crate::requests::ToMember;
-use crate::safety::{StopRisk, stop_risks};
 use crate::shard_status::ShardRow;
+use crate::status_hints::hints;
 
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A standby can receive shard 0 in time, and yet be unable to apply it because one of its data shards is behind.

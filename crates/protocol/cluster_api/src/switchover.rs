@@ -7,8 +7,8 @@ use daybook_membership::{ChangeError, Refusal, Switchover, SwitchoverCheck};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::can_stop::answer_of;
 use crate::local::Local;
-use crate::safety::answer_of;
 
 /// A standby is too far behind if it needs longer than this for the writes from before the request.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);

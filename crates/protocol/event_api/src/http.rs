@@ -18,9 +18,9 @@ mod read_several;
 mod read_stream;
 mod request;
 mod scavenge;
-mod settings;
 mod sse;
 mod stage;
+mod stream_metadata;
 mod streams;
 mod subscribe;
 #[cfg(test)]
@@ -79,7 +79,7 @@ pub fn routes(store: EventStore, options: HttpOptions) -> Routes {
         read_several::routes,
         read_stream::routes,
         scavenge::routes,
-        settings::routes,
+        stream_metadata::routes,
         streams::routes,
     ];
     modules.iter().fold(Routes::group("Events", api), |group, add| add(group)).finish()
@@ -112,7 +112,7 @@ impl FromRequestParts<SharedApi> for Api {
 
     async fn from_request_parts(request: &mut Parts, api: &SharedApi) -> Result<Self, Infallible> {
         Ok(Self {
-            store: crate::caller::store_for(&api.unrestricted_store, &request.extensions),
+            store: crate::caller_rights::store_for(&api.unrestricted_store, &request.extensions),
             shared: Arc::clone(api),
         })
     }

@@ -7,14 +7,14 @@
 //!
 //! - The protocols: `kurrent/`, `umadb/`, `http/`.
 //! - The `$ce-` and `$et-` streams: `kurrent/category_and_type_streams.rs`.
-//! - Who may call what: `grpc_methods.rs`, `caller.rs`.
+//! - Who may call what: `grpc_methods.rs`, `caller_rights.rs`.
 //! - The memory of requests: `uploads.rs`, `grpc_codec.rs`.
 //! - Generated messages: `proto.rs`.
 //! - Categories as Linked Data Event Streams: `ldes/`.
 
 pub mod ldes;
 
-mod caller;
+mod caller_rights;
 mod grpc_codec;
 mod grpc_methods;
 pub mod http;

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::caller::store_for;
+use crate::caller_rights::store_for;
 use crate::proto::grpc::health::v1::health_server::HealthServer;
 use crate::proto::umadb::v1;
 use crate::proto::umadb::v1::dcb_server::{Dcb, DcbServer};

@@ -10,7 +10,7 @@ use daybook_auth::Operation;
 use daybook_command::StatusWatch;
 use daybook_listen::route::{Permission, Route, Routes};
 
-use crate::session::{self, Addresses};
+use crate::browser_session::{self, Addresses};
 use crate::{metric_help, not_found};
 
 #[derive(Clone)]
@@ -41,7 +41,7 @@ pub fn routes(options: OperatorOptions) -> Routes {
         metrics::gauge!("daybook_shard_info", "shard" => number.to_string(), "wal_sync" => shard.wal_sync).set(1.0);
     }
 
-    let sessions = session::routes(options.addresses);
+    let sessions = browser_session::routes(options.addresses);
     let check = |path, summary| Route::get(path, summary, Permission::Public).returns::<String>(503, "text/plain");
     let metrics = Route::get("/metrics", "Get the metrics for Prometheus", Permission::Cluster(Operation::Describe));
     Routes::group("Node", options)

@@ -8,7 +8,7 @@
 //! Where to look:
 //!
 //! - Connections: `listener.rs`, `paced_stream.rs`, `unread_body.rs`.
-//! - Signing in, and the permission of each route: `admission.rs`, `session.rs`, `refusal.rs`.
+//! - Signing in, and the permission of each route: `sign_in_and_authorize.rs`, `browser_session.rs`, `refusal.rs`.
 //! - Pages of other origins: `allowed_origins.rs`, `origin_and_host.rs`.
 //! - Users, roles, tokens and access rules: `access.rs`.
 //! - Health and metrics: `health_and_metrics.rs`, `metric_help.rs`.
@@ -25,8 +25,8 @@ pub mod registry;
 pub mod topic;
 
 pub mod access;
-mod admission;
 mod allowed_origins;
+mod browser_session;
 mod health_and_metrics;
 mod listener;
 mod mcp;
@@ -35,14 +35,14 @@ mod not_found;
 mod origin_and_host;
 mod paced_stream;
 mod refusal;
-mod session;
+mod sign_in_and_authorize;
 mod unread_body;
 
 pub use allowed_origins::{AllowedOrigins, InvalidOrigin};
+pub use browser_session::Addresses;
 pub use health_and_metrics::{OperatorOptions, ShardView, routes};
 pub use listener::{HttpPort, PortOptions};
 pub use mcp::{McpOptions, with_mcp};
-pub use session::Addresses;
 
 #[cfg(test)]
 mod tests;

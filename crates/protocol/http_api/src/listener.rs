@@ -19,12 +19,12 @@ use hyper_util::service::TowerToHyperService;
 use tokio::sync::watch;
 use tracing::debug;
 
-use crate::admission::{Admission, Site};
 use crate::allowed_origins::AllowedOrigins;
+use crate::browser_session::Sessions;
 use crate::not_found::{is_grpc, unknown_method};
 use crate::origin_and_host::HostPolicy;
 use crate::paced_stream::PacedStream;
-use crate::session::Sessions;
+use crate::sign_in_and_authorize::{Admission, Site};
 use crate::unread_body::DiscardOnDrop;
 
 /// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. Most gRPC clients use a single

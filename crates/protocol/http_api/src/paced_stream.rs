@@ -13,7 +13,7 @@ use daybook_listen::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use crate::admission::Admission;
+use crate::sign_in_and_authorize::Admission;
 
 /// Enough for the head of a usual first request.
 const STEP_BYTES: u64 = 4096;

@@ -6,15 +6,15 @@
 //! Where to look:
 //!
 //! - The routes, and what their handlers share: `routes.rs`, `call.rs`.
-//! - The handlers: `schemas.rs`, `subjects.rs`, `settings.rs`.
+//! - The handlers: `schemas.rs`, `subjects.rs`, `config_and_mode.rs`.
 //! - JSON documents and error codes: `documents.rs`, `error_code.rs`.
 
 mod call;
+mod config_and_mode;
 mod documents;
 mod error_code;
 mod routes;
 mod schemas;
-mod settings;
 mod subjects;
 
 pub use routes::routes;

@@ -14,7 +14,7 @@ use daybook_types::GroupId;
 use daybook_upkeep::RemovalGuard;
 use tokio::sync::watch;
 
-use crate::arrival::Arrival;
+use crate::advertised_addresses::Arrival;
 use crate::delayed_requests::DelayedRequests;
 use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;

@@ -13,20 +13,20 @@
 //!
 //! - The table of APIs, with their versions and access rules: `handlers.rs`, `supported_apis.rs`.
 //! - The request layout and the response of an API: its file in `handlers/`.
-//! - Which addresses a client is given, and the leaders of partitions: `arrival.rs`, `cluster.rs`.
+//! - Which addresses a client is given, and the leaders of partitions: `advertised_addresses.rs`, `brokers_and_leaders.rs`.
 //! - Produce and Fetch with data shards: `handlers/produce/spread.rs`, `handlers/fetch/route.rs`.
 //! - Validating schema ids: `handlers/produce/schema_ids.rs`.
 //! - Limits and quotas: `options.rs`, `quota/`, `session/sign_in.rs`.
-//! - Which thread serves a producer: `session/placement.rs`.
+//! - Which thread serves a producer: `session/thread_choice.rs`.
 //! - Delayed requests of transactional producers: `delayed_requests.rs`.
 //! - Configs of brokers and of client metrics: `config_tables/`.
 
+mod advertised_addresses;
 mod answer;
-mod arrival;
 mod authorization;
 mod broker;
+mod brokers_and_leaders;
 mod clock;
-mod cluster;
 mod config_tables;
 mod constraints;
 mod delayed_requests;
@@ -54,7 +54,7 @@ mod topic_ref;
 mod wire;
 mod write_response;
 
-pub use arrival::Advertised;
+pub use advertised_addresses::Advertised;
 pub use broker::Coordinators;
 pub use constraints::{ConstraintChecker, InvalidRecord};
 pub use handlers::decode_request;

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
-use crate::arrival::{Advertised, Arrival, ExtraListener};
+use crate::advertised_addresses::{Advertised, Arrival, ExtraListener};
 use crate::broker::{Broker, Coordinators, SharedBroker};
 use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daybook_listen::Transport;
 
-use crate::arrival::Advertised;
+use crate::advertised_addresses::Advertised;
 
 /// The settings of the Kafka listener. The comments give Kafka's name for a setting, if it has one, and Kafka's default
 /// if it differs.

@@ -6,8 +6,8 @@
 //! client is throttled.
 
 mod end;
-mod placement;
 mod sign_in;
+mod thread_choice;
 
 use std::collections::VecDeque;
 use std::future::{Future, pending};
@@ -25,8 +25,8 @@ use tokio::sync::watch;
 use tokio::time::{Sleep, sleep_until};
 use tracing::trace;
 
+use crate::advertised_addresses::Arrival;
 use crate::answer::{Answer, AnswerPiece};
-use crate::arrival::Arrival;
 use crate::broker::{Caller, SharedBroker};
 use crate::delayed_requests::DelayedRequests;
 use crate::frame::{Head, Opened, open};
@@ -59,7 +59,7 @@ pub(crate) struct Session {
     number: u64,
     broker: SharedBroker,
     frames: FrameReader,
-    placement: placement::Placement,
+    placement: thread_choice::Placement,
     checker: BatchChecker,
     pipeline: produce::Pipeline,
     sasl: Sasl,
@@ -104,7 +104,7 @@ impl Session {
             number,
             broker,
             frames,
-            placement: placement::Placement::default(),
+            placement: thread_choice::Placement::default(),
             checker: BatchChecker::default(),
             pipeline: produce::Pipeline::default(),
             in_flight,

@@ -1,4 +1,4 @@
-//! How many connections the shard's thread may serve. `session/placement.rs` decides which ones.
+//! How many connections the shard's thread may serve. `session/thread_choice.rs` decides which ones.
 
 use std::sync::Arc;
 

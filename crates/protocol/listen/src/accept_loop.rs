@@ -15,8 +15,8 @@ use tracing::{debug, error, info, warn};
 
 use crate::connection::{Connection, PortContext, Transport};
 use crate::logging_rate_limit::LogLimit;
-use crate::pending::PendingCounts;
 use crate::protocol::Protocol;
+use crate::unauthenticated_limit::PendingCounts;
 
 /// The pause after a failed accept. The usual cause is a lack of file descriptors, so an immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

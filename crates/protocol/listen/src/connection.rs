@@ -13,8 +13,8 @@ use tokio::time::timeout_at;
 
 use crate::Stream;
 use crate::logging_rate_limit::LogLimit;
-use crate::pending::PendingPermit;
 use crate::tls::ServerTls;
+use crate::unauthenticated_limit::PendingPermit;
 
 /// The first byte of a TLS handshake (RFC 8446, section 5.1). None of the protocols begins with it.
 const HANDSHAKE_RECORD: u8 = 22;

@@ -10,7 +10,7 @@
 //!
 //! - Accepting connections: `accept_loop.rs`, `connection.rs`, `protocol.rs`.
 //! - TLS, and reloading certificates: `tls.rs`, `tls/server.rs`.
-//! - Limits for clients that have not signed in or misbehave: `pending.rs`, `logging_rate_limit.rs`.
+//! - Limits for clients that have not signed in or misbehave: `unauthenticated_limit.rs`, `logging_rate_limit.rs`.
 //! - The memory and the threads of large requests: `upload_budget.rs`, `counted_message.rs`, `long_work.rs`.
 //! - Declaring HTTP routes, with OpenAPI, paging and problem documents: `route/`.
 
@@ -21,9 +21,9 @@ mod connection;
 mod counted_message;
 mod logging_rate_limit;
 mod long_work;
-mod pending;
 mod protocol;
 mod tls;
+mod unauthenticated_limit;
 mod upload_budget;
 
 pub use accept_loop::{Limits, Listener, OpenConnections};

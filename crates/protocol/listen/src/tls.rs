@@ -1,8 +1,8 @@
 //! TLS 1.2 and 1.3 for servers. All cipher suites have forward secrecy and authenticated encryption.
 
 mod dev_certificates;
+mod principal_mapping;
 mod server;
-mod user_rules;
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use x509_cert::der::Decode;
 use x509_cert::der::oid::db::rfc5912 as oid;
 
 pub use dev_certificates::write_dev_certificates;
+pub use principal_mapping::{InvalidRule, UserRules};
 pub use server::{ServerTls, TlsOptions};
-pub use user_rules::{InvalidRule, UserRules};
 
 /// The `tls-server-end-point` data of a server certificate in DER (RFC 5929, section 4.1). `None` if the identifier of its
 /// signature algorithm does not determine a hash function, as with Ed25519 and RSA-PSS.

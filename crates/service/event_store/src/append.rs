@@ -18,9 +18,9 @@ use thiserror::Error;
 
 use self::check::check;
 use crate::authorize::{EventScope, append_operation};
-use crate::placement::STREAMLESS_TOPIC;
 use crate::query::Query;
 use crate::store::EventStore;
+use crate::topic_lookup::STREAMLESS_TOPIC;
 
 const JSON: &str = "application/json";
 

@@ -7,10 +7,10 @@ use daybook_auth::{Denied, Identity, Operation};
 use daybook_record::event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, is_shared_topic};
 
 use crate::filter::Filter;
-use crate::placement::STREAMLESS_TOPIC;
 use crate::recorded::Recorded;
 use crate::store::EventStore;
 use crate::subscribe::Target;
+use crate::topic_lookup::STREAMLESS_TOPIC;
 
 /// The category that permits operations across categories. It gives access to no event by itself.
 const ALL: &str = "$all";

@@ -12,7 +12,7 @@
 //! - Reading: `read_stream.rs`, `read.rs`, `recorded.rs`, `cache.rs`.
 //! - Selecting events: `filter.rs`, `query.rs`.
 //! - Subscriptions: `subscribe.rs`.
-//! - Which topic stores a stream: `placement.rs`.
+//! - Which topic stores a stream: `topic_lookup.rs`.
 //! - Who may read or write which events: `authorize.rs`.
 //! - Indexing existing records: `indexer.rs`.
 //! - Scavenging, and which events it keeps: `scavenge.rs`, `scavenge/filter.rs`.
@@ -23,7 +23,6 @@ mod cache;
 mod condition;
 mod filter;
 mod indexer;
-mod placement;
 mod query;
 mod read;
 mod read_attempt;
@@ -32,6 +31,7 @@ mod recorded;
 mod scavenge;
 mod store;
 mod subscribe;
+mod topic_lookup;
 
 pub use append::{
     APPEND_BYTES_MAX, Append, AppendError, Appended, Condition, Conflict, Delete, DeleteKind, Expected, PendingAppend,

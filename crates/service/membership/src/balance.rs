@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::change::ChangeError::{self, Refused, Retry};
 use crate::change::Refusal;
-use crate::health::record_health;
 use crate::jobs::supervise;
-use crate::placement::{Host, Layout, Phase, PlacedShard};
 use crate::replicas::{is_moving, replicas};
+use crate::shard_health::record_health;
+use crate::shard_placement::{Host, Layout, Phase, PlacedShard};
 
 const PLAN_INTERVAL: Duration = Duration::from_millis(250);
 /// A shard that has not formed in this time is founded again.

@@ -1,4 +1,4 @@
-//! Moves the leadership of shard 0 to the rack of `cluster.leader_rack`. `placement.rs` does so for the data shards.
+//! Moves the leadership of shard 0 to the rack of `cluster.leader_rack`. `shard_placement.rs` does so for the data shards.
 
 use std::time::Duration;
 

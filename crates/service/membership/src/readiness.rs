@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use daybook_handle::ShardHandle;
 use daybook_types::{NodeRole, ShardId};
 
+use crate::can_stop::{ReplicaAnswer, Safety};
+use crate::choose_voters;
 use crate::member_file::MemberFile;
-use crate::plan;
-use crate::safety::{ReplicaAnswer, Safety};
 
 /// Remembers whether the member has been ready since its start.
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ fn awaited_vote(main: &ShardHandle) -> Option<&'static str> {
 
     let reports = main.member_reports();
     let map = main.shard_map().borrow().clone();
-    plan::retain_eligible(&mut status.members, &main.member_roles(), &map);
+    choose_voters::retain_eligible(&mut status.members, &main.member_roles(), &map);
     for member in &mut status.members {
         member.in_sync = reports.get(&member.id.node).is_some_and(|report| report.in_sync);
     }
@@ -76,7 +76,7 @@ fn awaited_vote(main: &ShardHandle) -> Option<&'static str> {
     status
         .waiting_for()
         .or(status.changing_members.then_some("waiting for a change of members"))
-        .or(plan::awaited_vote(&status.members, status.member))
+        .or(choose_voters::awaited_vote(&status.members, status.member))
 }
 
 /// A standby waits until each of its replicas has caught up.
@@ -93,7 +93,7 @@ fn awaited_as_standby(main: &ShardHandle, own_replica: impl Fn(ShardId) -> Repli
 }
 
 /// A new member may be the replacement of a lost one. The planner adds a missing replica to it only while less than
-/// 1 GiB is still to arrive there (`placement/room.rs`), so its own plans may not yet list all that it will get.
+/// 1 GiB is still to arrive there (`shard_placement/room.rs`), so its own plans may not yet list all that it will get.
 /// It therefore waits until no shard lacks a replica. It also waits for its views, because their input may no longer
 /// exist.
 fn awaited_as_new_member(main: &ShardHandle, safety: &Safety) -> Option<String> {

@@ -16,7 +16,7 @@ use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::change::{ChangeError, Refusal};
-use crate::plan::voters;
+use crate::choose_voters::voters;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
 /// The preferred leader takes over when it has been ready for this long.

@@ -13,11 +13,11 @@ use daybook_handle::ShardHandle;
 use daybook_shard::ShardControl;
 use daybook_types::{Lsn, NodeId, NodeRole, ShardId};
 
+use crate::can_stop::ReplicaAnswer;
 use crate::change::ChangeError::{self, Refused};
 use crate::change::Refusal;
-use crate::plan::{voters, voters_of};
+use crate::choose_voters::{voters, voters_of};
 use crate::replicas::replicas;
-use crate::safety::ReplicaAnswer;
 
 /// An operator's request.
 #[derive(Clone, Debug)]

@@ -7,9 +7,9 @@
 //! Where to look:
 //!
 //! - When samples are taken, and their history: `sampler.rs`, `history.rs`.
-//! - The status of a reader, and its time until loss: `model/cursor.rs`, `model/forecast.rs`.
+//! - The status of a reader, and its time until loss: `model/reader_status.rs`, `model/forecast.rs`.
 //! - What is stuck: `stuck.rs`.
-//! - Metrics of readers: `series.rs`.
+//! - Metrics of readers: `sample_metrics.rs`.
 //! - The most frequent keys: `frequent_keys.rs`.
 
 mod frequent_keys;
@@ -18,13 +18,13 @@ mod measure;
 mod model;
 mod observe;
 mod partition;
+mod sample_metrics;
 mod sampler;
-mod series;
 mod stuck;
 mod unread;
 
 pub use history::{HistoryOf, Plot};
 pub use model::{Activity, Hold};
 pub use observe::{Counted, Fault, Observation, Progress, ReaderPosition, SqlReaders};
+pub use sample_metrics::record_series;
 pub use sampler::{NodeFigures, Sampler, SamplerOptions, SamplerParts};
-pub use series::record_series;

@@ -1,17 +1,17 @@
 //! The rules that turn positions into distances. They use no clock and no I/O. All times are in seconds.
 
-mod cursor;
 mod forecast;
 mod hold;
 mod rate;
+mod reader_status;
 mod timeline;
 
-pub use cursor::Activity;
-pub(crate) use cursor::{Capacity, Cursor, Lag, Reading};
 pub(crate) use forecast::{Cycle, Loss, Retention, Segment, Shape, catch_up, until_loss_by_age, until_loss_by_size};
 pub use hold::Hold;
 pub(crate) use hold::HoldTrack;
 pub(crate) use rate::Rate;
+pub use reader_status::Activity;
+pub(crate) use reader_status::{Capacity, Cursor, Lag, Reading};
 pub(crate) use timeline::Timeline;
 
 /// Kafka's default for `auto.commit.interval.ms`. A shorter time without progress means nothing.

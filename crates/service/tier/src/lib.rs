@@ -12,19 +12,19 @@
 //! Where to look:
 //!
 //! - Starting, and the periodic work: `tier.rs`, `worker.rs`.
-//! - Uploading segments and the log: `split.rs`, `chunk.rs`, `upload.rs`, `archive.rs`.
+//! - Uploading segments and the log: `split.rs`, `chunk.rs`, `upload.rs`, `archive_log.rs`.
 //! - Reading from the bucket: `disk.rs`, `cache.rs`.
-//! - Which segments leave the disk, and which objects leave the bucket: `worker/evict.rs`, `collect.rs`,
+//! - Which segments leave the disk, and which objects leave the bucket: `worker/evict.rs`, `delete_expired.rs`,
 //!   `references.rs`.
 //! - Restore points, also of data shards: `worker/restore_point.rs`, `positions.rs`.
 //! - Restoring and following: `restore.rs`, `history.rs`, `log_reader.rs`.
 //! - Erasures: `worker/erase.rs`, `erasures.rs`.
 //! - Copies of a data directory: `ownership.rs`, `term.rs`, `new_cluster.rs`.
 
-mod archive;
+mod archive_log;
 mod cache;
 mod chunk;
-mod collect;
+mod delete_expired;
 mod disk;
 mod erasures;
 mod error;

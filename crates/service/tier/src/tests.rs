@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::cache::ChunkCache;
 use crate::chunk::{Chunk, encode_list};
-use crate::collect::{expire, expire_before, garbage, stored_chunks};
+use crate::delete_expired::{expire, expire_before, garbage, stored_chunks};
 use crate::disk::{DamagedChunks, TieredDisk};
 use crate::history::{LogPart, Restorable};
 use crate::local_files::{OWNERSHIP_FILES, TAKE_OVER_FILE};

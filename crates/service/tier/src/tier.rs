@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use crate::archive::Archiver;
+use crate::archive_log::Archiver;
 use crate::cache::ChunkCache;
 use crate::disk::{DamagedChunks, TieredDisk};
 use crate::error::TierError;

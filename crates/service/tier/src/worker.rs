@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use self::erase::ErasureProgress;
 use self::evict::ClosedFile;
 use crate::chunk::{Chunk, encode_list};
-use crate::collect::{expire, expire_before, garbage, stored_chunks};
+use crate::delete_expired::{expire, expire_before, garbage, stored_chunks};
 use crate::error::TierError;
 use crate::local_files::{POINT_FILE, TEMPORARY_FILE, if_exists, write_synced};
 use crate::positions::{self, MAIN};

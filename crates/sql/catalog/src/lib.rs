@@ -10,7 +10,7 @@
 //! Where to look:
 //!
 //! - All definitions and their dependencies: `catalog`. One definition: `item`.
-//! - What is stored besides a statement: `attributes`. Single properties are in `comments`, `indexes`, `labels`,
+//! - What is stored besides a statement: `attributes`. Single properties are in `comments`, `indexes`, `members_option`,
 //!   `policies`, `table_retain` and `conversion`.
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
 //! - The functions that the defaults of a table call: `defaults`.
@@ -25,7 +25,7 @@ mod defaults;
 mod indexes;
 mod input_topics;
 mod item;
-mod labels;
+mod members_option;
 mod policies;
 mod sink_tables;
 mod table_retain;
@@ -39,6 +39,6 @@ pub use defaults::scope_of_defaults;
 pub use indexes::{IndexDefinition, IndexKind, IndexPart, index_change, indexes_of};
 pub use input_topics::InputTopics;
 pub use item::{CatalogItem, query_of_sink, used_connection};
-pub use labels::{MEMBERS_OPTION, check_label, label_change, label_of_index};
+pub use members_option::{MEMBERS_OPTION, check_label, label_change, label_of_index};
 pub use policies::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY, has_forced_row_security, has_row_security};
 pub use table_retain::{retain_change, retain_of};

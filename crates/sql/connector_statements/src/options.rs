@@ -4,22 +4,24 @@
 //!
 //! - Lists of options: `syntax`, `values`
 //! - Connections, and the targets that they allow: `connection`, `statement`
-//! - How addresses and secrets are shown, and when a secret is needed again: `address`, `hide`
-//! - What a node allows on its machine: `policy`
+//! - How addresses and secrets are shown, and when a secret is needed again: `address`, `hide_secrets`
+//! - What a node allows on its machine: `allowed_local_access`
 //! - PostgreSQL's connection strings: `postgres`
 
 mod address;
+mod allowed_local_access;
 mod connection;
-mod hide;
-mod policy;
+mod hide_secrets;
 mod postgres;
 mod statement;
 mod syntax;
 mod values;
 
+pub use allowed_local_access::{ConnectorPolicy, SecretReference, secret_names};
 pub use connection::{ConnectionDefinition, ConnectionKind, USING_OPTION, unknown_connection, written_kind};
-pub use hide::{has_stored_secret, refuse_redirected_secrets, secrets_in_files, shown_option, without_credentials};
-pub use policy::{ConnectorPolicy, SecretReference, secret_names};
+pub use hide_secrets::{
+    has_stored_secret, refuse_redirected_secrets, secrets_in_files, shown_option, without_credentials,
+};
 pub use postgres::PostgresConnection;
 pub use statement::{ConnectionAction, ConnectionStatement};
 pub use syntax::{read_connector_options, read_option_names, read_options, written_options};

@@ -2,9 +2,9 @@
 //!
 //! No connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
 //!
-//! - Statements: `statement`, `inquiry`
+//! - Statements: `statement`, `verify_and_wait`
 //! - Options: `definition`, `kind`, `database`
-//! - Which tables are captured: `selection`, `exclusion`, `scratch_tables`, `check_selection`
+//! - Which tables are captured: `selection`, `exclude_tables`, `scratch_tables`, `check_selection`
 //! - What is withheld after a rename or a migration, and which tables wait: `lineage`
 //! - The topic and the SQL table of a captured table: `topic_names`, `captured_table`
 //! - Running sources: `control`, `status`, `comparison`, `table_lag`
@@ -15,8 +15,7 @@ mod comparison;
 mod control;
 mod database;
 mod definition;
-mod exclusion;
-mod inquiry;
+mod exclude_tables;
 mod kind;
 mod lineage;
 mod scratch_tables;
@@ -25,6 +24,7 @@ mod statement;
 mod status;
 mod table_lag;
 mod topic_names;
+mod verify_and_wait;
 
 pub use crate::options::{
     ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, shown_option, unknown_connection,
@@ -38,13 +38,13 @@ pub use control::{
 pub use database::{ChosenServer, DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
-pub use inquiry::{InquiryAction, SourceInquiry};
 pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
 pub use lineage::{ColumnFacts, Lineage, NameChange, TableFacts, Treatment};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
 pub use status::{CopyingRows, KnownDifference, SourceState, SourceStatus, SourceTable, TableStop};
 pub use table_lag::TableLag;
+pub use verify_and_wait::{InquiryAction, SourceInquiry};
 
 #[cfg(test)]
 mod tests;

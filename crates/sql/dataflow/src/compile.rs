@@ -27,7 +27,7 @@ use daybook_query::{Finality, PlanFinality};
 use hashbrown::HashMap;
 
 use crate::batch_plan::SlotPlan;
-use crate::closing::Closing;
+use crate::closed_windows::Closing;
 use crate::codec::RowCodec;
 use crate::lineage::{Digest, Lineage};
 use crate::operator::constant::Constant;

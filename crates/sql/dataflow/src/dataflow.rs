@@ -1,7 +1,7 @@
 //! The dataflow: its operators in topological order, and their state.
 
 mod failing_rows;
-mod recursion;
+mod run_recursive_term;
 mod state_growth;
 mod stateless;
 
@@ -219,7 +219,8 @@ impl Dataflow {
             let mut change = self.nodes[at].step(&changes, &mut given, &mut context)?;
             if change.is_some() {
                 change =
-                    recursion::iterate(&mut self.nodes[..=at], &changes, &mut context, &mut self.failures)?.or(change);
+                    run_recursive_term::iterate(&mut self.nodes[..=at], &changes, &mut context, &mut self.failures)?
+                        .or(change);
             }
 
             let running = &mut self.nodes[at];

@@ -13,17 +13,17 @@
 //! - Running a step: `dataflow`, with its `input`, `batch` and `time`.
 //! - The operators: `operator`, one file each. Interval joins are in `operator/join/sorted`, user-defined aggregates in
 //!   `operator/aggregate/fold`, and conditions on `now()` in `operator/time_filter`.
-//! - Recursive views: `compile/recursive`, `operator/recursive`, `dataflow/recursion` and `recursion_limit`.
+//! - Recursive views: `compile/recursive`, `operator/recursive_result_and_limits`, `dataflow/run_recursive_term` and `recursion_limit_option`.
 //! - Rows over which an expression fails: `failure` and `dataflow/failing_rows`.
 //! - The current row of a key: `last_rows`.
 //! - State: `state` caches and stores it in `state_tables`, and `codec` encodes its rows.
 //! - Whether stored state can be used again: `lineage` and `state_layout`.
-//! - Which state grows: `growth` and `dataflow/state_growth`. `closing` deletes the state of closed windows.
+//! - Which state grows: `growth` and `dataflow/state_growth`. `closed_windows` deletes the state of closed windows.
 
 mod arena;
 mod batch;
 mod batch_plan;
-mod closing;
+mod closed_windows;
 mod codec;
 mod compile;
 mod dataflow;
@@ -37,7 +37,7 @@ mod lineage;
 mod operator;
 mod optimize;
 mod ordered_row;
-mod recursion_limit;
+mod recursion_limit_option;
 mod state;
 mod state_layout;
 mod state_tables;
@@ -58,7 +58,7 @@ pub use input::{Input, KeyedChange, Source, SourceId};
 pub use last_rows::{Keys, LastRows, RowChanges};
 pub use lineage::type_digest;
 pub use optimize::optimize_for_maintenance;
-pub use recursion_limit::RecursionLimit;
+pub use recursion_limit_option::RecursionLimit;
 pub use state::RowVersion;
 pub use state_tables::StateTables;
 pub use time::Times;

@@ -8,8 +8,8 @@ pub(crate) mod join;
 pub(crate) mod not_in;
 pub(crate) mod project;
 pub(crate) mod recompute;
-pub(crate) mod recursive;
-pub(crate) mod sessions;
+pub(crate) mod recursive_result_and_limits;
+pub(crate) mod session_windows;
 pub(crate) mod source;
 pub(crate) mod time_filter;
 pub(crate) mod top_n;
@@ -64,7 +64,7 @@ pub(crate) trait Operator: Send {
     }
 
     /// Returns the operator if it is a recursive query, whose step the dataflow must complete by iterating.
-    fn as_recursive(&mut self) -> Option<&mut recursive::Recursive> {
+    fn as_recursive(&mut self) -> Option<&mut recursive_result_and_limits::Recursive> {
         None
     }
 

@@ -3,7 +3,7 @@
 mod moving;
 mod numeric_sum;
 mod percentile;
-mod spread;
+mod variance;
 mod wide_sum;
 
 use std::sync::{Arc, LazyLock};
@@ -22,7 +22,7 @@ use datafusion::logical_expr::{
 
 use moving::Recomputed;
 pub use numeric_sum::NUMERIC_SUM;
-pub use spread::spread;
+pub use variance::spread;
 use wide_sum::WideSum;
 
 /// The aggregates whose result depends on the order of their values.

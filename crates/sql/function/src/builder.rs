@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 };
 
 use crate::external;
-use crate::work::check_interruption;
+use crate::work_limit::check_interruption;
 
 pub(crate) type Returns = fn(&ReturnFieldArgs<'_>, &str) -> Result<FieldRef>;
 pub(crate) type Call = fn(ScalarFunctionArgs, &str) -> Result<ColumnarValue>;

@@ -16,7 +16,7 @@ use daybook_value::array_elements;
 
 use crate::fields::time_zone;
 use crate::text::outputs;
-use crate::{Function, Type, corrected, external, failure, numbers, work};
+use crate::{Function, Type, corrected, external, failure, numbers, work_limit};
 
 /// Converts its first argument to the type of the second. Text has the type's output format, so true becomes `t`.
 static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
@@ -76,7 +76,7 @@ pub fn correct_conversion(expr: Expr, schema: &DFSchema) -> Result<Transformed<E
             cast.expr.get_type(schema).ok().filter(|from| differs(from, to)).and_then(|_| converted(&cast.expr, to))
         }
         Expr::ScalarFunction(call) => function(call, schema).filter(|other| *other != expr),
-        Expr::Like(test) => work::bounded_like(test),
+        Expr::Like(test) => work_limit::bounded_like(test),
         _ => None,
     };
     Ok(replacement.map_or(Transformed::no(expr), Transformed::yes))

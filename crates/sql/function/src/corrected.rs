@@ -19,7 +19,7 @@ use datafusion::logical_expr::{
 use daybook_text::sqlstate;
 
 use crate::text::texts_of;
-use crate::work::{Argument, PRODUCT_MAX, check_growth, check_interruption, in_pieces, total_product};
+use crate::work_limit::{Argument, PRODUCT_MAX, check_growth, check_interruption, in_pieces, total_product};
 use crate::{external, failure};
 
 /// Characters per line of base64 (RFC 2045).

@@ -11,7 +11,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_value::Json;
 
 use crate::overloads::{Answer, Datum, Row, Table};
-use crate::work::check_interruption;
+use crate::work_limit::check_interruption;
 pub(super) use build::check_keys;
 pub(super) use order::key as order_key;
 

@@ -7,7 +7,7 @@
 //! Where to look:
 //!
 //! - Adding a function: one for times, JSON or strings is a row in a table of signatures, see `overloads`. Others use
-//!   `builder`. `work` limits the work of one call.
+//!   `builder`. `work_limit` limits the work of one call.
 //! - Corrections of DataFusion's functions: `corrected` and `aggregates`.
 //! - Strings: `text`, `strings`, `lengths` and `regexp`.
 //! - Numbers: `numeric`, `numbers`, and `checked` for overflow.
@@ -16,7 +16,7 @@
 //! - JSON and arrays: `json` and `expand_array`.
 //! - Casts: `conversions`, `number_casts` and `input`. `fields` marks the types that Arrow lacks.
 //! - Comparisons: `keys`, `compared_text` and `quantified`.
-//! - Further aggregates: `ordered_sets`, and `fold` for `CREATE AGGREGATE`.
+//! - Further aggregates: `ordered_sets`, and `user_aggregates` for `CREATE AGGREGATE`.
 //! - Information about the session: `session`.
 //! - Calls that only change the name or the nullability of a value in a plan: `labeled` and `optional`.
 
@@ -30,7 +30,6 @@ mod corrected;
 mod error;
 mod expand_array;
 mod fields;
-mod fold;
 mod input;
 mod json;
 mod keys;
@@ -54,7 +53,8 @@ mod to_char;
 mod to_char_number;
 mod to_timestamp;
 mod tumble_hop;
-mod work;
+mod user_aggregates;
+mod work_limit;
 
 use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;
@@ -68,7 +68,6 @@ pub use conversions::{cast_literal_arguments, converted, correct_conversion};
 pub use error::{external, failure};
 pub use expand_array::{positions, rectangular};
 pub use fields::{STAND_IN, jsonb_field, uuid_field};
-pub use fold::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan};
 pub use input::{bytea_of_text, uuid_input};
 pub use keys::{
     chosen_by_key, comparison_key, exact_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable,
@@ -89,6 +88,7 @@ pub use session_window::{SESSION_END, SESSION_START};
 pub use text::texts;
 pub use time::{NOW_FUNCTIONS, time_input_error};
 pub use tumble_hop::fixed_length_us;
+pub use user_aggregates::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan};
 
 /// Adds the functions that a query can call by name. `state` must have DataFusion's functions, some of which are replaced.
 pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {
@@ -98,7 +98,7 @@ pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {
         numeric::functions(),
         regexp::functions(),
         expand_array::functions(),
-        fold::functions(),
+        user_aggregates::functions(),
         input::functions(),
         labeled::functions(),
         lengths::functions(),

@@ -12,7 +12,7 @@ use daybook_value::{NUMERIC, Numeric, NumericError};
 
 use crate::builder::Returns;
 use crate::number_casts::{numeric_array, numeric_failure, numerics_of};
-use crate::work::check_interruption;
+use crate::work_limit::check_interruption;
 use crate::{Function, STAND_IN, external, failure};
 
 /// The factorial of the next number has too many digits.

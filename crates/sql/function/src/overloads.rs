@@ -21,7 +21,7 @@ use datafusion::logical_expr::{
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::Zone;
 
-use crate::work::check_interruption;
+use crate::work_limit::check_interruption;
 use crate::{external, json, strings, time, to_char, to_char_number, to_timestamp};
 use row::Body;
 pub(super) use row::{Answer, Datum, Row, Table};

@@ -15,7 +15,7 @@ use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArg
 use daybook_text::sqlstate;
 
 use crate::text::{text_field, texts_of};
-use crate::work::check_interruption;
+use crate::work_limit::check_interruption;
 use crate::{Function, external, failure};
 use matcher::Groups;
 pub(super) use matcher::Pattern;

@@ -6,7 +6,7 @@ use daybook_value::take;
 use crate::bytea_of_text;
 use crate::overloads::{Answer, Row, Table};
 use crate::text::{quote_ident, quote_literal};
-use crate::work::check_growth;
+use crate::work_limit::check_growth;
 
 /// The maximum length of one result of `format`.
 const FORMATTED_BYTES_MAX: usize = 1 << 26;

@@ -3,8 +3,6 @@
 mod arguments;
 mod arrays;
 mod casts;
-mod from;
-mod ignored;
 mod invalid;
 mod labels;
 mod literals;
@@ -17,10 +15,12 @@ mod random_values;
 mod result_names;
 mod rows;
 mod scopes;
+mod set_returning_functions;
 mod subqueries;
 mod synonyms;
 mod times;
-mod unread;
+mod unsupported_syntax;
+mod unused_with_queries;
 
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -38,8 +38,6 @@ use crate::subquery_order::Destination;
 use crate::walk::ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
 use arguments::unnested;
 pub(crate) use arrays::arrays_as_calls;
-use from::row_function;
-pub(crate) use ignored::{aggregate_clause, refuse_ignored};
 pub(crate) use invalid::reads;
 pub(crate) use labels::add_labels;
 pub(crate) use parameters::cast_numeric_arrays;
@@ -48,8 +46,10 @@ pub(crate) use random_values::{check_copied, repeated_random_value};
 pub(crate) use result_names::folded;
 pub use result_names::{column_names, output_name, without_marks};
 pub(crate) use scopes::resolve_names;
+use set_returning_functions::row_function;
 pub(crate) use subqueries::{IN_RELATION, OPTIONAL};
-pub(crate) use unread::with_unread_queries;
+pub(crate) use unsupported_syntax::{aggregate_clause, refuse_ignored};
+pub(crate) use unused_with_queries::with_unread_queries;
 
 /// `may_repeat` allows a column to have the same name as one expanded from a wildcard whose columns are not known yet.
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destination) -> Result<(), SqlError> {
@@ -133,7 +133,7 @@ impl Pass for Rewriter {
         result_names::name_columns(&mut select.projection, self.may_repeat);
         let joined = select.from.iter().flat_map(|from| from.joins.iter().map(|join| &join.relation));
         let factors = select.from.iter().map(|from| &from.relation).chain(joined);
-        self.elements.extend(factors.filter_map(from::name_of_elements));
+        self.elements.extend(factors.filter_map(set_returning_functions::name_of_elements));
         subqueries::as_values(&mut select.projection);
         let _ = visit_own_expressions(&mut select.projection, &mut expand_set);
         let _ = visit_own_expressions(&mut select.group_by, &mut expand_set);
@@ -141,7 +141,8 @@ impl Pass for Rewriter {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
-        from::rewrite(factor, self.is_maintained).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+        set_returning_functions::rewrite(factor, self.is_maintained)
+            .map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {

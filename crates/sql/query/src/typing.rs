@@ -6,6 +6,7 @@
 
 mod aggregates;
 mod alternatives;
+mod between_in_case;
 mod calls;
 mod compared_text;
 mod constants;
@@ -15,14 +16,13 @@ mod json;
 mod keys;
 mod lists;
 mod numbers;
-mod padded;
-mod pairs;
+mod padded_char;
 mod parameters;
 mod projection;
 mod refusals;
 mod repeated;
 mod sampling;
-mod sets;
+mod set_operations;
 mod stand_in;
 mod times;
 mod uuids;
@@ -190,7 +190,7 @@ impl Typing {
         join.filter.iter().try_for_each(sampling::check_join)?;
         for (left, right) in &mut join.on {
             let sides = [(&*left, &**join.left.schema()), (&*right, &**join.right.schema())];
-            padded::check_alike(sides)?;
+            padded_char::check_alike(sides)?;
             if self.is_strict {
                 refusals::compared(sides.map(|(value, schema)| refusals::kind(value, schema)))?;
             }
@@ -253,11 +253,11 @@ impl Typing {
         if self.is_strict {
             refusals::expression(&part, schema)?;
         }
-        if let Some(separated) = pairs::separated(&part, schema, &|pair| self.part(pair, schema))? {
+        if let Some(separated) = between_in_case::separated(&part, schema, &|pair| self.part(pair, schema))? {
             return Ok(separated);
         }
 
-        let mut part = padded::operands(part, schema)?;
+        let mut part = padded_char::operands(part, schema)?;
         let comparison = compared_text::prepare(&mut part, schema)?;
         let part = json::operators(part, schema)?;
         let part = json::annotated(expressions::typed(part, schema)?, schema)?;

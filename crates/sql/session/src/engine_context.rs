@@ -60,14 +60,14 @@ pub(crate) struct EngineContext {
     /// Its own memory pool is not used: see [`Self::runtime_of`].
     runtime: RuntimeEnv,
     memory: Arc<QueryMemory>,
-    pub source_statuses: crate::captured_inputs::RecentStatuses,
+    pub source_statuses: crate::stale_source_notices::RecentStatuses,
     pub backends: Backends,
     pub members: crate::forward::members::Members,
     /// See [`Self::isolations`].
     pub isolations: OnceLock<watch::Receiver<()>>,
     pub subscription_restarts: Semaphore,
 
-    pub checks: crate::checks::CheckCache,
+    pub checks: crate::check_constraints::CheckCache,
     pub temporary_tables: Arc<crate::temporary::TemporaryTables>,
     pub commit_turns: Arc<crate::commit_turns::CommitTurns>,
     next_process: AtomicI32,

@@ -1,24 +1,24 @@
 //! Files outside the log: `read_parquet`, `read_csv`, `read_json` and `COPY … TO` (decision 191).
 //!
-//! Invariants: every file is reached through a [`location::FileLocation`], which exists only after the rights are checked. The contents
+//! Invariants: every file is reached through a [`allowed_paths::FileLocation`], which exists only after the rights are checked. The contents
 //! of a file are untrusted, so each reader limits its memory before it decodes.
 //!
 //! Stores and readers block, and check for an interruption between their steps.
 
+mod allowed_paths;
 mod bucket;
 mod columns;
+mod copy_to;
 mod directory;
-mod export;
 mod failure;
 mod json;
-mod location;
 mod options;
 mod parquet;
-mod pattern;
 mod scan;
 mod store;
 mod table;
 mod text;
+mod wildcards;
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ use daybook_query::FileCall;
 use daybook_value::Zone;
 use parking_lot::Mutex;
 
-pub(crate) use self::export::FileExport;
-pub use self::export::ParquetEncoder;
+pub(crate) use self::copy_to::FileExport;
+pub use self::copy_to::ParquetEncoder;
 use self::table::FileTable;
 use crate::SqlError;
 use crate::privileges::Privileges;

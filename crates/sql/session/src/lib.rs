@@ -7,7 +7,7 @@
 //! - `statement`: the syntax. `statement/effect.rs` says what a read-only transaction refuses.
 //! - `session`: the interface, the implicit transaction of a request, and the choice of a handler.
 //! - `execute`: the handlers, named after their statements. `authorize.rs` has the rights that each needs, `write` INSERT,
-//!   UPDATE, DELETE, MERGE, COPY FROM and ALTER TABLE, `pending` the commit of definitions, and `replace.rs` the replacement
+//!   UPDATE, DELETE, MERGE, COPY FROM and ALTER TABLE, `pending` the commit of definitions, and `replace_view.rs` the replacement
 //!   of a view. Larger families are `subscription`, `dump`, and `files` (`read_csv`, `read_parquet`, COPY to a file).
 //! - `answer`, `output`, `notices`, `omitted_records`: what the client receives.
 //!
@@ -18,17 +18,18 @@
 //! - Rights: `privileges`, `owner_rights`, `row_security`, `internal_relations`, `read_only_request`.
 //! - Planning: `plan`, `search_path`, `names`, `functions`, and `catalog` for the system relations. The last three are
 //!   recursive: a query can name a system relation, which plans the views whose columns it lists.
-//! - The position of a read: `position`, `replica`, `removed_input` (how far back AS OF reads), `captured_inputs` (outdated
+//! - The position of a read: `choose_read_lsn`, `replica`, `as_of_removed_records` (how far back AS OF reads), `stale_source_notices` (outdated
 //!   tables of a source), `forward` (queries that another member runs).
 //! - Scans: `relations`, `table_scan`, `key_lookup`, `index_scan`, `index_join`, `row_versions`, `removed_rows`, `skip_errors`.
-//! - Constraints: `checks`, `produced_records` (CHECK for producers), `sequences` (identity columns).
+//! - Constraints: `check_constraints`, `producer_constraints` (CHECK for producers), `sequences` (identity columns).
 //! - Limits and cancellation: `backend`, `running_statement`, `statement_timeout`, `query_memory`, `spill_files`.
 
 mod answer;
+mod as_of_removed_records;
 mod backend;
-mod captured_inputs;
 mod catalog;
-mod checks;
+mod check_constraints;
+mod choose_read_lsn;
 mod client_connection;
 mod commit_turns;
 mod copy_format;
@@ -57,15 +58,13 @@ mod output;
 mod owner_rights;
 mod plan;
 mod plan_inputs;
-mod position;
 mod prepared_statements;
 mod privileges;
-mod produced_records;
+mod producer_constraints;
 mod query_memory;
 mod read_at;
 mod read_only_request;
 mod relations;
-mod removed_input;
 mod removed_rows;
 mod replica;
 mod requested_position;
@@ -82,6 +81,7 @@ mod session_state;
 mod settings;
 mod skip_errors;
 mod spill_files;
+mod stale_source_notices;
 mod statement;
 mod statement_timeout;
 mod stored_scan;

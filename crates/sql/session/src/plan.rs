@@ -12,7 +12,6 @@ use daybook_query::{QueryContext, SqlError, cast_parameters, to_sql_error, trans
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 
-use crate::captured_inputs::CapturedInputs;
 use crate::catalog::pg::{fill, nothing};
 use crate::functions::set_config::{SET_CONFIG, check_calls};
 use crate::functions::signal_backend::refuse_misplaced_calls;
@@ -21,6 +20,7 @@ use crate::names::SessionNames;
 use crate::output;
 use crate::plan_inputs::Uses;
 use crate::row_security::applied::AppliedPolicies;
+use crate::stale_source_notices::CapturedInputs;
 use crate::statement::query::{PARAMETERS_MAX, give_position};
 use crate::statement::{Kind, QueryStatement};
 

@@ -5,8 +5,8 @@ mod alter;
 mod alter_table;
 mod comment;
 mod copy;
+mod create_and_drop;
 mod cursor;
-mod define;
 mod effect;
 mod grant;
 mod index;
@@ -40,8 +40,8 @@ pub(crate) use alter::{Alter, AlterAction};
 pub(crate) use alter_table::TableAction;
 pub(crate) use comment::{Comment, CommentTarget};
 pub(crate) use copy::{CopyFile, CopyOut};
+pub(crate) use create_and_drop::{Drop, DropKind};
 pub(crate) use cursor::{Count, CursorStatement};
-pub(crate) use define::{Drop, DropKind};
 pub(crate) use effect::Effect;
 pub(crate) use grant::{Grant, GrantTarget, ObjectClass, Objects, Rules};
 pub(crate) use owner::{AlterOwner, OwnerStatement};
@@ -248,7 +248,7 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "ALTER" if words.sees(&["ALTER", "DEFAULT", "PRIVILEGES"]) => Grant::parse_defaults(words).map(Kind::Grant),
         verb @ ("CREATE" | "DROP") if words.sees(&[verb, "ACL"]) => AclStatement::parse(words).map(Kind::Acl),
         "CREATE" if words.sees(&["CREATE", "TOPIC"]) => NewTopic::parse(words).map(Kind::CreateTopic),
-        "CREATE" => define::create(words, source_kinds),
+        "CREATE" => create_and_drop::create(words, source_kinds),
         "DROP" | "ALTER" | "PREVIEW"
             if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) =>
         {
@@ -259,7 +259,7 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "ALTER" if words.sees(&["ALTER", "INDEX"]) => index::alter_index(words),
         "ALTER" => Alter::parse(words).map(Kind::Alter),
         "COMMENT" => Comment::parse(words).map(Kind::Comment),
-        "REFRESH" => define::refresh(words),
+        "REFRESH" => create_and_drop::refresh(words),
         "GRANT" | "REVOKE" => Ok(Kind::Grant(Grant::parse(words)?)),
         "SET" | "RESET" => setting::parse(words),
         "SHOW" => show::parse(words),

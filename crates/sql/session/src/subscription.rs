@@ -2,17 +2,17 @@
 //!
 //! `plan.rs` binds the parameters, the user and the policies, and `keys.rs` finds the rows of each input that the query
 //! needs. `inputs.rs` reads their changes, `computation.rs` turns those into changes of the result, and `feed.rs` returns
-//! them while `guard.rs` allows it. A running subscription keeps neither its session nor its plan. If it cannot continue, a
+//! them while `recheck_rights.rs` allows it. A running subscription keeps neither its session nor its plan. If it cannot continue, a
 //! resumable one is planned again from its text. So is any subscription whose input moves, or whose member is lost.
 
 mod barriers;
 mod computation;
 pub(crate) mod event;
 mod feed;
-mod guard;
 mod inputs;
 mod keys;
 mod plan;
+mod recheck_rights;
 
 use std::pin::Pin;
 use std::sync::Arc;

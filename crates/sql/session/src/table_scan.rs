@@ -24,10 +24,10 @@ use daybook_text::sqlstate;
 use daybook_view::{ScanParts, SnapshotError, TableHandle};
 use futures::{StreamExt, TryStreamExt};
 
+use crate::as_of_removed_records::last_loss;
+use crate::choose_read_lsn::lacks_offsets;
 use crate::index_scan::read_range;
-use crate::position::lacks_offsets;
 use crate::relations::TopicScan;
-use crate::removed_input::last_loss;
 use crate::scan_error::{PASSED, table_error};
 use crate::stored_scan::StoredScan;
 use crate::table_lookup::key_values;

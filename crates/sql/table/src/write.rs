@@ -5,7 +5,7 @@
 //!
 //! Where to look:
 //!
-//! - From values to records: `assign` and `input` convert them, and `table` encodes rows.
+//! - From values to records: `assignment_casts` and `input` convert them, and `table` encodes rows.
 //! - The partitions and the timestamp of a record: `destination`.
 //! - An open transaction: `writes`, its `buffer`, and the topics that it `reads`.
 //! - Finding existing rows: `stored_keys` and `key_map`. Unique values: `unique`.
@@ -13,7 +13,7 @@
 //! - Committing, and conflicts between transactions: `commit`. `staging` writes records ahead of the commit.
 //! - Temporary tables: `temporary`.
 
-mod assign;
+mod assignment_casts;
 mod buffer;
 mod commit;
 mod destination;
@@ -29,7 +29,7 @@ mod temporary;
 mod unique;
 mod writes;
 
-pub use assign::{assign, assigned_text, type_name};
+pub use assignment_casts::{assign, assigned_text, type_name};
 pub use commit::Commit;
 pub use destination::Destination;
 pub use error::{CommitError, RowError};

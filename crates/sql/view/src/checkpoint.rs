@@ -11,10 +11,10 @@ use daybook_kv::{Table, Tables, TablesError, TablesOptions};
 use daybook_types::codec::{Layout, Reader, ToEnd, Writer};
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
+use crate::invalid_and_late_records::RejectedRecords;
 use crate::options::ViewOptions;
 use crate::phase::Phase;
 use crate::position::Position;
-use crate::rejected::RejectedRecords;
 use crate::removed_input::StoredInput;
 use crate::run_error::{RunError, lost};
 use crate::state_dir::has_checkpoint;

@@ -18,11 +18,11 @@ use crate::changelog::ChangelogProgress;
 use crate::error::SnapshotError;
 use crate::failing_rows::{FailingRow, LISTED_MAX};
 use crate::index::IndexKey;
+use crate::invalid_and_late_records::{RejectedRecord, RejectedSummary};
 use crate::links::Role;
-use crate::outbox::Outbox;
 use crate::owner_check::OwnerVerdict;
-use crate::rejected::{RejectedRecord, RejectedSummary};
 use crate::shared::{SharedView, Stop};
+use crate::sink_outbox::Outbox;
 use crate::snapshot::Snapshot;
 use crate::status::{ViewState, ViewStatus};
 

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 pub use self::size::HeldBytes;
 use self::subscribers::Subscribers;
 use crate::change_history::{Change, Piece};
-use crate::marks::SinkProgress;
 use crate::run_error::RunError;
 use crate::shared::SharedView;
+use crate::sink_batch_marks::SinkProgress;
 
 /// The LSN up to which a view has stored the changes of its inputs. It holds all changes until its state is open.
 pub(crate) struct Hold(Mutex<Option<Lsn>>);

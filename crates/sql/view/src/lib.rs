@@ -23,7 +23,7 @@
 //! | Which member runs a sink or a watermark | `views/leases.rs` |
 //! | How watermarks advance | `watermarks.rs` |
 //! | What an erasure does to views, changelogs and sinks | `views/erasure/` |
-//! | Which records retention keeps | `retention.rs` |
+//! | Which records retention keeps | `input_retention.rs` |
 //! | **One running relation** | `runner.rs`, `run_context.rs`; its input, state and output in `live/` |
 //! | How it advances, skips ahead or stalls | `live/pass.rs`, `live/advance.rs`, `run_error.rs` |
 //! | When it wakes; its threads and memory | `wake_ups.rs`, `pool.rs`, `memory_budget.rs`; for `now()`, `live/input/clock.rs` |
@@ -31,14 +31,15 @@
 //! | When its state is rebuilt, kept or copied | `rebuild.rs`, `removed_input.rs`, `other_members.rs` |
 //! | **Reading** | `handle.rs`, `snapshot.rs`, `status.rs`; what readers share with the runner is in `shared.rs` |
 //! | Subscriptions, and which writes wake them | `subscription/` |
-//! | What a sink reads | `sink_input/`, `changelog.rs`; for a result that only grows, `marks.rs` and `outbox.rs` |
+//! | What a sink reads | `sink_input/`, `changelog.rs`; for a result that only grows, `sink_batch_marks.rs` and `sink_outbox.rs` |
 //! | **The stored parts** | `published.rs`; the rows in `result.rs` and `row_codec.rs`; indexes in `index/` |
 //! | Tables with keys, and `row_versions` | `table/` |
-//! | Past changes, and which ones stay for readers | `change_history/`, `retain.rs`, `holds.rs` |
-//! | Failing rows and rejected records | `failing_rows.rs`, `failure_history.rs`, `rejected.rs` |
+//! | Past changes, and which ones stay for readers | `change_history/`, `retain_option.rs`, `holds.rs` |
+//! | Failing rows and rejected records | `failing_rows.rs`, `failure_history.rs`, `invalid_and_late_records.rs` |
 //! | Chunks in the column cache, and parallel scans | `chunks/`; for events and tables that only grow, `log_chunks.rs` |
-//! | State on disk and in backups | `checkpoint.rs`, `state_dir.rs`, `dump.rs`, `scrub.rs` |
+//! | State on disk and in backups | `checkpoint.rs`, `state_dir.rs`, `state_transfer.rs`, `scrub.rs` |
 
+mod blocking_wait;
 mod change_history;
 mod changelog;
 mod checkpoint;
@@ -48,25 +49,23 @@ mod compiled;
 mod definition;
 mod difference;
 mod draft;
-mod dump;
 mod error;
 mod failing_rows;
 mod failure_history;
 mod handle;
 mod holds;
 mod index;
+mod input_retention;
 mod inputs;
+mod invalid_and_late_records;
 mod links;
 mod live;
 mod log_chunks;
-mod marks;
 mod memory_budget;
 mod names;
 mod options;
 mod other_members;
-mod outbox;
 mod owner_check;
-mod park;
 mod phase;
 mod placement;
 mod planner;
@@ -74,20 +73,21 @@ mod pool;
 mod position;
 mod published;
 mod rebuild;
-mod rejected;
 mod removed_input;
 mod result;
-mod retain;
-mod retention;
+mod retain_option;
 mod row_codec;
 mod run_context;
 mod run_error;
 mod runner;
 mod scrub;
 mod shared;
+mod sink_batch_marks;
 mod sink_input;
+mod sink_outbox;
 mod snapshot;
 mod state_dir;
+mod state_transfer;
 mod status;
 mod step;
 mod subscription;
@@ -109,27 +109,27 @@ pub use chunks::{ColumnRows, ExplainError, ResumableRows, ScanParts, ScannedRows
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
 pub use draft::{Draft, DraftError, Replacement, table_option_change};
-pub use dump::{DumpPages, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};
 pub use handle::{TemporaryView, ViewHandle};
 pub use holds::HeldBytes;
 pub use index::{FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, comparable_form};
+pub use input_retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
 pub use inputs::ViewInputs;
+pub use invalid_and_late_records::{RejectedRecord, RejectedSummary};
 pub use log_chunks::LogChunks;
-pub use marks::{MarkedBatch, MarkedInput};
 pub use options::{OtherMembers, ViewOptions};
-pub use outbox::{BatchCursor, RowsDigest};
 pub use owner_check::{OwnerCheck, OwnerVerdict};
 pub use placement::{Assignment, PlacedCopy, Placement, PlacementReason};
-pub use rejected::{RejectedRecord, RejectedSummary};
-pub use retain::Retain;
-pub use retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
+pub use retain_option::Retain;
+pub use sink_batch_marks::{MarkedBatch, MarkedInput};
 pub use sink_input::{
     ChangedKeys, GrowingView, KeyRows, KeyedView, LaterKeys, NextBatch, RecordQuery, RecordRows, RowKey, RowKeys,
     SinkFeed, SinkPlan,
 };
+pub use sink_outbox::{BatchCursor, RowsDigest};
 pub use snapshot::Snapshot;
+pub use state_transfer::{DumpPages, import_dump};
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{ChangeFilter, RowSelection, SelectedRows, Subscription, SubscriptionEvent};
 pub use table::{RowVersions, TableHandle, VERSION_COLUMNS};

@@ -12,13 +12,13 @@ use daybook_handle::{MissedOffsets, Presence, ViewReport};
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_types::{NodeId, NodeRole, RulesVersion};
 
+use crate::blocking_wait::park_on;
 use crate::change_history::new_history;
 use crate::checkpoint::{HISTORY, IDENTITY, META};
-use crate::dump::import_dump;
-use crate::park::park_on;
 use crate::run_context::RunContext;
 use crate::run_error::RunError;
 use crate::state_dir::{TEMPORARY, has_checkpoint, state_name};
+use crate::state_transfer::import_dump;
 use crate::status::ViewState;
 use crate::table::TableIdentity;
 

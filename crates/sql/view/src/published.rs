@@ -10,9 +10,9 @@ use crate::change_history::{HeldStore, Window};
 use crate::chunks::RelationChunks;
 use crate::failing_rows::FailingRows;
 use crate::index::Indexes;
-use crate::outbox::Outbox;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
+use crate::sink_outbox::Outbox;
 use crate::table::StoredTable;
 
 /// The result and its history, updated under the lock one whole step at a time.

@@ -10,13 +10,13 @@ use daybook_table::{Decoder, Rejected, Relation};
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
+use crate::blocking_wait::park_on;
 use crate::compiled::Compiled;
 use crate::definition::ViewDefinition;
+use crate::invalid_and_late_records::RejectedRecord;
 use crate::log_chunks::LogChunks;
 use crate::memory_budget::MemoryShare;
 use crate::options::ViewOptions;
-use crate::park::park_on;
-use crate::rejected::RejectedRecord;
 use crate::removed_input::ViewOrigin;
 use crate::run_error::{RunError, relation_failed};
 use crate::shared::{SharedView, Stop};

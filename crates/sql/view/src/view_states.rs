@@ -1,6 +1,6 @@
 //! What the rest of a node can ask of its views, which can run in another process.
 
-use crate::dump::DumpPages;
+use crate::state_transfer::DumpPages;
 
 /// The views of a node, for its parts that run in another process.
 #[async_trait::async_trait]

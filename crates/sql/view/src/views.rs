@@ -35,7 +35,6 @@ pub use self::check::Checked;
 pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, StoredMatches, required_columns};
 use self::follow::Planned;
 pub use self::location::Location;
-use crate::dump::{DumpPages, dump};
 use crate::handle::ViewHandle;
 use crate::links::Role;
 use crate::log_chunks::LogChunks;
@@ -46,6 +45,7 @@ use crate::placement::Placement;
 use crate::pool::{Job, Pool};
 use crate::shared::SharedView;
 use crate::state_dir::state_name;
+use crate::state_transfer::{DumpPages, dump};
 use crate::table::TableHandle;
 use crate::wake_ups::WakeUps;
 

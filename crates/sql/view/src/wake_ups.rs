@@ -15,8 +15,8 @@ use futures::future::select;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::blocking_wait::park_on;
 use crate::memory_budget::MemoryBudget;
-use crate::park::park_on;
 
 /// Every view gets a tick this often.
 const RARE_TICK: Duration = Duration::from_secs(20);

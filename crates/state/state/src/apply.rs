@@ -9,7 +9,7 @@
 //! - `dispatch.rs`: applies an entry, and finds the handler of each command.
 //! - `state.rs`, `derived.rs`, `change_counters.rs`: the state of the writer, and what readers see.
 //! - `topics.rs`, `partitions.rs`, `events.rs`, `transactions.rs`: topics, appends, trims, commits and aborts.
-//! - `definitions.rs`, `writes.rs`, `recent_keys.rs`: SQL definitions, and whether concurrent SQL transactions
+//! - `definitions.rs`, `sql_commit.rs`, `recent_keys.rs`: SQL definitions, and whether concurrent SQL transactions
 //!   conflict.
 //! - `sources.rs`, `mirrors.rs`: the steps of sources, and who may write to a captured or mirrored topic.
 //! - `sinks.rs`, `leases.rs`: the progress of sinks, and the fencing of members that no longer run them.
@@ -17,12 +17,13 @@
 //! - `access.rs`, `schemas.rs`, `schema_marks.rs`: users and rules, and the schema registry.
 //! - `time.rs`, `watermarks.rs`, `clock_jumps.rs`: the clock of the log, watermarks, and expiry after a jump of the
 //!   clock.
-//! - `steps.rs`, `history.rs`: which records are visible at an LSN, and how far back `AS OF` reads.
+//! - `steps.rs`, `as_of_history.rs`: which records are visible at an LSN, and how far back `AS OF` reads.
 //! - `data_shards.rs`: spreading topics, ordering and placing their batches, and recovering data shards.
 //! - `timelines.rs`, `promotion.rs`: a new history after entries were lost.
 //! - `kind.rs`, `kinds.rs`, `stored.rs`, `checkpoint.rs`, `digest.rs`: what checkpoints store and what members compare.
 
 mod access;
+mod as_of_history;
 mod change_counters;
 mod checkpoint;
 mod clock_jumps;
@@ -33,7 +34,6 @@ mod derived;
 mod digest;
 mod dispatch;
 mod events;
-mod history;
 mod kind;
 mod kinds;
 mod leases;
@@ -47,6 +47,7 @@ mod schema_marks;
 mod schemas;
 mod sinks;
 mod sources;
+mod sql_commit;
 mod state;
 mod steps;
 mod stored;
@@ -55,14 +56,13 @@ mod timelines;
 mod topics;
 mod transactions;
 mod watermarks;
-mod writes;
 
 pub use crate::partition::{OrderProgress, PartitionLog, TransactionOutcome};
+pub use as_of_history::{ALL_EVENT_TOPICS, History, PastCut, Removal};
 pub use change_counters::{CLOCK_TOPIC, ChangeCounters, Metadata};
 pub use data_shards::{Mismatch, MismatchKind, RecoveryPlan, SKIPPED_BATCHES, ShardOutline, StageProgress};
 pub use derived::{DerivedState, leader_epoch};
 pub use digest::Digest;
-pub use history::{ALL_EVENT_TOPICS, History, PastCut, Removal};
 pub use kinds::members::MEMBERS_KEY;
 pub use restore_error::RestoreError;
 pub use state::ShardState;

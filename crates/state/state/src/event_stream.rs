@@ -9,13 +9,13 @@
 //! every event is in memory or in the store, because a generation is released only after its checkpoint.
 //!
 //! Files:
-//! - `decide.rs`, `condition.rs`: the rules for appends.
+//! - `expected_version_and_retries.rs`, `condition.rs`: the rules for appends.
 //! - `streams.rs`, `topics.rs`: indexing new events, and the progress in each topic.
 //! - `index.rs`, `lookup.rs`: finding events.
 //! - `generation.rs`, `stored.rs`, `term.rs`: the contents of the index, in memory and in the store.
 
 mod condition;
-mod decide;
+mod expected_version_and_retries;
 mod generation;
 mod index;
 mod lookup;
@@ -24,7 +24,7 @@ mod streams;
 mod term;
 mod topics;
 
-pub use decide::IDEMPOTENCE_WINDOW;
+pub use expected_version_and_retries::IDEMPOTENCE_WINDOW;
 pub use generation::STREAM_KEY_BYTES_MAX;
 pub use index::{InMemory, Located, StoreEpoch, StreamIndex};
 pub use lookup::{Order, ReadLimit};

@@ -9,7 +9,7 @@
 //!
 //! Files:
 //! - `decide.rs`, `log.rs`: the side of apply, and the side of readers.
-//! - `producer.rs`: idempotent producers.
+//! - `idempotent_producer.rs`: idempotent producers.
 //! - `transaction.rs`, `abort_index.rs`, `cut.rs`: open and aborted transactions.
 //! - `tombstone_delete_retention.rs`: `delete.retention.ms`.
 //! - `mirror.rs`: appends at given offsets.
@@ -21,10 +21,10 @@ mod align;
 mod cut;
 mod decide;
 mod decision_queue;
+mod idempotent_producer;
 mod log;
 mod mirror;
 mod numbered_queue;
-mod producer;
 mod spread;
 mod stored;
 mod tombstone_delete_retention;
@@ -34,9 +34,9 @@ pub use abort_index::{AbortedIndex, AbortedTransaction};
 pub use cut::PartitionCut;
 pub use decide::{AppendContext, Partition, PartitionChanges};
 pub use decision_queue::{DecisionQueue, OrderProgress, OrderState};
+pub use idempotent_producer::{PRODUCERS_MAX, ProducerWindow};
 pub use log::{Appearance, PartitionLog, Tail, TailBatch, TransactionOutcome};
 pub use numbered_queue::{NumberedQueue, Queued};
-pub use producer::{PRODUCERS_MAX, ProducerWindow};
 pub use spread::{Offered, Placement};
 pub use stored::StoredPartition;
 pub use tombstone_delete_retention::Compaction;

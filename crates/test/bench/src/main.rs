@@ -33,7 +33,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Parser;
 use daybook_client::session::{Session, block_on};
-use daybook_client::{advice, profiles};
+use daybook_client::{error_advice, profiles};
 use mimalloc::MiMalloc;
 
 use crate::arguments::{Arguments, BenchCommand};
@@ -48,8 +48,8 @@ fn main() -> ExitCode {
     let result = arguments.and_then(|arguments| run(&Session::from(arguments.flags), &arguments.command));
     let Err(error) = result else { return ExitCode::SUCCESS };
 
-    eprintln!("error: {}", advice::causes(&error));
-    if let Some(step) = advice::next_step(&error) {
+    eprintln!("error: {}", error_advice::causes(&error));
+    if let Some(step) = error_advice::next_step(&error) {
         eprintln!("  {step}");
     }
     ExitCode::FAILURE

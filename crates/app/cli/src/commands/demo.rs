@@ -16,8 +16,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use daybook_client::addresses::Addresses;
-use daybook_client::advice;
 use daybook_client::credentials::Credentials;
+use daybook_client::error_advice;
 use daybook_client::http::Client;
 use daybook_client::output::print_line;
 use daybook_client::session::Session;
@@ -173,7 +173,7 @@ async fn repeat(name: &str, mut step: impl AsyncFnMut() -> anyhow::Result<()>) {
 
         // One failure is normal, as when retention removes the next record of the slow consumer.
         if let (Err(error), 2) = (result, failures) {
-            standard_error::write(format!("{name} has failed and keeps trying: {}\n", advice::causes(&error)));
+            standard_error::write(format!("{name} has failed and keeps trying: {}\n", error_advice::causes(&error)));
         }
     }
 }

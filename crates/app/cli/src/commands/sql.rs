@@ -1,8 +1,8 @@
 //! `daybook sql`: an SQL client for interactive use and for scripts.
 
+mod backslash_commands;
 mod client;
 mod interrupt;
-mod meta;
 mod parquet;
 mod print;
 mod shell;
@@ -106,7 +106,7 @@ impl SqlSession {
     /// A statement, or a command that begins with a backslash.
     fn run_statement(&mut self, text: &str) -> anyhow::Result<()> {
         if let Some(command) = text.trim().strip_prefix('\\') {
-            return meta::run(self, command).map(drop);
+            return backslash_commands::run(self, command).map(drop);
         }
         let text = match &self.as_of {
             Some(clause) if reads(text) => format!("{text}\n{clause}"),

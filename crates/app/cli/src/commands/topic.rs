@@ -152,7 +152,7 @@ async fn create(session: &Session, cluster: &mut Cluster, arguments: CreateArgum
         if outcome == "created"
             && let Err(error) = wait_for_leaders(cluster, &name).await
         {
-            let error = daybook_client::advice::causes(&error);
+            let error = daybook_client::error_advice::causes(&error);
             crate::standard_error::write(format!("warning: some partitions of {name} take no writes yet: {error}\n"));
         }
         outcomes.push(Outcome { topic: name, outcome });

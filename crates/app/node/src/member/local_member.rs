@@ -35,13 +35,13 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 
 use crate::member::copied_directory::{distrust_copy, remember_directory};
-use crate::member::ending::{Ending, hand_over, maintain_files, needs_log_repair};
 use crate::member::own_info::{check_may_found, check_profile, own_info};
 use crate::member::ports::Port;
 use crate::member::replace_state::StateReplacement;
 use crate::member::replicas::Replicas;
 use crate::member::scrub::{ShardFiles, repair_text_files};
 use crate::member::start_without_leader::until_readable;
+use crate::member::stop_reason::{Ending, hand_over, maintain_files, needs_log_repair};
 use crate::member::stopped_member::credentials_of;
 use crate::member::tier::{snapshot_target, tier_connection, tier_directory, tier_options};
 use crate::member::transports::Transports;

@@ -19,9 +19,9 @@ use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::member::ending::{Ending, maintain_files};
 use crate::member::replicas::{FAILURE_PAUSE, Replicas};
 use crate::member::scrub::ShardFiles;
+use crate::member::stop_reason::{Ending, maintain_files};
 use crate::member::tier::{snapshot_target, tier_connection, tier_directory, tier_options};
 
 /// How long a replica that has failed keeps serving reads before it is reopened. It looks for damage meanwhile.

@@ -23,8 +23,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tracing::Instrument;
 
-use crate::member::ending::hand_over;
 use crate::member::replica::Replica;
+use crate::member::stop_reason::hand_over;
 
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a replica could not be created, opened or deleted.

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use serde_json::Value;
 
 use super::JSON_ATTRIBUTE;
-use crate::derive::column_name;
 use crate::schema::avro::{self as parsed, Attributes, Shape as Declared};
+use crate::schema_for_rows::column_name;
 use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
 
 /// Deeper schemas are refused.

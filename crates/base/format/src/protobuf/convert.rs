@@ -7,7 +7,7 @@ use prost_reflect::{
 };
 
 use super::schema::{Field, Kind, Message, Scalar, Schema};
-use crate::derive::{JSON_MESSAGE, NAMESPACE, column_name};
+use crate::schema_for_rows::{JSON_MESSAGE, NAMESPACE, column_name};
 
 /// The types in `google.protobuf` that are read as single values.
 const WELL_KNOWN: [(&str, Kind); 11] = [

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use uuid::Uuid;
 
-use crate::erasure_rule::letters::is_from_below;
+use crate::erasure_rule::dead_letters::is_from_below;
 use crate::erasure_rule::selector::SelectorHash;
 use crate::erasure_rule::{Erasure, ErasureRule, NotJson, SelectorKind, is_letter_of, with_null_fields};
 use crate::{Record, RecordChange};

@@ -6,7 +6,7 @@ use daybook_types::{Offset, PartitionIndex, TopicId};
 use sha2::{Digest, Sha256};
 
 use crate::Record;
-use crate::erasure_rule::letters::positions_in;
+use crate::erasure_rule::dead_letters::positions_in;
 
 pub(crate) type SelectorHash = [u8; 16];
 

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use crate::source::catch_ups::REQUEST_TIME_MAX;
+use crate::source::wait_for_source::REQUEST_TIME_MAX;
 use crate::source::{CaptureError, SourceContext};
 
 /// How long a verification continues after its last request.

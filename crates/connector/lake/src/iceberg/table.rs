@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::catalog::Catalog;
-use super::definition;
+use super::create_and_alter_table;
 use super::live_files::LiveFiles;
 use super::metadata::{Metadata, Snapshot};
 use super::snapshot::{self, Change};
@@ -58,7 +58,7 @@ pub(super) struct IcebergState {
 impl Table {
     pub(super) fn open(spec: TargetSpec, requests: Requests) -> Result<Self> {
         let mut catalog = Catalog::connect(&spec, &requests)?;
-        let loaded = definition::prepare(&mut catalog, &spec, &requests)?;
+        let loaded = create_and_alter_table::prepare(&mut catalog, &spec, &requests)?;
         let storage_options = catalog.storage_options(&loaded);
         let metadata = loaded.metadata;
 

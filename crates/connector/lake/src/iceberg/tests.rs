@@ -16,7 +16,7 @@ use super::manifest::{self, Entry, Manifest, Status};
 use super::metadata::Metadata;
 use super::schema::TableSchema;
 use super::transform::{self, PartitionValue};
-use super::{expire, merge};
+use super::{expire_snapshots, merge_files};
 
 fn file(day: i32, bytes: u64) -> DataFile {
     let url = format!("s3://lake/{}", uuid::Uuid::new_v4());
@@ -68,7 +68,7 @@ fn manifests_round_trip_without_their_deleted_entries() {
 fn a_snapshot_is_kept_for_the_retention_after_it_was_last_current() {
     let mut metadata = metadata();
     let ids = |metadata: &Metadata, cutoff| {
-        Vec::from_iter(expire::expired(metadata, cutoff).iter().map(|old| old.snapshot_id))
+        Vec::from_iter(expire_snapshots::expired(metadata, cutoff).iter().map(|old| old.snapshot_id))
     };
     assert!(ids(&metadata, 19).is_empty());
     assert_eq!(ids(&metadata, 45), [1, 3]);
@@ -81,7 +81,9 @@ fn a_snapshot_is_kept_for_the_retention_after_it_was_last_current() {
 #[test]
 fn the_snapshots_of_other_programs_and_the_minimum_of_the_table_remain() {
     let mut metadata = metadata();
-    let ids = |metadata: &Metadata| Vec::from_iter(expire::expired(metadata, 999).iter().map(|old| old.snapshot_id));
+    let ids = |metadata: &Metadata| {
+        Vec::from_iter(expire_snapshots::expired(metadata, 999).iter().map(|old| old.snapshot_id))
+    };
 
     metadata.snapshots[0].summary.clear();
     assert_eq!(ids(&metadata), [3, 4]);
@@ -96,7 +98,7 @@ fn the_snapshots_of_other_programs_and_the_minimum_of_the_table_remain() {
 fn the_longest_retention_of_the_sink_the_table_and_its_branches_applies() {
     let mut metadata = metadata();
     let seconds = |metadata: &Metadata, option: Option<u64>| {
-        expire::retention(metadata, option.map(Duration::from_secs)).as_secs()
+        expire_snapshots::retention(metadata, option.map(Duration::from_secs)).as_secs()
     };
     assert_eq!([seconds(&metadata, None), seconds(&metadata, Some(5))], [86_400, 5]);
 
@@ -129,7 +131,7 @@ fn merges_take_similar_files_of_one_partition_up_to_a_limit() {
     let sizes = |kinds: &[(usize, i32, u64, u64)]| {
         let files =
             kinds.iter().flat_map(|&(count, day, bytes, deleted)| vec![(Arc::new(file(day, bytes)), deleted); count]);
-        Vec::from_iter(merge::plan(files).iter().map(Vec::len))
+        Vec::from_iter(merge_files::plan(files).iter().map(Vec::len))
     };
     assert!(sizes(&[(7, 1, 100, 0), (7, 2, 100, 0), (7, 1, 1 << 20, 0), (20, 1, 64 << 20, 2999)]).is_empty());
     assert_eq!(sizes(&[(9, 1, 100, 0), (1, 1, 64 << 20, 3000)]), [9, 1]);

@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use mysql_async::binlog::events::{Event, GtidEvent};
 use uuid::Uuid;
 
+use crate::binlog_bytes::{Input, Malformed, hex};
 use crate::gtid::{Gtid, Origin};
-use crate::input::{Input, Malformed, hex};
 
 const QUERY: u8 = 2;
 pub(super) const ROTATE: u8 = 4;

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 
 use daybook_connector_statements::source::TableName;
 
+use crate::binlog_bytes::{Input, Malformed};
 use crate::charset::Charset;
 use crate::connection::Flavor;
-use crate::input::{Input, Malformed};
-use crate::value::{ColumnType, type_code as code};
+use crate::types_and_values::{ColumnType, type_code as code};
 
 // The optional fields. The field after one with a default collation lists the collation of each column instead.
 const SIGNEDNESS: u8 = 1;

@@ -4,8 +4,8 @@ use daybook_connector_statements::source::{ComparisonReason, SnapshotMode};
 use tracing::info;
 
 use super::Capture;
-use crate::catalog::Catalog;
 use crate::records::is_outbox;
+use crate::table_definitions::Catalog;
 
 impl Capture {
     /// Notes what has changed since the last reading of the catalog. Call it before the keys of the tables are checked.

@@ -14,11 +14,11 @@ use tracing::{info, warn};
 use super::Capture;
 use super::transactions::Transaction;
 use crate::binlog::event::{Change, Rows};
-use crate::catalog::CatalogTable;
+use crate::binlog_bytes::Input;
 use crate::foreign_keys::{Action, Cascades, NOT_FOLLOWED};
-use crate::input::Input;
 use crate::records::{RowBuffer, RowFormat};
 use crate::statement::Effect;
+use crate::table_definitions::CatalogTable;
 
 /// For the indexes of one source. Each takes at most half of what the others have left.
 const MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;

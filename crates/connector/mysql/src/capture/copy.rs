@@ -14,13 +14,13 @@ use tokio::time::Instant;
 
 use super::{Capture, now_us};
 use crate::binlog::FilePosition;
-use crate::catalog::CatalogTable;
 use crate::connection::{Connection, Flavor, answer, explain, quote_table};
 use crate::progress::PendingCopy;
 use crate::records::{Provenance, RowBuffer, RowOrigin, is_outbox};
 use crate::snapshot::{Snapshot, chunk_query, definition, key_literals};
+use crate::table_definitions::CatalogTable;
 use crate::transaction_visibility::VISIBILITY_PAUSE;
-use crate::value::ColumnType;
+use crate::types_and_values::ColumnType;
 
 /// A table without a key needs a snapshot whose position is exact. After this many attempts, it is locked for a moment.
 const UNLOCKED_ATTEMPTS_MAX: u32 = 20;

@@ -8,11 +8,11 @@ use super::Capture;
 use super::transactions::Transaction;
 use crate::binlog::event::{Change, Rows};
 use crate::binlog::table_map::{MappedColumn, TableMap};
-use crate::input::{Input, Malformed};
+use crate::binlog_bytes::{Input, Malformed};
 use crate::output::Batch;
 use crate::records::{RowBuffer, RowFormat, RowOrigin};
 use crate::statement::Effect;
-use crate::value::ColumnType;
+use crate::types_and_values::ColumnType;
 
 /// The beginnings of the names of columns that a server adds for an index.
 const HIDDEN_COLUMNS: [&str; 2] = ["DB_ROW_HASH_", "!hidden!"];

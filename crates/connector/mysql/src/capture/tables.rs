@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{CATALOG_INTERVAL, Capture, OBSTACLE_INTERVAL};
-use crate::catalog::{Catalog, CatalogTable, selects};
 use crate::collation::has_collations;
 use crate::progress::TableProgress;
 use crate::records::is_outbox;
 use crate::server_settings;
 use crate::statement::Effect;
+use crate::table_definitions::{Catalog, CatalogTable, selects};
 use crate::transaction_visibility::wait_until_executed;
 
 impl Capture {

@@ -9,14 +9,14 @@ use mysql_async::binlog::events::Event;
 use super::Capture;
 use crate::binlog::event::{Content, Query};
 use crate::binlog::table_map::TableMap;
-use crate::catalog::selects;
+use crate::binlog_bytes::Malformed;
 use crate::connection::Flavor;
+use crate::failover_check::Digest;
 use crate::gtid::Gtid;
-use crate::history::Digest;
-use crate::input::Malformed;
 use crate::output::Batch;
 use crate::records::Provenance;
 use crate::statement::{Effect, Statement};
+use crate::table_definitions::selects;
 use crate::xa::HeldEvents;
 
 const MAPPED_TABLES_MAX: usize = 10_000;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use daybook_connector_statements::source::TableName;
 
 use super::{ColumnAttributes, HarmlessChanges};
-use crate::catalog::{Catalog, CatalogColumn, CatalogTable};
 use crate::statement::Statement;
+use crate::table_definitions::{Catalog, CatalogColumn, CatalogTable};
 
 fn name() -> TableName {
     TableName { schema: "d".to_owned(), table: "t".to_owned() }

@@ -6,8 +6,8 @@ use daybook_connector_statements::source::{DatabaseSource, TableName};
 
 use super::{Action, Cascades};
 use crate::KIND;
-use crate::catalog::{Catalog, CatalogColumn, CatalogTable};
 use crate::statement::foreign_keys;
+use crate::table_definitions::{Catalog, CatalogColumn, CatalogTable};
 
 fn name(table: &str) -> TableName {
     TableName { schema: "d".to_owned(), table: table.to_owned() }

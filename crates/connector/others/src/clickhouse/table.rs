@@ -9,7 +9,7 @@ use daybook_value::Cells;
 use serde::Deserialize;
 
 use super::client::{Client, identifier, literal};
-use super::row_binary::{self, Encoding};
+use super::types_and_row_binary::{self, Encoding};
 use super::widening::is_wider;
 
 pub(super) const VERSION: &str = "_daybook_version";
@@ -90,7 +90,7 @@ impl Table {
             SinkMode::Append => (&OWN_COLUMNS[..], vec![ORIGIN]),
         };
         let names = fields.iter().map(|field| field.name().as_str());
-        let mut columns: Vec<_> = names.zip(cells.iter().map(row_binary::default_type)).collect();
+        let mut columns: Vec<_> = names.zip(cells.iter().map(types_and_row_binary::default_type)).collect();
         columns.extend(own.iter().map(|&(name, data_type)| (name, data_type.to_owned())));
 
         let clauses = table_clauses(&columns, &key);
@@ -141,7 +141,7 @@ impl Table {
             uuid: literal(&definition.uuid),
             has_constraints: definition.statement.contains(" CONSTRAINT "),
             insert: format!("INSERT INTO {} ({}) FORMAT RowBinaryWithNamesAndTypes", table.quoted(), names.join(", ")),
-            header: row_binary::header(&columns),
+            header: types_and_row_binary::header(&columns),
             encodings,
             lookup: format!(
                 "SELECT 1 FROM system.tables WHERE {} AND uuid = {}",

@@ -1,6 +1,6 @@
 //! Decides whether ClickHouse can change the type of a column without losing a value.
 
-use super::row_binary::argument;
+use super::types_and_row_binary::argument;
 
 /// Whether `new` can hold every value of `old`. Both are types that the sink chooses, so they are `Nullable`.
 pub(super) fn is_wider(new: &str, old: &str) -> bool {

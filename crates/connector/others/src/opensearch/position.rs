@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::client::Client;
-use super::index::create;
+use super::index_and_mapping::create;
 
 pub(super) struct PositionDocument {
     path: String,

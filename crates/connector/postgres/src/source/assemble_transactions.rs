@@ -3,8 +3,8 @@
 mod children;
 mod columns;
 mod comparisons;
+mod masks_and_grants;
 mod rows;
-mod withholding;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use pg_walstream::{LogicalReplicationMessage, TupleData};
 use tracing::error;
 use uuid::Uuid;
 
+use self::masks_and_grants::{Withholding, treatment_fingerprint};
 use self::rows::{old_values, piece, values};
-use self::withholding::{Withholding, treatment_fingerprint};
 use crate::source::CaptureError;
 use crate::source::catalog::{CatalogTable, Identity};
+use crate::source::column_changes::Layout;
 use crate::source::connection::Connection;
 use crate::source::copy_query::{MustSee, becomes_visible, fence, omitted_values};
 use crate::source::copy_with_changes::{ChangeDecision, Copying, Seen};
 use crate::source::dialect::{ChangePosition, TransactionPosition, lsn_text};
-use crate::source::layout::Layout;
 use crate::source::progress::{Progress, TableProgress};
 use crate::source::replication_stream::Message;
 use crate::source::value_to_json::Types;

@@ -1,6 +1,6 @@
 //! Captures one source: interleaves changes and copied rows into one ordered sequence.
 
-mod waiting_clients;
+mod wait_for_source;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use self::waiting_clients::WaitingClients;
+use self::wait_for_source::WaitingClients;
 use crate::source::assemble_transactions::Assembly;
 use crate::source::catalog::CatalogTable;
+use crate::source::column_changes::Layout;
 use crate::source::connection::{Connection, Purpose};
 use crate::source::copy_workers::Copier;
 use crate::source::dialect::DIALECT;
 use crate::source::error::from_server;
-use crate::source::layout::Layout;
 use crate::source::progress::{Progress, TableProgress};
 use crate::source::replication_stream::Feed;
 use crate::source::transaction_visibility::Snapshot;
-use crate::source::{CaptureError, catalog, history, publication, slot};
+use crate::source::{CaptureError, catalog, failover_check, publication, slot};
 
 /// The minimum time between two steps of changes. Each step costs a write to a disk that the database may share, so
 /// changes in quick succession are combined.
@@ -74,8 +74,8 @@ impl Capture {
     ) -> Result<Self, CaptureError> {
         let mut progress = Progress::read(progress)?;
         let is_new = progress.system.is_empty();
-        let (source, mut queries, mut replication) = history::connect(source, &progress)?;
-        history::resume(&source, &mut progress, &mut queries, &mut replication)?;
+        let (source, mut queries, mut replication) = failover_check::connect(source, &progress)?;
+        failover_check::resume(&source, &mut progress, &mut queries, &mut replication)?;
 
         let source = Arc::new(source.with_lineage(progress.lineage.clone()));
         let database = queries.value("SELECT current_database()")?.unwrap_or_default();

@@ -2,7 +2,7 @@
 //!
 //! Both kinds have the same settings, so that a value has the same text whether it is copied or comes as a change.
 
-mod relay;
+mod client_certificate;
 
 use std::fs::File;
 use std::io::{self, Seek, Write};
@@ -19,7 +19,7 @@ use pg_walstream::{PgReplicationConnection, PgResult};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
-use self::relay::Relay;
+use self::client_certificate::Relay;
 use crate::source::CaptureError;
 use crate::source::error::from_server;
 

@@ -10,8 +10,8 @@ use daybook_database::{Obstacles, fingerprint};
 use crate::source::CaptureError;
 use crate::source::catalog::{CatalogColumn, CatalogTable, Identity};
 use crate::source::connection::Connection;
-use crate::source::identity::wants_only_inserts;
 use crate::source::publication::{filter, is_outbox};
+use crate::source::replica_identity::wants_only_inserts;
 
 pub(crate) const TABLE_OID: &str = "tableoid";
 const OID_TYPE: u32 = 26;

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::source::CaptureError;
 use crate::source::catalog::CatalogTable;
+use crate::source::column_changes::Layout;
 use crate::source::copy_with_changes::Copying;
-use crate::source::extent::Extent;
-use crate::source::history::History;
-use crate::source::layout::Layout;
+use crate::source::failover_check::History;
+use crate::source::numeric_and_array_types::Extent;
 use crate::source::transaction_visibility::Snapshot;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,9 +14,9 @@ use crate::source::CaptureError;
 use crate::source::catalog::CatalogTable;
 use crate::source::connection::{Connection, literal};
 use crate::source::error::ServerError;
-use crate::source::identity::wants_only_inserts;
 use crate::source::inheritance::{Family, TABLE_OID, take_families, with_children};
 use crate::source::progress::Progress;
+use crate::source::replica_identity::wants_only_inserts;
 
 /// The longest name that PostgreSQL keeps, in bytes.
 const NAME_BYTES_MAX: usize = 63;

@@ -11,8 +11,8 @@ use daybook_database::Shape;
 use crate::source::CaptureError;
 use crate::source::catalog::{self, CatalogTable};
 use crate::source::connection::{Connection, Purpose, literal};
-use crate::source::identity::wants_only_inserts;
 use crate::source::progress::Progress;
+use crate::source::replica_identity::wants_only_inserts;
 use crate::source::value_to_json::Types;
 use crate::source::{publication, slot, table_facts};
 

@@ -1,6 +1,6 @@
 //! The replication slot, which makes the database retain changes that are not yet captured.
 //!
-//! If it is dropped, invalidated or advanced by another client, changes are lost; `history` decides what happens then.
+//! If it is dropped, invalidated or advanced by another client, changes are lost; `failover_check` decides what happens then.
 
 use daybook_connector_statements::source::DatabaseSource;
 use daybook_text::sqlstate;

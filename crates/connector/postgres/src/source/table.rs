@@ -7,7 +7,7 @@ use daybook_database::{ColumnOf, Shape, Table, Value};
 
 use crate::source::catalog::CatalogTable;
 use crate::source::dialect::DIALECT;
-use crate::source::extent::Extent;
+use crate::source::numeric_and_array_types::Extent;
 use crate::source::value_to_json::Types;
 
 /// Builds the table from its catalog definition.

@@ -10,7 +10,7 @@ use crate::source::connection::{Connection, Purpose};
 use crate::source::dialect::lsn_text;
 use crate::source::error::ServerError;
 use crate::source::progress::Progress;
-use crate::source::{Capture, catalog, drop_upstream, examine, history, slot, upstream_tables};
+use crate::source::{Capture, catalog, drop_upstream, examine, failover_check, slot, upstream_tables};
 
 /// `CREATE SOURCE … FROM POSTGRES`
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Upstream for PostgresUpstream {
         let capture =
             capture.map(|capture| capture.appending(writer.may_append()).comparing(ComparisonInputs::new(context)));
         let ended = async { writer.follow(self, capture?).await }.await;
-        ended.map_err(|error| history::after_error(&source, error).classified())
+        ended.map_err(|error| failover_check::after_error(&source, error).classified())
     }
 
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {

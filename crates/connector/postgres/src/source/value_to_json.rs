@@ -13,7 +13,7 @@ use crate::source::CaptureError;
 use crate::source::array_to_json;
 use crate::source::catalog::CatalogColumn;
 use crate::source::connection::Connection;
-use crate::source::extent::{Extent, numeric};
+use crate::source::numeric_and_array_types::{Extent, numeric};
 
 /// PostgreSQL's limit for arrays.
 pub(crate) const DIMENSIONS_MAX: usize = 6;

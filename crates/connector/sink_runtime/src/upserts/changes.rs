@@ -7,8 +7,8 @@ use daybook_types::Lsn;
 use daybook_view::{ChangedKeys, LaterKeys, RowKey};
 
 use super::{Table, Upserts, VIEW_INTERVAL, basis_of, when_readable};
-use crate::copies::check_complete;
 use crate::fault::Fault;
+use crate::incomplete_tables::check_complete;
 
 /// The input of one round.
 pub(super) struct Changes {

@@ -18,8 +18,8 @@ use daybook_view::{ResumableRows, RowKey, RowKeys, ScannedRows, SnapshotError};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Table, Upserts, basis_of, when_readable};
-use crate::copies::are_complete;
 use crate::fault::Fault;
+use crate::incomplete_tables::are_complete;
 use crate::table_progress::{LoadState, ONLY_TABLE};
 use crate::target_rows::TargetRows;
 

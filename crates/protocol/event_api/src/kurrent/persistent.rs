@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use self::permissions::Permissions;
 use super::options::Options;
-use crate::caller::store_for;
+use crate::caller_rights::store_for;
 use crate::proto::event_store::client::Empty;
 use crate::proto::event_store::client::persistent_subscriptions as messages;
 use crate::proto::event_store::client::persistent_subscriptions::persistent_subscriptions_server::{

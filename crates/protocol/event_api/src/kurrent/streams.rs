@@ -6,7 +6,7 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::options::Options;
 use super::{append, batch_append, delete, error_code, read};
-use crate::caller::store_for;
+use crate::caller_rights::store_for;
 use crate::proto::event_store::client::streams::streams_server::Streams;
 use crate::proto::event_store::client::streams::{
     AppendReq, AppendResp, BatchAppendReq, BatchAppendResp, DeleteReq, DeleteResp, ReadReq, ReadResp, TombstoneReq,

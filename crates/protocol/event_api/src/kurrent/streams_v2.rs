@@ -13,7 +13,7 @@ use super::multi_stream_append::Transaction;
 use super::options::{Options, SESSION_STREAMS_MAX};
 use super::v2_error;
 use super::v2_record::{self, Sizes};
-use crate::caller::store_for;
+use crate::caller_rights::store_for;
 use crate::proto::kurrentdb::protocol::v2::streams::streams_service_server::StreamsService;
 use crate::proto::kurrentdb::protocol::v2::streams::{
     AppendRecordsRequest, AppendRecordsResponse, AppendRequest, AppendResponse, AppendSessionResponse, StreamRevision,

@@ -9,7 +9,7 @@ use daybook_types::SchemaType;
 use crate::registry::call::{ApiState, MEDIA_TYPE, reply};
 use crate::registry::documents::{ConfigDocument, ModeDocument};
 use crate::registry::error_code::ApiError;
-use crate::registry::{schemas, settings, subjects};
+use crate::registry::{config_and_mode, schemas, subjects};
 
 type Group = RouteGroup<ApiState>;
 
@@ -108,16 +108,16 @@ fn of_settings(group: Group, suffix: &str, read: Permission, alter: Permission) 
         &[Parameter::query::<bool>("defaultToGlobal", "Return the registry's value if the subject has none.")];
 
     group
-        .add(Route::get(config, "Get the compatibility config", read).parameters(inherit), settings::config)
+        .add(Route::get(config, "Get the compatibility config", read).parameters(inherit), config_and_mode::config)
         .add(
             Route::put(config, "Change the compatibility config", alter).accepts::<ConfigDocument>(MEDIA_TYPE),
-            settings::set_config,
+            config_and_mode::set_config,
         )
-        .add(Route::delete(config, "Reset the compatibility config", alter), settings::delete_config)
-        .add(Route::get(mode, "Get the mode, such as READONLY", read).parameters(inherit), settings::mode)
+        .add(Route::delete(config, "Reset the compatibility config", alter), config_and_mode::delete_config)
+        .add(Route::get(mode, "Get the mode, such as READONLY", read).parameters(inherit), config_and_mode::mode)
         .add(
             Route::put(mode, "Set the mode", alter).accepts::<ModeDocument>(MEDIA_TYPE).parameters(&[FORCE]),
-            settings::set_mode,
+            config_and_mode::set_mode,
         )
-        .add(Route::delete(mode, "Reset the mode", alter), settings::delete_mode)
+        .add(Route::delete(mode, "Reset the mode", alter), config_and_mode::delete_mode)
 }

@@ -3,8 +3,8 @@
 mod browse;
 mod merge;
 mod produce;
+mod record_json;
 mod schemas;
-mod shown;
 
 use daybook_listen::route::Permission::ByHandler;
 use daybook_listen::route::{JSON, Route, Routes};
@@ -19,7 +19,7 @@ pub fn routes(api: TopicApi) -> Routes {
 
     Routes::group("Records", api)
         .add(lines.returns::<browse::RecordLine>(200, browse::MEDIA_TYPE), browse::stream)
-        .add(one.returns::<shown::ShownRecord>(200, JSON), browse::one)
+        .add(one.returns::<record_json::ShownRecord>(200, JSON), browse::one)
         .add(Route::post(PATH, "Write records", ByHandler("WRITE on the topic")).on_leader(), produce::produce)
         .finish()
 }

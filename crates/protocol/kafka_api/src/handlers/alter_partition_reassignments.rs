@@ -3,7 +3,7 @@
 use daybook_catalog::Catalog;
 
 use crate::broker::{Broker, Caller};
-use crate::cluster::{Cluster, brokers_text};
+use crate::brokers_and_leaders::{Cluster, brokers_text};
 use crate::error_code::ErrorCode;
 use crate::refusal::{Refusal, code_and_text};
 use crate::wire::StrBytes;

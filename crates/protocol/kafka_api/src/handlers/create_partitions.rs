@@ -8,7 +8,7 @@ use daybook_command::{Command, CreatePartitions};
 use daybook_types::TopicId;
 
 use crate::broker::{Broker, Caller};
-use crate::cluster::Cluster;
+use crate::brokers_and_leaders::Cluster;
 use crate::error_code::ErrorCode;
 use crate::handlers::topic_change;
 use crate::refusal::{Refusal, code_and_text};

@@ -8,7 +8,7 @@ use daybook_command::{Command, CreateTopic};
 use daybook_types::{PartitionId, TopicId, TopicName as LegalName};
 
 use crate::broker::{Broker, Caller};
-use crate::cluster::Cluster;
+use crate::brokers_and_leaders::Cluster;
 use crate::error_code::ErrorCode;
 use crate::handlers::config_change::check_topic_config;
 use crate::handlers::config_resource::{SOURCE_DEFAULT, SOURCE_TOPIC};

@@ -4,7 +4,7 @@ use daybook_auth::Resource;
 
 use crate::authorization::OPERATIONS_NOT_ASKED;
 use crate::broker::{Broker, Caller};
-use crate::cluster::Cluster;
+use crate::brokers_and_leaders::Cluster;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::describe_cluster_response::DescribeClusterBroker;
 use crate::wire::messages::{DescribeClusterRequest, DescribeClusterResponse};

@@ -4,8 +4,8 @@ use daybook_command::Role;
 use daybook_types::Lsn;
 
 use crate::broker::{Broker, Caller};
+use crate::brokers_and_leaders::{Cluster, broker_id};
 use crate::clock::now;
-use crate::cluster::{Cluster, broker_id};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use crate::wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};

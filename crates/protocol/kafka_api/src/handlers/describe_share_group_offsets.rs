@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::member_ref::group_id;
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller};
-use crate::cluster::leader_epoch;
+use crate::brokers_and_leaders::leader_epoch;
 use crate::error_code::{self, ErrorCode};
 use crate::refusal::{Refusal, code_and_text};
 use crate::request_error::RequestError;

@@ -3,7 +3,7 @@
 use daybook_auth::{Operation, Resource};
 
 use crate::broker::{Broker, Caller, Endpoint};
-use crate::cluster::Cluster;
+use crate::brokers_and_leaders::Cluster;
 use crate::error_code::ErrorCode;
 use crate::refusal::{Refusal, code_and_text};
 use crate::wire::StrBytes;

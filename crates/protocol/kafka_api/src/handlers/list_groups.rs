@@ -8,7 +8,7 @@ use daybook_queues::share_group::GroupInfo;
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
-use crate::cluster::empty_list_code;
+use crate::brokers_and_leaders::empty_list_code;
 use crate::error_code;
 use crate::wire::messages::list_groups_response;
 use crate::wire::messages::{self, ListGroupsRequest, ListGroupsResponse};

@@ -8,7 +8,7 @@ use daybook_types::{Offset, PartitionId, TimestampMs};
 use tracing::error;
 
 use crate::broker::{Broker, Caller};
-use crate::cluster::{confirm_offsets, leader_epoch};
+use crate::brokers_and_leaders::{confirm_offsets, leader_epoch};
 use crate::error_code::{self, ErrorCode};
 use crate::isolation;
 use crate::topic_ref::TopicRef;

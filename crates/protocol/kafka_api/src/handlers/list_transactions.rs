@@ -6,8 +6,8 @@ use daybook_types::{TimestampMs, TransactionalId};
 use regex::{Regex, RegexBuilder};
 
 use crate::broker::{Broker, Caller};
+use crate::brokers_and_leaders::empty_list_code;
 use crate::clock::now;
-use crate::cluster::empty_list_code;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::list_transactions_response::TransactionState;
 use crate::wire::messages::{self, ListTransactionsRequest, ListTransactionsResponse, ProducerId};

@@ -8,7 +8,7 @@ use daybook_types::{PartitionId, TopicName as LegalName};
 
 use crate::authorization::OPERATIONS_NOT_ASKED;
 use crate::broker::{Broker, Caller};
-use crate::cluster::Cluster;
+use crate::brokers_and_leaders::Cluster;
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::topic_change;
 use crate::topic_ref::TopicRef;

@@ -8,7 +8,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 
 use crate::broker::{Broker, Caller};
-use crate::cluster::{confirm_offsets, leader_epoch};
+use crate::brokers_and_leaders::{confirm_offsets, leader_epoch};
 use crate::error_code::{self, ErrorCode, check_leader_epoch};
 use crate::wire::StrBytes;
 use crate::wire::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;

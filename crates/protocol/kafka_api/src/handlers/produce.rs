@@ -4,12 +4,12 @@
 //! Kafka, a partition that fails validation does not affect the others.
 
 mod check;
-mod checker;
-mod pipeline;
+mod check_thread;
 mod schema_ids;
+mod sequence_gap;
 mod spread;
 pub(super) mod stage;
-mod streams;
+mod stream_rights;
 
 use std::borrow::Cow;
 
@@ -21,17 +21,17 @@ use daybook_command::{
 use daybook_handle::ShardHandle;
 use daybook_types::{Lsn, PartitionId, TimestampMs, TransactionalId};
 
+use crate::advertised_addresses::Arrival;
 use crate::answer::Answer;
-use crate::arrival::Arrival;
 use crate::broker::{Broker, Caller, Endpoint};
-use crate::cluster::{LeaderHints, can_lead_behind, check_leads, leading};
+use crate::brokers_and_leaders::{LeaderHints, can_lead_behind, check_leads, leading};
 use crate::constraints::InvalidRecord;
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
 use crate::handlers::entry_parts::EntryParts;
 use crate::handlers::produce::check::{CheckedBatch, Refusal};
-pub(crate) use crate::handlers::produce::checker::BatchChecker;
-pub(crate) use crate::handlers::produce::pipeline::Pipeline;
+pub(crate) use crate::handlers::produce::check_thread::BatchChecker;
+pub(crate) use crate::handlers::produce::sequence_gap::Pipeline;
 use crate::handlers::produce::spread::SpreadWrites;
 use crate::handlers::transactional;
 use crate::request_error::RequestError;

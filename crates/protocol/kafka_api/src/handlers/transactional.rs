@@ -8,7 +8,7 @@ use daybook_handle::ShardHandle;
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
 use crate::broker::Caller;
-use crate::cluster::leading;
+use crate::brokers_and_leaders::leading;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages;
 

@@ -1,7 +1,7 @@
 //! UnregisterBroker: always refused. `daybook cluster remove` removes a member.
 
 use crate::broker::{Broker, Caller};
-use crate::cluster::Cluster;
+use crate::brokers_and_leaders::Cluster;
 use crate::error_code::ErrorCode;
 use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};

@@ -13,7 +13,7 @@ use daybook_handle::{Erasures, LocationReport, LocationState, ShardHandle};
 use daybook_types::{Lsn, ShardId};
 
 use super::Worker;
-use crate::collect::expire_first;
+use crate::delete_expired::expire_first;
 use crate::erasures::{Fact, Mark, Marks};
 use crate::error::TierError;
 use crate::local_files::POINT_FILE;

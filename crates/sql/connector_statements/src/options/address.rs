@@ -5,7 +5,7 @@
 use percent_encoding::percent_decode_str;
 
 use crate::options::PostgresConnection;
-use crate::options::hide::HIDDEN;
+use crate::options::hide_secrets::HIDDEN;
 
 /// The options of any source or sink that hold a URL, or several with commas between them.
 const URL_OPTIONS: [&str; 5] = ["catalog", "endpoint", "oauth_url", "registry_url", "url"];

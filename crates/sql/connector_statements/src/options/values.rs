@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use daybook_text::SqlError;
 
-use crate::options::hide::{HIDDEN, hidden_parts};
+use crate::options::hide_secrets::{HIDDEN, hidden_parts};
 use crate::options::{ConnectorPolicy, PostgresConnection, SecretReference};
 
 /// The options of a source or a sink. `Debug` shows only their names.

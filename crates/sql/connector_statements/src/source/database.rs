@@ -7,7 +7,7 @@ use daybook_format::schema_type_of_option;
 use daybook_types::SchemaType;
 
 use crate::options::ConnectorOptions;
-use crate::source::exclusion::Exclusion;
+use crate::source::exclude_tables::Exclusion;
 use crate::source::selection::list;
 use crate::source::{
     Alteration, ColumnName, Lineage, SourceDefinition, SourceKind, SqlError, TableName, TableOutline, TableSelection,

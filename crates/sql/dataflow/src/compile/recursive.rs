@@ -20,7 +20,7 @@ use datafusion::logical_expr::{
 use super::{Compiler, NodeDescription, codec};
 use crate::CompileError;
 use crate::lineage::Digest;
-use crate::operator::recursive::{Recursive, WorkTable};
+use crate::operator::recursive_result_and_limits::{Recursive, WorkTable};
 use crate::state::Sorted;
 
 const ITERATION: &str = "__iteration";

@@ -14,9 +14,9 @@ use daybook_query::{
 use super::window::call;
 use super::{Compiler, NodeDescription, NodeOperator, codec, list};
 use crate::CompileError;
-use crate::closing::Closing;
+use crate::closed_windows::Closing;
 use crate::lineage::Digest;
-use crate::operator::sessions::Sessions;
+use crate::operator::session_windows::Sessions;
 use crate::operator::time_filter::{Condition, Conditions};
 use crate::state::{DueKeys, Sorted};
 

@@ -16,7 +16,7 @@ use super::{is_scalar, order, parse};
 use crate::error::from_external;
 use crate::overloads::{Answer, Datum, Row, Table};
 use crate::patterns::{Recent, cached};
-use crate::work::check_interruption;
+use crate::work_limit::check_interruption;
 use syntax::{Condition, LAST_LEVEL, Path, Step, Test, Value};
 
 /// The work for one value, in steps and copied bytes. Nested filters can need exponential time.

@@ -12,7 +12,7 @@ use daybook_text::sqlstate;
 use regex::Regex;
 
 use super::syntax::{Node, Syntax, invalid};
-use crate::work::{check_interruption, check_product};
+use crate::work_limit::{check_interruption, check_product};
 use crate::{external, failure};
 
 /// Limits the time for one text.

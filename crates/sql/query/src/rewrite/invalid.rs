@@ -9,9 +9,9 @@ use datafusion::sql::sqlparser::ast::{
 };
 use daybook_text::sqlstate;
 
-use super::from::row_function;
 use super::random_values::{self, is_random_call};
 use super::result_names::{folded, last};
+use super::set_returning_functions::row_function;
 use crate::SqlError;
 use crate::walk::ast::{EachRelation, Pass, visit_own_expressions, walk};
 

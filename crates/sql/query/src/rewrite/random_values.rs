@@ -3,8 +3,8 @@
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Select, SelectItem, TableFactor, VisitMut};
 
 use super::arguments::unnested;
-use super::from::row_function;
 use super::result_names::last;
+use super::set_returning_functions::row_function;
 use crate::SqlError;
 use crate::walk::ast::{EachExpr, visit_own_expressions, walk};
 

@@ -16,7 +16,7 @@ use daybook_value::Comparison;
 use super::constants::is_comparison;
 use super::json::is_open;
 use super::numbers::{Operand, operands, type_of};
-use super::padded::sees_padding;
+use super::padded_char::sees_padding;
 
 /// The aggregate and window functions that return values of their first argument, without comparing them.
 pub(super) const CHOOSING_ROWS: [&str; 7] =

@@ -12,7 +12,7 @@ mod indexes;
 mod oids;
 mod policies;
 mod roles;
-mod small;
+mod schemas_database_settings;
 mod types;
 
 use std::sync::Arc;
@@ -36,8 +36,8 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_attribute" => Arc::new(attribute::pg_attribute(names)),
         "pg_attrdef" => Arc::new(attribute::pg_attrdef(names)),
         "pg_description" => Arc::new(description::pg_description(names)),
-        "pg_namespace" => Arc::new(small::pg_namespace(names)),
-        "pg_database" => Arc::new(small::pg_database(names)),
+        "pg_namespace" => Arc::new(schemas_database_settings::pg_namespace(names)),
+        "pg_database" => Arc::new(schemas_database_settings::pg_database(names)),
         "pg_tables" => Arc::new(class::pg_tables(names)),
         "pg_views" => Arc::new(class::pg_views(names)),
         "pg_matviews" => Arc::new(class::pg_matviews(names)),
@@ -50,11 +50,11 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_default_acl" => Arc::new(roles::pg_default_acl(names)),
         "pg_policy" => Arc::new(policies::pg_policy(names)),
         "pg_policies" => Arc::new(policies::pg_policies(names)),
-        "pg_settings" => Arc::new(small::pg_settings(names)),
+        "pg_settings" => Arc::new(schemas_database_settings::pg_settings(names)),
         "pg_stat_activity" => Arc::new(activity::pg_stat_activity(names)),
         "pg_cursors" => Arc::new(cursors::pg_cursors(names)),
-        "pg_am" => Arc::new(small::pg_am()),
-        "pg_tablespace" => Arc::new(small::pg_tablespace()),
+        "pg_am" => Arc::new(schemas_database_settings::pg_am()),
+        "pg_tablespace" => Arc::new(schemas_database_settings::pg_tablespace()),
         "pg_type" => Arc::new(types::pg_type_table()),
         _ => match empty::table(name) {
             Some(table) => Arc::new(table),

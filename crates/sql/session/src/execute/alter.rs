@@ -5,10 +5,10 @@ use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
-use super::define::refuse_new_option;
+use super::create_and_drop::refuse_new_option;
 use super::index::create_index;
-use super::new_name::refuse_relation_name;
 use super::pending::change_definition;
+use super::reserved_names::refuse_relation_name;
 use super::write::{Work, execute_write};
 use crate::Answer;
 use crate::answer::done;

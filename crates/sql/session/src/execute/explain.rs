@@ -10,7 +10,7 @@ use daybook_query::{SqlError, to_sql_error, without_marks};
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
-use super::define::in_time_zone;
+use super::create_and_drop::in_time_zone;
 use super::query::{Positioned, position_query, requested_position};
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
 use crate::forward::{RemoteStatement, forward_explain, remote_inputs};

@@ -6,8 +6,8 @@ use daybook_command::{AlterDefinition, CreateDefinition, DefinitionKind};
 use daybook_query::{CreateFunction, SqlError};
 use daybook_sql_catalog::stored_text;
 
-use super::define::{alter_definition, create_definition};
-use super::new_name::refuse_system_name;
+use super::create_and_drop::{alter_definition, create_definition};
+use super::reserved_names::refuse_system_name;
 use crate::Answer;
 use crate::execute::authorize::inputs::authorize_inputs;
 use crate::session_state::SessionState;

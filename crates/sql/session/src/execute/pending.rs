@@ -23,7 +23,7 @@ use self::validate::refuse_dropped_defaults;
 use super::owner::{check_new_definition, default_grants_of, settle_owner, with_owners};
 use super::placement::explain_placement;
 use super::proposal::{propose_changes, propose_until_stage};
-use super::replace::{build_replacements, refuse_dropped_loss, refuse_loss};
+use super::replace_view::{build_replacements, refuse_dropped_loss, refuse_loss};
 use crate::TransactionState;
 use crate::define_error::refusal;
 use crate::engine_context::EngineContext;

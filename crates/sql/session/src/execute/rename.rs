@@ -11,8 +11,8 @@ use daybook_command::{DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, sqlstate};
 
-use super::new_name::refuse_system_name;
 use super::pending::change_definition;
+use super::reserved_names::refuse_system_name;
 use super::schema::schema_definition;
 use crate::Answer;
 use crate::answer::done;

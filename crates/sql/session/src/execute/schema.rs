@@ -6,11 +6,11 @@ use daybook_query::{RoleName, SqlError};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, quoted, sqlstate};
 
-use super::define::create_definition;
-use super::new_name::refuse_system_name;
+use super::create_and_drop::create_definition;
 use super::owner::set_owner;
 use super::owner_statements::authorized_owner;
 use super::pending::change_together;
+use super::reserved_names::refuse_system_name;
 use crate::Answer;
 use crate::answer::done;
 use crate::define_error::refusal;

@@ -4,11 +4,11 @@ use daybook_text::sqlstate;
 
 use super::temporary::remove_temporary;
 use crate::answer::done;
+use crate::choose_read_lsn::{SOURCES_TOKEN, token_lsn};
 use crate::client_connection::ClientConnection;
 use crate::engine_context::EngineContext;
 use crate::execute::role::lookup::unknown_role;
 use crate::execute::transaction::lifecycle::set_modes;
-use crate::position::{SOURCES_TOKEN, token_lsn};
 use crate::prepared_statements::PreparedStatements;
 use crate::privileges::permission_denied;
 use crate::session_state::SessionState;

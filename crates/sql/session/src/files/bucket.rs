@@ -17,8 +17,8 @@ use futures::TryStreamExt;
 use tokio::runtime::Handle;
 
 use super::failure::running;
-use super::pattern::Pattern;
 use super::store::{Found, NewFile, OpenFile, Store, add_found, changed};
+use super::wildcards::Pattern;
 use crate::SqlError;
 
 /// How often a waiting request checks for an interruption.

@@ -9,14 +9,14 @@ use daybook_text::sqlstate;
 use daybook_value::files::{Notation, common_type, type_of_text};
 use percent_encoding::percent_decode_str;
 
+use super::allowed_paths::FileLocation;
 use super::failure::{Failure, with_path};
 use super::json::unmarked;
-use super::location::FileLocation;
 use super::options::{COLUMNS_MAX, ReadOptions};
 use super::parquet::{Budget, ParquetFile};
-use super::pattern::NAMES_MAX;
 use super::store::Found;
 use super::text::TextReader;
+use super::wildcards::NAMES_MAX;
 use crate::SqlError;
 
 /// The files at each end of the list that are sampled. A column that was added later is in the last ones.

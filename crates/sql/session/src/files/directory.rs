@@ -15,8 +15,8 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::failure::running;
-use super::pattern::{NAMES_MAX, Pattern, Progress};
 use super::store::{Found, NewFile, OpenFile, Store, add_found, changed};
+use super::wildcards::{NAMES_MAX, Pattern, Progress};
 use crate::SqlError;
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.

@@ -8,7 +8,7 @@ use daybook_text::sqlstate;
 use daybook_value::files::TEXT_BUFFER_BYTES;
 
 use super::failure::running;
-use super::pattern::Pattern;
+use super::wildcards::Pattern;
 use crate::SqlError;
 
 /// The files of one call.

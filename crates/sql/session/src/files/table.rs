@@ -17,8 +17,8 @@ use daybook_table::write::assign;
 use daybook_text::sqlstate;
 use daybook_value::Zone;
 
+use super::allowed_paths::{Access, FileLocation};
 use super::columns::{self, ColumnTypes};
-use super::location::{Access, FileLocation};
 use super::options::ReadOptions;
 use super::scan::FileScanExec;
 use super::store::Found;

@@ -28,9 +28,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::message::{
     self, CallId, Client, DECLINED, Forwarded, Message, Purpose, Reply, Request, VERSION, unexpected,
 };
+use crate::choose_read_lsn::{token_lsn, without_offsets};
 use crate::execute::query::planned_rows;
 use crate::execute::write::reads::reads_of_views;
-use crate::position::{token_lsn, without_offsets};
 use crate::statement::Kind;
 use crate::subscription::event::Reporting;
 use crate::transaction::Transaction;

@@ -9,8 +9,8 @@ use crate::answer::done;
 use crate::execute::source::{self, tables};
 use crate::execute::write::{self, Work, copy_in, describe};
 use crate::execute::{
-    alter, authorize, comment, connection, define, explain, function, grant, index, owner_statements, policy, query,
-    rename, role, schema, setting, show, sink, subscribe, temporary, topic, transaction,
+    alter, authorize, comment, connection, create_and_drop, explain, function, grant, index, owner_statements, policy,
+    query, rename, role, schema, setting, show, sink, subscribe, temporary, topic, transaction,
 };
 use crate::search_path::resolve;
 use crate::session::Session;
@@ -102,7 +102,9 @@ impl Session {
             Kind::Truncate(truncate) => Box::pin(write::execute_write(state, Work::Truncate(truncate))).await,
             Kind::CopyIn(write, format) => Box::pin(copy_in::start_copy(state, write, format)).await,
             Kind::CreateTable(table) => match table.form {
-                TableForm::OverTopic => Box::pin(define::create_table(state, &statement.text, &table.name)).await,
+                TableForm::OverTopic => {
+                    Box::pin(create_and_drop::create_table(state, &statement.text, &table.name)).await
+                }
                 _ => Box::pin(write::execute_write(state, Work::CreateTable(&statement.text, table))).await,
             },
             Kind::TableOfSource(table) => Box::pin(tables::create_table_of_source(state, table)).await,
@@ -110,8 +112,8 @@ impl Session {
             Kind::Connection(connection) => Box::pin(connection::execute_connection(state, connection)).await,
             Kind::Source(source) => Box::pin(source::execute_source(state, source)).await,
             Kind::SourceInquiry(inquiry) => Box::pin(source::inquire(state, inquiry)).await,
-            Kind::CreateView(view) => Box::pin(define::create_view(state, view)).await,
-            Kind::Drop(drop) => Box::pin(define::drop_definitions(state, drop)).await,
+            Kind::CreateView(view) => Box::pin(create_and_drop::create_view(state, view)).await,
+            Kind::Drop(drop) => Box::pin(create_and_drop::drop_definitions(state, drop)).await,
             Kind::Rename(rename) => Box::pin(rename::rename_definition(state, rename)).await,
             Kind::Alter(alter) => Box::pin(alter::alter_relation(state, alter)).await,
             Kind::PlaceIndex { if_exists, name, label } => {
@@ -126,7 +128,7 @@ impl Session {
             Kind::Comment(comment) => Box::pin(comment::execute_comment(state, comment)).await,
             Kind::DiscardTemporary => Box::pin(temporary::discard_temporary(state)).await,
             Kind::Show(show) => Box::pin(show::execute_show(state, show)).await,
-            Kind::Refresh(name) => define::refresh(state, &name.stored()),
+            Kind::Refresh(name) => create_and_drop::refresh(state, &name.stored()),
             Kind::Policy(policy) => Box::pin(policy::execute_policy(state, policy)).await,
             Kind::Grant(grant) => Box::pin(grant::execute_grant(state, grant)).await,
             Kind::Acl(acl) => Box::pin(grant::change_acl(state, acl)).await,

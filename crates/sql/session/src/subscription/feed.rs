@@ -15,12 +15,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::event::{LiveEvent, Reporting};
-use super::guard::Guard;
 use super::inputs::Inputs;
 use super::plan::{Positions, ResultSource, SubscriptionPlan};
-use crate::captured_inputs::CapturedInputs;
+use super::recheck_rights::Guard;
 use crate::interruption::check_interruption;
 use crate::scan_error::{NOT_YET, PASSED, snapshot_error};
+use crate::stale_source_notices::CapturedInputs;
 use crate::{Notices, omitted_records, output, view_progress};
 
 /// The interval of periodic progress, and of the checks of sources and rejected records.

@@ -26,20 +26,20 @@ use daybook_view::{TemporaryView, ViewHandle};
 use super::barriers::check_incomplete_inputs;
 use super::computation::Computation;
 use super::feed::Start;
-use super::guard::Guard;
 use super::inputs::InputPlan;
 use super::keys::{Scans, input_plans};
+use super::recheck_rights::Guard;
 use crate::Notices;
-use crate::captured_inputs::CapturedInputs;
+use crate::choose_read_lsn::{WaitLimit, nearest, reach};
 use crate::execute::query::plan_query;
 use crate::index_scan::stored_rows;
 use crate::names::SessionNames;
 use crate::plan_inputs::Uses;
-use crate::position::{WaitLimit, nearest, reach};
 use crate::requested_position::RequestedPosition;
 use crate::row_security::MaintainedNames;
 use crate::row_security::applied::AppliedPolicies;
 use crate::session_state::SessionState;
+use crate::stale_source_notices::CapturedInputs;
 use crate::statement::{Kind, Subscribe};
 
 /// A query with more scans becomes a temporary view.

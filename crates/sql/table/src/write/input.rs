@@ -24,7 +24,7 @@ use daybook_value::{
     timestamp_of_text,
 };
 
-use crate::write::assign::type_name;
+use crate::write::assignment_casts::type_name;
 use crate::write::error::{RowError, internal};
 
 /// Of an invalid value in a message.

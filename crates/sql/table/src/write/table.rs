@@ -19,7 +19,7 @@ use daybook_types::calendar::DAY_MICROS;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use daybook_value::{Cells, EncodeError, Numeric, Zone, write_json, write_json_string, write_text};
 
-use crate::write::assign::{assign, assigned_text, type_name};
+use crate::write::assignment_casts::{assign, assigned_text, type_name};
 use crate::write::error::{RowError, internal, unreadable};
 use crate::write::key_map::KeyHash;
 use crate::{

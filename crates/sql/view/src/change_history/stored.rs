@@ -10,7 +10,7 @@ use daybook_types::{Lsn, TimestampMs};
 use super::held::malformed;
 use super::{Change, ENTRY_OVERHEAD_BYTES, HeldChanges, HeldStore, Piece, Shortened, Window};
 use crate::checkpoint::{META, OLDEST};
-use crate::retain::Retain;
+use crate::retain_option::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::run_error::{RunError, cannot_encode, lost, state_failed};
 

@@ -20,13 +20,13 @@ use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, Topic
 use self::clock::RequestedTick;
 use crate::checkpoint::{DECODER, HISTORIES, MISSED, POSITION, read_missed};
 use crate::failing_rows::{FailingRecord, InputOffsets};
-use crate::marks::of_view::Marks;
+use crate::invalid_and_late_records::RejectedRecord;
 use crate::phase::Phase;
 use crate::position::Position;
-use crate::rejected::RejectedRecord;
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, USE_REMAINING_RECORDS, lost, relation_failed, state_failed};
 use crate::shared::SharedView;
+use crate::sink_batch_marks::of_view::Marks;
 use crate::step::{Step, table_name};
 use crate::upstream::Upstreams;
 

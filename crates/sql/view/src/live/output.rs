@@ -18,8 +18,6 @@ use crate::failing_rows::{FailingRecord, FailingRows};
 use crate::failure_history::FailureHistory;
 use crate::index::builder::IndexBuilder;
 use crate::index::{IndexKey, Indexes};
-use crate::marks::of_view::Marks;
-use crate::outbox::Outbox;
 use crate::phase::Phase;
 use crate::position::Position;
 use crate::published::Published;
@@ -28,6 +26,8 @@ use crate::row_codec::{EncodedChanges, RowCodec};
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, cannot_encode, lost, state_failed};
 use crate::shared::Stop;
+use crate::sink_batch_marks::of_view::Marks;
+use crate::sink_outbox::Outbox;
 use crate::step::{Goal, Step};
 use crate::table::StoredTable;
 

@@ -10,8 +10,8 @@ use daybook_types::Lsn;
 
 use super::keys::RowKeys;
 use crate::compiled::Shape;
-use crate::marks::{MarkedBatch, MarkedInput};
-use crate::outbox::{BatchCursor, Outbox, RowsDigest};
+use crate::sink_batch_marks::{MarkedBatch, MarkedInput};
+use crate::sink_outbox::{BatchCursor, Outbox, RowsDigest};
 use crate::{SnapshotError, ViewHandle, Views};
 
 /// The view of a sink that appends. All methods block. [`SnapshotError::NotYet`] means that the caller should wait for it.

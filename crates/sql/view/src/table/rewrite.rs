@@ -17,7 +17,7 @@ use crate::checkpoint::{
     IDENTITY, LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED, open_tables, read_meta,
 };
 use crate::chunks::CHUNKS;
-use crate::rejected::RejectedRecords;
+use crate::invalid_and_late_records::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::run_context::RunContext;

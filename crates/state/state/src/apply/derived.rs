@@ -16,11 +16,11 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use crate::access::AccessState;
+use crate::apply::as_of_history::{History, Removal, Removals};
 use crate::apply::change_counters::{ChangeCounters, Metadata};
 use crate::apply::clock_jumps::ClockJumps;
 use crate::apply::data_shards::{StageProgress, Staged};
 use crate::apply::digest::Digest;
-use crate::apply::history::{History, Removal, Removals};
 use crate::apply::leases::Leases;
 use crate::apply::schema_marks::SchemaMarks;
 use crate::apply::steps::Steps;

@@ -16,7 +16,7 @@ use hashbrown::hash_map::EntryRef;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::event_stream::decide::{StreamDecision, fits, judge};
+use crate::event_stream::expected_version_and_retries::{StreamDecision, fits, judge};
 use crate::event_stream::generation::{Generation, STREAM_KEY_BYTES_MAX, Touched};
 use crate::event_stream::index::{Memory, StreamIndex};
 use crate::event_stream::stored::{EventLocation, Stream, StreamId};

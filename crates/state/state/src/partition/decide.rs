@@ -13,8 +13,8 @@ use daybook_types::{LeaderEpoch, Offset, PartitionId, ProducerId, TimestampMs};
 
 use crate::partition::abort_index::AbortedIndex;
 use crate::partition::decision_queue::DecisionQueue;
+use crate::partition::idempotent_producer::{PRODUCERS_MAX, ProducerWindow, SequenceCheck};
 use crate::partition::log::{PartitionLog, Tail, TailBatch};
-use crate::partition::producer::{PRODUCERS_MAX, ProducerWindow, SequenceCheck};
 use crate::partition::spread::{Offered, Placement};
 use crate::partition::stored::StoredPartition;
 use crate::partition::tombstone_delete_retention::Compaction;

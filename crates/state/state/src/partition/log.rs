@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 
 use crate::partition::abort_index::{AbortedIndex, AbortedTransaction};
-use crate::partition::producer::ProducerWindow;
+use crate::partition::idempotent_producer::ProducerWindow;
 use crate::partition::spread::Placement;
 
 /// Start, end and in-memory tail of a partition. One writer (apply), many readers.

@@ -2,12 +2,12 @@
 
 use std::ops::ControlFlow;
 
-use daybook_client::advice;
+use daybook_client::error_advice;
 use daybook_client::sql::{ConnectionLost, ServerError};
 
 use super::split::Splitter;
 use super::terminal::Terminal;
-use super::{SqlSession, meta};
+use super::{SqlSession, backslash_commands};
 
 const PROMPT: &str = "daybook=> ";
 /// The prompt while a statement is incomplete.
@@ -24,7 +24,7 @@ pub fn run(work: &mut SqlSession) -> anyhow::Result<()> {
         };
         // A backslash line is always a command, so that the user can escape from an open quote.
         if let Some(command) = line.trim_start().strip_prefix('\\') {
-            match meta::run(work, command) {
+            match backslash_commands::run(work, command) {
                 Ok(ControlFlow::Break(())) => return Ok(()),
                 result => print_if_error(result.map(drop))?,
             }
@@ -34,7 +34,7 @@ pub fn run(work: &mut SqlSession) -> anyhow::Result<()> {
         match line.trim().trim_end_matches(';') {
             "exit" | "quit" if splitter.is_blank() => return Ok(()),
             "help" if splitter.is_blank() => {
-                print_if_error(meta::run(work, "?").map(drop))?;
+                print_if_error(backslash_commands::run(work, "?").map(drop))?;
                 continue;
             }
             _ => {}
@@ -54,7 +54,7 @@ fn print_if_error(result: anyhow::Result<()>) -> anyhow::Result<()> {
     match error.downcast_ref::<ServerError>() {
         Some(error) => eprint!("{}", explain(error)),
         None if error.is::<ConnectionLost>() => return Err(error),
-        None => eprintln!("error: {}", advice::causes(&error)),
+        None => eprintln!("error: {}", error_advice::causes(&error)),
     }
     Ok(())
 }

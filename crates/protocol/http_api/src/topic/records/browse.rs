@@ -21,8 +21,8 @@ use tokio::time::{sleep, timeout};
 use utoipa::{IntoParams, ToSchema};
 
 use super::merge::{BUFFERED_BYTES_MAX, Merge};
+use super::record_json::ShownRecord;
 use super::schemas::Codecs;
-use super::shown::ShownRecord;
 use crate::topic::{TopicApi, select_partitions, unavailable, unknown_topic};
 
 pub const MEDIA_TYPE: &str = "application/x-ndjson";

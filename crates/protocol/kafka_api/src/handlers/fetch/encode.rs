@@ -2,10 +2,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::advertised_addresses::Arrival;
 use crate::answer::{Answer, AnswerPiece};
-use crate::arrival::Arrival;
 use crate::broker::Broker;
-use crate::cluster::LeaderHints;
+use crate::brokers_and_leaders::LeaderHints;
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::NO_SESSION;
 use crate::handlers::fetch::read_partitions::PartitionReadResult;

@@ -5,7 +5,7 @@ use daybook_handle::ShardHandle;
 use daybook_types::{NodeRole, Offset, PartitionId};
 
 use crate::broker::{Broker, Caller};
-use crate::cluster::{Cluster, can_lead_behind};
+use crate::brokers_and_leaders::{Cluster, can_lead_behind};
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::PartitionFetch;
 use crate::topic_ref::PartitionRef;

@@ -15,7 +15,7 @@ use daybook_record::{
 use daybook_types::TimestampMs;
 
 use super::schema_ids::SchemaIds;
-use super::{stage, streams};
+use super::{stage, stream_rights};
 use crate::broker::Caller;
 use crate::error_code::{self, ErrorCode};
 
@@ -106,7 +106,7 @@ pub(super) fn check(
         }
 
         let (facts, entries) = check_events(records)?;
-        streams::authorize(&caller.identity, catalog, topic, &facts)?;
+        stream_rights::authorize(&caller.identity, catalog, topic, &facts)?;
         index_work = entries + expanded_bytes / 1024;
     }
 

@@ -5,10 +5,10 @@ use daybook_queues::share_group::core::Acquired;
 use daybook_types::PartitionId;
 use indexmap::IndexMap;
 
+use crate::advertised_addresses::Arrival;
 use crate::answer::{Answer, AnswerPiece};
-use crate::arrival::Arrival;
 use crate::broker::Broker;
-use crate::cluster::LeaderHints;
+use crate::brokers_and_leaders::LeaderHints;
 use crate::error_code::{self, ErrorCode};
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::BrokerId;

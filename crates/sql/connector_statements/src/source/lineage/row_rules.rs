@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Catalog;
 use super::{NameChange, REMEMBERED_MAX, is_default};
-use crate::source::exclusion::Exclusion;
+use crate::source::exclude_tables::Exclusion;
 use crate::source::scratch_tables::is_scratch;
 use crate::source::{DatabaseSource, TableName};
 

@@ -18,11 +18,11 @@ use super::{
 use crate::SqlError;
 use crate::build::call;
 use crate::rewrite::arguments::rows_as_json;
-use crate::rewrite::from::{selected, table_alias};
 use crate::rewrite::literals::text;
 use crate::rewrite::output_name;
 use crate::rewrite::result_names::marked;
 use crate::rewrite::rows::{binary, combined};
+use crate::rewrite::set_returning_functions::{selected, table_alias};
 use crate::walk::ast::visit_own_expressions;
 
 /// A column that is NULL only where an outer join has no row of its relation.

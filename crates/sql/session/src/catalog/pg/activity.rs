@@ -7,7 +7,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::Identity;
 
 use super::oids::{int, name, oid};
-use super::small::DATABASE;
+use super::schemas_database_settings::DATABASE;
 use crate::backend::{Activity, Backend};
 use crate::catalog::system_table::{Row, SystemTable, bigint, integer, moment, text, texts, time};
 use crate::names::SessionNames;

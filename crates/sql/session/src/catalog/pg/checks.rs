@@ -8,7 +8,7 @@ use super::indexes::{constraint_row, numbers};
 use super::oids::{Oids, hashed, int};
 use crate::catalog::RelationInfo;
 use crate::catalog::system_table::{Row, texts};
-use crate::checks::columns_of;
+use crate::check_constraints::columns_of;
 
 /// As PostgreSQL prints it. Only its pretty form omits the second pair of parentheses.
 pub(crate) fn check_definition(relations: &[RelationInfo], oids: &Oids, oid: i32, is_pretty: bool) -> Option<String> {

@@ -24,12 +24,12 @@ use super::lookup::{defined_source, refuse_mirror, source_control};
 use super::range_checksums::{RangeChecksums, RowDifferences, Side};
 use super::wait::{Obstacle, Patience, RETRY_PAUSE, blocked_error, catch_up_source};
 use crate::Answer;
+use crate::as_of_removed_records::last_loss;
 use crate::catalog::sources::{TableReport, verified};
 use crate::execute::placement::refuse_absent_table;
 use crate::interruptible_plan::interruptible;
 use crate::interruption::check_interruption;
 use crate::privileges::Privileges;
-use crate::removed_input::last_loss;
 use crate::session_state::SessionState;
 use crate::settings::Settings;
 

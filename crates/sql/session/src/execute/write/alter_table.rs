@@ -15,10 +15,10 @@ use daybook_text::{is_temporary, sqlstate};
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;
+use super::change_keyless_rows::{Consent, allow_removals, refuse_written_field};
 use super::constraints::check_declaration;
 use super::drop_column::drop_column;
 use super::existing_rows::{require_no_later_rows, rows_of_table};
-use super::removals::{Consent, allow_removals, refuse_written_field};
 use super::table_change::{apply_change, store_table};
 use super::unique_index::{add_unique, index_of_constraint, validate_unique_again};
 use crate::answer::done;

@@ -2,11 +2,11 @@
 
 use daybook_handle::Cut;
 
+use crate::choose_read_lsn::{WaitLimit, find};
 use crate::engine_context::EngineContext;
 use crate::execute::query::requested_position;
 use crate::execute::transaction::lifecycle::begin_implicit;
 use crate::plan_inputs::Uses;
-use crate::position::{WaitLimit, find};
 use crate::session_state::SessionState;
 use crate::settings::Settings;
 use crate::statement::Modes;

@@ -25,12 +25,12 @@ use super::unique_index::{add_index, index_of_constraint};
 use crate::answer::done;
 use crate::define_error::refusal;
 use crate::execute::authorize::inputs::authorize_inputs;
-use crate::execute::define::{
+use crate::execute::create_and_drop::{
     create_definition, notice_of_kept_rows, row_option_changes, skipped, uses_of_table, with_schemas,
 };
-use crate::execute::new_name::refuse_relation_name;
 use crate::execute::pending::draft::current_draft;
 use crate::execute::pending::{change_definition, extend_last_change};
+use crate::execute::reserved_names::refuse_relation_name;
 use crate::execute::temporary::create_temporary_rows;
 use crate::privileges::readable::Readable;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, OWN_TOPIC_KEY, Privileges};

@@ -17,7 +17,7 @@ use super::existing_rows::rows_of_table;
 use super::table_change::{apply_change, store_table};
 use super::unique_index::validate_unique_again;
 use crate::SqlError;
-use crate::checks::columns_of;
+use crate::check_constraints::columns_of;
 use crate::define_error::refusal;
 use crate::engine_context::EngineContext;
 use crate::internal_relations::is_internal;

@@ -15,7 +15,7 @@ use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
 
 use super::append_only::check_removable;
-use super::conflicts::Arbiter;
+use super::on_conflict::Arbiter;
 use super::policy_plan::{PolicyChecks, changeable_rows};
 use super::unique_claims::UniqueIndex;
 use crate::statement::write::{

@@ -15,15 +15,15 @@ use futures::TryStreamExt;
 
 use super::begin::write_snapshot;
 use super::buffer::change_writes;
-use super::conflicts::{Arbiter, new_rows};
+use super::change_keyless_rows::{Consent, allow_removals, remove_rows};
 use super::constraints::{check_for_other_tables, check_rows, identity_values, note_written};
 use super::describe::{plan_part, write_plan, writes_blindly};
 use super::existing_rows::{collect_part, find_rows, query_part, table_lookup};
+use super::on_conflict::{Arbiter, new_rows};
 use super::plan::{Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, takes_value};
 use super::policies::check_policies;
 use super::policy_plan::CheckedRows;
 use super::reads::{end_reads, trace_temporary_rows};
-use super::removals::{Consent, allow_removals, remove_rows};
 use super::run::{Run, first_occurrences, selected};
 use super::target::require_on_table;
 use super::unique::{claims_of_replacements, note_claims, unique_claims};

@@ -10,7 +10,7 @@ use daybook_table::watermark_id;
 use daybook_types::{Lsn, TimestampMs};
 
 use super::LiveInput;
-use crate::park::park_on;
+use crate::blocking_wait::park_on;
 
 /// The minimum time between two ticks that one view requests.
 const TICK_PAUSE: Duration = Duration::from_millis(100);

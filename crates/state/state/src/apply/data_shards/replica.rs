@@ -14,7 +14,7 @@ use daybook_record::{BatchHeader, HEADER_BYTES};
 use daybook_types::{BatchNumber, DecisionNumber, ENTRY_BYTES_MAX, Lsn, PartitionId, ShardId};
 use tokio::sync::watch;
 
-use crate::apply::writes::create_or_rename;
+use crate::apply::sql_commit::create_or_rename;
 use crate::apply::{DerivedState, ShardState};
 use crate::partition::{NumberedQueue, Partition, show};
 

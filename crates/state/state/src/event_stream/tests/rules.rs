@@ -6,7 +6,7 @@ use daybook_command::{ActualVersion, ExpectedVersion};
 use daybook_record::event::DELETED;
 use daybook_types::StreamVersion;
 
-use crate::event_stream::decide::{IDEMPOTENCE_WINDOW, StreamDecision, judge};
+use crate::event_stream::expected_version_and_retries::{IDEMPOTENCE_WINDOW, StreamDecision, judge};
 use crate::event_stream::stored::{Stream, StreamId};
 
 /// A stream whose events have these ids.

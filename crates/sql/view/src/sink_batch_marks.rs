@@ -15,7 +15,7 @@ use daybook_table::{Relation, watermark_id};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::outbox::RowsDigest;
+use crate::sink_outbox::RowsDigest;
 
 /// The rows that a result has gained after the mark `start` and up to the mark `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,9 +23,9 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::columns::nullable;
-use crate::marks::SinkMarks;
 use crate::row_codec::{RowCodec, STORAGE_KEY_BYTES_MAX};
 use crate::run_error::{RunError, broken_invariant, cannot_encode, lost, state_failed};
+use crate::sink_batch_marks::SinkMarks;
 use crate::step::Goal;
 
 const FORMAT_VERSION: u8 = 1;

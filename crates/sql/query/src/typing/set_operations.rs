@@ -14,7 +14,7 @@ use super::alternatives::unify;
 use super::numbers::{Class, Operand, class, convert, is_untyped, operands, type_of};
 use super::projection::project;
 use super::uuids::{self, holds_uuids};
-use super::{Typing, compared_text, element, json, padded, refusals, with_element};
+use super::{Typing, compared_text, element, json, padded_char, refusals, with_element};
 use crate::rewrite::OPTIONAL;
 use crate::walk::plan::columns;
 
@@ -56,7 +56,7 @@ impl Typing {
             unify(&mut column)?;
             uuids::annotate_constants(&mut column);
             type_nulls(&mut column)?;
-            padded::check_alike(column.iter().map(|(value, schema)| (&**value, *schema)))?;
+            padded_char::check_alike(column.iter().map(|(value, schema)| (&**value, *schema)))?;
         }
         for (input, values) in inputs.iter_mut().zip(values) {
             *input = with_values(input, values)?;

@@ -19,8 +19,8 @@ use daybook_value::files::{stored_rows, types_of_texts};
 use daybook_value::{Cells, CopyLines, EncodeError, Zone};
 use futures::TryStreamExt;
 
+use super::allowed_paths::{Access, FileLocation};
 use super::failure::with_path;
-use super::location::{Access, FileLocation};
 use super::store::NewFile;
 use crate::privileges::Privileges;
 use crate::statement::CopyFile;

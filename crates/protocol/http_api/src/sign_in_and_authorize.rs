@@ -26,10 +26,10 @@ use tokio::time::timeout;
 use tower::{Layer, ServiceExt, service_fn};
 
 use crate::allowed_origins::AllowedOrigins;
+use crate::browser_session::{self, CONSOLE_HEADER, SessionRequest, Sessions};
 use crate::not_found::is_grpc;
 use crate::origin_and_host::{HostPolicy, check_origin};
 use crate::refusal::{ClientKind, HttpRefusal};
-use crate::session::{self, CONSOLE_HEADER, SessionRequest, Sessions};
 
 /// The limits for requests on public routes: how many of one connection may wait for their body, its size, and its time.
 const PUBLIC_REQUESTS_MAX: usize = 128;
@@ -138,7 +138,7 @@ impl Admission {
         }
 
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
-        if request.uri().path() == session::PATH {
+        if request.uri().path() == browser_session::PATH {
             let sessions = Arc::clone(&self.site.sessions);
             let is_encrypted = self.remote.is_encrypted;
             request.extensions_mut().insert(SessionRequest {

@@ -3,7 +3,7 @@
 use daybook_types::calendar::civil;
 
 use super::number::padded;
-use crate::input::{Input, Malformed};
+use crate::binlog_bytes::{Input, Malformed};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Moment {

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use super::Capture;
 use crate::binlog::table_map::MappedColumn;
-use crate::catalog::{Catalog, selects};
 use crate::records::is_outbox;
 use crate::statement::Names;
+use crate::table_definitions::{Catalog, selects};
 
 impl Capture {
     /// Follows a statement in the binlog.

@@ -16,7 +16,7 @@ use daybook_command::{MemberStatus, Role};
 use daybook_handle::{Members, ShardHandle};
 use daybook_types::{LeaderEpoch, NodeId, NodeRole, PartitionId};
 
-use crate::arrival::Arrival;
+use crate::advertised_addresses::Arrival;
 use crate::broker::{Broker, Caller, Endpoint};
 use crate::error_code::ErrorCode;
 use crate::topic_ref::TopicRef;

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::number::{decimal, integer};
 use super::time::Moment;
 use super::type_code;
-use crate::input::{Input, Malformed};
+use crate::binlog_bytes::{Input, Malformed};
 
 /// Above the server's limit of 100.
 const DEPTH_MAX: usize = 128;

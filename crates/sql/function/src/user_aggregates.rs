@@ -21,7 +21,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use daybook_text::{SqlError, sqlstate};
 
 use crate::builder::Returns;
-use crate::work::check_interruption;
+use crate::work_limit::check_interruption;
 use crate::{Function, external, failure};
 
 /// Packs its text arguments into the input of a fold.

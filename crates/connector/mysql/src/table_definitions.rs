@@ -9,15 +9,15 @@ use daybook_connector_statements::source::{
 };
 use daybook_database::{Shape, fingerprint};
 
+use crate::binlog_bytes::hex;
 use crate::charset::Charset;
 use crate::column_changes::ColumnAttributes;
 use crate::connection::{Connection, Flavor, quote_table};
 use crate::foreign_keys::ForeignKey;
-use crate::input::hex;
 use crate::progress::Progress;
 use crate::records::{RowFormat, is_outbox};
 use crate::statement::foreign_keys;
-use crate::value::ColumnType;
+use crate::types_and_values::ColumnType;
 
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
 

@@ -20,9 +20,9 @@ use tokio::sync::{Mutex, watch};
 use crate::balance::{check_room, create_shards};
 use crate::change::ChangeError::{self, Refused, Retry};
 use crate::change::{Change, RETRY_PAUSE, Refusal};
+use crate::choose_voters::{self, Plan};
 use crate::jobs::cancel;
 use crate::member_file::MemberFile;
-use crate::plan::{self, Plan};
 use crate::preferred_leader::{PreferredLeader, preferred_successor};
 use crate::replicas::replicas;
 use crate::switchover::{move_votes, switching_shards};
@@ -114,8 +114,8 @@ impl Leader {
             .members
             .iter()
             .filter(|member| member.role == Role::Learner && infos.roles().role(member.id.node) != NodeRole::Voter);
-        if let Some(old) =
-            never_voting.find(|old| plan::is_superseded(&status.members, old) && !self.holds_replicas(old.id.node))
+        if let Some(old) = never_voting
+            .find(|old| choose_voters::is_superseded(&status.members, old) && !self.holds_replicas(old.id.node))
         {
             return self.remove(old.id.node).await;
         }
@@ -127,7 +127,9 @@ impl Leader {
         });
         let racks = self.racks();
         let leader = self.local.member.id;
-        match plan::automatic(&members, &racks, replace_after).or_else(|| plan::spread(&members, &racks, leader)) {
+        match choose_voters::automatic(&members, &racks, replace_after)
+            .or_else(|| choose_voters::spread(&members, &racks, leader))
+        {
             Some(plan) => self.carry_out(plan).await,
             None => self.remove_drained().await,
         }
@@ -149,11 +151,11 @@ impl Leader {
     fn staying_members(&self) -> Vec<MemberStatus> {
         let mut members = self.shard.members();
         let map = self.shard.shard_map().borrow().clone();
-        plan::retain_eligible(&mut members, &self.shard.member_roles(), &map);
+        choose_voters::retain_eligible(&mut members, &self.shard.member_roles(), &map);
         members
     }
 
-    fn racks(&self) -> plan::Racks {
+    fn racks(&self) -> choose_voters::Racks {
         let infos = self.shard.member_infos();
         self.shard
             .members()
@@ -169,7 +171,7 @@ impl Leader {
             tracing::info!(node = member.node.0, "moving the data shards of a member before its removal");
         }
 
-        if voters != plan::voters(&self.shard.members()) {
+        if voters != choose_voters::voters(&self.shard.members()) {
             let nodes: Vec<_> = voters.iter().map(|voter| voter.node.0).collect();
             self.local.control.set_voters(voters).await?;
             tracing::info!(?nodes, "changed the voters");
@@ -263,14 +265,14 @@ impl Leader {
         check_room(&self.shard, node)?;
 
         // A new leader may not have heard from all voters yet.
-        let plan = plan::removal(&members, &self.racks(), member.id).ok_or_else(|| {
+        let plan = choose_voters::removal(&members, &self.racks(), member.id).ok_or_else(|| {
             Retry(format!("without node {node}, no majority of the voters would be in sync; add a member, or remove the unreachable one first"))
         })?;
         if member.id != self.local.member.id {
             return self.carry_out(plan).await;
         }
 
-        if plan::voters(&members).len() == 1 {
+        if choose_voters::voters(&members).len() == 1 {
             self.local.control.set_voters(plan.voters.into_iter().chain([member.id]).collect()).await?;
         }
         self.local.control.transfer_leadership(None).await?;

@@ -8,8 +8,8 @@ use daybook_types::{Lsn, NodeId};
 use super::Outbox;
 use crate::SnapshotError;
 use crate::links::Role;
-use crate::marks::SinkMarks;
 use crate::shared::SharedView;
+use crate::sink_batch_marks::SinkMarks;
 use crate::sink_input::relations::sink_of_outbox;
 
 impl SharedView {

@@ -1,6 +1,6 @@
 //! The text of integers, floating-point numbers and decimals.
 
-use crate::input::{Input, Malformed};
+use crate::binlog_bytes::{Input, Malformed};
 
 /// A decimal is stored in groups of nine digits. This is the size of a group by its number of digits.
 const GROUP_BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];

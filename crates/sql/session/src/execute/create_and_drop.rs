@@ -15,9 +15,9 @@ use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
 use daybook_view::table_option_change;
 
-use super::new_name::{refuse_relation_name, refuse_system_name};
 use super::pending::{change_definition, change_together, commit_pending};
 use super::proposal::wait_for_view;
+use super::reserved_names::{refuse_relation_name, refuse_system_name};
 use super::schema::check_dropped_schemas;
 use crate::answer::done;
 use crate::define_error::refusal;

@@ -21,7 +21,7 @@ use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::Sql;
-use crate::checks::Checks;
+use crate::check_constraints::Checks;
 use crate::engine_context::EngineContext;
 use crate::running_statement::RunningStatement;
 

@@ -26,7 +26,7 @@ use indexmap::IndexMap;
 use super::{Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
 use crate::failure::Failures;
-use crate::recursion_limit::{ROW_BYTES_MAX, ROW_OVERHEAD_BYTES};
+use crate::recursion_limit_option::{ROW_BYTES_MAX, ROW_OVERHEAD_BYTES};
 use crate::state::{Cache, Copies, Derivations, OperatorState, Sorted, StateError};
 use crate::{Arena, DataflowError, Failure, RecursionLimit, ZBatch, varint};
 
@@ -41,7 +41,7 @@ const CHECKED_STEP_BYTES_MIN: usize = 2 * BATCH_OUTPUT_BYTES;
 const PROGRAM_LIMIT_EXCEEDED: &str = "54000";
 
 /// Its inputs are the non-recursive term and the recursive term. [`Operator::step`] only begins a step, and
-/// `dataflow/recursion.rs` completes it.
+/// `dataflow/run_recursive_term.rs` completes it.
 pub(crate) struct Recursive {
     pub name: String,
     pub is_distinct: bool,

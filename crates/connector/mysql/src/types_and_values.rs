@@ -13,8 +13,8 @@ use uuid::Uuid;
 
 use self::number::{decimal, float, integer};
 use self::time::Moment;
+use crate::binlog_bytes::{Input, Malformed};
 use crate::charset::Charset;
-use crate::input::{Input, Malformed};
 
 /// The numbers of the column types in the binlog. `OLD` types are those before MySQL 5.6.
 pub(crate) mod type_code {
