@@ -18,6 +18,7 @@ mod placement;
 pub(crate) mod policy;
 mod proposal;
 pub(crate) mod query;
+mod refuse_data_loss;
 pub(crate) mod rename;
 mod replace_view;
 mod reserved_names;

@@ -20,7 +20,7 @@ use daybook_types::Lsn;
 
 use super::owner::with_owners;
 use super::proposal::propose_changes;
-use super::replace_view::refuse_dropped_loss;
+use super::refuse_data_loss::refuse_dropped_loss;
 use super::source::{STORED_SECRET, drop_source, refuse_sink_of_source};
 use crate::Answer;
 use crate::define_error::refusal;

@@ -29,7 +29,7 @@ use super::create_and_drop::check_select;
 use super::owner::{check_new_definition, check_new_text, with_owners};
 use super::placement::explain_placement;
 use super::proposal::propose_changes;
-use super::replace_view::{has_query, refuse_dropped_loss};
+use super::refuse_data_loss::{has_query, refuse_dropped_loss};
 use super::reserved_names::{check_first_name, refuse_system_name};
 use super::source::STORED_SECRET;
 use crate::Answer;
