@@ -8,7 +8,8 @@
 //! - `session`: the interface, the implicit transaction of a request, and the choice of a handler.
 //! - `execute`: the handlers, named after their statements. `authorize.rs` has the rights that each needs, `write` INSERT,
 //!   UPDATE, DELETE, MERGE, COPY FROM and ALTER TABLE, `pending` the commit of definitions, and `replace_view.rs` the replacement
-//!   of a view. Larger families are `subscription`, `dump`, and `files` (`read_csv`, `read_parquet`, COPY to a file).
+//!   of a view. `refuse_data_loss.rs` checks drops and replacements.
+//!   Larger families are `subscription`, `dump`, and `files` (`read_csv`, `read_parquet`, COPY to a file).
 //! - `answer`, `output`, `notices`, `omitted_records`: what the client receives.
 //!
 //! The handlers use these:
