@@ -341,7 +341,7 @@ async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
     let first = erase(&node, "t", 0, Erasure::default()).await;
     until_waiting(&node, first, &[]).await;
 
-    node.sql("CREATE OR RELOCATION MATERIALIZED VIEW people AS SELECT id FROM t").await;
+    node.sql("CREATE OR REPLACE MATERIALIZED VIEW people AS SELECT id FROM t").await;
     node.sql("WAIT FOR SINK s").await;
     let second = erase(&node, "t", 1, Erasure::default()).await;
     until_waiting(&node, second, &[]).await;
@@ -351,7 +351,7 @@ async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
     assert!(matches!(&planned[..], [(_, reason)] if reason.contains(r#"column "v""#)), "{planned:?}");
 
     // The sink corrects a column that has returned. An option that does not locate the target changes nothing.
-    node.sql("CREATE OR RELOCATION MATERIALIZED VIEW people AS SELECT id, v FROM t").await;
+    node.sql("CREATE OR REPLACE MATERIALIZED VIEW people AS SELECT id, v FROM t").await;
     node.sql("ALTER SINK s SET (interval = '1 ms')").await;
     until(|| locations(&node, second, LocationState::OutOfReach).is_empty()).await;
 

@@ -52,7 +52,7 @@ async fn a_schema_includes_later_tables_and_follows_their_changes() {
     assert_eq!([rows_in_target(&node, "a"), rows_in_target(&node, "m")], [1, 2]);
     until(|| node.views.view("shop.m").unwrap().held_by_sink("s").is_some()).await;
 
-    run(&mut node, "CREATE OR RELOCATION MATERIALIZED VIEW shop.m AS SELECT * FROM t WHERE id = 1").await;
+    run(&mut node, "CREATE OR REPLACE MATERIALIZED VIEW shop.m AS SELECT * FROM t WHERE id = 1").await;
     run(&mut node, "ALTER SCHEMA shop RENAME TO store; TRUNCATE store.a; WAIT FOR SINK s").await;
     assert_eq!([rows_in_target(&node, "a"), rows_in_target(&node, "m")], [0, 1]);
 
