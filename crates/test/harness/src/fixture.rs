@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The programs that have a fixture, oldest first.
-pub const FIXTURES: [&str; 1] = ["0.1.0"];
+pub const FIXTURES: [&str; 2] = ["0.1.0", "0.2.0"];
 
 /// Creates the data directories that `program`, one of [`FIXTURES`], wrote, in `root`.
 pub fn unpack_fixture(program: &str, root: &Path) {

@@ -26,7 +26,9 @@ const SHARD: &str = "shard-0";
 fn every_old_command_encodes_to_the_same_bytes() {
     for program in FIXTURES {
         let names = reencode_commands(&unpack_from(program).path().join("crashed"));
-        assert!(names.len() >= 34, "{program}: {names:?}");
+        // Since 0.2, one command creates and alters definitions.
+        let kinds_min = if program == "0.1.0" { 34 } else { 33 };
+        assert!(names.len() >= kinds_min, "{program}: {names:?}");
     }
 }
 
