@@ -354,7 +354,7 @@ settings! {
 
     /// Object storage for closed segments, restore points and the log.
     tier: TierSettings {
-        /// An existing bucket and an optional prefix; the same on all members. If empty, everything is stored locally.
+        /// An existing bucket for old records, with an optional prefix; the same on all members. If empty, none is used.
         url: Option<BucketUrl> = "";
         /// URL of a server other than that of Amazon, Google or Azure.
         endpoint: Option<Endpoint> = "";
