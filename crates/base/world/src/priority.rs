@@ -1,6 +1,6 @@
 //! Gives the log priority over scans, for the processor, the disk and the page cache (decision 221).
 //!
-//! A *scan* reads many stored records in order: for a query, a new view, a sink, or a consumer that is behind.
+//! A *scan* reads many stored records in order: for a query, a new view, a sink, a backup, or a consumer that is behind.
 //!
 //! Invariants:
 //! - A scan pauses only at the end of [`scan_step`], where it holds no lock, and for at most [`PAUSE_MAX`].
@@ -93,7 +93,9 @@ pub(crate) fn observe_sync<T>(sync: impl FnOnce() -> T) -> T {
 }
 
 /// Runs a read of `range` in the file at `path`. During a scan, it records what the read has cost.
-pub(crate) fn observe_read<T>(path: &Path, range: Range<u64>, read: impl FnOnce() -> T) -> T {
+///
+/// The files of a [`crate::RealDisk`] call this themselves.
+pub fn observe_read<T>(path: &Path, range: Range<u64>, read: impl FnOnce() -> T) -> T {
     let Some(contended) = CONTENDED.get() else { return read() };
     let began = Instant::now();
     let before = platform().thread_usage();

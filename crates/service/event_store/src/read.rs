@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::append::StreamState;
 use crate::authorize::EventScope;
 use crate::filter::Filter;
-use crate::read_attempt::ReadAttempt;
+use crate::read_attempt::{DiskUse, ReadAttempt};
 use crate::recorded::Recorded;
 use crate::store::EventStore;
 
@@ -125,8 +125,16 @@ impl EventStore {
             (AllFrom::Position(position), Direction::Forwards) => position >= self.shard.streams().memory_from(),
             (from, direction) => from == AllFrom::End && direction == Direction::Forwards,
         };
+        let disk_use = if is_hot {
+            DiskUse::None
+        } else if filter.query.items.iter().any(|item| !item.tags.is_empty()) {
+            DiskUse::Lookup
+        } else {
+            DiskUse::Scan
+        };
+
         let filter = filter.clone();
-        self.read_records(is_hot, move |store, attempt| {
+        self.read_records(disk_use, move |store, attempt| {
             store.read_all_now(attempt, from, direction, &filter, max, look_max)
         })
         .await

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use daybook_handle::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, PickedRecord, RecordPicker, on_decoding_thread};
 use daybook_record::EXPANDED_BYTES_MAX;
 use daybook_types::{Offset, PartitionId};
+use daybook_world::scan_step;
 
 use crate::read::ReadError;
 use crate::store::EventStore;
@@ -16,6 +17,17 @@ use crate::store::EventStore;
 const INLINE_TIME_MAX: Duration = Duration::from_millis(5);
 /// After a longer read on the caller's thread, other tasks run first.
 const YIELD_AFTER: Duration = Duration::from_micros(200);
+
+/// How a read uses the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DiskUse {
+    /// Memory has its records.
+    None,
+    /// It reads one stream, or the events with certain tags. A writer does that before it appends, so it must not pause.
+    Lookup,
+    /// It reads many old events in order, and yields to writers.
+    Scan,
+}
 
 /// Loads records within the budget of one thread.
 pub(crate) struct ReadAttempt<'a> {
@@ -34,10 +46,10 @@ impl ReadAttempt<'_> {
 }
 
 impl EventStore {
-    /// Calls `read` up to three times, and returns its last result. `is_hot` means that it needs no disk access.
+    /// Calls `read` up to three times, and returns its last result.
     pub(crate) async fn read_records<T: Send + 'static>(
         &self,
-        is_hot: bool,
+        disk_use: DiskUse,
         read: impl Fn(&Self, &mut ReadAttempt<'_>) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         let attempt = move |store: &Self, bytes_max, deadline| {
@@ -46,7 +58,7 @@ impl EventStore {
             read(store, &mut attempt).map(|page| (page, !attempt.is_late && !attempt.picker.is_exhausted()))
         };
 
-        if is_hot {
+        if disk_use == DiskUse::None {
             tokio::task::coop::consume_budget().await;
             let begun = Instant::now();
             let (page, is_complete) = attempt(self, INLINE_BYTES_MAX, Some(begun + INLINE_TIME_MAX))?;
@@ -58,7 +70,12 @@ impl EventStore {
             }
         }
 
-        let blocking = self.run_blocking(move |store| Ok((attempt(store, BLOCKING_BYTES_MAX, None)?, attempt)));
+        // A scan pauses only here, because producers need the decoding threads too.
+        let blocking = self.run_blocking(move |store| {
+            let read = || attempt(store, BLOCKING_BYTES_MAX, None);
+            let result = if disk_use == DiskUse::Scan { scan_step(read) } else { read() };
+            Ok((result?, attempt))
+        });
         let attempt = match blocking.await? {
             ((page, true), _) => return Ok(page),
             (_, attempt) => attempt,

@@ -13,7 +13,7 @@ use crate::append::StreamState;
 use crate::authorize::EventScope;
 use crate::cache::Removals;
 use crate::read::{Direction, PAGE_BYTES_MAX, ReadError, StreamFrom, StreamInfo, StreamPage, recorded};
-use crate::read_attempt::ReadAttempt;
+use crate::read_attempt::{DiskUse, ReadAttempt};
 use crate::recorded::Recorded;
 use crate::store::EventStore;
 
@@ -63,7 +63,7 @@ impl EventStore {
             let read = move |store: &Self, attempt: &mut ReadAttempt<'_>| {
                 store.begin_page(store.look_up(&name)?, from, direction, max)?.load(store, attempt)
             };
-            return self.read_records(false, read).await;
+            return self.read_records(DiskUse::Lookup, read).await;
         };
 
         let page = self.begin_page(looked_up, from, direction, max)?;
@@ -71,12 +71,13 @@ impl EventStore {
             return Ok(page.finish());
         }
         if page.left.start < located_from.0 {
-            return self.read_records(false, move |store, attempt| page.clone().load(store, attempt)).await;
+            return self.read_records(DiskUse::Lookup, move |store, attempt| page.clone().load(store, attempt)).await;
         }
 
         let locations = page.locate(self)?;
         let is_hot = locations.iter().all(|(_, location)| self.shard.is_hot(page.partition(location), location.offset));
-        self.read_records(is_hot, move |store, attempt| page.clone().load_from(store, attempt, &locations)).await
+        let disk_use = if is_hot { DiskUse::None } else { DiskUse::Lookup };
+        self.read_records(disk_use, move |store, attempt| page.clone().load_from(store, attempt, &locations)).await
     }
 
     /// Returns the state of a stream without reading it. The state is `None` if it was never written.

@@ -11,7 +11,7 @@ use daybook_kv::Space;
 use daybook_segment::FileEnds;
 use daybook_types::PartitionId;
 use daybook_types::codec::DecodeError;
-use daybook_world::{DiskError, Verb};
+use daybook_world::{DiskError, Verb, observe_read};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::snapshot::error::cannot;
@@ -77,7 +77,8 @@ impl OpenFile {
 
     pub fn read(&self, range: Range<u64>) -> Result<Vec<u8>, DiskError> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        self.file.read_exact_at(&mut bytes, range.start).map_err(cannot(Verb::Read, &self.path))?;
+        observe_read(&self.path, range.clone(), || self.file.read_exact_at(&mut bytes, range.start))
+            .map_err(cannot(Verb::Read, &self.path))?;
         Ok(bytes)
     }
 

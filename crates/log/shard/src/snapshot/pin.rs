@@ -17,7 +17,7 @@ use bytes::Bytes;
 use daybook_kv::{KvError, Space, Store};
 use daybook_segment::{PartitionStore, chunk_list_path};
 use daybook_types::codec::DecodeError;
-use daybook_world::{Disk, DiskError, Verb};
+use daybook_world::{Disk, DiskError, Verb, scan_step};
 use parking_lot::Mutex;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
@@ -236,8 +236,9 @@ impl Pins {
         }
     }
 
+    /// This can pause for writers, so the caller must hold no lock.
     fn read(&self, path: &Path, range: Range<u64>) -> Result<Vec<u8>, DiskError> {
-        self.read_file(path, range).inspect_err(|error| self.report_if_damage(error))
+        scan_step(|| self.read_file(path, range)).inspect_err(|error| self.report_if_damage(error))
     }
 
     fn read_file(&self, path: &Path, range: Range<u64>) -> Result<Vec<u8>, DiskError> {

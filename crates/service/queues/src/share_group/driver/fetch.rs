@@ -12,6 +12,7 @@ use daybook_handle::{Piece, ReadError, ShardHandle};
 use daybook_record::{BatchHeader, HEADER_BYTES};
 use daybook_state::partition::{PartitionLog, TransactionOutcome};
 use daybook_types::{GroupId, Offset, PartitionId};
+use daybook_world::scan_step;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -220,8 +221,11 @@ impl Inner {
         let committed_in = settings.read_committed.then_some(log);
         let limits = Limits { end: number(end), records_max: ask.records_max, bytes_max, at_least_one };
         let read = move || read_spans(&holder, partition, &spans, limits, committed_in.as_deref());
-        let looked =
-            if is_hot { read() } else { tokio::task::spawn_blocking(read).await.map_err(|_| ShareError::Lost)? };
+        let looked = if is_hot {
+            read()
+        } else {
+            tokio::task::spawn_blocking(move || scan_step(read)).await.map_err(|_| ShareError::Lost)?
+        };
         Ok(looked?)
     }
 
