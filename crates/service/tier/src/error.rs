@@ -61,6 +61,8 @@ pub enum TierError {
     ChangedFile { path: PathBuf, at: u64 },
     #[error("can't {verb} {path}: {cause}")]
     File { verb: &'static str, path: PathBuf, cause: io::Error },
+    #[error("can't find the objects of {file}: {cause}")]
+    ChunkList { file: PathBuf, cause: io::Error },
     #[error("can't upload {path}: {cause}")]
     Split { path: PathBuf, cause: SplitError },
     #[error("can't read the materialized views: {0}")]

@@ -182,7 +182,7 @@ impl Uploader {
                     tracing::warn!(file = %file.display(), "the copy in the bucket is damaged; uploading the file again");
                     if_exists(fs::remove_file(&path).and_then(|()| sync_parent(&path)))?;
                 } else {
-                    chunks.extend(list.map_err(|cause| TierError::File { verb: "read", path: file, cause })?);
+                    chunks.extend(list.map_err(|cause| TierError::ChunkList { file, cause })?);
                 }
             }
         }

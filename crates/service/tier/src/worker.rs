@@ -58,7 +58,15 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub fn round(&mut self) -> Result<(), TierError> {
-        self.run_steps().inspect_err(|error| self.report_erasures(&error.to_string()))
+        self.run_steps().inspect_err(|error| {
+            // Every round needs all chunk lists, so the repair must not wait until a reader finds the damage.
+            if let TierError::ChunkList { file, cause } = error
+                && daybook_world::is_damage(cause)
+            {
+                self.shard.files().report_file(file, error);
+            }
+            self.report_erasures(&error.to_string());
+        })
     }
 
     /// One step that fails does not prevent the others.

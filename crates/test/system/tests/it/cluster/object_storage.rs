@@ -1,6 +1,6 @@
 //! The object-store tier with a real S3 server. `DAYBOOK_TIER_KILLS` sets the number of kills.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use daybook_test_harness::{Cluster, Launch, S3Server, Server, eventually, http_get};
@@ -77,6 +77,12 @@ impl Site {
     fn large_chunks(&self) -> Vec<String> {
         let chunks = self.s3.objects("/chunks/").into_iter();
         chunks.filter(|(_, bytes)| *bytes > 10 * LINE_BYTES).map(|(key, _)| key).collect()
+    }
+
+    /// The chunk list of a segment below the directory `name`.
+    fn any_chunk_list(&self, name: &str) -> PathBuf {
+        let is_list = |path: &str| path.ends_with(".seg.chunks") && !path.contains("/pins/");
+        files_in(self.path(name).as_ref()).into_iter().find(|path| path.to_str().is_some_and(is_list)).unwrap()
     }
 
     fn has(&self, text: &str) -> bool {
@@ -350,9 +356,7 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
 
     // The bucket repairs the disk, and then the disk repairs the bucket.
     let local = || files_in(site.path("node").as_ref()).into_iter();
-    let list = local()
-        .find(|path| path.to_str().is_some_and(|path| path.ends_with(".seg.chunks") && !path.contains("/pins/")));
-    flip(&list.unwrap().with_extension(""), 500_000);
+    flip(&site.any_chunk_list("node").with_extension(""), 500_000);
     assert_eq!(eventually("the repair", WAIT_MAX, || consume(&server, "lines")), Vec::from_iter(0..21));
     until("its report", || metric(&server, "segment_repairs_total") > 0);
 
@@ -366,9 +370,8 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     wait_evicted(&server, 20);
     assert_eq!(consume(&server, "lines"), Ok((0..21).collect()));
 
-    let is_cached_segment = |path: &std::path::PathBuf| {
-        path.parent().unwrap().ends_with("cache") && path.metadata().unwrap().len() > 500_000
-    };
+    let is_cached_segment =
+        |path: &PathBuf| path.parent().unwrap().ends_with("cache") && path.metadata().unwrap().len() > 500_000;
     flip(&local().find(is_cached_segment).unwrap(), 500_000);
     assert_eq!(eventually("a new download", WAIT_MAX, || consume(&server, "lines")), Vec::from_iter(0..21));
     until("a new restore point", || site.s3.get(&chunks[0]).is_none());
@@ -387,6 +390,25 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     assert_fails(site.offline("log repair", "node"), "--accept-loss");
     site.offline("log repair --accept-loss", "node").unwrap();
     assert_eq!(consume(&site.launch("node").start().unwrap(), "lines"), Ok((10..21).collect()));
+}
+
+#[requires(s3)]
+#[test]
+fn a_member_repairs_a_damaged_chunk_list_without_a_reader_and_uploads_again() {
+    let site = Site::start();
+    let cluster = Cluster::start(site.launch("cluster").set("cluster.election_timeout_ms", "1000"), 3);
+    site.produce(cluster.member(1), "lines", 0..11);
+    cluster.members().for_each(|member| wait_evicted(member, 10));
+
+    flip(&site.any_chunk_list("cluster"), 10);
+    until("the repair", || cluster.members().any(|member| metric(member, "segment_repairs_total") > 0));
+    // The scrub would find it too, but with another message.
+    let is_from_tier = |line: &str| line.contains("found a damaged segment") && line.contains("can't find the objects");
+    assert!(cluster.members().any(|member| member.log().lines().any(is_from_tier)));
+
+    site.produce(cluster.member(1), "lines", 11..21);
+    cluster.members().for_each(|member| wait_evicted(member, 20));
+    assert_eq!(consume(cluster.member(1), "lines"), Ok((0..21).collect()));
 }
 
 #[requires(s3)]
