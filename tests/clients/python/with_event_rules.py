@@ -7,7 +7,7 @@ import uuid
 
 import umadb
 from kurrentdbclient import NewEvent, StreamState
-from kurrentdbclient.exceptions import AccessDeniedError, UnauthenticatedError
+from kurrentdbclient.exceptions import AccessDeniedError, KurrentDBClientError, UnauthenticatedError
 
 from scenario import Wrong, equal, eventually, main, scenario, that
 from secured_server import PASSWORD, SecuredServer, certificate, run
@@ -187,6 +187,18 @@ def audited(server):
         return [(record["action"].lower(), record["result"]) for record in records if record["user"] == user]
 
     eventually(recorded, lambda: recorded() == [("stop_scavenge", "ok"), ("backup", "denied"), ("read", "denied"), ("create_subscription", "ok")])
+
+
+@scenario
+def access_list_of_a_stream_is_refused(server):
+    stream = f"{server.name}-1"
+    db = server.kurrent("admin")
+    db.set_stream_metadata(stream, metadata={"$maxCount": 5, "$acl": {}})
+
+    raises(KurrentDBClientError, lambda: db.set_stream_metadata(stream, metadata={"$acl": {"$r": "ann"}}))
+    problem = server.json("admin", "PUT", f"/streams/{stream}/settings", {"acl": {"$r": []}}, 422)
+    that("daybook acl" in problem["detail"], problem)
+    equal({"$maxCount": 5, "$acl": {}}, db.get_stream_metadata(stream)[0], "the metadata")
 
 
 @scenario

@@ -253,6 +253,7 @@ impl EventStore {
         if self.restricted_caller().is_some() {
             self.authorize_append(checks, condition.is_some(), payloads)?;
         }
+        self.refuse_access_lists(payloads)?;
         if self.check_topics(checks).is_err() {
             // Another member may have created the topic.
             self.shard.catch_up().await?;
@@ -311,6 +312,22 @@ impl EventStore {
         }
         checks.iter().try_for_each(|(stream, _)| self.authorize(Operation::Describe, EventScope::Stream(stream)))?;
         if has_condition { self.authorize(Operation::Read, EventScope::All) } else { Ok(()) }
+    }
+
+    /// A client that sets `$acl` relies on it to hide the stream from other users, but only access rules do that.
+    fn refuse_access_lists(&self, payloads: &[(Option<&StreamName>, Payload<'_>)]) -> Result<(), AppendError> {
+        let sets_one = payloads.iter().any(|payload| match payload {
+            (Some(stream), Payload::Event(event)) if event.event_type == header::METADATA_TYPE => {
+                stream.described().is_some() && StreamSettings::has_access_list(&event.data)
+            }
+            _ => false,
+        });
+
+        if sets_one && self.caller().is_some_and(|caller| !caller.access().is_open()) {
+            let cause = "Daybook does not enforce $acl; omit it, and limit access to the category with `daybook acl`";
+            return Err(AppendError::Metadata { cause: cause.to_owned() });
+        }
+        Ok(())
     }
 
     async fn commit(

@@ -5,7 +5,7 @@ use daybook_types::{StreamVersion, TimestampMs};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Retention settings of a stream. `$acl` and `$cacheControl` are accepted and have no effect.
+/// Retention settings of a stream. Other fields of its metadata, such as `$cacheControl`, have no effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSettings {
     /// Events below this version are gone; [`DELETED`] means that the stream is deleted.
@@ -51,6 +51,12 @@ impl StreamSettings {
             max_count: parsed.max_count.map(Into::into),
             max_age_seconds: parsed.max_age.map(Into::into),
         })
+    }
+
+    /// Whether the data of a `$metadata` event has an `$acl` that restricts an operation in KurrentDB.
+    pub fn has_access_list(data: &[u8]) -> bool {
+        let metadata: serde_json::Value = serde_json::from_slice(data).unwrap_or_default();
+        metadata["$acl"].as_object().is_some_and(|operations| operations.values().any(|roles| !roles.is_null()))
     }
 
     /// Data of the event that deletes a stream.
