@@ -66,6 +66,7 @@ pub const TASKS: &[Task] = &[
     ("bench compare-events", "bench/compare-events", "the event store, compared with PostgreSQL, Redis and UmaDB"),
     ("bench console", "bench/console", "the pages of the console on a large node"),
     ("bench groups", "bench/groups", "rebalances of a large consumer group"),
+    ("bench limited-disk", "bench/limited-disk", "sustained writes to a slow disk, compared with Apache Kafka"),
     ("bench load", "bench/load", "COPY, `daybook load` and schema validation"),
     ("bench otlp", "bench/otlp", "spans received with OTLP"),
     ("bench partitions", "bench/partitions", "a node with many partitions"),
