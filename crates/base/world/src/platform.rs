@@ -15,7 +15,7 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::{BorrowedFd, RawFd};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::io::{Errno, retry_on_intr};
@@ -55,6 +55,9 @@ pub trait Platform {
 
     /// Removes a range of a file from the page cache. Pages that are not written yet, or are being sent, remain.
     fn evict(&self, _file: &File, _range: Range<u64>) {}
+
+    /// Reads the first block of a file without the page cache, and so waits behind the requests that its disk has queued.
+    fn wait_for_disk(&self, _file: &Path) {}
 
     /// Whether a read has failed because the file system found a wrong checksum.
     fn is_checksum_error(&self, code: Errno) -> bool {

@@ -22,26 +22,30 @@ use crate::platform;
 /// When a thread wakes, it can interrupt one with a longer slice. The default is 0.7 to 3 ms, depending on the number of
 /// cores. A much shorter slice would end in the middle of the work for one entry.
 const LOG_SLICE: Duration = Duration::from_micros(500);
-/// All scans together compete with fsyncs of the log during one of this many parts of the time.
+/// All scans together compete with fsyncs during one of this many parts of the time.
 const DISK_SHARES: u32 = 2;
 /// Far below the timeouts of clients and of other members.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A scan pauses for at most this multiple of its own reads, so that a short read does not wait for the debts of long ones.
+const PAUSE_FACTOR_MAX: u32 = 64;
+/// A smaller read ahead occupies even a slow disk for only a few milliseconds.
+const LARGE_LOAD_BYTES: u64 = 512 * 1024;
 /// A smaller load counts as this much, which limits the length of the list of loads.
 const LOAD_BYTES_MIN: u64 = 128 * 1024;
 /// Limits that list on a machine with very much memory.
 const LOADS_MAX: usize = 32 * 1024;
 
-static RUNNING_LOG_SYNCS: AtomicUsize = AtomicUsize::new(0);
+static RUNNING_SYNCS: AtomicUsize = AtomicUsize::new(0);
 static DISK_TIME: Mutex<DiskTime> = Mutex::new(DiskTime { used_until: None });
 static LOADS: Mutex<Loads> = Mutex::new(Loads { oldest_first: VecDeque::new(), bytes: 0, bytes_max: 1 << 30 });
 
 thread_local! {
     static IS_LOG: Cell<bool> = const { Cell::new(false) };
-    /// Set during a scan: how long it has waited for the disk while the log did too.
+    /// Set during a scan: how long it has waited for the disk while an fsync did too.
     static CONTENDED: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
-/// Declares that writers wait for the calling thread. It gets a processor sooner, and scans yield to its fsyncs.
+/// Declares that writers wait for the calling thread. It gets a processor sooner, and never pauses for a scan.
 pub fn mark_log_thread() {
     IS_LOG.set(true);
     platform().set_slice(LOG_SLICE);
@@ -83,12 +87,11 @@ pub fn paced_scan<T>(read: impl FnOnce() -> T) -> T {
     read()
 }
 
-/// Runs an fsync.
+/// Runs an fsync. Those of checkpoints count too, because writers must wait when checkpoints fall behind.
 pub(crate) fn observe_sync<T>(sync: impl FnOnce() -> T) -> T {
-    let count = usize::from(IS_LOG.get());
-    RUNNING_LOG_SYNCS.fetch_add(count, Relaxed);
+    RUNNING_SYNCS.fetch_add(1, Relaxed);
     let result = sync();
-    RUNNING_LOG_SYNCS.fetch_sub(count, Relaxed);
+    RUNNING_SYNCS.fetch_sub(1, Relaxed);
     result
 }
 
@@ -101,13 +104,20 @@ pub fn observe_read<T>(path: &Path, range: Range<u64>, read: impl FnOnce() -> T)
     let before = platform().thread_usage();
     let result = read();
     let after = platform().thread_usage();
+    let bytes = after.loaded_bytes.saturating_sub(before.loaded_bytes);
 
     // One sample is enough: the more time the log spends in fsyncs, the more reads are counted.
-    if after.waits > before.waits && RUNNING_LOG_SYNCS.load(Relaxed) > 0 {
-        CONTENDED.set(Some(contended + began.elapsed()));
+    if RUNNING_SYNCS.load(Relaxed) > 0 {
+        // The kernel reads ahead in the background. Unless the scan waits for that, only the writers do.
+        let is_large = bytes >= LARGE_LOAD_BYTES;
+        if is_large {
+            platform().wait_for_disk(path);
+        }
+        if is_large || after.waits > before.waits {
+            CONTENDED.set(Some(contended + began.elapsed()));
+        }
     }
 
-    let bytes = after.loaded_bytes.saturating_sub(before.loaded_bytes);
     if bytes > 0 {
         // When a reader enters the window that was read ahead, the kernel loads the window after it.
         let range = range.start..range.end + 2 * bytes;
@@ -144,7 +154,8 @@ impl DiskTime {
     fn charge(&mut self, contended: Duration, now: Instant) -> Duration {
         let alone = now + contended * (DISK_SHARES - 1);
         let after_others = self.used_until.map_or(alone, |until| until + contended * DISK_SHARES);
-        *self.used_until.insert(alone.max(after_others).min(now + PAUSE_MAX)) - now
+        let until = *self.used_until.insert(alone.max(after_others).min(now + PAUSE_MAX));
+        (until - now).min(contended * PAUSE_FACTOR_MAX)
     }
 }
 

@@ -9,7 +9,7 @@ use std::os::fd::{BorrowedFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{Advice, FallocateFlags, MemfdFlags, SealFlags};
+use rustix::fs::{Advice, FallocateFlags, MemfdFlags, Mode, OFlags, SealFlags};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::RecvFlags;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -33,6 +33,17 @@ impl Platform for Linux {
     fn evict(&self, file: &File, range: Range<u64>) {
         if let Some(bytes) = NonZero::new(range.end - range.start) {
             let _ = rustix::fs::fadvise(file, range.start, Some(bytes), Advice::DontNeed);
+        }
+    }
+
+    fn wait_for_disk(&self, file: &Path) {
+        /// Direct I/O needs a buffer that is aligned to the blocks of the device.
+        #[repr(align(4096))]
+        struct Block([u8; 4096]);
+
+        if let Ok(file) = rustix::fs::open(file, OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()) {
+            let mut block = Block([0; 4096]);
+            let _ = rustix::io::read(file, &mut block.0);
         }
     }
 

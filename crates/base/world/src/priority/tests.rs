@@ -20,6 +20,14 @@ fn any_number_of_scans_share_half_of_the_time_equally() {
 }
 
 #[test]
+fn a_short_read_beside_long_scans_pauses_briefly() {
+    let now = Instant::now();
+    let mut time = DiskTime { used_until: Some(now + PAUSE_MAX) };
+    let step = Duration::from_micros(100);
+    assert_eq!(time.charge(step, now), step * PAUSE_FACTOR_MAX);
+}
+
+#[test]
 fn a_stalled_disk_causes_one_limited_pause() {
     let now = Instant::now();
     let mut time = DiskTime { used_until: None };

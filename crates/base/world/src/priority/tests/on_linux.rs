@@ -1,6 +1,7 @@
 //! Tests of the hints that the portable fallbacks ignore.
 
 use std::io::IoSlice;
+use std::os::unix::fs::FileExt;
 
 use super::*;
 use crate::platform::linux;
@@ -44,6 +45,16 @@ fn a_scan_evicts_what_it_has_loaded_and_nothing_else() {
     assert_eq!(loaded[0], 0, "the recent file was in the cache before the scan");
     assert!(loaded[1] >= 40 * MIB, "the scan has left too much in the cache: {loaded:?}");
     assert_eq!(loaded[2], 0, "other reads evict nothing");
+}
+
+#[test]
+fn waiting_for_the_disk_reaches_it_although_the_file_is_cached() {
+    let path = std::env::current_exe().unwrap();
+    File::open(&path).unwrap().read_exact_at(&mut [0; 8192], 0).unwrap();
+
+    let before = platform().thread_usage().loaded_bytes;
+    platform().wait_for_disk(&path);
+    assert!(platform().thread_usage().loaded_bytes > before);
 }
 
 fn loaded_by_reading(file: &dyn DiskFile) -> u64 {
