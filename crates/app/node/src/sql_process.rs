@@ -95,12 +95,15 @@ impl SqlProcess {
             holds: Arc::clone(&process.holds),
         };
         let shard = member.engine().shards().of_metadata().clone();
+        let counters = SharedCounters::create(3)?;
+        daybook_world::share_running_syncs(&counters.values[supervisor::RUNNING_SYNCS]);
+
         let supervisor = Supervisor {
             program: program.to_owned(),
             start: Start::new(settings, crate::access_at_startup::options(settings)?),
             listener,
             shard: Arc::new(ShardServer::new(shard).context("can't share memory with the SQL process")?),
-            counters: SharedCounters::create(2)?,
+            counters,
             services: Arc::new(services),
             current,
             stopped,

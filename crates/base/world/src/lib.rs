@@ -25,5 +25,8 @@ pub use disk::{Disk, DiskError, DiskFile, Verb, is_damage};
 pub use durable_file::{durable_copies, read_durable, repair_durable, write_durably};
 pub use os_disk::RealDisk;
 pub use platform::{CpuClock, Platform, ThreadUsage, platform, process_has_name};
-pub use priority::{mark_log_thread, observe_read, paced_scan, read_ahead, scan_step, set_scan_cache_bytes};
+pub use priority::{
+    mark_log_thread, observe_read, paced_scan, read_ahead, scan_file, scan_step, set_scan_cache_bytes,
+    share_running_syncs,
+};
 pub use thread::{drop_in_background, spawn_detached};

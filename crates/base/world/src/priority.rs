@@ -10,11 +10,13 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fs::File;
+use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::platform;
@@ -34,8 +36,10 @@ const LARGE_LOAD_BYTES: u64 = 512 * 1024;
 const LOAD_BYTES_MIN: u64 = 128 * 1024;
 /// Limits that list on a machine with very much memory.
 const LOADS_MAX: usize = 32 * 1024;
+/// The length of one step of [`scan_file`].
+const STEP_BYTES: usize = 1024 * 1024;
 
-static RUNNING_SYNCS: AtomicUsize = AtomicUsize::new(0);
+static SHARED_SYNCS: OnceLock<&AtomicU64> = OnceLock::new();
 static DISK_TIME: Mutex<DiskTime> = Mutex::new(DiskTime { used_until: None });
 static LOADS: Mutex<Loads> = Mutex::new(Loads { oldest_first: VecDeque::new(), bytes: 0, bytes_max: 1 << 30 });
 
@@ -56,6 +60,12 @@ pub fn set_scan_cache_bytes(bytes_max: u64) {
     lock(&LOADS).bytes_max = bytes_max;
 }
 
+/// Counts the running fsyncs in `counter` from now on. The scans of all processes that share it yield to these fsyncs.
+/// Only the first call in a process has an effect.
+pub fn share_running_syncs(counter: &'static AtomicU64) {
+    let _ = SHARED_SYNCS.set(counter);
+}
+
 /// Runs one step of a scan, and then pauses if the step has competed with the log for the disk.
 ///
 /// The caller must hold no lock. Without a read of a file, this makes no system call.
@@ -70,6 +80,16 @@ pub fn scan_step<T>(read: impl FnOnce() -> T) -> T {
         std::thread::sleep(pause);
     }
     result
+}
+
+/// Fills `buffer` from byte `at` of `file`, which is at `path`, in several steps of a scan. Fails if the file is too short.
+pub fn scan_file(file: &File, path: &Path, buffer: &mut [u8], mut at: u64) -> io::Result<()> {
+    for piece in buffer.chunks_mut(STEP_BYTES) {
+        let end = at + piece.len() as u64;
+        scan_step(|| observe_read(path, at..end, || file.read_exact_at(piece, at)))?;
+        at = end;
+    }
+    Ok(())
 }
 
 /// Like [`scan_step`], for an optional read that no client waits for. A pause after it would not slow the client, so it is
@@ -89,9 +109,10 @@ pub fn paced_scan<T>(read: impl FnOnce() -> T) -> T {
 
 /// Runs an fsync. Those of checkpoints count too, because writers must wait when checkpoints fall behind.
 pub(crate) fn observe_sync<T>(sync: impl FnOnce() -> T) -> T {
-    RUNNING_SYNCS.fetch_add(1, Relaxed);
+    let running = running_syncs();
+    running.fetch_add(1, Relaxed);
     let result = sync();
-    RUNNING_SYNCS.fetch_sub(1, Relaxed);
+    running.fetch_sub(1, Relaxed);
     result
 }
 
@@ -107,7 +128,7 @@ pub fn observe_read<T>(path: &Path, range: Range<u64>, read: impl FnOnce() -> T)
     let bytes = after.loaded_bytes.saturating_sub(before.loaded_bytes);
 
     // One sample is enough: the more time the log spends in fsyncs, the more reads are counted.
-    if RUNNING_SYNCS.load(Relaxed) > 0 {
+    if running_syncs().load(Relaxed) > 0 {
         // The kernel reads ahead in the background. Unless the scan waits for that, only the writers do.
         let is_large = bytes >= LARGE_LOAD_BYTES;
         if is_large {
@@ -125,6 +146,11 @@ pub fn observe_read<T>(path: &Path, range: Range<u64>, read: impl FnOnce() -> T)
         excess.into_iter().for_each(Load::evict);
     }
     result
+}
+
+fn running_syncs() -> &'static AtomicU64 {
+    static OWN: AtomicU64 = AtomicU64::new(0);
+    SHARED_SYNCS.get().copied().unwrap_or(&OWN)
 }
 
 /// Marks the calling thread as scanning, until it is dropped.

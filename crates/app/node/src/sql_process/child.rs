@@ -58,8 +58,8 @@ const GRACE: Duration = Duration::from_secs(5);
 pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let link = Arc::new(Link::from(io::stdin().as_fd().try_clone_to_owned()?));
     let shard_link = link.receive_descriptor().context("this command is internal; use `daybook serve`")?;
-    let [failed_view, heartbeat] = SharedCounters::open(link.receive_descriptor()?)?.values else {
-        anyhow::bail!("the node has not shared two counters");
+    let [failed_view, heartbeat, running_syncs] = SharedCounters::open(link.receive_descriptor()?)?.values else {
+        anyhow::bail!("the node has not shared three counters");
     };
     let listener = link.receive_descriptor()?;
     let start: Start = link.receive_value()?;
@@ -68,6 +68,10 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
     start_log(settings.log.level.as_str())?;
     prepare_process()?;
     daybook_account::enforce(process_limits(&settings, &start), failed_view)?;
+
+    // This process scans only the column cache, which exists to be read again. Its pages are therefore not evicted.
+    daybook_world::share_running_syncs(running_syncs);
+    daybook_world::set_scan_cache_bytes(u64::MAX);
 
     let runtime = Builder::new_multi_thread()
         .worker_threads(THREADS)

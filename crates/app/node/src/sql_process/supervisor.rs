@@ -33,13 +33,15 @@ const SILENT_CHECKS_MAX: u32 = 1500;
 const FAILED_VIEW: usize = 0;
 /// The counter that increases for as long as the child runs its tasks.
 const HEARTBEAT: usize = 1;
+/// The number of fsyncs that the node is waiting for. Reads of the column cache yield to them.
+pub(super) const RUNNING_SYNCS: usize = 2;
 
 pub(super) struct Supervisor {
     pub program: PathBuf,
     pub start: Start,
     pub listener: TcpListener,
     pub shard: Arc<ShardServer>,
-    /// [`FAILED_VIEW`] and [`HEARTBEAT`], which the child writes.
+    /// [`FAILED_VIEW`] and [`HEARTBEAT`], which the child writes, and [`RUNNING_SYNCS`].
     pub counters: SharedCounters,
     pub services: Arc<NodeServices>,
     pub current: watch::Sender<Option<Arc<Link>>>,

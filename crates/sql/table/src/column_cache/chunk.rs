@@ -183,10 +183,11 @@ impl Chunk {
     ) -> Result<ParquetRecordBatchReader, CacheError> {
         let ChunkInner { id, summary, files, .. } = &*self.0;
         let file = files.open(*id)?;
+        let path = files.path(*id);
         let footer = match files.footers.get(id) {
             Some(footer) => footer,
             None => {
-                let metadata = ParquetMetaDataReader::decode_metadata(&summary.footer.read(&file)?)?;
+                let metadata = ParquetMetaDataReader::decode_metadata(&summary.footer.read(&file, &path)?)?;
                 let options = ArrowReaderOptions::new().with_schema(self.layout()?.stored);
                 let footer = ArrowReaderMetadata::try_new(Arc::new(metadata), options)?;
                 files.footers.insert(*id, footer.clone());
@@ -195,7 +196,8 @@ impl Chunk {
         };
 
         let extents = columns.iter().map(|column| summary.columns[*column].pages);
-        let pages = extents.map(|pages| Ok((pages.start, pages.read(&file)?))).collect::<Result<_, CacheError>>()?;
+        let pages =
+            extents.map(|pages| Ok((pages.start, pages.read(&file, &path)?))).collect::<Result<_, CacheError>>()?;
 
         let projection = ProjectionMask::roots(footer.parquet_schema(), columns.iter().copied());
         let mut reader = ParquetRecordBatchReaderBuilder::new_with_metadata(Pages(pages), footer)

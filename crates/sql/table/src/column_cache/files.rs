@@ -1,11 +1,11 @@
 //! The directory of the cache. It knows every file, also those of replaced chunks that a query still reads.
 //!
-//! Files are not fsynced: after a power failure, their checksums show whether they are complete.
+//! Files need not be durable: after a power failure, their checksums show whether they are complete.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,6 +22,10 @@ const EXTENSION: &str = "chunk";
 const FOOTER_BYTES_MAX: u64 = 32 << 20;
 /// A file occupies whole blocks.
 const BLOCK_BYTES: u64 = 4096;
+/// An fsync of the log waits behind at most this many bytes of a chunk.
+const PIECE_BYTES: usize = 1 << 20;
+/// A smaller piece is not worth an fsync.
+const SYNCED_BYTES_MIN: usize = 128 << 10;
 /// The cache leaves a tenth of the disk free, within these limits.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 const FREE_BYTES_MAX: u64 = 2 << 30;
@@ -125,7 +129,7 @@ impl Files {
 
         // The directory can be deleted at any time.
         let _ = fs::create_dir(&self.dir);
-        fs::write(self.path(id), &chunk.file).inspect_err(|_| self.remove(id))?;
+        write_in_pieces(&self.path(id), &chunk.file).inspect_err(|_| self.remove(id))?;
         metrics::counter!("daybook_column_cache_written_bytes_total").increment(chunk.file.len() as u64);
         Ok(id)
     }
@@ -185,11 +189,11 @@ impl Files {
     fn load(&self, id: u64) -> Result<Found, CacheError> {
         let file = self.open(id)?;
         let file_bytes = file.metadata()?.len();
-        let (membership, summary) = Summary::load(&file, file_bytes)?;
+        let (membership, summary) = Summary::load(&file, &self.path(id), file_bytes)?;
         Ok(Found { id, membership, summary, file_bytes })
     }
 
-    fn path(&self, id: u64) -> PathBuf {
+    pub fn path(&self, id: u64) -> PathBuf {
         self.dir.join(format!("{id}.{EXTENSION}"))
     }
 }
@@ -199,6 +203,18 @@ impl Known {
         metrics::gauge!("daybook_column_cache_bytes").set(self.total.disk_bytes as f64);
         metrics::gauge!("daybook_column_cache_chunks").set(self.files.len() as f64);
     }
+}
+
+/// Sends each piece to the disk at once. Otherwise the kernel would later send many chunks together, and stall the log.
+fn write_in_pieces(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    for piece in bytes.chunks(PIECE_BYTES) {
+        file.write_all(piece)?;
+        if piece.len() >= SYNCED_BYTES_MIN {
+            file.sync_data()?;
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn unless_missing(result: io::Result<()>) -> io::Result<()> {

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 use bytes::Bytes;
 use datafusion::arrow::array::ArrayRef;
@@ -75,7 +76,7 @@ impl Summary {
         [&encoded[..], &(encoded.len() as u64).to_be_bytes(), &xxh3_64(&encoded).to_be_bytes()].concat()
     }
 
-    pub fn load(file: &File, file_bytes: u64) -> Result<(Membership, Self), CacheError> {
+    pub fn load(file: &File, path: &Path, file_bytes: u64) -> Result<(Membership, Self), CacheError> {
         let end = file_bytes.checked_sub(TRAILER_BYTES).ok_or(CacheError::Damaged)?;
         let mut trailer = [0; TRAILER_BYTES as usize];
         file.read_exact_at(&mut trailer, end)?;
@@ -83,7 +84,7 @@ impl Summary {
 
         let length = (trailer >> 64) as u64;
         let start = end.checked_sub(length).filter(|_| length <= SUMMARY_BYTES_MAX).ok_or(CacheError::Damaged)?;
-        let encoded = Extent { start, length: length as usize, checksum: trailer as u64 }.read(file)?;
+        let encoded = Extent { start, length: length as usize, checksum: trailer as u64 }.read(file, path)?;
         let decoded = daybook_types::codec::decode(encoded, FORMAT_VERSION, |from| from.get::<(Membership, Self)>());
         let (membership, summary) = decoded.map_err(|_| CacheError::Damaged)?;
 
@@ -102,9 +103,10 @@ impl Extent {
         Self { start: start as u64, length: end - start, checksum: xxh3_64(&file[start..end]) }
     }
 
-    pub fn read(&self, file: &File) -> Result<Bytes, CacheError> {
+    /// If the bytes are not in the page cache, this can pause for writers.
+    pub fn read(&self, file: &File, path: &Path) -> Result<Bytes, CacheError> {
         let mut bytes = vec![0; self.length];
-        file.read_exact_at(&mut bytes, self.start)?;
+        daybook_world::scan_file(file, path, &mut bytes, self.start)?;
         if xxh3_64(&bytes) == self.checksum { Ok(bytes.into()) } else { Err(CacheError::Damaged) }
     }
 }

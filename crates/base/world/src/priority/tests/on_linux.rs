@@ -1,7 +1,6 @@
 //! Tests of the hints that the portable fallbacks ignore.
 
 use std::io::IoSlice;
-use std::os::unix::fs::FileExt;
 
 use super::*;
 use crate::platform::linux;
@@ -45,6 +44,27 @@ fn a_scan_evicts_what_it_has_loaded_and_nothing_else() {
     assert_eq!(loaded[0], 0, "the recent file was in the cache before the scan");
     assert!(loaded[1] >= 40 * MIB, "the scan has left too much in the cache: {loaded:?}");
     assert_eq!(loaded[2], 0, "other reads evict nothing");
+}
+
+#[test]
+fn a_cold_scan_yields_to_the_fsync_of_another_process() {
+    static RUNNING: AtomicU64 = AtomicU64::new(0);
+    share_running_syncs(&RUNNING);
+
+    let file = tempfile::NamedTempFile::new_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+    let content = Vec::from_iter((0..2 * MIB + 99).map(|at| (at % 251) as u8));
+    std::fs::write(&file, &content).unwrap();
+    file.as_file().sync_data().unwrap();
+    platform().evict(file.as_file(), 0..4 * MIB);
+
+    let began = Instant::now();
+    let mut read = vec![0; content.len() - 7];
+    RUNNING.fetch_add(1, Relaxed);
+    scan_file(file.as_file(), file.path(), &mut read, 7).unwrap();
+    RUNNING.fetch_sub(1, Relaxed);
+
+    assert!(read == content[7..]);
+    assert!(lock(&DISK_TIME).used_until > Some(began));
 }
 
 #[test]
