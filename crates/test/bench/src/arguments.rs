@@ -79,7 +79,7 @@ pub struct Load {
     /// Maximum unanswered produce requests per connection; the default is Kafka's.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub in_flight: u16,
-    /// Topic to use and keep; by default, a temporary topic is created.
+    /// An existing topic to use and keep; by default, a temporary topic is created.
     #[arg(long)]
     pub topic: Option<String>,
     /// Config of the created topic; may be repeated.
