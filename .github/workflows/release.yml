@@ -52,7 +52,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 180
     env:
       VERSION: ${{ needs.documents.outputs.version }}
     steps:
@@ -66,7 +66,9 @@ jobs:
           docker run --rm --init --volume "$PWD:/src" --workdir /src rust:1.95-bookworm bash -ec '
             apt-get update -qq
             apt-get install -y -qq --no-install-recommends python3-venv python3-yaml kcat postgresql
-            packaging/build --out release
+            rustup component add llvm-tools
+            packaging/compile-with-pgo
+            packaging/build --binary target/dist/daybook --out release
             packaging/image-files target/dist/daybook target/stage/image
             chown -R --reference=. target/stage
             DAYBOOK=target/dist/daybook cargo xtask suite packaging
