@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Parser;
-use rand::Rng;
+use rand::RngExt;
 use tonic::codegen::http::Uri;
 use tonic::transport::Channel;
 

@@ -10,7 +10,7 @@ use daybook_client::session::Session;
 use daybook_kafka_client::{Acks, Cluster, NewTopic, TopicView};
 use daybook_record::event::{NewEvent, header, push};
 use daybook_record::{BatchBuilder, Compression};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::arguments::{EventsBench, EventsCommand, Load};
 use crate::payload;

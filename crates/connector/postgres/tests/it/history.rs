@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use daybook_test_harness::postgres::Postgres;
 use daybook_test_requires::requires;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_postgres::Client;
 
 use crate::harness::{CaptureConsumer, connect, rows_of};

@@ -6,7 +6,7 @@ use daybook_record::{BatchBuilder, Compression};
 use daybook_types::TimestampMs;
 use daybook_view::ViewOptions;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::harness::{Node, until};
 use super::memory_target::Crash;

@@ -77,7 +77,7 @@ fn existing_ca_key(directory: &Path) -> Result<Option<KeyPair>, TlsError> {
         return Ok(None);
     }
     let ca = Certificate::from_der(&Pem::read(&path)?.certificates()?[0]).ok();
-    if ca.and_then(|ca| UserRules::default().user_of(&ca.tbs_certificate.subject)).as_deref() != Some(CA_NAME) {
+    if ca.and_then(|ca| UserRules::default().user_of(ca.tbs_certificate().subject())).as_deref() != Some(CA_NAME) {
         return Err(TlsError::file(&path, "it is not a development CA; use another directory"));
     }
     let text = fs::read_to_string(&key).map_err(|error| TlsError::file(&key, error))?;

@@ -36,7 +36,7 @@ impl UserRules {
     pub(super) fn user_of(&self, subject: &Name) -> Option<String> {
         let user = if self.0.is_empty() {
             // The last attribute is the most specific one.
-            let name = subject.0.iter().flat_map(|part| part.0.iter()).rfind(|part| part.oid == COMMON_NAME)?;
+            let name = subject.iter().filter(|part| part.oid == COMMON_NAME).last()?;
             let is_text = matches!(
                 name.value.tag(),
                 Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::TeletexString

@@ -135,8 +135,8 @@ impl ServerTls {
         let (_, connection) = stream.get_mut();
         connection.set_buffer_limit(Some(TLS_WRITE_BYTES));
         let certificate = connection.peer_certificates().and_then(|chain| Certificate::from_der(chain.first()?).ok());
-        let user =
-            certificate.and_then(|certificate| self.options.user_rules.user_of(&certificate.tbs_certificate.subject));
+        let user = certificate
+            .and_then(|certificate| self.options.user_rules.user_of(certificate.tbs_certificate().subject()));
         let remote = Remote {
             server_name: stream.get_ref().1.server_name().map(Arc::from),
             is_encrypted: true,
@@ -186,8 +186,9 @@ impl LoadedTls {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         let leaf = files.certificate.certificates()?.swap_remove(0);
-        let expires =
-            Certificate::from_der(&leaf).ok().map(|leaf| leaf.tbs_certificate.validity.not_after.to_unix_duration());
+        let expires = Certificate::from_der(&leaf)
+            .ok()
+            .map(|leaf| leaf.tbs_certificate().validity().not_after.to_unix_duration());
         Ok(Self { files, config, as_client, channel_binding: channel_binding(&leaf), expires })
     }
 }

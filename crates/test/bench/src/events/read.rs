@@ -7,7 +7,7 @@ use anyhow::ensure;
 use daybook::{Daybook, NODE_FILE};
 use daybook_client::addresses::Protocol;
 use daybook_client::session::Session;
-use rand::Rng;
+use rand::RngExt;
 
 use super::reader::StreamReader;
 use super::{fill, load};

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Disks write whole sectors: of each sector of an unsynced write either the old or the new bytes survive.

@@ -9,7 +9,7 @@ use daybook_command::{
 };
 use daybook_record::BatchHeader;
 use daybook_types::{GroupId, Offset, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TransactionalId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const IDS: u8 = 3;

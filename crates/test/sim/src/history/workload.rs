@@ -19,7 +19,7 @@ use daybook_types::{
     TopicId, TopicName,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::history::transactions::{self, Decided, Step, Subject, Transactions, producer_of};
 

@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use daybook_sim::history::{Acknowledged, Machine, Workload};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Power failures per history. Override with `DAYBOOK_HISTORY_CUTS`.
 fn cuts() -> usize {

@@ -12,7 +12,7 @@ use daybook_record::{BatchBuilder, Compression};
 use daybook_types::TimestampMs;
 use daybook_world::{Clock, RealClock};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use daybook_command::MemberId;
 use daybook_types::ShardId;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;

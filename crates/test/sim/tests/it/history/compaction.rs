@@ -14,7 +14,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, ProducerEpoch, Producer
 use daybook_upkeep::{Compacted, Options, Worker};
 use daybook_world::{Disk, RealClock};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const CHECKPOINT_WAL_BYTES: u64 = 24 * 1024;
 const SEGMENT_BYTES: u64 = 6 * 1024;

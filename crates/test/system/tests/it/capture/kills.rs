@@ -8,7 +8,7 @@ use daybook_test_harness::postgres::Postgres;
 use daybook_test_harness::{Cluster, Launch, Server};
 use daybook_test_requires::requires;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_postgres::Client;
 
 use crate::capture::harness::{catch_up, create_source, daybook, rows, rows_from_records, upstream};

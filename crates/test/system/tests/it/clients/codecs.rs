@@ -5,7 +5,7 @@ use daybook_kafka_client::{Cluster, ClusterOptions, FetchLimits, TopicPartition}
 use daybook_record::Compression;
 use daybook_types::{Offset, PartitionIndex};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::clients::broker::{block_on, new_topic, shared};
 use crate::clients::reading::{contents, read_all};

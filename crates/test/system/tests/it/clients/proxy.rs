@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The range of request bytes after which a connection is dropped, usually within a request.
 const REQUEST_BYTES: Range<usize> = 2_000..300_000;

@@ -8,7 +8,7 @@ use daybook_kafka_client::NewTopic;
 use daybook_test_harness::{Launch, Server};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 

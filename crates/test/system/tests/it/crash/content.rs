@@ -5,7 +5,7 @@ use bytes::{Buf, BufMut, Bytes};
 use daybook_record::{Record, RecordHeader};
 use daybook_types::TimestampMs;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 /// Names a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use daybook_wal::{Content, scan};
 use daybook_world::RealDisk;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// The record header size and record alignment; see docs/formats/wal.md.

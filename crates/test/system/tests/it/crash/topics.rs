@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use daybook_kafka_client::NewTopic;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::crash::campaign::CampaignContext;
 use crate::crash::network::{Stop, cluster, cluster_without_retries};

@@ -9,7 +9,7 @@ use daybook_kafka_client::{Acks, KafkaCode, PartitionBatch, ProducedPartition, P
 use daybook_record::{BatchBuilder, Compression};
 use daybook_types::{PartitionIndex, TopicId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::crash::campaign::CampaignContext;
 use crate::crash::content::RecordId;

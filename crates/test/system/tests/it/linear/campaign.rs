@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use daybook_test_harness::{Cluster, Launch, Server};
 use daybook_test_system::linear::{History, Request, StreamPart, check_history};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 use tokio::sync::watch;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use daybook_test_system::linear::{Actual, Condition, Expected, Observed, Outcome, Request, StreamPart};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rdkafka::producer::FutureProducer;
 use tokio::sync::watch;
 

@@ -10,7 +10,7 @@ use daybook_test_harness::{Cluster, Launch, Server};
 use daybook_test_system::transactions::{History, Isolation, Plan, check_history};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use daybook_test_system::transactions::{Consumed, Isolation, Plan};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;

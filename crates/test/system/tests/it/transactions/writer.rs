@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use daybook_test_system::transactions::Plan;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::transactions::campaign::{CampaignContext, PARTITIONS_PER_TOPIC};
 use crate::transactions::instance::{After, Instance};

@@ -9,7 +9,7 @@ use daybook_types::{
     GroupId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TransactionalId,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const LENGTHS: [usize; 7] =
     [0, 1, 32_768, ORDERED_KEY_BYTES_MAX - 4, ORDERED_KEY_BYTES_MAX, ORDERED_KEY_BYTES_MAX + 1, 70_000];
