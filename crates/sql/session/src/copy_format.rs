@@ -1,7 +1,7 @@
 //! The formats of COPY.
 
-use datafusion::parquet::basic::Compression;
 use daybook_value::CopyLines;
+use parquet::basic::Compression;
 
 /// How COPY represents rows.
 #[derive(Clone, Debug, PartialEq, Eq)]

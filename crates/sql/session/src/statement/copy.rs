@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use datafusion::parquet::basic::{Compression, ZstdLevel};
 use daybook_query::SqlError;
 use daybook_text::{Token, TokenCursor};
+use parquet::basic::{Compression, ZstdLevel};
 
 use super::Kind;
 use super::query::QueryStatement;

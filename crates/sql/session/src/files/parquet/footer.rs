@@ -1,6 +1,6 @@
 //! Reads the footer of a Parquet file. The decoder follows the schema by recursion, so its depth is checked first.
 
-use datafusion::parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 
 use super::Budget;
 use super::thrift::Input;

@@ -6,13 +6,13 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use datafusion::parquet::basic::{Compression, Encoding, Type};
-use datafusion::parquet::column::page::Page;
-use datafusion::parquet::file::metadata::ColumnChunkMetaData;
-use datafusion::parquet::file::reader::ChunkReader;
-use datafusion::parquet::file::serialized_reader::SerializedPageReader;
-use datafusion::parquet::schema::types::ColumnDescriptor;
 use flate2::read::MultiGzDecoder;
+use parquet::basic::{Compression, Encoding, Type};
+use parquet::column::page::Page;
+use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::file::reader::ChunkReader;
+use parquet::file::serialized_reader::SerializedPageReader;
+use parquet::schema::types::ColumnDescriptor;
 
 use super::thrift::Input;
 use super::thrift::Kind::{self, Bool, Int, Struct};

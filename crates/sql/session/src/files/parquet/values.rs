@@ -8,15 +8,15 @@ use bytes::BytesMut;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringBuilder};
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Date32Type, Decimal128Type, TimestampMicrosecondType};
-use datafusion::parquet::arrow::arrow_reader::statistics::StatisticsConverter;
-use datafusion::parquet::basic::{ColumnOrder, Type};
-use datafusion::parquet::file::statistics::Statistics;
 use daybook_table::Column;
 use daybook_table::write::{RowError, assign};
 use daybook_text::sqlstate;
 use daybook_value::calendar::{DATES, TIMESTAMPS};
 use daybook_value::files::cells_of;
 use daybook_value::{EncodeError, Zone, write_json, write_text};
+use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
+use parquet::basic::{ColumnOrder, Type};
+use parquet::file::statistics::Statistics;
 
 use super::ParquetFile;
 use crate::SqlError;
