@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::connection::messages::metadata_request::MetadataRequestTopic;
 use crate::connection::messages::{FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest, TopicName};
-use crate::connection::protocol::{Request, StrBytes};
+use crate::connection::protocol::StrBytes;
 use bytes::Bytes;
 use daybook_types::{NodeId, Offset, PartitionIndex, TopicId};
 
@@ -18,6 +18,7 @@ use crate::metadata::{ClusterView, TopicView, node};
 use crate::offsets::TopicPartition;
 use crate::produce::{Acks, PartitionBatch, ProducedPartition, ProducerIdentity};
 use crate::retry::{Reconnects, Retry};
+use crate::versions::Negotiated;
 
 /// Connection options and timeouts.
 #[derive(Clone, Debug)]
@@ -304,7 +305,7 @@ impl Cluster {
     }
 
     /// Calls whichever broker answers; another one where a connection fails.
-    pub(crate) async fn call_any<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
+    pub(crate) async fn call_any<R: Negotiated>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         let mut reconnects = Reconnects::new(self.options.retry_timeout_ms);
         loop {
             // A cached connection may have been closed meanwhile, which is not a failure.
@@ -329,7 +330,7 @@ impl Cluster {
     }
 
     /// Calls one broker. A connection that fails is not used again.
-    pub(crate) async fn call_node<R: Request>(
+    pub(crate) async fn call_node<R: Negotiated>(
         &mut self,
         node: NodeId,
         request: &R,
@@ -337,7 +338,7 @@ impl Cluster {
         self.call_node_up_to(node, request, i16::MAX).await
     }
 
-    pub(crate) async fn call_node_up_to<R: Request>(
+    pub(crate) async fn call_node_up_to<R: Negotiated>(
         &mut self,
         node: NodeId,
         request: &R,
@@ -355,7 +356,7 @@ impl Cluster {
         Err(closed.into())
     }
 
-    async fn call_node_once<R: Request>(
+    async fn call_node_once<R: Negotiated>(
         &mut self,
         node: NodeId,
         request: &R,
@@ -515,7 +516,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn version_of_any<R: Request>(&mut self) -> Result<i16, ClientError> {
+    pub(crate) async fn version_of_any<R: Negotiated>(&mut self) -> Result<i16, ClientError> {
         if self.first_wire.is_none() {
             self.first_wire = Some(self.connect_any().await?);
         }

@@ -20,7 +20,7 @@ use self::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use crate::error::{KafkaCode, WireError};
 use crate::sasl::SaslCredentials;
 use crate::stream::open;
-use crate::versions::VersionTable;
+use crate::versions::{Negotiated, VersionTable};
 
 /// How a connection behaves.
 #[derive(Clone, Debug)]
@@ -133,21 +133,21 @@ impl Wire {
     }
 
     /// The version in which `R` is sent on this connection.
-    pub(crate) fn version_of<R: Request>(&self) -> Result<i16, WireError> {
+    pub(crate) fn version_of<R: Negotiated>(&self) -> Result<i16, WireError> {
         self.version_up_to::<R>(i16::MAX)
     }
 
-    pub(crate) fn version_up_to<R: Request>(&self, newest: i16) -> Result<i16, WireError> {
+    pub(crate) fn version_up_to<R: Negotiated>(&self, newest: i16) -> Result<i16, WireError> {
         self.versions.newest_common::<R>(newest).ok_or_else(|| WireError::Unsupported {
             address: self.address.clone(),
             api: api_name::<R>(),
             theirs: self.versions.range(R::KEY),
-            ours: (R::VERSIONS.min, R::VERSIONS.max.min(newest)),
+            ours: (R::VERSIONS.min, R::VERSION_MAX.min(newest)),
         })
     }
 
     /// Sends a request and waits for its answer. Nothing else may be in flight.
-    pub(crate) async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, WireError> {
+    pub(crate) async fn call<R: Negotiated>(&mut self, request: &R) -> Result<R::Response, WireError> {
         let version = self.version_of::<R>()?;
         self.call_version(request, version).await
     }
@@ -192,7 +192,7 @@ impl Wire {
     }
 
     /// Like [`Self::call`], for the requests of a sign-in.
-    pub(crate) async fn exchange<R: Request>(&mut self, request: &R) -> Result<R::Response, WireError> {
+    pub(crate) async fn exchange<R: Negotiated>(&mut self, request: &R) -> Result<R::Response, WireError> {
         self.write_request(request, self.version_of::<R>()?).await?;
         let answer = self.receive_in_time().await?;
         self.decode(answer)

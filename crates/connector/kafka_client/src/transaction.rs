@@ -18,9 +18,9 @@ use crate::connection::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, InitProducerIdRequest, ProduceRequest,
     TopicName, TransactionalId,
 };
-use crate::connection::protocol::Request;
 use crate::retry::Retry;
 use crate::topics::text;
+use crate::versions::Negotiated;
 use crate::{ClientError, KafkaCode, ProducerIdentity, TopicPartition};
 
 /// The level of the feature `transaction.version` that enables KIP-890, and the versions that then use it.
@@ -216,7 +216,7 @@ impl TransactionalProducer {
 }
 
 impl Coordinator {
-    async fn call<R: Request>(
+    async fn call<R: Negotiated>(
         &mut self,
         cluster: &mut Cluster,
         request: &R,

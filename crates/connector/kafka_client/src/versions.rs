@@ -1,7 +1,54 @@
-//! The API versions that a broker supports.
+//! The API versions that this client and a broker support.
 
-use crate::connection::messages::ApiVersionsResponse;
-use crate::connection::protocol::{Request, VersionRange};
+use crate::connection::messages::{self, ApiVersionsResponse};
+use crate::connection::protocol::Request;
+
+/// A request whose version this client negotiates with the broker.
+pub(crate) trait Negotiated: Request {
+    /// The newest version for which this client fills in the request and understands the response.
+    ///
+    /// The message library may know newer versions, but they can need other fields. For example, OffsetCommit 10
+    /// identifies topics by id, and the library then omits their names without an error. Before you raise a version,
+    /// read what it changes in Kafka's message definition.
+    const VERSION_MAX: i16;
+}
+
+macro_rules! newest_versions {
+    ($($request:ident => $version:literal,)*) => {
+        $(impl Negotiated for messages::$request {
+            const VERSION_MAX: i16 = $version;
+        })*
+    };
+}
+
+newest_versions! {
+    AddPartitionsToTxnRequest => 3,
+    ConsumerGroupDescribeRequest => 1,
+    ConsumerGroupHeartbeatRequest => 1,
+    CreatePartitionsRequest => 3,
+    CreateTopicsRequest => 7,
+    DeleteGroupsRequest => 2,
+    DeleteRecordsRequest => 2,
+    DeleteTopicsRequest => 6,
+    DescribeClusterRequest => 2,
+    DescribeConfigsRequest => 4,
+    DescribeGroupsRequest => 6,
+    DescribeTransactionsRequest => 0,
+    EndTxnRequest => 5,
+    FetchRequest => 18,
+    FindCoordinatorRequest => 6,
+    IncrementalAlterConfigsRequest => 1,
+    InitProducerIdRequest => 5,
+    ListGroupsRequest => 5,
+    ListOffsetsRequest => 10,
+    ListTransactionsRequest => 2,
+    MetadataRequest => 13,
+    OffsetCommitRequest => 9,
+    OffsetFetchRequest => 9,
+    ProduceRequest => 13,
+    SaslAuthenticateRequest => 2,
+    SaslHandshakeRequest => 1,
+}
 
 /// A broker's own ranges, both ends included, by API key.
 #[derive(Clone, Debug, Default)]
@@ -38,10 +85,13 @@ impl VersionTable {
     }
 
     /// The newest version of `R` that both sides know, no newer than `newest`.
-    pub(crate) fn newest_common<R: Request>(&self, newest: i16) -> Option<i16> {
+    pub(crate) fn newest_common<R: Negotiated>(&self, newest: i16) -> Option<i16> {
+        const { assert!(R::VERSION_MAX <= R::VERSIONS.max, "the message library lacks this version") };
         let (min, max) = self.range(R::KEY)?;
-        let VersionRange { min: our_min, max: our_max } = R::VERSIONS;
-        let version = max.min(our_max).min(newest);
-        (version >= min && version >= our_min).then_some(version)
+        let version = max.min(R::VERSION_MAX).min(newest);
+        (version >= min && version >= R::VERSIONS.min).then_some(version)
     }
 }
+
+#[cfg(test)]
+mod tests;
