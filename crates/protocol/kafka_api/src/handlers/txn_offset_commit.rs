@@ -28,7 +28,7 @@ pub(super) async fn handle(
     let claim = MemberClaim {
         member: MemberId::new(&request.member_id),
         instance: request.group_instance_id.as_deref().map(InstanceId::new),
-        generation: Generation(request.generation_id),
+        generation: Generation(request.generation_id_or_member_epoch),
     };
 
     let topics = request.topics.into_iter().map(|TxnOffsetCommitRequestTopic { name, partitions, .. }| {
@@ -90,7 +90,7 @@ pub(super) const LAYOUT: crate::layout::Layout = {
         always("group_id", Text),
         always("producer_id", Fixed(8)),
         always("producer_epoch", Fixed(2)),
-        since(3, "generation_id", Fixed(4)),
+        since(3, "generation_id_or_member_epoch", Fixed(4)),
         since(3, "member_id", Text),
         since(3, "group_instance_id", Text),
         always(
