@@ -1,8 +1,9 @@
 //! Validates a request before it is decoded: every declared length and list item must be present.
 //!
-//! The decoders of `kafka-protocol` allocate as many items as a list declares, so a request of twenty bytes could
-//! allocate gigabytes. This check prevents that: it visits each item and allows at most [`ITEMS_MAX`] in total. It also
-//! checks the declared size of known tagged fields, which the decoders do not.
+//! The decoders of `kafka-protocol` allocate as many items as a list declares, up to one for each remaining byte. An item
+//! can need a hundred bytes of memory, so a large request could allocate gigabytes. This check prevents that: it visits
+//! each item and allows at most [`ITEMS_MAX`] in total. It also checks the declared size of known tagged fields, which the
+//! decoders do not.
 
 use thiserror::Error;
 
@@ -38,7 +39,7 @@ pub(crate) enum Kind {
     Blob,
     List(&'static Kind),
     Struct(&'static [Field]),
-    /// A struct preceded by a byte that is negative if the struct is null.
+    /// A struct preceded by a byte that is 1. After any other byte, the message library reads the struct as null.
     MaybeStruct(&'static [Field]),
 }
 
@@ -151,7 +152,7 @@ impl Walk<'_> {
             Kind::MaybeStruct(fields) => {
                 let (&byte, rest) = self.left.split_first().ok_or(LayoutError::Short { field })?;
                 self.left = rest;
-                if byte.cast_signed() < 0 { Ok(()) } else { self.fields(fields) }
+                if byte == 1 { self.fields(fields) } else { Ok(()) }
             }
         }
     }

@@ -125,6 +125,21 @@ fn holds_known_tagged_fields_to_their_size() {
     assert_eq!(check_request(ApiKey::Fetch, 12, &longer), Err(LayoutError::TaggedSize { field: "cluster_id" }));
 }
 
+#[test]
+fn a_struct_is_null_for_the_same_bytes_as_in_the_message_library() {
+    fn bytes_left<R: Request>(body: &[u8]) -> usize {
+        let mut body = Bytes::copy_from_slice(body);
+        R::decode(&mut body, 0).unwrap();
+        body.len()
+    }
+    for marker in 0..=u8::MAX {
+        // No topics, a limit, and the marker. The rest is valid both as a cursor and as one tagged field.
+        let body = [1, 0, 0, 0, 9, marker, 1, 0, 0, 0, 0, 0, 0];
+        let left = bytes_left::<messages::DescribeTopicPartitionsRequest>(&body);
+        assert_eq!(check_request(ApiKey::DescribeTopicPartitions, 0, &body), Ok(left), "marker {marker}");
+    }
+}
+
 proptest! {
     #[test]
     fn arbitrary_bytes_are_an_error_or_a_request(row in 0..TABLE.len(), version in 0i16..20, body: Vec<u8>) {
