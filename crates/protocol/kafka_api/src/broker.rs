@@ -164,7 +164,7 @@ fn reads_local_state(api: ApiKey) -> bool {
     !(is_of_member
         || is_of_transaction
         || is_of_leader
-        || matches!(api, ApiVersions | FindCoordinator | OffsetFetch | PushTelemetry))
+        || matches!(api, ApiVersions | FindCoordinator | OffsetFetch | PushTelemetry | ShareAcknowledge))
 }
 
 /// Shared by everything that serves connections.

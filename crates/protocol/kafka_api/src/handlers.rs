@@ -94,9 +94,8 @@ pub(crate) use self::dispatch::{answer, decode, unsupported_api_versions};
 ///
 /// - `standard`: `async fn handle(&Broker, &Caller, XRequest) -> XResponse`. Errors are codes in the response. The dispatcher
 ///   applies the request quota and sets `throttle_time_ms`.
-/// - `unthrottled`: the same function, for a response that has no `throttle_time_ms`.
-/// - `custom`: its own `decode` and `answer`, for responses that contain file ranges and for versions that the message
-///   library does not support.
+/// - `unthrottled`: the same function without the request quota, as for a response that has no `throttle_time_ms`.
+/// - `custom`: its own `answer`, for responses that contain file ranges.
 /// - `session`: functions that the session calls directly, to pipeline requests or to change the connection's identity.
 ///
 /// The rule is a variant of `supported_apis::Rule`. If the dispatcher denies a request, it sets the response's `error_code`,
@@ -178,9 +177,9 @@ macro_rules! kafka_apis {
                 => share_group_heartbeat, standard, Group(Read, error_message);
             ShareGroupDescribe(ShareGroupDescribeRequest) 1..=1 => share_group_describe, standard, InHandler;
             ShareFetch(ShareFetchRequest) 1..=2 => share_fetch, custom, InHandler;
-            ShareAcknowledge(ShareAcknowledgeRequest) 1..=2 => share_acknowledge, custom, InHandler;
+            ShareAcknowledge(ShareAcknowledgeRequest) 1..=2 => share_acknowledge, standard, InHandler;
             DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest) 0..=1
-                => describe_share_group_offsets, custom, InHandler;
+                => describe_share_group_offsets, unthrottled, InHandler;
             AlterShareGroupOffsets(AlterShareGroupOffsetsRequest) 0..=0
                 => alter_share_group_offsets, standard, Group(Read, error_message);
             DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest) 0..=0

@@ -1,7 +1,6 @@
 //! Kafka's message structs, and the only file that names the library they come from.
 
 pub(crate) mod reader;
-pub(crate) mod share_v2;
 pub(crate) mod streams;
 
 pub use kafka_protocol::ResponseError;

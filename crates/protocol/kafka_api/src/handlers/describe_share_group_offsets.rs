@@ -1,71 +1,43 @@
-//! DescribeShareGroupOffsets: the progress of share groups. Encoded by hand, because the library lacks version 1, which
-//! adds the lag.
+//! DescribeShareGroupOffsets: the progress of share groups.
 
-use bytes::{BufMut, BytesMut};
 use daybook_auth::{Operation, Resource};
 use daybook_queues::share_group::{ShareError, StoredShareOffset};
 use daybook_types::PartitionId;
-use uuid::Uuid;
 
 use super::member_ref::group_id;
-use crate::answer::Answer;
 use crate::broker::{Broker, Caller};
 use crate::brokers_and_leaders::leader_epoch;
 use crate::error_code::{self, ErrorCode};
 use crate::refusal::{Refusal, code_and_text};
-use crate::request_error::RequestError;
 use crate::topic_ref::TopicRef;
-use crate::wire::messages::DescribeShareGroupOffsetsRequest;
-use crate::wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use crate::wire::{ResponseEncoder, uuid};
+use crate::wire::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+};
+use crate::wire::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Partition,
+    DescribeShareGroupOffsetsResponseTopic as Topic,
+};
+use crate::wire::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, TopicName};
+use crate::wire::{text, uuid};
 
-pub(super) use crate::wire::share_v2::decode_describe_offsets as decode;
-
-const LAG_FROM: i16 = 1;
 /// The offset for a partition in which the group has no stored state.
 const NOT_STARTED: i64 = -1;
 
-struct Topic {
-    name: String,
-    id: Uuid,
-    partitions: Vec<Partition>,
-}
-
-struct Partition {
-    index: i32,
-    start: i64,
-    lag: i64,
-    error: Option<ErrorCode>,
-}
-
-pub(super) async fn answer(
+pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
-    correlation_id: i32,
     request: DescribeShareGroupOffsetsRequest,
-) -> Result<Answer, RequestError> {
-    let mut out = ResponseEncoder::new(true);
-    out.i32(correlation_id);
-    out.no_tags();
-    out.i32(0); // throttle time
-    out.length(request.groups.len());
-    for asked in &request.groups {
-        out.text(&asked.group_id.0);
-        let found = topics(broker, caller, asked);
+) -> DescribeShareGroupOffsetsResponse {
+    let groups = request.groups.into_iter().map(|asked| {
+        let found = topics(broker, caller, &asked);
         let (code, message) = code_and_text(&found);
-        let topics = found.unwrap_or_default();
-        out.length(topics.len());
-        topics.iter().for_each(|topic| write(&mut out, caller.version, broker, topic));
-        out.i16(code);
-        out.optional_text(message.as_deref());
-        out.no_tags();
-    }
-    out.no_tags();
-    let body = out.split();
-    let mut whole = BytesMut::with_capacity(4 + body.len());
-    whole.put_i32(i32::try_from(body.len()).unwrap_or(i32::MAX));
-    whole.extend_from_slice(&body);
-    Ok(whole.freeze().into())
+        Group::default()
+            .with_group_id(asked.group_id)
+            .with_topics(found.unwrap_or_default())
+            .with_error_code(code)
+            .with_error_message(message)
+    });
+    DescribeShareGroupOffsetsResponse::default().with_groups(groups.collect())
 }
 
 fn topics(
@@ -82,59 +54,37 @@ fn topics(
             let topic = catalog
                 .topic_by_id(of_topic.first()?.partition.topic)
                 .filter(|topic| caller.may_describe(Resource::topic(topic.name.as_str())))?;
-            let partitions = of_topic.iter().map(|kept| reported(kept.partition, Some(kept))).collect();
-            Some(Topic { name: topic.name.to_string(), id: uuid(topic.id), partitions })
+            let partitions = of_topic.iter().map(|kept| reported(broker, kept.partition, Some(kept))).collect();
+            let name = TopicName(text(topic.name.as_str()));
+            Some(Topic::default().with_topic_name(name).with_topic_id(uuid(topic.id)).with_partitions(partitions))
         };
         return Ok(kept
             .chunk_by(|one, next| one.partition.topic == next.partition.topic)
             .filter_map(of_topic)
             .collect());
     };
-    let one =
-        |name: &crate::wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic| {
-            let topic = TopicRef::Name(name.topic_name.0.clone()).authorized(&catalog, caller, Operation::Describe);
-            let partition = |index: &i32| match topic.ok().and_then(|topic| topic.partition(*index)) {
-                Some(id) => reported(id, kept.iter().find(|kept| kept.partition == id)),
-                None => Partition {
-                    index: *index,
-                    start: NOT_STARTED,
-                    lag: -1,
-                    error: topic.err().or(Some(ErrorCode::UnknownTopicOrPartition)),
-                },
-            };
-            let partitions = name.partitions.iter().map(partition).collect();
-            Topic {
-                name: name.topic_name.to_string(),
-                id: topic.map(|topic| uuid(topic.id)).unwrap_or_default(),
-                partitions,
+    let one = |name: &DescribeShareGroupOffsetsRequestTopic| {
+        let topic = TopicRef::Name(name.topic_name.0.clone()).authorized(&catalog, caller, Operation::Describe);
+        let topic_id = topic.map(|topic| uuid(topic.id)).unwrap_or_default();
+        let partition = |index: &i32| match topic.ok().and_then(|topic| topic.partition(*index)) {
+            Some(id) => reported(broker, id, kept.iter().find(|kept| kept.partition == id)),
+            None => {
+                let code = error_code::code(topic.err().or(Some(ErrorCode::UnknownTopicOrPartition)));
+                reported(broker, super::share_request::partition(topic_id, *index), None).with_error_code(code)
             }
         };
+        let partitions = name.partitions.iter().map(partition).collect();
+        Topic::default().with_topic_name(name.topic_name.clone()).with_topic_id(topic_id).with_partitions(partitions)
+    };
     Ok(names.iter().map(one).collect())
 }
 
-fn reported(id: PartitionId, kept: Option<&StoredShareOffset>) -> Partition {
-    let start = kept.map_or(NOT_STARTED, |kept| kept.start.0);
-    Partition { index: id.index.0, start, lag: kept.and_then(|kept| kept.lag).unwrap_or(-1), error: None }
-}
-
-fn write(out: &mut ResponseEncoder, version: i16, broker: &Broker, topic: &Topic) {
-    out.text(&topic.name);
-    out.uuid(topic.id);
-    out.length(topic.partitions.len());
-    for partition in &topic.partitions {
-        out.i32(partition.index);
-        out.i64(partition.start);
-        out.i32(
-            leader_epoch(broker.shards.of_metadata(), super::share_request::partition(topic.id, partition.index)).0,
-        );
-        if version >= LAG_FROM {
-            out.i64(partition.lag);
-        }
-        out.i16(error_code::code(partition.error));
-        out.null_list(); // error message
-        out.no_tags();
-    }
-    out.no_tags();
+fn reported(broker: &Broker, id: PartitionId, kept: Option<&StoredShareOffset>) -> Partition {
+    Partition::default()
+        .with_partition_index(id.index.0)
+        .with_start_offset(kept.map_or(NOT_STARTED, |kept| kept.start.0))
+        .with_leader_epoch(leader_epoch(broker.shards.of_metadata(), id).0)
+        .with_lag(kept.and_then(|kept| kept.lag).unwrap_or(-1))
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

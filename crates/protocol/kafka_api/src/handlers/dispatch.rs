@@ -42,16 +42,6 @@ pub fn decode_request(request: &[u8]) -> Result<(), FrameError> {
     decode_and_drop(&head, body)
 }
 
-/// Decodes a request body as the style of its row requires.
-macro_rules! decode_body {
-    (custom, $module:ident, $request:ident, $head:ident, $body:ident) => {
-        super::$module::decode(super::$module::LAYOUT, $head.version, $body).map_err(|source| bad_body($head, source))
-    };
-    ($style:ident, $module:ident, $request:ident, $head:ident, $body:ident) => {
-        decode::<messages::$request>($head, $body)
-    };
-}
-
 /// Calls a module's `handle` if the rule of its row allows the request, and otherwise builds the denial.
 macro_rules! handle_if_allowed {
     ([$rule:ident], $module:ident, $broker:ident, $caller:ident, $request:ident) => {
@@ -145,7 +135,7 @@ macro_rules! expand_table {
                 Api::StreamsGroupDescribe => call_with_own_codec!(streams_group_describe, broker, caller, head, body),
                 $(Api::Library(ApiKey::$api) => call_handler!(
                     $style, [$rule $($operation $($message)?)?], $module, broker, caller, head,
-                    decode_body!($style, $module, $request, head, body)?
+                    decode::<messages::$request>(head, body)?
                 ),)*
                 _ => Err(FrameError::UnknownApi { key: head.row.key() }.into()),
             }
@@ -155,7 +145,7 @@ macro_rules! expand_table {
             match head.row.api {
                 Api::StreamsGroupHeartbeat => read(head, &body, streams_group_heartbeat::decode).map(drop),
                 Api::StreamsGroupDescribe => read(head, &body, streams_group_describe::decode).map(drop),
-                $(Api::Library(ApiKey::$api) => decode_body!($style, $module, $request, head, body).map(drop),)*
+                $(Api::Library(ApiKey::$api) => decode::<messages::$request>(head, body).map(drop),)*
                 _ => Err(FrameError::UnknownApi { key: head.row.key() }),
             }
         }

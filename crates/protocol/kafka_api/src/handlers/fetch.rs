@@ -183,10 +183,6 @@ fn is_enough(targets: &[Target], gathered: &[PartitionReadResult], bytes_min: us
         || gathered.iter().map(|gathered| gathered.bytes).sum::<usize>() >= bytes_min
 }
 
-pub(super) fn decode(layout: Layout, version: i16, body: bytes::Bytes) -> Result<FetchRequest, crate::wire::BodyError> {
-    crate::wire::decode(layout, version, body)
-}
-
 pub(super) const LAYOUT: Layout = {
     use crate::layout::*;
     &[

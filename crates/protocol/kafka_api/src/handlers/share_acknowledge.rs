@@ -6,49 +6,28 @@ use daybook_queues::share_group::{AcknowledgeAsk, ShareError};
 use daybook_types::PartitionId;
 use uuid::Uuid;
 
+use super::member_ref::group_id;
 use super::share_request::{ask, code_of, group_and_member, partition};
-use crate::answer::Answer;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handler_time::busy;
-use crate::request_error::RequestError;
 use crate::wire::messages::share_acknowledge_response::{PartitionData, ShareAcknowledgeTopicResponse};
 use crate::wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
-use crate::wire::{self, text};
-
-pub(super) use crate::wire::share_v2::decode_acknowledge as decode;
+use crate::wire::text;
 
 const EPOCH_FINAL: i32 = -1;
-/// The newest version that the library knows.
-const LIBRARY_VERSION: i16 = 1;
 
-/// `renews`: the request's flag for lock renewal, from version 2 on.
-pub(super) async fn answer(
-    broker: &Broker,
-    caller: &Caller,
-    correlation_id: i32,
-    (renews, request): (bool, ShareAcknowledgeRequest),
-) -> Result<Answer, RequestError> {
-    let group = request.group_id.clone().unwrap_or_default();
-    let handled = busy(handle(broker, caller, request, renews)).await;
-    let mut response = handled.output;
-    let throttle_ms = broker.throttle_request(caller, handled.busy);
-    response.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
-    let mut answer = wire::encode(correlation_id, LIBRARY_VERSION, &response)?;
-    if caller.version > LIBRARY_VERSION {
-        let settings = broker.share_settings(&daybook_types::GroupId::new(&group.0));
-        let lock_ms = i32::try_from(settings.rules.lock_ms).unwrap_or(i32::MAX);
-        answer = wire::share_v2::acknowledged_as_v2(&answer, lock_ms);
-    }
-    Ok(Answer::from(answer).throttled(throttle_ms))
-}
-
-async fn handle(
+pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
     request: ShareAcknowledgeRequest,
-    renews: bool,
 ) -> ShareAcknowledgeResponse {
+    let group = group_id(&request.group_id.clone().unwrap_or_default());
+    let response = acknowledge(broker, caller, request).await;
+    let lock_ms = broker.share_settings(&group).rules.lock_ms;
+    response.with_acquisition_lock_timeout_ms(i32::try_from(lock_ms).unwrap_or(i32::MAX))
+}
+
+async fn acknowledge(broker: &Broker, caller: &Caller, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
     let (group, member) = match group_and_member(caller, request.group_id.as_ref(), request.member_id.as_ref()) {
         Ok(group_and_member) => group_and_member,
         Err(error) => return ShareAcknowledgeResponse::default().with_error_code(error_code::code(Some(error))),
@@ -57,7 +36,7 @@ async fn handle(
     if let Err(error) = share.begin_acknowledge(&group, &member, request.share_session_epoch) {
         return refused(&error);
     }
-    let renews = renews && broker.share_settings(&group).renew;
+    let renews = request.is_renew_ack && broker.share_settings(&group).renew;
     let mut outcomes: HashMap<PartitionId, Option<ErrorCode>> = HashMap::new();
     let mut asks: Vec<AcknowledgeAsk> = Vec::new();
     for topic in &request.topics {

@@ -18,20 +18,19 @@ use crate::handlers::share_fetch::encode::{SharePartitionResponse, encode, encod
 use crate::quota::Measure;
 use crate::request_error::RequestError;
 use crate::wire::messages::ShareFetchRequest;
-use crate::wire::share_v2::FetchExtras;
-
-pub(super) use crate::wire::share_v2::decode_fetch as decode;
 
 const EPOCH_INITIAL: i32 = 0;
 const EPOCH_FINAL: i32 = -1;
+/// `share.acquire.mode=record_limit`: no more records are acquired than the client asks for (KIP-1206).
+const RECORD_LIMIT: i8 = 1;
 
 pub(super) async fn answer(
     broker: &SharedBroker,
     caller: &Caller,
     correlation_id: i32,
-    (extras, request): (FetchExtras, ShareFetchRequest),
+    request: ShareFetchRequest,
 ) -> Result<Answer, RequestError> {
-    let handled = busy(handle(broker, caller, &request, extras)).await;
+    let handled = busy(handle(broker, caller, &request)).await;
     let bytes = match &handled.output {
         Ok((_, reported)) => reported.values().map(|reported| reported.bytes).sum(),
         Err(_) => 0,
@@ -58,7 +57,6 @@ async fn handle(
     broker: &SharedBroker,
     caller: &Caller,
     request: &ShareFetchRequest,
-    extras: FetchExtras,
 ) -> Result<(u64, IndexMap<PartitionId, SharePartitionResponse>), Refused> {
     // A new member must see the rules, configs and start offsets that were set before it joined.
     let main = broker.shards.of_metadata();
@@ -69,7 +67,7 @@ async fn handle(
     let (group, member) = group_and_member(caller, request.group_id.as_ref(), request.member_id.as_ref())
         .map_err(|error| (error, None))?;
     let fetches_nothing = request.max_bytes <= 0 || request.max_records <= 0;
-    if extras.renews && !fetches_nothing {
+    if request.is_renew_ack && !fetches_nothing {
         let message = "a request that renews locks can't fetch";
         return Err((ErrorCode::InvalidRequest, Some(message.to_owned())));
     }
@@ -79,7 +77,7 @@ async fn handle(
     let mut partitions = share.begin_fetch(&key, session_ask(caller, request)).map_err(|error| refused(&error))?;
     let settings = broker.share_settings(&group);
     let mut reported =
-        acknowledge(broker, caller, share, &group, &member, request, extras.renews && settings.renew).await;
+        acknowledge(broker, caller, share, &group, &member, request, request.is_renew_ack && settings.renew).await;
     if request.share_session_epoch == EPOCH_FINAL {
         share.end_session(&group, &member);
     } else if !fetches_nothing {
@@ -101,7 +99,7 @@ async fn handle(
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
             bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
             records_max: u64::try_from(request.max_records).unwrap_or(0),
-            exact: extras.exact,
+            exact: request.share_acquire_mode == RECORD_LIMIT,
         };
         for fetched in share.fetch(&fetch, broker.stopping.clone()).await {
             let entry = reported.entry(fetched.partition).or_default();

@@ -16,16 +16,14 @@ fn read_document(path: &str) -> String {
 
 #[test]
 fn the_message_library_supports_every_row() {
-    fn check<R: Request>(api: ApiKey, first: i16, last: i16, style: &str) {
+    fn check<R: Request>(api: ApiKey, first: i16, last: i16) {
         assert_eq!(R::KEY, api as i16, "{api:?} has the request type of another API");
         let library = R::VERSIONS.intersect(&<R::Response as Message>::VERSIONS);
-        // A custom handler may implement one more version itself.
-        let last_max = library.max + i16::from(style == "custom");
-        assert!(library.min <= first && last <= last_max, "{api:?}: the library supports {library:?}");
+        assert!(library.min <= first && last <= library.max, "{api:?}: the library supports {library:?}");
     }
     macro_rules! check_rows {
         ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident, $rule:expr;)*) => {
-            $(check::<messages::$request>(ApiKey::$api, $first, $last, stringify!($style));)*
+            $(check::<messages::$request>(ApiKey::$api, $first, $last);)*
         };
     }
     crate::kafka_apis!(check_rows);

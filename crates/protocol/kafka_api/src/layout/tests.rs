@@ -51,7 +51,7 @@ fn generate(kind: &Kind, version: i16, flexible: bool, out: &mut Vec<u8>) {
 #[test]
 fn the_message_library_reads_exactly_what_each_layout_describes() {
     fn compare<R: Request>(api: ApiKey, first: i16, last: i16) {
-        for version in first..=last.min(R::VERSIONS.max) {
+        for version in first..=last {
             let mut body = Vec::new();
             generate(&Struct(layout_of(api).unwrap()), version, api.request_header_version(version) >= 2, &mut body);
             let mut body = Bytes::from(body);

@@ -101,10 +101,8 @@ impl Probe {
             for version in row.first_version..=row.last_version {
                 let missing = match (row.name, version) {
                     ("add_partitions_to_txn", 4..) => &[(Operation::ClusterAction, ResourceType::Cluster)][..],
-                    // These have no error code, or the message library cannot decode them.
-                    ("describe_log_dirs", ..3) | ("share_acknowledge", 2) | ("describe_share_group_offsets", 1) => {
-                        continue;
-                    }
+                    // These have no error code.
+                    ("describe_log_dirs", ..3) => continue,
                     // This sample renews locks and fetches, which is refused before its topics are read.
                     ("share_fetch", 2) => continue,
                     _ => &missing[..],
@@ -181,7 +179,7 @@ fn show(row: &Row, version: i16, response: Bytes) -> String {
     fn decode<R: Request<Response: std::fmt::Debug>>(version: i16, mut response: Bytes) -> String {
         ResponseHeader::decode(&mut response, <R::Response as HeaderVersion>::header_version(version))
             .expect("a header");
-        format!("{:?}", R::Response::decode(&mut response, version.min(R::VERSIONS.max)).expect("a response"))
+        format!("{:?}", R::Response::decode(&mut response, version).expect("a response"))
     }
     macro_rules! decode_row {
         ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident, $rule:expr;)*) => {

@@ -2,7 +2,7 @@
 
 use daybook_kafka_api::TABLE;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, HeaderVersion, Message, Request};
+use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use tokio::io::AsyncWriteExt;
 
 use crate::harness::{Client, Node, options};
@@ -44,10 +44,6 @@ async fn receive<R: Request>(client: &mut Client, api: ApiKey, version: i16, num
     let header_version = <R::Response as HeaderVersion>::header_version(version);
     let header = ResponseHeader::decode(&mut answer, header_version).expect("a header");
     assert_eq!(header.correlation_id, number, "{api:?} {version}");
-    if version > R::Response::VERSIONS.max {
-        // Written by hand, since the library doesn't know this version; the tests of sharing read it.
-        return;
-    }
     let decoded = R::Response::decode(&mut answer, version);
     assert!(
         decoded.is_ok() && answer.is_empty(),

@@ -1,6 +1,6 @@
 //! Samples of the requests of share groups.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 
@@ -19,9 +19,9 @@ pub fn body(api: ApiKey, version: i16) -> Bytes {
         ApiKey::ShareGroupDescribe => {
             encode(version, &ShareGroupDescribeRequest::default().with_group_ids(vec![group(), group()]))
         }
-        ApiKey::ShareFetch => with_extras(version, encode(1, &share_fetch()), 6 * 4, &[1, 1]),
-        ApiKey::ShareAcknowledge => with_extras(version, encode(1, &share_acknowledge()), 4, &[1]),
-        ApiKey::DescribeShareGroupOffsets => encode(0, &describe_offsets()),
+        ApiKey::ShareFetch => encode(version, &share_fetch().with_is_renew_ack(version >= 2)),
+        ApiKey::ShareAcknowledge => encode(version, &share_acknowledge().with_is_renew_ack(version >= 2)),
+        ApiKey::DescribeShareGroupOffsets => encode(version, &describe_offsets()),
         ApiKey::AlterShareGroupOffsets => encode(version, &alter_offsets()),
         ApiKey::DeleteShareGroupOffsets => {
             use delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
@@ -34,18 +34,6 @@ pub fn body(api: ApiKey, version: i16) -> Bytes {
 
 fn member() -> StrBytes {
     text("member")
-}
-
-/// Converts a version 1 body to version 2 by inserting `extras` after the group, the member and some integers.
-fn with_extras(version: i16, body: Bytes, integers_bytes: usize, extras: &[u8]) -> Bytes {
-    if version < 2 {
-        return body;
-    }
-    let at = 1 + group().len() + 1 + member().len() + integers_bytes;
-    let mut out = BytesMut::from(&body[..at]);
-    out.put_slice(extras);
-    out.put_slice(&body[at..]);
-    out.freeze()
 }
 
 fn share_fetch() -> ShareFetchRequest {
@@ -63,6 +51,7 @@ fn share_fetch() -> ShareFetchRequest {
         .with_max_bytes(1 << 20)
         .with_max_records(500)
         .with_batch_size(500)
+        .with_share_acquire_mode(1)
         .with_topics(vec![topic])
         .with_forgotten_topics_data(vec![forgotten])
 }
