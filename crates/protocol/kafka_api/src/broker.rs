@@ -161,7 +161,9 @@ fn reads_local_state(api: ApiKey) -> bool {
         matches!(api, InitProducerId | AddOffsetsToTxn | EndTxn | DescribeTransactions | ListTransactions);
     let is_of_leader =
         matches!(api, ListOffsets | OffsetForLeaderEpoch | ListGroups | DescribeGroups | ConsumerGroupDescribe);
+    let is_of_streams_group = matches!(api, StreamsGroupHeartbeat | StreamsGroupDescribe);
     !(is_of_member
+        || is_of_streams_group
         || is_of_transaction
         || is_of_leader
         || matches!(api, ApiVersions | FindCoordinator | OffsetFetch | PushTelemetry | ShareAcknowledge))

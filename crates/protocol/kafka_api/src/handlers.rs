@@ -1,8 +1,7 @@
 //! The table of supported Kafka APIs and versions, and one handler module per API.
 //!
 //! The ApiVersions response, request validation, dispatch, metric labels and the tests of every version are derived from the
-//! table. See "Add a Kafka API" in `CONTRIBUTING.md`. The two APIs that the message library lacks are listed in
-//! `supported_apis.rs`.
+//! table. See "Add a Kafka API" in `CONTRIBUTING.md`.
 
 mod acl;
 mod add_offsets_to_txn;
@@ -74,6 +73,7 @@ mod share_group_heartbeat;
 mod share_request;
 mod streams_group_describe;
 mod streams_group_heartbeat;
+mod streams_tasks;
 mod sync_group;
 mod topic_change;
 mod transactional;
@@ -178,6 +178,8 @@ macro_rules! kafka_apis {
             ShareGroupDescribe(ShareGroupDescribeRequest) 1..=1 => share_group_describe, standard, InHandler;
             ShareFetch(ShareFetchRequest) 1..=2 => share_fetch, custom, InHandler;
             ShareAcknowledge(ShareAcknowledgeRequest) 1..=2 => share_acknowledge, standard, InHandler;
+            StreamsGroupHeartbeat(StreamsGroupHeartbeatRequest) 0..=0 => streams_group_heartbeat, standard, InHandler;
+            StreamsGroupDescribe(StreamsGroupDescribeRequest) 0..=0 => streams_group_describe, standard, InHandler;
             DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest) 0..=1
                 => describe_share_group_offsets, unthrottled, InHandler;
             AlterShareGroupOffsets(AlterShareGroupOffsetsRequest) 0..=0

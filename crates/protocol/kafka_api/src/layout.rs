@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::wire::ApiKey;
 
-pub(crate) use self::Kind::{Blob, Fixed, List, MaybeStruct, Struct, Text};
+pub(crate) use self::Kind::{Blob, Fixed, List, MaybeStruct, Struct, Text, TextUpTo};
 
 /// Items of all lists of a request together. A fetch of every partition of a large cluster stays far below.
 pub(crate) const ITEMS_MAX: usize = 256 * 1024;
@@ -21,6 +21,8 @@ pub enum LayoutError {
     Short { field: &'static str },
     #[error("{field} has a negative length")]
     Negative { field: &'static str },
+    #[error("{field} has {bytes} bytes; the maximum is {bytes_max}")]
+    Long { field: &'static str, bytes: usize, bytes_max: usize },
     #[error("a varint of {field} is too long")]
     Varint { field: &'static str },
     #[error("the lists have more than {items_max} items")]
@@ -35,6 +37,8 @@ pub(crate) enum Kind {
     Fixed(usize),
     /// A string, perhaps null: its length has two bytes, or is a varint in flexible versions.
     Text,
+    /// A string of at most this many bytes.
+    TextUpTo(usize),
     /// Bytes, perhaps null: the length has four bytes, or is a varint.
     Blob,
     List(&'static Kind),
@@ -57,6 +61,9 @@ pub(crate) struct Field {
 ///
 /// Names and versions follow the message definitions of Apache Kafka (`clients/src/main/resources/common/message`).
 pub(crate) type Layout = &'static [Field];
+
+/// A string within Kafka's size limit, which the message library does not check in flexible versions.
+pub(crate) const LIMITED_TEXT: Kind = TextUpTo(i16::MAX as usize);
 
 /// A list of topic names, each with a list of partition indexes.
 pub(crate) const TOPIC_PARTITIONS: Kind = List(&Struct(&[always("name", Text), always("partitions", List(&Fixed(4)))]));
@@ -137,6 +144,13 @@ impl Walk<'_> {
             Kind::Fixed(bytes) => self.skip(*bytes, field),
             Kind::Text => {
                 let bytes = if self.flexible { self.compact_length(field)? } else { self.short_length(field)? };
+                self.skip(bytes, field)
+            }
+            Kind::TextUpTo(bytes_max) => {
+                let bytes = if self.flexible { self.compact_length(field)? } else { self.short_length(field)? };
+                if bytes > *bytes_max {
+                    return Err(LayoutError::Long { field, bytes, bytes_max: *bytes_max });
+                }
                 self.skip(bytes, field)
             }
             Kind::Blob => {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use crate::supported_apis::{Row, rows};
+use crate::supported_apis::{Row, TABLE};
 
 pub(crate) struct Meter {
     apis: Vec<ApiMeter>,
@@ -33,7 +33,7 @@ impl Meter {
             seconds: histogram!("daybook_kafka_request_seconds", "api" => row.name),
         };
         Self {
-            apis: rows().map(api).collect(),
+            apis: TABLE.iter().map(api).collect(),
             bytes_in: counter!("daybook_kafka_bytes_in_total"),
             bytes_out: counter!("daybook_kafka_bytes_out_total"),
             connections: gauge!("daybook_kafka_connections"),
@@ -68,6 +68,6 @@ impl Meter {
     }
 
     fn api(&self, row: &'static Row) -> Option<&ApiMeter> {
-        self.apis.get(rows().position(|candidate| candidate.key() == row.key())?)
+        self.apis.get(TABLE.iter().position(|candidate| candidate.key() == row.key())?)
     }
 }

@@ -7,38 +7,19 @@ use crate::wire::ApiKey;
 macro_rules! expand_rows {
     ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident,
         $rule:ident $(($operation:ident $(, $message:ident)?))?;)*) => {
-        /// The supported APIs that the message library knows, ordered by API key.
+        /// The supported APIs, ordered by API key.
         pub const TABLE: &[Row] = &[$(
-            Row::new(Api::Library(ApiKey::$api), stringify!($module), $first, $last, Rule::$rule $((Operation::$operation))?)
+            Row::new(ApiKey::$api, stringify!($module), $first, $last, Rule::$rule $((Operation::$operation))?)
         ),*];
     };
 }
 
 crate::kafka_apis!(expand_rows);
 
-/// The APIs that the message library lacks. Their modules decode with a `Reader` and respond with a `ResponseEncoder`.
-const WITH_OWN_CODEC: &[Row] = &[
-    Row::new(Api::StreamsGroupHeartbeat, "streams_group_heartbeat", 0, 0, Rule::InHandler),
-    Row::new(Api::StreamsGroupDescribe, "streams_group_describe", 0, 0, Rule::InHandler),
-];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Api {
-    Library(ApiKey),
-    StreamsGroupHeartbeat,
-    StreamsGroupDescribe,
-}
-
-impl PartialEq<ApiKey> for Api {
-    fn eq(&self, key: &ApiKey) -> bool {
-        *self == Self::Library(*key)
-    }
-}
-
 /// One API and its supported versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
-    pub(crate) api: Api,
+    pub(crate) api: ApiKey,
     pub(crate) rule: Rule,
     pub name: &'static str,
     pub first_version: i16,
@@ -65,23 +46,14 @@ pub(crate) enum Rule {
 }
 
 impl Row {
-    const fn new(api: Api, name: &'static str, first_version: i16, last_version: i16, rule: Rule) -> Self {
+    const fn new(api: ApiKey, name: &'static str, first_version: i16, last_version: i16, rule: Rule) -> Self {
         // librdkafka assumes that a broker without Produce version 0 does not support record batches (KAFKA-18659).
-        let advertised_first_version = if matches!(api, Api::Library(ApiKey::Produce)) { 0 } else { first_version };
+        let advertised_first_version = if matches!(api, ApiKey::Produce) { 0 } else { first_version };
         Self { api, rule, name, first_version, last_version, advertised_first_version }
     }
 
     pub fn key(&self) -> i16 {
-        match self.api {
-            Api::Library(key) => key as i16,
-            Api::StreamsGroupHeartbeat => 88,
-            Api::StreamsGroupDescribe => 89,
-        }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn library_key(&self) -> ApiKey {
-        ApiKey::try_from(self.key()).expect("a row of TABLE")
+        self.api as i16
     }
 
     pub fn answers(&self, version: i16) -> bool {
@@ -90,16 +62,11 @@ impl Row {
 
     /// From which version on integers are varints and structs end in tagged fields.
     pub(crate) fn is_flexible(&self, version: i16) -> bool {
-        !matches!(self.api, Api::Library(key) if key.request_header_version(version) < 2)
+        self.api.request_header_version(version) >= 2
     }
-}
-
-/// All supported APIs.
-pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
-    TABLE.iter().chain(WITH_OWN_CODEC)
 }
 
 /// The API with this key, if it is supported.
 pub fn find_api(key: i16) -> Option<&'static Row> {
-    rows().find(|row| row.key() == key)
+    TABLE.iter().find(|row| row.key() == key)
 }

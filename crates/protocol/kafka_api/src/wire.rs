@@ -1,8 +1,5 @@
 //! Kafka's message structs, and the only file that names the library they come from.
 
-pub(crate) mod reader;
-pub(crate) mod streams;
-
 pub use kafka_protocol::ResponseError;
 pub use kafka_protocol::messages::{self, ApiKey};
 pub use kafka_protocol::protocol::{Request, StrBytes};
@@ -87,10 +84,6 @@ impl ResponseEncoder {
         Self { out: BytesMut::with_capacity(256), flexible }
     }
 
-    pub fn i8(&mut self, value: i8) {
-        self.out.put_i8(value);
-    }
-
     pub fn i16(&mut self, value: i16) {
         self.out.put_i16(value);
     }
@@ -131,24 +124,6 @@ impl ResponseEncoder {
             None if self.flexible => self.varint(0),
             None => self.i16(-1),
         }
-    }
-
-    pub fn list<I: IntoIterator<IntoIter: ExactSizeIterator>>(&mut self, items: I, write: impl Fn(&mut Self, I::Item)) {
-        let items = items.into_iter();
-        self.length(items.len());
-        items.for_each(|item| write(self, item));
-    }
-
-    /// A list of structs that have no tagged fields.
-    pub fn structs<I: IntoIterator<IntoIter: ExactSizeIterator>>(
-        &mut self,
-        items: I,
-        write: impl Fn(&mut Self, I::Item),
-    ) {
-        self.list(items, |out, item| {
-            write(out, item);
-            out.no_tags();
-        });
     }
 
     pub fn null_list(&mut self) {

@@ -30,7 +30,7 @@ fn the_header_names_api_version_and_client() {
     for version in [0, 4, 9, 12] {
         let request = sample_requests::frame(ApiKey::Metadata, version, 77).slice(4..);
         let Ok(Opened::Request { head, body }) = open(request) else { panic!("version {version} is not opened") };
-        assert_eq!((head.row.library_key(), head.version, head.correlation_id), (ApiKey::Metadata, version, 77));
+        assert_eq!((head.row.api, head.version, head.correlation_id), (ApiKey::Metadata, version, 77));
         assert_eq!(head.client_id.as_deref(), Some("sampler"));
         assert_eq!(body, sample_requests::body(ApiKey::Metadata, version));
     }

@@ -5,7 +5,7 @@ use tracing::debug;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::supported_apis::{Row, rows};
+use crate::supported_apis::{Row, TABLE};
 use crate::wire::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use crate::wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::{ApiKey, text};
@@ -39,7 +39,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ApiVersion
     // A client that finds the telemetry APIs calls them and logs the result, even if no metrics are wanted.
     let wants_metrics = broker.shards.catalog().dynamic_configs().of_kind(ResourceKind::ClientMetrics).next().is_some();
     let telemetry = [ApiKey::GetTelemetrySubscriptions as i16, ApiKey::PushTelemetry as i16];
-    let advertised = rows().filter(|row| wants_metrics || !telemetry.contains(&row.key()));
+    let advertised = TABLE.iter().filter(|row| wants_metrics || !telemetry.contains(&row.key()));
     ApiVersionsResponse::default()
         .with_api_keys(advertised.map(api_version).collect())
         .with_supported_features(supported_here.map(|(name, level)| supported(name, *level)).collect())
@@ -55,7 +55,7 @@ fn software(name: &str, version: &str) -> Option<(String, String)> {
 
 /// An error response. It lists only the versions that the client needs for a retry.
 pub(super) fn refusal(error: ErrorCode) -> ApiVersionsResponse {
-    let own = rows().filter(|row| error == ErrorCode::UnsupportedVersion && row.api == ApiKey::ApiVersions);
+    let own = TABLE.iter().filter(|row| error == ErrorCode::UnsupportedVersion && row.api == ApiKey::ApiVersions);
     ApiVersionsResponse::default()
         .with_error_code(error_code::code(Some(error)))
         .with_api_keys(own.map(api_version).collect())

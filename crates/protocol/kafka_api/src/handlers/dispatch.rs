@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use daybook_auth::{Operation, Resource};
 
-use super::{api_versions, streams_group_describe, streams_group_heartbeat};
+use super::api_versions;
 use crate::answer::Answer;
 use crate::broker::{Caller, SharedBroker};
 use crate::error_code::ErrorCode;
@@ -12,22 +12,16 @@ use crate::handler_time::busy;
 use crate::layout::Layout;
 use crate::refusal::code_and_text;
 use crate::request_error::RequestError;
-use crate::supported_apis::Api;
-use crate::wire::reader::Reader;
-use crate::wire::{self, ApiKey, BodyError, Request, messages};
+use crate::wire::{self, ApiKey, Request, messages};
 
 /// Reads the body of a request of type `R`.
 pub(crate) fn decode<R: Request>(head: &Head, body: Bytes) -> Result<R, FrameError> {
     let layout = ApiKey::try_from(R::KEY).ok().and_then(layout_of).ok_or(FrameError::UnknownApi { key: R::KEY })?;
-    wire::decode(layout, head.version, body).map_err(|source| bad_body(head, source))
-}
-
-fn read<T>(head: &Head, body: &[u8], fields: fn(&mut Reader<'_>) -> Result<T, BodyError>) -> Result<T, FrameError> {
-    Reader::new(body).fields(fields).map_err(|source| bad_body(head, source))
-}
-
-fn bad_body(head: &Head, source: BodyError) -> FrameError {
-    FrameError::Body { row: head.row, version: head.version, source }
+    wire::decode(layout, head.version, body).map_err(|source| FrameError::Body {
+        row: head.row,
+        version: head.version,
+        source,
+    })
 }
 
 /// The answer to an ApiVersions request of a version that isn't known here.
@@ -101,17 +95,6 @@ macro_rules! call_handler {
     };
 }
 
-macro_rules! call_with_own_codec {
-    ($module:ident, $broker:ident, $caller:ident, $head:ident, $body:ident) => {{
-        let request = read($head, &$body, $module::decode)?;
-        let mut out = wire::ResponseEncoder::new(true);
-        let handled = busy($module::handle($broker, $caller, request, &mut out)).await;
-        let throttle_ms = $broker.throttle_request($caller, handled.busy);
-        let response = wire::streams::response($head.correlation_id, throttle_ms, &out.split());
-        Ok(Answer::from(response).throttled(throttle_ms))
-    }};
-}
-
 macro_rules! expand_table {
     ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident,
         $rule:ident $(($operation:ident $(, $message:ident)?))?;)*) => {
@@ -131,9 +114,7 @@ macro_rules! expand_table {
             body: Bytes,
         ) -> Result<Answer, RequestError> {
             match head.row.api {
-                Api::StreamsGroupHeartbeat => call_with_own_codec!(streams_group_heartbeat, broker, caller, head, body),
-                Api::StreamsGroupDescribe => call_with_own_codec!(streams_group_describe, broker, caller, head, body),
-                $(Api::Library(ApiKey::$api) => call_handler!(
+                $(ApiKey::$api => call_handler!(
                     $style, [$rule $($operation $($message)?)?], $module, broker, caller, head,
                     decode::<messages::$request>(head, body)?
                 ),)*
@@ -143,9 +124,7 @@ macro_rules! expand_table {
 
         fn decode_and_drop(head: &Head, body: Bytes) -> Result<(), FrameError> {
             match head.row.api {
-                Api::StreamsGroupHeartbeat => read(head, &body, streams_group_heartbeat::decode).map(drop),
-                Api::StreamsGroupDescribe => read(head, &body, streams_group_describe::decode).map(drop),
-                $(Api::Library(ApiKey::$api) => decode::<messages::$request>(head, body).map(drop),)*
+                $(ApiKey::$api => decode::<messages::$request>(head, body).map(drop),)*
                 _ => Err(FrameError::UnknownApi { key: head.row.key() }),
             }
         }

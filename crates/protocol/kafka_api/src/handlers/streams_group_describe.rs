@@ -4,102 +4,119 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
-use daybook_groups::InstanceId;
-use daybook_groups::streams::{Member, Topology};
-use daybook_types::GroupId;
+use daybook_groups::streams::{Endpoint, InternalTopics, Member, Role, Tasks, Topology};
 
+use super::member_ref::{group_id, instance_text, member_text};
+use super::streams_tasks::by_subtopology;
 use crate::broker::{Broker, Caller};
-use crate::wire::ResponseEncoder;
-use crate::wire::reader::{Read, Reader};
-use crate::wire::streams::{write_endpoint, write_error, write_tasks};
+use crate::refusal::code_and_text;
+use crate::wire::messages::streams_group_describe_response::{self as response, DescribedGroup};
+use crate::wire::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, TopicName};
+use crate::wire::text;
 
 /// The only topology epoch that members may use.
 const TOPOLOGY_EPOCH: i32 = 0;
 
-pub(super) struct Request {
-    groups: Vec<Arc<str>>,
-    include_authorized_operations: bool,
-}
-
-pub(super) fn decode(from: &mut Reader<'_>) -> Read<Request> {
-    Ok(Request { groups: from.list(Reader::text)?, include_authorized_operations: from.bool()? })
-}
-
-pub(super) async fn handle(broker: &Broker, caller: &Caller, mut request: Request, out: &mut ResponseEncoder) {
+pub(super) async fn handle(
+    broker: &Broker,
+    caller: &Caller,
+    request: StreamsGroupDescribeRequest,
+) -> StreamsGroupDescribeResponse {
     // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
-    request.groups.retain(|id| seen.insert(id.clone()));
-    out.structs(&request.groups, |out, id| {
-        let found = caller.authorize(Operation::Describe, Resource::group(id)).and_then(|()| {
-            let group = broker.coordinator()?.describe_streams(&GroupId::new(id))?;
-            caller.authorize_group_topics(group.topology.topic_names())?;
-            Ok(group)
-        });
-        write_error(out, &found);
-        let group = found.as_ref().ok();
-        out.text(id);
-        out.text(group.map_or("", |group| group.state));
-        out.i32(group.map_or(0, |group| group.epoch.0));
-        out.i32(group.map_or(0, |group| group.target_epoch.0));
-        write_optional(out, group.map(|group| &group.topology), write_topology);
-        out.structs(group.map_or(&[][..], |group| &group.members[..]), write_member);
-        out.i32(
-            caller.authorized_operations(group.is_some() && request.include_authorized_operations, Resource::group(id)),
-        );
+    let ids = request.group_ids.iter().filter(|&id| seen.insert(id.as_str()));
+    let groups = ids.map(|id| describe(broker, caller, id, request.include_authorized_operations)).collect();
+    StreamsGroupDescribeResponse::default().with_groups(groups)
+}
+
+fn describe(broker: &Broker, caller: &Caller, id: &GroupId, with_operations: bool) -> DescribedGroup {
+    let found = caller.authorize(Operation::Describe, Resource::group(id)).and_then(|()| {
+        let group = broker.coordinator()?.describe_streams(&group_id(id))?;
+        caller.authorize_group_topics(group.topology.topic_names())?;
+        Ok(group)
     });
+    let (code, message) = code_and_text(&found);
+    let described =
+        DescribedGroup::default().with_group_id(id.clone()).with_error_code(code).with_error_message(message);
+    let Ok(group) = found else { return described };
+    described
+        .with_group_state(text(group.state))
+        .with_group_epoch(group.epoch.0)
+        .with_assignment_epoch(group.target_epoch.0)
+        .with_topology(Some(topology(&group.topology)))
+        .with_members(group.members.iter().map(member).collect())
+        .with_authorized_operations(caller.authorized_operations(with_operations, Resource::group(id)))
 }
 
-fn write_topology(out: &mut ResponseEncoder, topology: &Topology) {
-    out.i32(TOPOLOGY_EPOCH);
-    out.structs(&topology.0, |out, (id, part)| {
-        out.text(id);
-        for names in [&part.sources, &part.repartition_sinks] {
-            out.list(names, |out, name| out.text(name));
-        }
-        for topics in [&part.changelogs, &part.repartition_sources] {
-            out.structs(topics, |out, (name, topic)| {
-                out.text(name);
-                out.i32(topic.partitions);
-                out.i16(topic.replication_factor);
-                write_pairs(out, &topic.configs);
-            });
-        }
+fn topology(topology: &Topology) -> response::Topology {
+    let subtopologies = topology.0.iter().map(|(id, part)| {
+        response::Subtopology::default()
+            .with_subtopology_id(text(&**id))
+            .with_source_topics(part.sources.iter().map(topic_name).collect())
+            .with_repartition_sink_topics(part.repartition_sinks.iter().map(topic_name).collect())
+            .with_state_changelog_topics(internal_topics(&part.changelogs))
+            .with_repartition_source_topics(internal_topics(&part.repartition_sources))
     });
-    out.no_tags();
+    response::Topology::default().with_epoch(TOPOLOGY_EPOCH).with_subtopologies(Some(subtopologies.collect()))
 }
 
-fn write_member(out: &mut ResponseEncoder, member: &Member) {
-    out.text(member.id.as_str());
-    out.i32(member.epoch.0);
-    out.optional_text(member.instance.as_ref().map(InstanceId::as_str));
-    out.optional_text(member.rack.as_deref());
-    out.text(&member.client_id);
-    out.text(&member.client_host);
-    out.i32(TOPOLOGY_EPOCH);
-    out.text(&member.process);
-    write_optional(out, member.endpoint.as_ref(), write_endpoint);
-    write_pairs(out, &member.tags);
-    // The offsets and end offsets of tasks are not kept.
-    out.length(0);
-    out.length(0);
-    for tasks in [&member.assignment(), &member.target] {
-        write_tasks(out, tasks);
-        out.no_tags();
-    }
-    // The member does not use the classic protocol.
-    out.i8(0);
-}
-
-fn write_optional<T>(out: &mut ResponseEncoder, value: Option<&T>, write: fn(&mut ResponseEncoder, &T)) {
-    out.i8(if value.is_some() { 1 } else { -1 });
-    if let Some(value) = value {
-        write(out, value);
-    }
-}
-
-fn write_pairs(out: &mut ResponseEncoder, pairs: &BTreeMap<Arc<str>, Arc<str>>) {
-    out.structs(pairs, |out, (key, value)| {
-        out.text(key);
-        out.text(value);
+fn internal_topics(topics: &InternalTopics) -> Vec<response::TopicInfo> {
+    let described = topics.iter().map(|(name, topic)| {
+        response::TopicInfo::default()
+            .with_name(topic_name(name))
+            .with_partitions(topic.partitions)
+            .with_replication_factor(topic.replication_factor)
+            .with_topic_configs(pairs(&topic.configs))
     });
+    described.collect()
 }
+
+/// The offsets and end offsets of tasks are not kept, so their lists stay empty.
+fn member(member: &Member) -> response::Member {
+    response::Member::default()
+        .with_member_id(member_text(&member.id))
+        .with_member_epoch(member.epoch.0)
+        .with_instance_id(instance_text(member.instance.as_ref()))
+        .with_rack_id(member.rack.as_deref().map(text))
+        .with_client_id(text(&*member.client_id))
+        .with_client_host(text(&*member.client_host))
+        .with_topology_epoch(TOPOLOGY_EPOCH)
+        .with_process_id(text(&*member.process))
+        .with_user_endpoint(member.endpoint.as_ref().map(endpoint))
+        .with_client_tags(pairs(&member.tags))
+        .with_assignment(assignment(&member.assignment()))
+        .with_target_assignment(assignment(&member.target))
+}
+
+fn endpoint(endpoint: &Endpoint) -> response::Endpoint {
+    response::Endpoint::default().with_host(text(&*endpoint.host)).with_port(endpoint.port)
+}
+
+fn assignment(tasks: &Tasks) -> response::Assignment {
+    response::Assignment::default()
+        .with_active_tasks(task_ids(tasks, Role::Active))
+        .with_standby_tasks(task_ids(tasks, Role::Standby))
+}
+
+fn task_ids(tasks: &Tasks, role: Role) -> Vec<response::TaskIds> {
+    by_subtopology(tasks, role)
+        .into_iter()
+        .map(|(id, partitions)| response::TaskIds::default().with_subtopology_id(text(id)).with_partitions(partitions))
+        .collect()
+}
+
+fn pairs(pairs: &BTreeMap<Arc<str>, Arc<str>>) -> Vec<response::KeyValue> {
+    pairs
+        .iter()
+        .map(|(key, value)| response::KeyValue::default().with_key(text(&**key)).with_value(text(&**value)))
+        .collect()
+}
+
+fn topic_name(name: &Arc<str>) -> TopicName {
+    TopicName(text(&**name))
+}
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("group_ids", List(&LIMITED_TEXT)), always("include_authorized_operations", Fixed(1))]
+};

@@ -1,23 +1,32 @@
 //! StreamsGroupHeartbeat (KIP-1071): clients of Kafka Streams join, receive tasks and leave. Creates their internal topics.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use daybook_auth::{Operation, Resource};
 use daybook_groups::GroupError;
-use daybook_groups::streams::{InternalTopics, NotReady, StreamsAnswer, StreamsConfigs, StreamsHeartbeat};
+use daybook_groups::streams::{
+    Endpoints, InternalTopics, NotReady, Role, StreamsAnswer, StreamsConfigs, StreamsHeartbeat, Tasks,
+};
 use daybook_types::GroupId;
 
 use super::create_topics;
-use super::member_ref::word;
+use super::member_ref::{member_text, word};
+use super::streams_tasks::by_subtopology;
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, code_and_text};
 use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::wire::messages::{CreateTopicsRequest, TopicName};
-use crate::wire::streams::{write_endpoint, write_error, write_tasks};
-use crate::wire::{ResponseEncoder, text};
+use crate::wire::messages::streams_group_heartbeat_response as response;
+use crate::wire::messages::{
+    CreateTopicsRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, TopicName,
+};
+use crate::wire::text;
 
 mod request;
 
-pub(super) use request::{Request, decode};
+pub(super) use request::LAYOUT;
+use request::{Request, convert};
 
 const MISSING_SOURCE_TOPICS: i8 = 1;
 const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
@@ -27,8 +36,12 @@ const SHUTDOWN_APPLICATION: i8 = 4;
 const ACCEPTABLE_RECOVERY_LAG: i32 = 10_000;
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 
-pub(super) async fn handle(broker: &Broker, caller: &Caller, request: Request, out: &mut ResponseEncoder) {
-    let Request { group, heartbeat, refusal } = request;
+pub(super) async fn handle(
+    broker: &Broker,
+    caller: &Caller,
+    request: StreamsGroupHeartbeatRequest,
+) -> StreamsGroupHeartbeatResponse {
+    let Request { group, heartbeat, refusal } = convert(request);
     let heartbeat = StreamsHeartbeat {
         client_id: word(&caller.client_id),
         client_host: format!("/{}", caller.peer.ip()).into(),
@@ -47,7 +60,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: Request, o
         }
     }
     .await;
-    write_error(out, &answer);
+    let (code, message) = code_and_text(&answer);
     let answer = answer.unwrap_or_default();
     let mut statuses = Vec::new();
     if let Some(cause) = &answer.not_ready {
@@ -63,7 +76,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: Request, o
     if let Some(member) = &answer.shutdown_by {
         statuses.push((SHUTDOWN_APPLICATION, format!("Member {member} requested the shutdown of the application.")));
     }
-    write_answer(out, &heartbeat, &answer, &statuses);
+    respond(&heartbeat, &answer, statuses).with_error_code(code).with_error_message(message)
 }
 
 fn configs(broker: &Broker, group: &GroupId) -> StreamsConfigs {
@@ -101,36 +114,54 @@ async fn create(broker: &Broker, caller: &Caller, topics: &InternalTopics) -> St
     }
 }
 
-fn write_answer(
-    out: &mut ResponseEncoder,
+fn respond(
     request: &StreamsHeartbeat,
     answer: &StreamsAnswer,
-    statuses: &[(i8, String)],
-) {
-    out.text(request.member.as_str());
-    out.i32(answer.epoch.0);
-    out.i32(i32::try_from(answer.interval_ms).unwrap_or(i32::MAX));
-    out.i32(ACCEPTABLE_RECOVERY_LAG);
-    out.i32(TASK_OFFSET_INTERVAL_MS);
-    out.structs(statuses, |out, (code, detail)| {
-        out.i8(*code);
-        out.text(detail);
+    statuses: Vec<(i8, String)>,
+) -> StreamsGroupHeartbeatResponse {
+    let statuses = statuses
+        .into_iter()
+        .map(|(code, detail)| response::Status::default().with_status_code(code).with_status_detail(text(detail)));
+    let tasks = answer.assignment.as_ref();
+    let endpoints = answer.endpoints.as_deref();
+    StreamsGroupHeartbeatResponse::default()
+        .with_member_id(member_text(&request.member))
+        .with_member_epoch(answer.epoch.0)
+        .with_heartbeat_interval_ms(i32::try_from(answer.interval_ms).unwrap_or(i32::MAX))
+        .with_acceptable_recovery_lag_legacy(ACCEPTABLE_RECOVERY_LAG)
+        .with_task_offset_interval_ms(TASK_OFFSET_INTERVAL_MS)
+        .with_status(Some(statuses.collect()))
+        .with_active_tasks(tasks.map(|tasks| task_ids(tasks, Role::Active)))
+        .with_standby_tasks(tasks.map(|tasks| task_ids(tasks, Role::Standby)))
+        .with_warmup_tasks(tasks.map(|_| Vec::new()))
+        .with_endpoint_information_epoch(endpoints.map_or(request.endpoints_epoch, |endpoints| endpoints.epoch))
+        .with_partitions_by_user_endpoint(endpoints.map(partitions_by_endpoint))
+}
+
+fn task_ids(tasks: &Tasks, role: Role) -> Vec<response::TaskIds> {
+    by_subtopology(tasks, role)
+        .into_iter()
+        .map(|(id, partitions)| response::TaskIds::default().with_subtopology_id(text(id)).with_partitions(partitions))
+        .collect()
+}
+
+fn partitions_by_endpoint(endpoints: &Endpoints) -> Vec<response::EndpointToPartitions> {
+    let listed = endpoints.partitions.iter().map(|(endpoint, [active, standby])| {
+        response::EndpointToPartitions::default()
+            .with_user_endpoint(response::Endpoint::default().with_host(text(&*endpoint.host)).with_port(endpoint.port))
+            .with_active_partitions(topic_partitions(active))
+            .with_standby_partitions(topic_partitions(standby))
     });
-    match &answer.assignment {
-        Some(tasks) => write_tasks(out, tasks),
-        None => (0..3).for_each(|_| out.null_list()),
-    }
-    out.i32(answer.endpoints.as_ref().map_or(request.endpoints_epoch, |endpoints| endpoints.epoch));
-    let Some(endpoints) = &answer.endpoints else { return out.null_list() };
-    out.structs(&endpoints.partitions, |out, (endpoint, by_role)| {
-        write_endpoint(out, endpoint);
-        for topics in by_role {
-            out.structs(topics, |out, (topic, partitions)| {
-                out.text(topic);
-                out.list(partitions.iter().copied(), ResponseEncoder::i32);
-            });
-        }
+    listed.collect()
+}
+
+fn topic_partitions(topics: &BTreeMap<Arc<str>, BTreeSet<i32>>) -> Vec<response::TopicPartition> {
+    let listed = topics.iter().map(|(name, partitions)| {
+        response::TopicPartition::default()
+            .with_topic(TopicName(text(&**name)))
+            .with_partitions(partitions.iter().copied().collect())
     });
+    listed.collect()
 }
 
 #[cfg(test)]

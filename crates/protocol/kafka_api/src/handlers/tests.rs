@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 
 use kafka_protocol::protocol::Message;
 
-use crate::supported_apis::{Api, TABLE, find_api, rows};
+use crate::supported_apis::{TABLE, find_api};
 use crate::wire::{ApiKey, Request, messages};
 
 fn crate_root() -> &'static Path {
@@ -40,11 +40,8 @@ fn the_documentation_lists_the_same_apis_and_versions() {
         let apis = cells[1].split(", ").zip(cells[2].split(", ").cycle());
         documented.extend(apis.map(|(name, versions)| format!("{name} {versions}")));
     }
-    for row in rows() {
-        let api = match row.api {
-            Api::Library(key) => format!("{key:?}"),
-            own => format!("{own:?}"),
-        };
+    for row in TABLE {
+        let api = format!("{:?}", row.api);
         let first = row.first_version;
         let last = row.last_version;
         let expected = if first == last { format!("{api} {first}") } else { format!("{api} {first}–{last}") };
@@ -86,7 +83,7 @@ fn rows_are_unique_and_sorted_by_key() {
 #[test]
 fn only_produce_is_advertised_older_than_it_is_answered() {
     for row in TABLE {
-        let advertised = if row.library_key() == ApiKey::Produce { 0 } else { row.first_version };
+        let advertised = if row.api == ApiKey::Produce { 0 } else { row.first_version };
         assert_eq!(row.advertised_first_version, advertised, "{}", row.name);
         assert!(row.first_version <= row.last_version, "{}", row.name);
     }
@@ -94,7 +91,7 @@ fn only_produce_is_advertised_older_than_it_is_answered() {
 
 #[test]
 fn finds_by_key() {
-    assert_eq!(find_api(18).map(|row| row.library_key()), Some(ApiKey::ApiVersions));
+    assert_eq!(find_api(18).map(|row| row.api), Some(ApiKey::ApiVersions));
     assert_eq!(find_api(-1), None);
     assert_eq!(find_api(4), None);
 }

@@ -19,8 +19,8 @@ fn generate(kind: &Kind, version: i16, flexible: bool, out: &mut Vec<u8>) {
     match kind {
         // Not zero, so that a decoder that is out of step does not read these bytes as empty strings or lists.
         Fixed(bytes) => out.put_bytes(0xfe, *bytes),
-        Text | Blob => {
-            length(3, if matches!(kind, Text) { 2 } else { 4 });
+        Text | TextUpTo(_) | Blob => {
+            length(3, if matches!(kind, Blob) { 4 } else { 2 });
             out.put_slice(b"abc");
         }
         List(item) => {
@@ -71,8 +71,8 @@ fn the_message_library_reads_exactly_what_each_layout_describes() {
 fn walks_every_request_to_its_last_byte() {
     for row in TABLE {
         for version in row.first_version..=row.last_version {
-            let body = sample_requests::body(row.library_key(), version);
-            assert_eq!(check_request(row.library_key(), version, &body), Ok(0), "{} {version}", row.name);
+            let body = sample_requests::body(row.api, version);
+            assert_eq!(check_request(row.api, version, &body), Ok(0), "{} {version}", row.name);
         }
     }
 }
@@ -81,9 +81,9 @@ fn walks_every_request_to_its_last_byte() {
 fn refuses_every_request_cut_short() {
     for row in TABLE {
         for version in [row.first_version, row.last_version] {
-            let body = sample_requests::body(row.library_key(), version);
+            let body = sample_requests::body(row.api, version);
             for end in 0..body.len() {
-                let outcome = check_request(row.library_key(), version, &body[..end]);
+                let outcome = check_request(row.api, version, &body[..end]);
                 assert!(outcome.is_err(), "{} {version} cut at {end} of {}", row.name, body.len());
             }
         }
@@ -140,11 +140,19 @@ fn a_struct_is_null_for_the_same_bytes_as_in_the_message_library() {
     }
 }
 
+#[test]
+fn refuses_a_string_above_its_limit() {
+    const LAYOUT: Layout = &[always("name", TextUpTo(2))];
+    assert_eq!(check(LAYOUT, ApiKey::Metadata, 12, b"\x03xy\0"), Ok(0));
+    let error = LayoutError::Long { field: "name", bytes: 3, bytes_max: 2 };
+    assert_eq!(check(LAYOUT, ApiKey::Metadata, 12, b"\x04xyz\0"), Err(error));
+}
+
 proptest! {
     #[test]
     fn arbitrary_bytes_are_an_error_or_a_request(row in 0..TABLE.len(), version in 0i16..20, body: Vec<u8>) {
         let row = &TABLE[row];
-        if let Ok(left) = check_request(row.library_key(), version.clamp(row.first_version, row.last_version), &body) {
+        if let Ok(left) = check_request(row.api, version.clamp(row.first_version, row.last_version), &body) {
             prop_assert!(left <= body.len());
         }
     }
@@ -158,7 +166,7 @@ proptest! {
     ) {
         let row = &TABLE[row];
         let version = if newest { row.last_version } else { row.first_version };
-        let mut request = sample_requests::frame(row.library_key(), version, 1).slice(4..).to_vec();
+        let mut request = sample_requests::frame(row.api, version, 1).slice(4..).to_vec();
         for (at, value) in damage {
             let at = at.index(request.len());
             request[at] = value;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use daybook_auth::{Acl, Operation, Permission, Resource, ResourceType};
 use daybook_command::CreateTopic;
 use daybook_kafka_api::{Row, find_api};
@@ -22,10 +22,6 @@ const RESOURCES: [(&str, ResourceType, i16); 4] = [
     ("cluster", ResourceType::Cluster, 31),
     ("transactional id", ResourceType::TransactionalId, 53),
 ];
-/// Member `m` joins group `g` with one subtopology, which reads the topic `s`.
-const STREAMS_HEARTBEAT: &[u8] = b"\x02g\x02m\0\0\0\0\0\0\0\0\0\0\0\0\xff\xff\
-    \x01\0\0\0\0\x02\x020\x02\x02s\x01\x01\x01\x01\x01\0\0\x01\x01\x01\x02p\xff\0\0\0\0\0";
-const STREAMS_DESCRIBE: &[u8] = b"\x02\x02g\0\0";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_api_needs_exactly_the_documented_rights() {
@@ -162,14 +158,8 @@ fn allow((operation, resource_type): Right) -> Acl {
 
 /// Sends the sample of an API. `None` if the server closes the connection.
 async fn send(client: &mut Client, row: &Row, version: i16) -> Option<Bytes> {
-    let mut frame = match ApiKey::try_from(row.key()) {
-        Ok(api) => requests::frame(api, version, 1).to_vec(),
-        Err(_) => {
-            let body = if row.name == "streams_group_heartbeat" { STREAMS_HEARTBEAT } else { STREAMS_DESCRIBE };
-            requests::framed(ApiKey::ConsumerGroupHeartbeat, version, 1, body).to_vec()
-        }
-    };
-    frame[4..6].copy_from_slice(&row.key().to_be_bytes());
+    let api = ApiKey::try_from(row.key()).expect("the library knows its keys");
+    let frame = requests::frame(api, version, 1);
     client.stream.write_all(&frame).await.expect("the server reads");
     client.receive_raw().await
 }
@@ -185,8 +175,6 @@ fn show(row: &Row, version: i16, response: Bytes) -> String {
         ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident, $rule:expr;)*) => {
             match row.name {
                 $(stringify!($module) => decode::<$request>(version, response),)*
-                "streams_group_heartbeat" => format!("error_code: {},", response.slice(9..).get_i16()),
-                "streams_group_describe" => format!("error_code: {},", response.slice(10..).get_i16()),
                 other => panic!("the response to {other} cannot be decoded"),
             }
         };

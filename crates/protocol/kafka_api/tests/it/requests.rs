@@ -10,6 +10,8 @@ use uuid::Uuid;
 
 #[path = "share_requests.rs"]
 mod share_requests;
+#[path = "streams_requests.rs"]
+mod streams_requests;
 
 /// Topic that the samples name.
 pub const TOPIC: &str = "sample";
@@ -127,6 +129,8 @@ pub fn body(api: ApiKey, version: i16) -> Bytes {
         | ApiKey::DescribeShareGroupOffsets
         | ApiKey::AlterShareGroupOffsets
         | ApiKey::DeleteShareGroupOffsets => share_requests::body(api, version),
+        ApiKey::StreamsGroupHeartbeat => encode(version, &streams_requests::heartbeat()),
+        ApiKey::StreamsGroupDescribe => encode(version, &streams_requests::describe()),
         ApiKey::OffsetForLeaderEpoch => encode(version, &administration::offset_for_leader_epoch(version)),
         ApiKey::AlterReplicaLogDirs => encode(version, &administration::alter_replica_log_dirs(version)),
         ApiKey::DescribeLogDirs => encode(version, &administration::describe_log_dirs(version)),

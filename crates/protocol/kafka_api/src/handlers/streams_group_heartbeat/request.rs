@@ -1,117 +1,162 @@
-//! Decodes StreamsGroupHeartbeat, version 0. Fields are read in the order in which they appear here.
+//! The layout of StreamsGroupHeartbeat, and its conversion to the coordinator's types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_groups::streams::{Endpoint, InternalTopic, Role, StreamsHeartbeat, Subtopology, Task, Tasks, Topology};
-use daybook_groups::{Generation, GroupError, InstanceId, MemberId};
+use daybook_groups::{Generation, GroupError};
 use daybook_types::GroupId;
 
-use crate::wire::BodyError;
-use crate::wire::reader::{Read, Reader};
+use crate::handlers::member_ref::{group_id, instance_id, member_id, word};
+use crate::wire::messages::{StreamsGroupHeartbeatRequest, streams_group_heartbeat_request as message};
 
+/// Limits the names that are compared once for each partition or index that refers to them.
 const NAME_BYTES_MAX: usize = 255;
 
-pub(crate) struct Request {
+pub(super) struct Request {
     pub group: GroupId,
     /// Without the client's id and host, and without the group's configs.
     pub heartbeat: StreamsHeartbeat,
-    /// Set if the request uses a feature that is not supported.
+    /// Set if the topology is malformed, or uses a feature that is not supported.
     pub refusal: Option<GroupError>,
 }
 
-pub(crate) fn decode(from: &mut Reader<'_>) -> Read<Request> {
-    let mut unsupported = None;
-    let group = GroupId::new(&from.text()?);
-    let mut heartbeat = StreamsHeartbeat {
-        member: MemberId(from.text()?),
-        epoch: Generation(from.i32()?),
-        endpoints_epoch: from.i32()?,
-        instance: from.optional_text()?.map(InstanceId),
-        rack: from.optional_text()?,
-        rebalance_timeout_ms: u64::try_from(from.i32()?).ok(),
-        topology: from.optional_struct(|from| topology(from, &mut unsupported))?.map(Arc::new),
-        owned: owned(from)?,
-        process: from.optional_text()?,
-        endpoint: from
-            .optional_struct(|from| Ok(Endpoint { host: from.text()?, port: from.i16()?.cast_unsigned() }))?,
-        tags: from.optional_structs(pair)?.map(BTreeMap::from_iter),
+/// Omits the offsets and end offsets of tasks, which the assignor does not use.
+pub(super) fn convert(given: StreamsGroupHeartbeatRequest) -> Request {
+    let mut fault = None;
+    let heartbeat = StreamsHeartbeat {
+        member: member_id(&given.member_id),
+        epoch: Generation(given.member_epoch),
+        endpoints_epoch: given.endpoint_information_epoch,
+        instance: instance_id(given.instance_id.as_ref()),
+        rack: given.rack_id.as_ref().map(word),
+        rebalance_timeout_ms: u64::try_from(given.rebalance_timeout_ms).ok(),
+        topology: given.topology.as_ref().map(|given| Arc::new(topology(given, &mut fault))),
+        owned: owned(&given),
+        process: given.process_id.as_ref().map(word),
+        endpoint: given.user_endpoint.as_ref().map(|given| Endpoint { host: word(&given.host), port: given.port }),
+        tags: given.client_tags.as_deref().map(pairs),
+        shutdown: given.shutdown_application,
         ..StreamsHeartbeat::default()
     };
-    // The offsets and end offsets of tasks, which the assignor does not use.
-    for _ in 0..2 {
-        from.optional_structs(|from| Ok((from.text()?, from.i32()?, from.i64()?)))?;
-    }
-    heartbeat.shutdown = from.bool()?;
-    Ok(Request { group, heartbeat, refusal: unsupported.map(|reason| GroupError::InvalidRequest { reason }) })
+    let refusal = fault.map(|reason| GroupError::InvalidRequest { reason });
+    Request { group: group_id(&given.group_id), heartbeat, refusal }
 }
 
-fn topology(from: &mut Reader<'_>, unsupported: &mut Option<&'static str>) -> Read<Topology> {
-    if from.i32()? != 0 {
-        *unsupported = Some("Topology epochs other than 0 are not supported.");
+fn topology(given: &message::Topology, fault: &mut Option<&'static str>) -> Topology {
+    if given.epoch != 0 {
+        *fault = Some("Topology epochs other than 0 are not supported.");
     }
-    Ok(Topology(BTreeMap::from_iter(from.structs(|from| Ok((from.text()?, subtopology(from, unsupported)?)))?)))
+    Topology(given.subtopologies.iter().map(|part| (word(&part.subtopology_id), subtopology(part, fault))).collect())
 }
 
-fn subtopology(from: &mut Reader<'_>, unsupported: &mut Option<&'static str>) -> Read<Subtopology> {
-    let sources = from.list(short_name)?;
-    let patterns = from.list(short_name)?;
+fn subtopology(given: &message::Subtopology, fault: &mut Option<&'static str>) -> Subtopology {
+    let sources: Vec<_> = given.source_topics.iter().map(|name| word(&name.0)).collect();
+    let patterns: Vec<_> = given.source_topic_regex.iter().map(word).collect();
+    let repartition_names: Vec<_> = given.repartition_source_topics.iter().map(|topic| word(&topic.name.0)).collect();
     if !patterns.is_empty() {
-        *unsupported = Some("Patterns for source topics are not supported. Use group.protocol=classic.");
+        *fault = Some("Patterns for source topics are not supported. Use group.protocol=classic.");
     }
-    let changelogs = BTreeMap::from_iter(from.structs(internal_topic)?);
-    let repartition_sinks = BTreeSet::from_iter(from.list(Reader::text)?);
-    let repartition_sources = from.structs(internal_topic)?;
-    let repartition_names: Vec<_> = repartition_sources.iter().map(|(name, _)| name.clone()).collect();
-    let copartitioned = from.structs(|from| {
-        let mut joined = BTreeSet::new();
-        for names in [&sources, &patterns, &repartition_names] {
-            for index in from.list(Reader::i16)? {
-                let name = usize::try_from(index).ok().and_then(|index| names.get(index)).cloned();
-                joined.insert(name.ok_or_else(|| BodyError::Content(format!("topic index {index} is out of range")))?);
-            }
-        }
-        Ok(joined)
-    })?;
-    Ok(Subtopology {
+
+    let joined = |group: &message::CopartitionGroup| {
+        select(&sources, &group.source_topics)
+            .chain(select(&patterns, &group.source_topic_regex))
+            .chain(select(&repartition_names, &group.repartition_source_topics))
+            .collect::<Option<BTreeSet<_>>>()
+    };
+    let copartitioned: Option<BTreeSet<_>> = given.copartition_groups.iter().map(joined).collect();
+    if copartitioned.is_none() {
+        *fault = Some("A topic index of a copartition group is out of range.");
+    }
+
+    Subtopology {
         sources: BTreeSet::from_iter(sources),
-        repartition_sinks,
-        repartition_sources: BTreeMap::from_iter(repartition_sources),
-        changelogs,
-        copartitioned: BTreeSet::from_iter(copartitioned),
-    })
+        repartition_sinks: given.repartition_sink_topics.iter().map(|name| word(&name.0)).collect(),
+        repartition_sources: given.repartition_source_topics.iter().map(internal_topic).collect(),
+        changelogs: given.state_changelog_topics.iter().map(internal_topic).collect(),
+        copartitioned: copartitioned.unwrap_or_default(),
+    }
 }
 
-fn internal_topic(from: &mut Reader<'_>) -> Read<(Arc<str>, InternalTopic)> {
-    let name = short_name(from)?;
-    let partitions = from.i32()?;
-    let replication_factor = from.i16()?;
-    Ok((name, InternalTopic { partitions, replication_factor, configs: BTreeMap::from_iter(from.structs(pair)?) }))
+/// The name at each index, or `None` for an index that is out of range.
+fn select(names: &[Arc<str>], indexes: &[i16]) -> impl Iterator<Item = Option<Arc<str>>> {
+    indexes.iter().map(move |index| names.get(usize::try_from(*index).ok()?).cloned())
+}
+
+fn internal_topic(given: &message::TopicInfo) -> (Arc<str>, InternalTopic) {
+    let configs = pairs(&given.topic_configs);
+    let topic = InternalTopic { partitions: given.partitions, replication_factor: given.replication_factor, configs };
+    (word(&given.name.0), topic)
 }
 
 /// The active, standby and warm-up tasks. `None` unless all three lists are given.
-fn owned(from: &mut Reader<'_>) -> Read<Option<Tasks>> {
+fn owned(given: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
+    let lists = [
+        (given.active_tasks.as_ref()?, Role::Active),
+        (given.standby_tasks.as_ref()?, Role::Standby),
+        (given.warmup_tasks.as_ref()?, Role::Standby),
+    ];
     let mut tasks = Tasks::new();
-    let mut is_complete = true;
-    for role in [Role::Active, Role::Standby, Role::Standby] {
-        let list = from.optional_structs(|from| Ok((short_name(from)?, from.list(Reader::i32)?)))?;
-        is_complete &= list.is_some();
-        for (id, partitions) in list.unwrap_or_default() {
-            tasks.extend(partitions.into_iter().map(|partition| (Task { subtopology: id.clone(), partition }, role)));
+    for (list, role) in lists {
+        for ids in list {
+            let id = word(&ids.subtopology_id);
+            tasks.extend(ids.partitions.iter().map(|&partition| (Task { subtopology: id.clone(), partition }, role)));
         }
     }
-    Ok(is_complete.then_some(tasks))
+    Some(tasks)
 }
 
-/// Reads a name that is compared once for each partition or index that refers to it.
-fn short_name(from: &mut Reader<'_>) -> Read<Arc<str>> {
-    let name = from.text()?;
-    if name.len() > NAME_BYTES_MAX {
-        return Err(BodyError::Content(format!("a name has {} bytes; the maximum is {NAME_BYTES_MAX}", name.len())));
-    }
-    Ok(name)
+fn pairs(given: &[message::KeyValue]) -> BTreeMap<Arc<str>, Arc<str>> {
+    given.iter().map(|pair| (word(&pair.key), word(&pair.value))).collect()
 }
 
-fn pair(from: &mut Reader<'_>) -> Read<(Arc<str>, Arc<str>)> {
-    Ok((from.text()?, from.text()?))
-}
+pub(crate) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    const NAME: Kind = TextUpTo(NAME_BYTES_MAX);
+    const PAIRS: Kind = List(&Struct(&[always("key", LIMITED_TEXT), always("value", LIMITED_TEXT)]));
+    const TASKS: Kind = List(&Struct(&[always("subtopology_id", NAME), always("partitions", List(&Fixed(4)))]));
+    const TASK_OFFSETS: Kind = List(&Struct(&[
+        always("subtopology_id", LIMITED_TEXT),
+        always("partition", Fixed(4)),
+        always("offset", Fixed(8)),
+    ]));
+    const INTERNAL_TOPICS: Kind = List(&Struct(&[
+        always("name", NAME),
+        always("partitions", Fixed(4)),
+        always("replication_factor", Fixed(2)),
+        always("topic_configs", PAIRS),
+    ]));
+    const COPARTITION_GROUPS: Kind = List(&Struct(&[
+        always("source_topics", List(&Fixed(2))),
+        always("source_topic_regex", List(&Fixed(2))),
+        always("repartition_source_topics", List(&Fixed(2))),
+    ]));
+    const SUBTOPOLOGIES: Kind = List(&Struct(&[
+        always("subtopology_id", LIMITED_TEXT),
+        always("source_topics", List(&NAME)),
+        always("source_topic_regex", List(&NAME)),
+        always("state_changelog_topics", INTERNAL_TOPICS),
+        always("repartition_sink_topics", List(&LIMITED_TEXT)),
+        always("repartition_source_topics", INTERNAL_TOPICS),
+        always("copartition_groups", COPARTITION_GROUPS),
+    ]));
+    &[
+        always("group_id", LIMITED_TEXT),
+        always("member_id", LIMITED_TEXT),
+        always("member_epoch", Fixed(4)),
+        always("endpoint_information_epoch", Fixed(4)),
+        always("instance_id", LIMITED_TEXT),
+        always("rack_id", LIMITED_TEXT),
+        always("rebalance_timeout_ms", Fixed(4)),
+        always("topology", MaybeStruct(&[always("epoch", Fixed(4)), always("subtopologies", SUBTOPOLOGIES)])),
+        always("active_tasks", TASKS),
+        always("standby_tasks", TASKS),
+        always("warmup_tasks", TASKS),
+        always("process_id", LIMITED_TEXT),
+        always("user_endpoint", MaybeStruct(&[always("host", LIMITED_TEXT), always("port", Fixed(2))])),
+        always("client_tags", PAIRS),
+        always("task_offsets", TASK_OFFSETS),
+        always("task_end_offsets", TASK_OFFSETS),
+        always("shutdown_application", Fixed(1)),
+    ]
+};

@@ -1,0 +1,14 @@
+//! Shared by StreamsGroupHeartbeat and StreamsGroupDescribe: tasks as their responses list them.
+
+use std::collections::BTreeMap;
+
+use daybook_groups::streams::{Role, Tasks};
+
+/// The partitions of the tasks that have the role `wanted`, by the id of their subtopology.
+pub(super) fn by_subtopology(tasks: &Tasks, wanted: Role) -> BTreeMap<&str, Vec<i32>> {
+    let mut partitions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (task, _) in tasks.iter().filter(|(_, role)| **role == wanted) {
+        partitions.entry(&task.subtopology).or_default().push(task.partition);
+    }
+    partitions
+}
