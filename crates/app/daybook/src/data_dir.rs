@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use daybook_shard::PendingBytes;
 use daybook_types::ShardId;
+use daybook_types::codec::MOVE_OLD_DATA;
 use daybook_world::{durable_copies, read_durable, write_durably};
 use thiserror::Error;
 use uuid::Uuid;
 
 /// Version of everything below the data directory. Any other is refused.
-const FORMAT_VERSION: u32 = 3;
+const FORMAT_VERSION: u32 = 4;
 
 /// The shard that every data directory holds. All others are data shards.
 pub const SHARD: ShardId = ShardId(0);
@@ -75,11 +76,7 @@ pub enum DataDirError {
         path.display()
     )]
     NewerFormat { path: PathBuf, found: i64 },
-    #[error(
-        "{} has format version {found}, which only development builds before 0.1 support; read it with the build that \
-         wrote it, or use an empty data directory",
-        path.display()
-    )]
+    #[error("{} has format version {found}, which Daybook 0.2 or earlier has written; {MOVE_OLD_DATA}", path.display())]
     OlderFormat { path: PathBuf, found: i64 },
     #[error("{} belongs to node {found}, but the configuration has node.id = {configured}", path.display())]
     OtherNode { path: PathBuf, found: i64, configured: u32 },
@@ -131,6 +128,11 @@ impl DataDirLock {
         let is_new = !has_node_file(path).map_err(io_error("inspect", &node_file))?;
         if is_new && Self::has_unknown_files(path).map_err(io_error("list", path))? {
             return Err(DataDirError::Foreign { path: path.to_owned() });
+        }
+
+        // Locking writes to the directory, and one with another format must stay unchanged.
+        if !is_new {
+            read_node_file(path)?;
         }
         Ok(Self { path: path.to_owned(), file: Self::lock(path)? })
     }

@@ -70,6 +70,8 @@ pub enum BucketError {
     Missing { url: String },
     #[error("the object {url} is damaged: {cause}; see \"Damaged objects\" in docs/guides/object-storage.md")]
     Damaged { url: String, cause: String },
+    #[error("the object {url} is not supported: {cause}")]
+    Unsupported { url: String, cause: String },
 }
 
 impl Bucket {

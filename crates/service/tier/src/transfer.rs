@@ -22,7 +22,12 @@ pub(crate) fn get_sealed<T>(
 ) -> Result<T, BucketError> {
     let decoded =
         daybook_shard::snapshot::unseal(bucket.get(name, SEALED_BYTES_MAX)?).and_then(|mut from| read(&mut from));
-    decoded.map_err(|error| bucket.damaged(name, &error.to_string()))
+    decoded.map_err(|error| match error {
+        DecodeError::OlderFormat { .. } => {
+            BucketError::Unsupported { url: bucket.below(name).to_string(), cause: error.to_string() }
+        }
+        _ => bucket.damaged(name, &error.to_string()),
+    })
 }
 
 /// Calls `transfer` for each item on several threads, and returns the results in order. An error skips the remaining items.

@@ -6,7 +6,7 @@
 //!
 //! Files:
 //! - One server: `binary`, `launch`, `process`, `ready`, `output`, `ports` and `guard`. Several servers: `cluster`.
-//! - For the tests themselves: `http`, `wait`, `seed`, `s3`, and `fixture` for the oldest supported data.
+//! - For the tests themselves: `http`, `wait`, `seed`, `s3`, and `fixture` for the data of other versions.
 //! - `disk`: a simulated disk, which loses what was not fsynced.
 //! - `postgres`: a real PostgreSQL with a data directory and a port of its own, for tests.
 //! - `script`: runs scripts that list input events with their expected output.
@@ -31,7 +31,7 @@ mod wait;
 
 pub use binary::binary;
 pub use cluster::Cluster;
-pub use fixture::{FIXTURES, unpack_fixture};
+pub use fixture::{FIXTURE_TABLES, FIXTURE_VIEWS, FIXTURES, REFUSED_FIXTURES, unpack_fixture};
 pub use http::{HttpAnswer, http_get, http_post};
 pub use launch::Launch;
 pub use ports::reserved_port;

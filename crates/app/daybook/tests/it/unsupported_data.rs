@@ -1,4 +1,4 @@
-//! Data of development builds is refused, and its log and records stay unchanged.
+//! Data of earlier versions is refused, and its log and records stay unchanged.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -43,7 +43,7 @@ async fn assert_refused(directory: &Path, cause: &str) {
     let before = files(directory);
     let message = Daybook::open(directory).await.unwrap_err().to_string();
 
-    assert!(message.contains(cause) && message.contains("development builds"), "{message}");
+    assert!(message.contains(cause) && message.contains("move-old-data.md"), "{message}");
     assert!(files(directory) == before, "a file was changed");
 }
 

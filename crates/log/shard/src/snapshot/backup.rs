@@ -311,7 +311,7 @@ fn shard_dir(checkpoint: &Path, shard: ShardId) -> PathBuf {
 fn damaged(file: &OpenFile, error: DecodeError) -> SnapshotError {
     match error {
         DecodeError::Short | DecodeError::Malformed => SnapshotError::Damaged { file: file.path.clone() },
-        newer => newer.into(),
+        other_version => other_version.into(),
     }
 }
 

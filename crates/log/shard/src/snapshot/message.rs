@@ -7,7 +7,8 @@ use daybook_kv::{Op, Space};
 use daybook_types::codec::{Codec, DecodeError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
-const FORMAT_VERSION: u8 = 1;
+/// Also the version of backups and of the objects in a bucket. Any other is refused.
+const FORMAT_VERSION: u8 = 2;
 /// Size of a page of the index store, and of one read from a file.
 pub(crate) const CHUNK_BYTES: u64 = 1024 * 1024;
 /// The most that one request compares.
@@ -111,6 +112,8 @@ pub fn unseal(bytes: Bytes) -> Result<Reader, DecodeError> {
         return Err(DecodeError::Malformed);
     }
     let mut from = Reader::new(bytes.slice(..body.len()));
-    from.format_version(FORMAT_VERSION)?;
-    Ok(from)
+    match from.format_version(FORMAT_VERSION)? {
+        FORMAT_VERSION => Ok(from),
+        found => Err(DecodeError::OlderFormat { found }),
+    }
 }

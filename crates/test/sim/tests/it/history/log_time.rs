@@ -9,7 +9,7 @@ use daybook_sim::history::Journal;
 use daybook_types::{ShardId, TimestampMs};
 use daybook_world::Clock;
 
-use crate::history::upgrade::{open, start_with_clock, unpack};
+use crate::history::upgrade::{open, start_with_clock};
 
 #[tokio::test]
 async fn time_continues_from_the_checkpoint() {
@@ -22,8 +22,19 @@ async fn time_continues_from_the_checkpoint() {
 
 #[tokio::test]
 async fn time_continues_from_the_last_replayed_entry() {
-    let dir = unpack();
-    let times = run(&dir.path().join("crashed"), 1, 1).await;
+    let dir = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    let (storage, state) = open(dir.path());
+    let handle = ShardHandle::read_only(ShardId(0), state.derived(), Arc::clone(&storage.files));
+    let shard = start_with_clock(storage, state, FixedClock(5000)).await.unwrap();
+    handle.connected(shard.sender(), shard.status()).propose(AllocateProducerId).await.unwrap();
+
+    // A stop takes a checkpoint, so only a copy from before it must replay the entry.
+    let copied = std::process::Command::new("cp").arg("-R").arg(dir.path().join(".")).arg(copy.path()).status();
+    assert!(copied.unwrap().success());
+    shard.stop().await;
+
+    let times = run(copy.path(), 1, 1).await;
     let [.., replayed, new] = times[..] else { panic!("{times:?}") };
     assert!(replayed > TimestampMs(1));
     assert_eq!(new, replayed);

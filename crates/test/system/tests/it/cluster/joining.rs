@@ -3,16 +3,17 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use daybook_test_harness::{Cluster, FIXTURES, eventually, http_get, unpack_fixture};
+use daybook_test_harness::{Cluster, eventually, http_get};
 use rustix::process::Signal;
 
 use crate::cluster::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate};
 
 #[test]
-fn the_oldest_supported_directory_becomes_the_first_member() {
+fn a_node_that_was_killed_becomes_the_first_member() {
     let root = tempfile::tempdir().unwrap();
-    unpack_fixture(FIXTURES[0], root.path());
-    fs::rename(root.path().join("no-checkpoint"), root.path().join("member-1")).unwrap();
+    let single = launch(&root.path().join("member-1")).start().unwrap();
+    daybook(&["topic", "create", "orders", "--bootstrap", single.kafka()]).unwrap();
+    single.kill();
     let identity = fs::read_to_string(root.path().join("member-1/node.toml")).unwrap();
     let cluster_id = identity.split('"').nth(1).unwrap();
 

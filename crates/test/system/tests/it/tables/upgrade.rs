@@ -1,6 +1,10 @@
-//! The views of earlier programs keep their results and continue, although their input was trimmed.
+//! Stored views keep their results and continue, although their input was trimmed. The tests open the data of this
+//! program, and that of each supported release. The data of other versions is refused.
 //!
 //! `crates/test/harness/fixtures/README.md` describes the data.
+
+mod refused;
+mod write_fixture;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,37 +12,22 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use daybook_test_harness::{FIXTURES, Launch, binary, unpack_fixture};
+use tempfile::TempDir;
 
 use crate::tables::database::{Database, Line};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const VIEWS: usize = 16;
+const ADMIN: &str = "user=admin password=fixture-password";
 
 type Rows = Vec<Vec<Option<String>>>;
 
 #[tokio::test]
-async fn views_continue_after_a_crash() {
-    for program in FIXTURES {
-        let root = tempfile::tempdir().unwrap();
-        unpack_fixture(program, root.path());
+async fn views_continue_after_a_crash_after_a_clean_stop_and_from_a_backup() {
+    for root in with_releases(write_fixture::views().await) {
         check(&root.path().join("crashed")).await;
-    }
-}
-
-#[tokio::test]
-async fn views_continue_after_a_clean_stop() {
-    for program in FIXTURES {
-        let root = tempfile::tempdir().unwrap();
-        unpack_fixture(program, root.path());
         check(&root.path().join("recovered")).await;
-    }
-}
 
-#[tokio::test]
-async fn views_continue_from_a_backup() {
-    for program in FIXTURES {
-        let root = tempfile::tempdir().unwrap();
-        unpack_fixture(program, root.path());
         let restore = ["restore", "backup", "--data", "restored"];
         let output = Command::new(binary()).args(restore).current_dir(&root).output().unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -49,9 +38,7 @@ async fn views_continue_from_a_backup() {
 
 #[tokio::test]
 async fn a_data_shard_a_written_table_and_a_sink_continue_after_a_crash() {
-    for program in FIXTURES {
-        let root = tempfile::tempdir().unwrap();
-        unpack_fixture(program, root.path());
+    for root in with_releases(write_fixture::sharded().await) {
         let server = Launch::on(&root.path().join("sharded")).start().unwrap();
         let database = Database::connect(&server).await;
 
@@ -73,17 +60,31 @@ async fn a_data_shard_a_written_table_and_a_sink_continue_after_a_crash() {
     }
 }
 
-/// The first two starts read the old state, because the first ends in a crash. The third reads what this program stored.
-async fn check(data: &Path) {
-    let launch = Launch::on(data)
+/// The data that this program has written, and then that of each release.
+fn with_releases(current: TempDir) -> Vec<TempDir> {
+    let mut roots = vec![current];
+    for program in FIXTURES {
+        let root = tempfile::tempdir().unwrap();
+        unpack_fixture(program, root.path());
+        roots.push(root);
+    }
+    roots
+}
+
+fn launch_with_users(data: &Path) -> Launch {
+    Launch::on(data)
         .set("security.allow_anonymous", "true")
         .set("security.administrators", "ANONYMOUS")
         .set("sql.view_checkpoint_interval_ms", "86400000")
-        .set("node.run_sources", "false");
+        .set("node.run_sources", "false")
+}
 
+/// The first two starts read the state of the fixture, because the first ends in a crash. The third reads a new one.
+async fn check(data: &Path) {
+    let launch = launch_with_users(data);
     for round in 0..3 {
         let server = launch.start().unwrap();
-        let database = Database::connect_as(&server, "user=admin password=fixture-password").await;
+        let database = Database::connect_as(&server, ADMIN).await;
         let before = checked_results(&database).await;
         assert_eq!(before["total"], [[Some((100 + round).to_string())]]);
         assert_eq!(database.rows("SELECT * FROM clicks").await.unwrap().len(), 10 + round);
