@@ -7,7 +7,6 @@ end of `daybook cluster remove`. Any other wait would hide the faults that this 
 import collections
 import logging
 import math
-import re
 import signal
 import time
 
@@ -146,8 +145,6 @@ class OperatorCampaign(Campaign):
         cluster = self.cluster
         for action, machine in self.resize(self.options.members):
             action(machine)
-        # The old program can report that a member is ready before it has its replicas.
-        cluster.balanced()
         before = cluster.status()["rules"]
 
         for machine in cluster.members:
@@ -163,11 +160,7 @@ class OperatorCampaign(Campaign):
         print(f"upgraded the rules from version {before} to {after}")
 
     def await_can_stop(self, machine):
-        """The old program of an upgrade may not have the command. The guide then relies on the status, until one member is upgraded."""
-        if upgraded := [member for member in self.cluster.members if member.program == PROGRAM]:
-            self.command(upgraded, "can-stop", machine.node, "--wait")
-        else:
-            self.wait("a status that lets one member fail", lambda: re.search(r"; \d+ can fail", self.status_text()))
+        self.command(self.cluster.members, "can-stop", machine.node, "--wait")
 
     def await_all_ready(self, machine):
         self.await_ready(self.cluster.members)

@@ -5,7 +5,6 @@ use daybook_command::{
     AccessRefusal, Acl, AlterAcls, AlterMembers, CreateRole, DeleteRole, DeleteUser, Operation, Proposable,
     ProposeError, PutUser, ScramVerifier, SecretBytes, SetDecoyKey,
 };
-use daybook_types::RulesVersion;
 use thiserror::Error;
 
 use crate::access::{USER_NAME_BYTES_MAX, is_user_name, random};
@@ -122,9 +121,6 @@ impl Identity {
     async fn authorize_role_change(&self) -> Result<(), ChangeError> {
         self.access().confirmed_state().await?;
         self.authorize(Operation::Alter, Resource::CLUSTER)?;
-        if self.access().0.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
-            return Err(AccessRefusal::NeedsUpgrade.into());
-        }
         Ok(())
     }
 

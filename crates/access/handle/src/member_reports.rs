@@ -21,7 +21,7 @@ pub struct MemberReport {
     /// As in [`MemberStatus`].
     pub in_sync: bool,
     pub silent_for: Duration,
-    /// The last entry that it has applied. `None` until it has reported, and from a program of release 0.1.
+    /// The last entry that it has applied. `None` until it has reported.
     pub applied: Option<Lsn>,
     /// The time since the leader applied the first entry that this member has not reported as applied.
     pub lag_ms: Option<u64>,
@@ -38,7 +38,7 @@ pub struct MemberReport {
     pub sources: BTreeMap<String, String>,
     /// The progress of erasures.
     pub places: Vec<LocationReport>,
-    /// `None` until it has reported, and from a program of release 0.1.
+    /// `None` until it has reported.
     pub disk_free_bytes: Option<u64>,
     /// Its replicas of data shards.
     pub replicas: BTreeMap<ShardId, ReplicaReport>,

@@ -6,13 +6,12 @@
 
 use std::time::Duration;
 
-use daybook_command::DefinitionRefusal;
 use daybook_connector_api::source::Sources;
 use daybook_connector_statements::sink::SinkDefinition;
 use daybook_connector_statements::source::SourceDefinition;
 use daybook_handle::{Services, ShardHandle};
 use daybook_session::SqlError;
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::Lsn;
 use daybook_world::Backoff;
 
 use crate::connector_settings::source_kinds;
@@ -55,7 +54,6 @@ fn apply_once<F: Future<Output = Result<(), SqlError>>>(
     name: String,
     attempt: impl Fn(Lsn) -> F,
 ) -> impl Future<Output = ()> {
-    let existed = shard.definitions().get(&name).is_some();
     let since = shard.applied();
 
     async move {
@@ -64,18 +62,12 @@ fn apply_once<F: Future<Output = Result<(), SqlError>>>(
         loop {
             // A member that is behind has not seen the latest statements.
             if shard.catch_up().await.is_ok() {
-                // The earlier rules do not remember a drop.
-                let definitions = shard.definitions();
-                if definitions.may_have_changed(&name, since) || (existed && definitions.get(&name).is_none()) {
+                if shard.definitions().may_have_changed(&name, since) {
                     return;
                 }
 
-                let error = if shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
-                    DefinitionRefusal::NeedsUpgrade.to_string()
-                } else {
-                    let Err(error) = attempt(since).await else { return };
-                    error.to_string()
-                };
+                let Err(error) = attempt(since).await else { return };
+                let error = error.to_string();
                 if reported.as_ref() != Some(&error) && !shard.definitions().may_have_changed(&name, since) {
                     tracing::warn!(name, %error, "cannot apply a source or sink of the configuration file yet");
                     reported = Some(error);

@@ -2,25 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use daybook_command::HostPort;
 use daybook_kafka_api::{Advertised, Server};
 use daybook_settings::{Address, Settings};
-use daybook_types::RulesVersion;
 
 use crate::member::member_host;
 
-/// Binds the further listeners, and returns their advertised addresses by name. `rules` are those in force.
-pub(crate) async fn bind_extra(
-    server: &mut Server,
-    settings: &Settings,
-    rules: RulesVersion,
-) -> anyhow::Result<BTreeMap<String, HostPort>> {
-    ensure!(
-        settings.kafka.extra_listeners.is_empty() || rules >= RulesVersion::CLUSTER_OPERATIONS,
-        "older members cannot read kafka.extra_listeners; start without it, and set it after `daybook cluster upgrade`"
-    );
-
+/// Binds the further listeners, and returns their advertised addresses by name.
+pub(crate) async fn bind_extra(server: &mut Server, settings: &Settings) -> anyhow::Result<BTreeMap<String, HostPort>> {
     let mut addresses = BTreeMap::new();
     for extra in &settings.kafka.extra_listeners {
         let failed = || format!("can't listen on {} for {} in kafka.extra_listeners", extra.listen, extra.name);

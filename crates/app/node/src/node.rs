@@ -98,7 +98,7 @@ impl Node {
             daybook_kafka_api::Server::bind(address, options, shards.clone(), coordinators.clone(), access.clone())
         };
         let mut kafka = member.bind(Port::Kafka, bind_kafka).await?;
-        let extra_kafka = kafka_listeners::bind_extra(&mut kafka, settings, shards.of_metadata().rules()).await?;
+        let extra_kafka = kafka_listeners::bind_extra(&mut kafka, settings).await?;
         let http = bind_http(settings, &member).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let sinks = defined_sinks(settings)?;

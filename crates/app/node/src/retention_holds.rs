@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use daybook_command::Role;
 use daybook_handle::ShardHandle;
-use daybook_types::{RulesVersion, TopicId};
+use daybook_types::TopicId;
 use daybook_upkeep::{HeldRecords, Holds, Removal, VoterCopies};
 use daybook_view::{Copies, RetentionHolds, StoredOffsets};
 
@@ -38,9 +38,7 @@ impl VoterCopies for ClusterHolds {
 
 impl ClusterHolds {
     fn copies(&self) -> Copies {
-        // Members of release 0.1 store no tables, and report no offsets.
-        let members =
-            if self.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS { self.shard.members() } else { Vec::new() };
+        let members = self.shard.members();
         Copies {
             this_node: self.shard.node(),
             members: members.iter().map(|member| (member.id.node, member.role == Role::Voter)).collect(),

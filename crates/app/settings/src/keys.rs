@@ -166,7 +166,7 @@ settings! {
         compare_interval_ms: u64 = "600000" in 500 ..= 31536000000;
         /// Holds back an upgrade. The rules by which members apply the log have a version, which an upgrade raises. While this
         /// is set, the version is not raised above it. If empty, there is no limit.
-        rules_max: Option<u32> = "" in 5 ..= 4294967295;
+        rules_max: Option<u32> = "" in 7 ..= 4294967295;
         /// If a voter is unreachable for this many milliseconds, a learner (a member that has the log but no vote) takes over
         /// its vote. This needs a learner that has caught up.
         replace_after_ms: u64 = "1800000" in 1000 ..= 9223372036854775807;

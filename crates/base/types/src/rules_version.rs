@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::codec::Codec;
+use crate::codec::{Codec, MOVE_OLD_DATA};
 
 /// A version of the apply rules. Each version has a constant here that says what it changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
@@ -18,21 +18,15 @@ pub enum UnsupportedRules {
         "the data requires version {found} of the apply rules, but this program supports versions up to {supported}; upgrade Daybook"
     )]
     Newer { found: RulesVersion, supported: RulesVersion },
-    #[error(
-        "the data uses version {found} of the apply rules, which only development builds before 0.1 support; \
-         read it with the build that wrote it, or use an empty data directory"
-    )]
+    #[error("the data uses version {found} of the apply rules, which is from Daybook 0.2 or earlier; {MOVE_OLD_DATA}")]
     Older { found: RulesVersion },
 }
 
 impl RulesVersion {
-    /// The rules of release 0.1, with which every log starts. Lower versions were never released, and are refused.
-    pub const INITIAL: Self = Self(5);
-    /// Adds the commands and the state for operating a cluster. Members of release 0.1 cannot read them, so they are not
-    /// proposed or stored before this version is in force.
-    pub const CLUSTER_OPERATIONS: Self = Self(6);
+    /// The rules with which every log starts. Data with a lower version is refused.
+    pub const INITIAL: Self = Self(7);
     /// The newest rules that this program implements.
-    pub const LATEST: Self = Self::CLUSTER_OPERATIONS;
+    pub const LATEST: Self = Self::INITIAL;
 }
 
 impl fmt::Display for RulesVersion {

@@ -16,7 +16,7 @@ use daybook_connector_statements::source::{
 };
 use daybook_handle::{DefinitionKind, Definitions, ShardClient};
 use daybook_sql_catalog::{CatalogItem, CatalogReader, SqlCatalog};
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::Lsn;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -243,9 +243,7 @@ impl<'a> ColumnFollower<'a> {
         for (definition, next) in alterations {
             let name = definition.name.clone();
             command.expected.push((name.clone(), definition.altered));
-            if self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS {
-                command.changes.push(DefinitionChange::ExpectId { name: name.clone(), id: definition.id });
-            }
+            command.changes.push(DefinitionChange::ExpectId { name: name.clone(), id: definition.id });
 
             let text = definition.text_with(&next.text(&name), definition.scope());
             let alter = AlterDefinition { kind: DefinitionKind::Table, name, text, uses: vec![] };

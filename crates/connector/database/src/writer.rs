@@ -19,7 +19,7 @@ use daybook_handle::ShardHandle;
 use daybook_record::{BatchBuilder, Compression, PARTIAL_HEADER, partition_of_key};
 use daybook_table::{RecordEncoder, refuse_validating_topic};
 use daybook_text::sqlstate;
-use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TransactionalId};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TransactionalId};
 
 use crate::outbox_duplicates::StoredEvents;
 use crate::refused_topics::RefusedTopics;
@@ -101,11 +101,6 @@ impl StepWriter {
     /// The stored progress of the source.
     pub fn progress(&self) -> Bytes {
         self.progress.clone()
-    }
-
-    /// Whether a step may add to the stored progress, instead of replacing it. An earlier release would replace it.
-    pub fn may_append(&self) -> bool {
-        self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS
     }
 
     /// Proposes a step. Returns `None` if the step is already applied and did not advance the source. Steps are applied
@@ -247,13 +242,12 @@ impl StepWriter {
         }
     }
 
-    /// See [`can_stop_alone`](crate::can_stop_alone). An earlier release ignores the refused topics in the progress.
+    /// See [`can_stop_alone`](crate::can_stop_alone).
     fn can_omit(&self, topic: &str) -> bool {
         let source = &self.source;
         source.snapshot == SnapshotMode::Initial
             && topic != source.description_topic()
             && source.outbox.as_ref().is_none_or(|outbox| source.topic_of(&outbox.table) != topic)
-            && self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS
     }
 
     /// The topic of a record, if this source may write to it.

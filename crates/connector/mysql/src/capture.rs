@@ -50,8 +50,6 @@ pub(crate) struct Capture {
     connection: Connection,
     context: SourceContext,
     catalog: Catalog,
-    /// Whether the SQL tables could have collations when the catalog was read.
-    has_collations: bool,
     harmless: HarmlessChanges,
     /// The columns that the open transaction defines.
     altered: Option<(TableName, Vec<ColumnClause>)>,
@@ -135,7 +133,6 @@ impl Capture {
             comparison_inputs: ComparisonInputs::new(context),
             context: context.clone(),
             catalog: Catalog::default(),
-            has_collations: false,
             harmless: HarmlessChanges::default(),
             altered: None,
             cascades: CascadeState::default(),

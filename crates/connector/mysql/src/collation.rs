@@ -1,8 +1,6 @@
 //! Chooses how queries compare the text of a column (decision 197).
 
-use daybook_connector_api::source::SourceContext;
 use daybook_connector_statements::source::{DatabaseSource, TableName};
-use daybook_types::RulesVersion;
 use daybook_value::Collation;
 
 use crate::table_definitions::{Catalog, CatalogColumn};
@@ -43,25 +41,16 @@ impl ChosenCollation {
     }
 }
 
-/// Whether all members can read a definition with a collation.
-pub(crate) fn has_collations(context: &SourceContext) -> bool {
-    context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS
-}
-
 impl Catalog {
     /// The tables with a captured column that queries do not compare as the server does, each with a warning.
     pub fn collation_warnings<'a>(
         &'a self,
         source: &'a DatabaseSource,
-        has_collations: bool,
     ) -> impl Iterator<Item = (&'a TableName, String)> {
         self.tables.iter().filter(move |(name, _)| source.takes(name)).filter_map(move |(name, table)| {
-            let mut inexact = table.columns.iter().filter(|column| !column.is_compared_exactly(has_collations));
+            let mut inexact = table.columns.iter().filter(|column| !column.is_compared_exactly());
             let column = inexact.find(|column| table.is_published(source, &column.name))?;
-            let remedy = match has_collations {
-                true => format!("convert it to one of {}", Vec::from_iter(Collation::names()).join(", ")),
-                false => "run `daybook cluster upgrade`".to_owned(),
-            };
+            let remedy = format!("convert it to one of {}", Vec::from_iter(Collation::names()).join(", "));
             let collation = &column.collation;
             let column = &column.name;
             Some((name, format!("queries do not compare {name}.{column} by its collation {collation}: {remedy}")))
@@ -71,12 +60,12 @@ impl Catalog {
 
 impl CatalogColumn {
     /// Returns the type of the column in Daybook's SQL, including how its text is compared.
-    pub fn sql_type(&self, has_collations: bool) -> String {
+    pub fn sql_type(&self) -> String {
         let plain = self.column_type.sql();
         if matches!(self.column_type, ColumnType::Inet4 | ColumnType::Inet6) {
             return format!("{plain} COMPARED AS UNORDERED '{}'", self.declared);
         }
-        if plain != "TEXT" || !has_collations {
+        if plain != "TEXT" {
             return plain;
         }
 
@@ -99,9 +88,8 @@ impl CatalogColumn {
     }
 
     /// Whether queries compare its values as the server does.
-    pub fn is_compared_exactly(&self, has_collations: bool) -> bool {
-        let chosen = ChosenCollation::of(&self.collation);
-        chosen.is_exact && (has_collations || (chosen.collation.is_none() && self.labels().is_none()))
+    pub fn is_compared_exactly(&self) -> bool {
+        ChosenCollation::of(&self.collation).is_exact
     }
 
     /// Returns the labels of an enum or a set, from a declaration such as `enum('a','it''s')`.

@@ -43,7 +43,6 @@ use daybook_database::StepWriter;
 
 use crate::binlog::Binlog;
 use crate::capture::Capture;
-use crate::collation::has_collations;
 use crate::connection::Connection;
 use crate::foreign_keys::Cascades;
 pub use crate::kind::KIND;
@@ -70,14 +69,14 @@ impl Upstream for MySqlUpstream {
         warnings.extend(catalog.warnings());
         warnings.extend(catalog.unmasked_name_notices(&source).into_iter().filter(|_| is_new));
         let cascades = Cascades::new(&source, &catalog, |_| true);
-        let differences = cascades.warnings().chain(catalog.collation_warnings(&source, has_collations(context)));
+        let differences = cascades.warnings().chain(catalog.collation_warnings(&source));
         warnings.extend(differences.map(|(_, warning)| warning));
         Ok(warnings)
     }
 
     async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
         let writer = StepWriter::open(context).await?;
-        let (output, mut steps) = output::channel(writer.may_append());
+        let (output, mut steps) = output::channel();
 
         let capture = Capture::open(context, &writer.progress(), output).await?;
         steps.task.spawn(capture.run());
@@ -95,7 +94,7 @@ impl Upstream for MySqlUpstream {
             .tables
             .values()
             .filter(|table| source.takes(&table.name))
-            .map(|table| table.upstream(&source, has_collations(context)))
+            .map(|table| table.upstream(&source))
             .collect())
     }
 }

@@ -22,8 +22,7 @@ const STEP_BYTES: usize = 1024 * 1024;
 /// The minimum time between small steps, each of which costs a write to the disk.
 const GATHERING: Duration = Duration::from_millis(5);
 
-/// For `may_append`, see [`daybook_database::Writer::may_append`].
-pub(crate) fn channel(may_append: bool) -> (Output, Steps) {
+pub(crate) fn channel() -> (Output, Steps) {
     let (sender, receiver) = mpsc::channel(1);
     let (keeper, stored) = watch::channel(Mark::default());
     // The writer refuses each topic at most once until that is handled.
@@ -41,7 +40,6 @@ pub(crate) fn channel(may_append: bool) -> (Output, Steps) {
             topics,
             has_column_change,
             first_topics: Vec::new(),
-            may_append,
             finished: Vec::new(),
             source: None,
             refusals,
@@ -107,7 +105,6 @@ pub(crate) struct Output {
     pub has_column_change: bool,
     /// See [`Step::first_topics`].
     pub first_topics: Vec<String>,
-    may_append: bool,
     /// The comparisons that the next step finishes.
     pub finished: Vec<ComparedTable>,
     /// For the names of topics. `None` until the catalog is read.
@@ -140,7 +137,7 @@ impl Output {
         comparisons.append(&mut self.finished);
         // After a change of columns, the writer reads the progress of this step.
         let position = progress.captured.to_string();
-        let progress = progress.write(self.may_append && !self.has_column_change);
+        let progress = progress.write(!self.has_column_change);
         let first_topics = std::mem::take(&mut self.first_topics);
         let step = Step { records, events, may_repeat, progress, position, topics, ..Step::default() };
         self.send(Step { first_topics, comparisons, ..step }).await;

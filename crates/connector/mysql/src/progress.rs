@@ -81,12 +81,7 @@ impl Progress {
 
     /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
     pub fn write(&self, may_append: bool) -> Bytes {
-        if may_append || self.comparisons.is_empty() {
-            return self.tables.write_for_step(self, may_append);
-        }
-        // Release 0.1 takes a second copy for a first one, so it must start at the beginning.
-        let stored = self.clone().restarted();
-        stored.tables.write_for_step(&stored, false)
+        self.tables.write_for_step(self, may_append)
     }
 
     /// The rows of a second copy are lost in a restart, and so are the callers that wait for reports.

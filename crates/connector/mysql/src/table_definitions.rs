@@ -212,7 +212,7 @@ impl CatalogTable {
 
     /// Describes the captured columns, for the SQL table. The server has no ids for tables and columns, so their names
     /// identify them.
-    pub fn upstream(&self, source: &DatabaseSource, has_collations: bool) -> UpstreamTable {
+    pub fn upstream(&self, source: &DatabaseSource) -> UpstreamTable {
         let RowFormat { table, .. } = self.format(source);
         let taken = table.columns.into_iter().zip(&self.columns).filter(|(column, _)| column.is_taken);
         let columns = taken.map(|(column, listed)| SourceColumn {
@@ -220,7 +220,7 @@ impl CatalogTable {
             sql_type: if column.is_masked && column.shape == Shape::Text {
                 "TEXT".to_owned()
             } else {
-                listed.sql_type(has_collations)
+                listed.sql_type()
             },
             is_key: column.is_key,
             is_required: !listed.attributes.is_nullable && !column.is_masked,

@@ -225,21 +225,13 @@ impl Runner {
         check_owner_rights(environment.views.owner_verdict(self.definition))?;
 
         let (kind, mut specs) = environment.targets_of(&self.sink, &plans, &options)?;
-        let lacks_timeline = kind.is_some() && specs.iter().any(|spec| !spec.cluster.stores_timeline);
         let target = match kind {
             Some(kind) => connect(kind, specs).await?,
             None => SeparateTargets::of_one(Box::new(TopicTarget::connect(log, specs.remove(0), &plans[0]).await?)),
         };
 
         let connection = self.claim(target, &plans, options, fenced_by).await?;
-        let write = self.write(connection, plans);
-        tokio::select! {
-            ended = write => ended,
-            // Until the next claim, any cluster with a sink of this name could adopt the target.
-            () = environment.upgraded(), if lacks_timeline => {
-                Err(TargetError::unavailable("the cluster was upgraded, so the sink claims its target again").into())
-            }
-        }
+        self.write(connection, plans).await
     }
 
     /// Waits until the stored inputs can be read. This precedes the claim, because some targets keep each claim, such as

@@ -90,7 +90,7 @@ impl StoredTables {
         let Progress { tables: mut recent, basis, committed, .. } = from_json(&stored.progress)?;
         let Report { tables: settled, .. } = from_json(&stored.report)?;
 
-        // The changelog of a view stores only these values, and so did release 0.1.
+        // The changelog of a view stores only these values.
         if let Some(SinkPosition { version, lsn, .. }) = committed.filter(|_| basis.is_some() && recent.is_empty()) {
             recent.insert(ONLY_TABLE.to_owned(), TableProgress { basis, version, lsn, load: LoadState::Complete });
         }

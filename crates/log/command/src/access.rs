@@ -116,8 +116,6 @@ pub enum AccessRefusal {
     /// `owned` has the first definitions, and `more` is the number of the others.
     #[error("{name:?} owns {}; run REASSIGN OWNED or DROP OWNED first", listed(.owned, .more))]
     Owns { name: String, owned: Vec<(DefinitionKind, String)>, more: usize },
-    #[error("roles need a later version of the rules; finish the upgrade first, with `daybook cluster upgrade`")]
-    NeedsUpgrade,
 }
 
 fn listed(owned: &[(DefinitionKind, String)], more: &usize) -> String {

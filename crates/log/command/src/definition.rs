@@ -78,8 +78,7 @@ pub struct ChangeDefinitions {
     pub changes: Vec<DefinitionChange>,
 }
 
-/// One change to the SQL definitions. The variants after `Rename` need `RulesVersion::CLUSTER_OPERATIONS`, and do not
-/// change `altered` of any definition.
+/// One change to the SQL definitions. The variants after `Alter` do not change `altered` of any definition.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 #[codec(closed)]
 pub enum DefinitionChange {
@@ -89,10 +88,6 @@ pub enum DefinitionChange {
     Drop(DropDefinition),
     #[codec(tag = 33)]
     Alter(AlterDefinition),
-    /// The dependents stay with the former name. So after the last change, `name` must be unused or belong to another
-    /// definition.
-    #[codec(tag = 34)]
-    Rename { name: String, to: String },
     /// A rename that the dependents follow. So do policies, the members of a schema, and the progress of a connector.
     #[codec(tag = 35)]
     Move { name: String, to: String },
@@ -135,8 +130,6 @@ pub enum DefinitionRefusal {
     TooMany { max: usize },
     #[error("another session has changed \"{name}\"")]
     Changed { name: String },
-    #[error("this change needs a later version of the rules; finish the upgrade first, with `daybook cluster upgrade`")]
-    NeedsUpgrade,
     #[error("role \"{name}\" does not exist")]
     UnknownRole { name: String },
     #[error("\"{name}\" can have at most {max} {what}; remove some first")]
@@ -152,7 +145,6 @@ impl DefinitionChange {
             Self::Create(CreateDefinition { name, .. })
             | Self::Drop(DropDefinition { name, .. })
             | Self::Alter(AlterDefinition { name, .. })
-            | Self::Rename { name, .. }
             | Self::Move { name, .. }
             | Self::SetOwner { name, .. }
             | Self::Grant { name, .. }
@@ -161,20 +153,6 @@ impl DefinitionChange {
             | Self::SetSequence { name, .. }
             | Self::ExpectId { name, .. }
             | Self::ExpectUnchanged { name, .. } => name,
-        }
-    }
-
-    /// Whether members of release 0.1 cannot read it. Apply then refuses it before `RulesVersion::CLUSTER_OPERATIONS`,
-    /// but those members stop, so the proposer must check the rules first.
-    pub fn needs_upgrade(&self) -> bool {
-        match self {
-            Self::Create(CreateDefinition { kind, .. })
-            | Self::Drop(DropDefinition { kind, .. })
-            | Self::Alter(AlterDefinition { kind, .. }) => {
-                matches!(kind, DefinitionKind::Connection | DefinitionKind::Policy)
-            }
-            Self::Rename { .. } => false,
-            _ => true,
         }
     }
 
@@ -195,9 +173,7 @@ impl DefinitionChange {
             Self::Create(create) => return create.bytes(),
             Self::Alter(alter) => return alter.bytes(),
             Self::Drop(_) | Self::ExpectId { .. } | Self::ExpectUnchanged { .. } => 0,
-            Self::Rename { to: other, .. } | Self::Move { to: other, .. } | Self::SetSequence { column: other, .. } => {
-                other.len()
-            }
+            Self::Move { to: other, .. } | Self::SetSequence { column: other, .. } => other.len(),
             Self::SetOwner { owner, .. } => optional(owner),
             Self::Grant { grantee, privileges, .. } | Self::Revoke { grantee, privileges, .. } => {
                 grantee.name().map_or(0, str::len) + privileges.len()

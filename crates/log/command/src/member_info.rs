@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Writer};
+use daybook_types::codec::Codec;
 use daybook_types::{NodeId, RulesVersion};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -13,7 +13,7 @@ use crate::declare::EstimatedSize;
 pub const DEFAULT_REGION: &str = "first";
 
 /// What a member reports about itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct MemberInfo {
     pub node: NodeId,
     /// Identifies the member's data directory.
@@ -21,12 +21,11 @@ pub struct MemberInfo {
     /// `None` from the admission of the member until it first serves clients.
     pub listeners: Option<Listeners>,
     pub rack: Option<String>,
+    pub profile: MemberProfile,
     /// The version of the program, such as `0.1.0`.
     pub version: String,
     /// The newest apply rules that the program implements.
     pub rules_max: RulesVersion,
-    /// The default before `RulesVersion::CLUSTER_OPERATIONS`.
-    pub profile: MemberProfile,
 }
 
 /// The settings of a member that decide which work it gets. Its role also depends on the primary region.
@@ -41,17 +40,14 @@ pub struct MemberProfile {
 }
 
 /// The addresses at which clients reach a member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Listeners {
     pub kafka: HostPort,
     pub http: HostPort,
     pub sql: HostPort,
-    /// Further Kafka listeners, by name. Empty before `RulesVersion::CLUSTER_OPERATIONS`.
+    /// Further Kafka listeners, by name.
     pub extra_kafka: BTreeMap<String, HostPort>,
 }
-
-/// A tag, then the addresses: 0 for none, 1 for the three that every member has, 2 if further Kafka listeners follow them.
-struct TaggedListeners;
 
 /// An advertised address. Displays as `HOST:PORT`, with an IPv6 host in brackets.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
@@ -103,74 +99,10 @@ impl Default for MemberProfile {
     }
 }
 
-/// One byte has a bit for the rack and a bit for the profile. The default profile is omitted, as in release 0.1.
-impl Codec for MemberInfo {
-    fn write(&self, out: &mut Writer) {
-        out.put(&self.node);
-        out.put(&self.incarnation);
-        TaggedListeners::write(&self.listeners, out);
-
-        let has_profile = self.profile != MemberProfile::default();
-        out.u8(u8::from(self.rack.is_some()) | (u8::from(has_profile) << 1));
-        if let Some(rack) = &self.rack {
-            out.put(rack);
-        }
-        if has_profile {
-            out.put(&self.profile);
-        }
-
-        out.put(&self.version);
-        out.put(&self.rules_max);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let node = from.get()?;
-        let incarnation = from.get()?;
-        let listeners = TaggedListeners::read(from)?;
-
-        let tag = from.u8()?;
-        if tag > 0b11 {
-            return Err(DecodeError::UnknownTag { tag });
-        }
-        let rack = if tag & 0b01 == 0 { None } else { Some(from.get()?) };
-        let profile = if tag & 0b10 == 0 { MemberProfile::default() } else { from.get()? };
-
-        Ok(Self { node, incarnation, listeners, rack, version: from.get()?, rules_max: from.get()?, profile })
-    }
-}
-
 impl std::fmt::Display for HostPort {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { host, port } = self;
         if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
-    }
-}
-
-impl Layout<Option<Listeners>> for TaggedListeners {
-    fn write(listeners: &Option<Listeners>, out: &mut Writer) {
-        let Some(Listeners { kafka, http, sql, extra_kafka }) = listeners else { return out.u8(0) };
-        out.u8(if extra_kafka.is_empty() { 1 } else { 2 });
-        out.put(kafka);
-        out.put(http);
-        out.put(sql);
-        if !extra_kafka.is_empty() {
-            out.put(extra_kafka);
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Option<Listeners>, DecodeError> {
-        let has_extra = match from.u8()? {
-            0 => return Ok(None),
-            1 => false,
-            2 => true,
-            tag => return Err(DecodeError::UnknownTag { tag }),
-        };
-        Ok(Some(Listeners {
-            kafka: from.get()?,
-            http: from.get()?,
-            sql: from.get()?,
-            extra_kafka: if has_extra { from.get()? } else { BTreeMap::new() },
-        }))
     }
 }
 

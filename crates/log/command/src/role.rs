@@ -1,4 +1,4 @@
-//! Roles, and the privileges that definitions grant (decision 168). They need `RulesVersion::CLUSTER_OPERATIONS`.
+//! Roles, and the privileges that definitions grant (decision 168).
 
 use std::fmt;
 

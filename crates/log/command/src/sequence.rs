@@ -1,4 +1,4 @@
-//! The counters of identity columns (decision 168). They need `RulesVersion::CLUSTER_OPERATIONS`.
+//! The counters of identity columns (decision 168).
 
 use daybook_types::codec::Codec;
 use serde::{Deserialize, Serialize};

@@ -50,8 +50,7 @@ pub enum SinkChange {
     /// Removes one parked row, or all. The answer is their number.
     #[codec(tag = 7)]
     Skip { id: Option<u64> },
-    /// Makes the views of the sink end a step at this entry, on every member (decision 205). The answer is its LSN. Needs
-    /// `RulesVersion::CLUSTER_OPERATIONS`.
+    /// Makes the views of the sink end a step at this entry, on every member (decision 205). The answer is its LSN.
     #[codec(tag = 8)]
     Mark { epoch: u32 },
 }

@@ -36,7 +36,7 @@ pub struct CommitWrites {
     pub reads: Vec<(TopicId, Lsn)>,
     pub derivations: Vec<NoteDerivation>,
     /// The topics in which all records of the transaction are before `checked_to`. A producer's later record replaces them
-    /// anyway, so their conditions concern only SQL transactions (decision 183). Needs `RulesVersion::CLUSTER_OPERATIONS`.
+    /// anyway, so their conditions concern only SQL transactions (decision 183).
     #[codec(with = ToEnd)]
     pub staged_topics: Vec<TopicId>,
 }

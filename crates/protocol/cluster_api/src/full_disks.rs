@@ -86,13 +86,12 @@ fn mark_dispensable(reports: &mut [Report], voters: &[NodeId], data_shards: &[&[
         // A data shard learns of deletions through its leader's copy of shard 0, so one of its voters must stay in sync.
         let is_last_link =
             report.in_sync && data_shards.iter().any(|shard| shard.contains(&node) && others(shard) == 0);
-        report.is_dispensable = report.can_fall_behind && !is_in_majority && !is_last_link;
+        report.is_dispensable = !is_in_majority && !is_last_link;
     }
 }
 
-/// The last report of an earlier program counts only while that member is running.
 fn stops_records(report: &Report) -> bool {
-    report.is_disk_full && !report.is_dispensable && (report.can_fall_behind || report.in_sync)
+    report.is_disk_full && !report.is_dispensable
 }
 
 #[cfg(test)]

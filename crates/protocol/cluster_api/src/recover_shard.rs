@@ -15,7 +15,7 @@ use daybook_membership::ChangeError::{self, Refused, Retry};
 use daybook_membership::Refusal;
 use daybook_shard::{Replay, Storage};
 use daybook_state::apply::{RecoveryPlan, ShardState};
-use daybook_types::{BatchNumber, NodeId, Offset, RulesVersion, ShardId, Term};
+use daybook_types::{BatchNumber, NodeId, Offset, ShardId, Term};
 use daybook_wal::Witness;
 use daybook_world::RealDisk;
 use futures::future::join_all;
@@ -80,11 +80,6 @@ impl Local {
 
     async fn require_recoverable(&self, shard: ShardId, info: &ShardInfo) -> Result<(), ChangeError> {
         let main = &self.main.shard;
-        if main.rules() < RulesVersion::CLUSTER_OPERATIONS {
-            return Err(refused(
-                "the apply rules in force cannot recover a shard; run `daybook cluster upgrade` first".to_owned(),
-            ));
-        }
         if !info.is_formed {
             return Err(refused(format!("data shard {shard} has no data yet, and is founded again without a command")));
         }

@@ -162,7 +162,6 @@ impl LocalShard {
         Report {
             node: self.member.id.node.0,
             is_disk_full: status.is_disk_full,
-            can_fall_behind: true,
             applied_lsn: Some(self.shard.applied().0),
             compacted: if is_final { self.compacted() } else { Vec::new() },
             ..of_node()

@@ -31,7 +31,6 @@ pub struct ClusterStatus {
     pub node: u32,
     pub leader: Option<u32>,
     /// The region whose members vote.
-    #[serde(default)]
     pub primary_region: String,
     pub term: u64,
     /// The version of the apply rules that is in force.
@@ -44,21 +43,16 @@ pub struct ClusterStatus {
     /// Ordered by node id.
     pub members: Vec<MemberRow>,
     /// The data shards, ordered by id.
-    #[serde(default)]
     pub shards: Vec<ShardRow>,
     /// The members whose replicas are moving away before their removal.
-    #[serde(default)]
     pub draining: Vec<u32>,
     /// The moves and removals that are running, and the last 100 that have ended, ordered by id.
-    #[serde(default)]
     pub jobs: Vec<JobRow>,
     /// The shards that a switchover still has to move to the primary region, including shard 0.
-    #[serde(default)]
     pub switching_shards: Vec<u32>,
     /// What has the option `members`, as far as the client may see it. `None` if the SQL process does not answer.
     pub placements: Option<Vec<PlacementRow>>,
     /// Why data is not divided evenly among the members, and what to do about it.
-    #[serde(default)]
     pub hints: Vec<String>,
 }
 
@@ -72,7 +66,6 @@ pub struct MemberRow {
     /// What it needs before its `/readyz` succeeds, although it has no problem: its vote, a replica or a view.
     pub waiting_for: Option<String>,
     /// Empty if the cluster can do without this member at the moment.
-    #[serde(default)]
     pub stop_risks: Vec<StopRisk>,
     /// The last applied entry.
     pub lsn: Option<u64>,
@@ -85,9 +78,7 @@ pub struct MemberRow {
     /// The newest apply rules that its program supports.
     pub rules_max: Option<u32>,
     pub rack: Option<String>,
-    #[serde(default)]
     pub region: String,
-    #[serde(default)]
     pub labels: Vec<String>,
     /// Advertised addresses, as `HOST:PORT`.
     pub cluster: String,

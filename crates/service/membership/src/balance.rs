@@ -7,7 +7,7 @@ use std::time::Duration;
 use daybook_catalog::DATA_SHARDS_MAX;
 use daybook_command::{AbandonShard, LostOffsets, MemberStatus, PlanShard, Role, ShardRefusal};
 use daybook_handle::{MemberReport, Service, ShardHandle, ShardInfo, StopSignal};
-use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId, TimestampMs};
+use daybook_types::{NodeId, NodeRole, ShardId, TimestampMs};
 use tokio::time::{Instant, sleep};
 
 use crate::change::ChangeError::{self, Refused, Retry};
@@ -57,7 +57,6 @@ pub async fn abandon_shard(main: &ShardHandle, shard: ShardId) -> Result<LostOff
     let mut layout = observe(main, Duration::MAX);
     let at = layout.shards.iter().position(|known| known.id == shard).ok_or(Refused(Refusal::NotShard { shard }))?;
     layout.shards.remove(at);
-    crate::replicas::require_earlier_records_stay(main, shard)?;
 
     let successor = match unused_ids(main).next().and_then(|id| layout.create(id)) {
         Some(plan) => propose(main, vec![plan.clone()]).await.map(|()| plan.shard)?,
@@ -128,8 +127,8 @@ fn observe(main: &ShardHandle, replace_after: Duration) -> Layout {
     let infos = main.member_infos();
     let reports = main.member_reports();
     let paused: Vec<_> = map.jobs.paused_moves(TimestampMs(main.clock().now_ms())).collect();
-    // A single node has no reports, and those of release 0.1 have no sizes. Everything then counts as fitting.
-    let awaits_sizes = !reports.is_empty() && main.rules() >= RulesVersion::CLUSTER_OPERATIONS;
+    // A single node has no reports. Everything then counts as fitting.
+    let awaits_sizes = !reports.is_empty();
 
     let host = |member: &MemberStatus| {
         let node = member.id.node;

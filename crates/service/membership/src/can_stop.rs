@@ -30,7 +30,7 @@ pub struct Safety {
 pub enum ReplicaAnswer {
     /// The member does not answer, or has no data of the shard. The text is a few words for the operator.
     Absent(String),
-    /// `applied` is `None` if the replica is not open, or if its program does not report that.
+    /// `applied` is `None` if the replica is not open.
     Running { applied: Option<Lsn>, problem: Option<String> },
 }
 

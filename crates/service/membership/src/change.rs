@@ -98,8 +98,6 @@ pub enum Refusal {
     NoRoom { node: NodeId, shard: ShardId, reasons: String },
     #[error("job {job} is not running; `daybook cluster jobs` lists the jobs")]
     NotRunning { job: u64 },
-    #[error("moves and removals are not recorded as jobs yet; run `daybook cluster upgrade` first")]
-    NoJobs,
     #[error("region {region} has no standbys; `daybook cluster status` lists the members with their regions")]
     NoStandbys { region: String },
     #[error(
@@ -115,17 +113,12 @@ pub enum Refusal {
     #[error("shards are being created or moved; repeat when `daybook cluster status` shows that this has ended")]
     Moving,
     #[error(
-        "node.role, node.region, node.labels and cluster.leader_rack need newer apply rules; start without them, and \
-         run `daybook cluster upgrade` first"
-    )]
-    NoRoles,
-    #[error(
         "no member is in the default region; set node.region to the region of this node (the cluster has: {regions})"
     )]
     NoRegion { regions: String },
     #[error("node {node} would hand over again, because it is not in cluster.leader_rack; choose a voter in that rack")]
     OtherRack { node: NodeId },
-    #[error("the registration of the member is malformed")]
+    #[error("the registration of the member is malformed; if it runs Daybook 0.2 or earlier, install this version")]
     Malformed,
     #[error("the leader does not support this operation; upgrade it")]
     Unsupported,

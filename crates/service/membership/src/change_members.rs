@@ -232,9 +232,6 @@ impl Leader {
     async fn put(&self, mut info: MemberInfo) -> Result<(), ChangeError> {
         let infos = self.shard.member_infos();
         let known = infos.get(info.node);
-        if info.profile != MemberProfile::default() && self.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
-            return Err(Refused(Refusal::NoRoles));
-        }
         infos.check(&info).map_err(|refusal| Refused(Refusal::Reported(refusal.to_string())))?;
 
         // A member that is starting has not opened its listeners yet.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use daybook_command::{ExtendJob, StopJob};
 use daybook_handle::{JobKind, JobState, ShardHandle, ShardMap};
-use daybook_types::{NodeId, RulesVersion, ShardId};
+use daybook_types::{NodeId, ShardId};
 
 use crate::balance::shard_bytes;
 use crate::change::ChangeError::{self, Refused};
@@ -93,9 +93,6 @@ pub(crate) async fn supervise(main: &ShardHandle, timeout: Duration, led_for: Du
 
 /// Stops a job for an operator. It can be repeated.
 pub(crate) async fn cancel(main: &ShardHandle, job: u64) -> Result<(), ChangeError> {
-    if main.rules() < RulesVersion::CLUSTER_OPERATIONS {
-        return Err(Refused(Refusal::NoJobs));
-    }
     if main.propose(StopJob { job, is_overdue: false }).await? {
         tracing::info!(job, "canceled a job");
         return Ok(());

@@ -12,10 +12,10 @@ use std::time::Duration;
 use daybook_command::{Member, MemberId, MemberStatus, PlanShard, ReportShard, Role, ShardStatus};
 use daybook_handle::{Service, ShardHandle, ShardInfo, StopSignal};
 use daybook_shard::ShardControl;
-use daybook_types::{NodeId, NodeRole, RulesVersion, ShardId};
+use daybook_types::{NodeId, NodeRole, ShardId};
 use tokio::time::{Instant, sleep};
 
-use crate::change::{ChangeError, Refusal};
+use crate::change::ChangeError;
 use crate::choose_voters::voters;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -130,24 +130,6 @@ pub async fn avoid_leading_without_main(main: ShardHandle, control: ShardControl
         let is_unfit = contact_at.is_none_or(|at| at.elapsed() >= WITHOUT_MAIN_MAX);
         control.set_unfit_to_lead("this member has no contact with the leader of shard 0", is_unfit);
         sleep(CONTACT_CHECK_INTERVAL).await;
-    }
-}
-
-/// Refuses to abandon a shard while the old rules would also delete the records from before a topic was spread.
-pub(crate) fn require_earlier_records_stay(main: &ShardHandle, shard: ShardId) -> Result<(), ChangeError> {
-    let has_earlier_records = |id| {
-        let placement = main.placement(id).filter(|placement| placement.shard == shard);
-        placement.zip(main.partition(id)).is_some_and(|(placement, ends)| ends.start_offset < placement.from)
-    };
-    let catalog = main.catalog();
-    let topic = catalog.topics().find(|topic| topic.partition_ids().any(has_earlier_records));
-
-    match topic.filter(|_| main.rules() < RulesVersion::CLUSTER_OPERATIONS) {
-        Some(topic) => Err(ChangeError::Refused(Refusal::Reported(format!(
-            "topic {} would also lose its records from before it was spread; run `daybook cluster upgrade` first",
-            topic.name
-        )))),
-        None => Ok(()),
     }
 }
 

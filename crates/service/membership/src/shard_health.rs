@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role, SetDownShards};
 use daybook_handle::{MemberReport, ShardHandle, ShardInfo, ShardMap};
-use daybook_types::{NodeId, RulesVersion, ShardId};
+use daybook_types::{NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -22,8 +22,7 @@ pub(crate) async fn record_health(main: ShardHandle) {
 
     while watch.wait_for(|map| !map.shards.is_empty()).await.is_ok() {
         let map = watch.borrow().clone();
-        if main.rules() >= RulesVersion::CLUSTER_OPERATIONS
-            && let Some(down) = down_shards(&map, &main.members(), &main.member_reports(), &mut leaderless_since)
+        if let Some(down) = down_shards(&map, &main.members(), &main.member_reports(), &mut leaderless_since)
             && down != map.down
         {
             let ids: Vec<_> = down.iter().map(|shard| shard.0).collect();

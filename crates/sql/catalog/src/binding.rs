@@ -37,10 +37,8 @@ pub struct Binding {
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
     pub topics: InputTopics,
-    /// Whether it reads the stored rows of tables with keys. Otherwise it reads their topics, as in release 0.1.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Whether it reads the stored rows of tables with keys. False only after [`Self::read_topics_of_tables`].
     pub reads_stored_tables: bool,
-    /// Release 0.1 cannot read a binding with an expression here.
     pub indexes: BTreeMap<String, Vec<IndexPart>>,
     /// The state that the view had before it was last replaced.
     pub replaces: Option<String>,
@@ -104,6 +102,15 @@ impl Binding {
             topics,
             indexes: table.index_parts(),
             ..Self::default()
+        }
+    }
+
+    /// Makes the view read the topics of its tables with keys, and keep its own copy of their rows. A replacement needs
+    /// this if its transaction also changes one of these tables.
+    pub fn read_topics_of_tables(&mut self) {
+        self.reads_stored_tables = false;
+        for topic in std::mem::take(&mut self.topics.of_tables) {
+            self.topics.named.entry(topic).or_default();
         }
     }
 

@@ -50,7 +50,6 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
         DefinitionRefusal::TooMany { .. } | DefinitionRefusal::TooLarge { .. } => {
             SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
         }
-        DefinitionRefusal::NeedsUpgrade => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message),
         DefinitionRefusal::UnknownRole { .. } => SqlError::new(sqlstate::UNDEFINED_OBJECT, message),
         DefinitionRefusal::Invalid { .. } => SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message),
     }
@@ -81,9 +80,7 @@ pub(crate) fn change_error(error: &ChangeError) -> SqlError {
             AccessRefusal::UnknownUser { .. } | AccessRefusal::UnknownRole { .. } => sqlstate::UNDEFINED_OBJECT,
             AccessRefusal::UserExists { .. } | AccessRefusal::RoleExists { .. } => sqlstate::DUPLICATE_OBJECT,
             AccessRefusal::Owns { .. } => sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-            AccessRefusal::NeedsUpgrade | AccessRefusal::LastAdministrator { .. } => {
-                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE
-            }
+            AccessRefusal::LastAdministrator { .. } => sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
             _ => sqlstate::INVALID_GRANT_OPERATION,
         },
     };

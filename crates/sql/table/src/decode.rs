@@ -98,7 +98,7 @@ impl Decoder {
         Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
     }
 
-    /// Identifies each row by the bytes of its record's key, as the stored state of a view from release 0.1 does.
+    /// Identifies each row by the bytes of its record's key, for a view that keeps its own copy of a table.
     #[must_use]
     pub fn with_key_bytes(mut self) -> Self {
         if let Kind::Table(table) = &mut self.0 {

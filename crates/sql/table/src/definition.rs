@@ -184,15 +184,6 @@ impl TableDefinition {
         (*field == column.name || may_differ).then_some(field)
     }
 
-    /// Whether a member with the initial rules cannot read or enforce the definition.
-    pub fn needs_upgrade(&self) -> bool {
-        !self.checks.is_empty()
-            || self.has_removals()
-            || !self.dropped_fields.is_empty()
-            || self.columns.iter().any(|column| column.identity.is_some())
-            || self.own_topic.as_ref().is_some_and(|topic| topic.configs.contains_key("daybook.constraint.validation"))
-    }
-
     /// Whether `later`, a later version of the table, can refuse a row that this version accepts.
     pub fn is_less_strict_than(&self, later: &Self) -> bool {
         let is_known = |new: &Check| self.checks.iter().any(|old| old.expression == new.expression);

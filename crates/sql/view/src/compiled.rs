@@ -127,7 +127,7 @@ impl Compiled {
             views.extend(ViewInput::of(name, result, &plan).map_err(to_sql_error)?);
         }
 
-        let watermarks = follow_watermarks(&plan, &inputs, &mut views, reads_stored_tables)?;
+        let watermarks = follow_watermarks(&plan, &inputs, &mut views)?;
         // Without a watermark, no result depends on the finality, so the query need not be planned again.
         let finality = match all_inputs.iter().any(|input| input.watermark().is_some()) {
             true => context.finality(select)?,
@@ -281,20 +281,18 @@ impl Compiled {
 
 /// Marks the views on whose final rows the operators of `plan` rely, and returns all watermarks that they use.
 ///
-/// A view that reads no event time gains little from that, and keeps its state when an input is replaced. A view of release
-/// 0.1, which does not read stored tables, has state that was built without it.
+/// A view that reads no event time gains little from that, and keeps its state when an input is replaced.
 fn follow_watermarks(
     plan: &LogicalPlan,
     inputs: &[Arc<Relation>],
     views: &mut [ViewInput],
-    reads_stored_tables: bool,
 ) -> Result<BTreeSet<WatermarkKey>, SqlError> {
     let mut keys = awaited_watermarks(plan).map_err(to_sql_error)?;
     let emits_final_rows = !keys.is_empty();
     keys.extend(inputs.iter().filter(|input| !input.is_keyed()).filter_map(|input| Some(input.watermark()?.1)));
 
     for view in views.iter_mut().filter(|view| view.relation.is_none()) {
-        view.is_relied_on = emits_final_rows || reads_stored_tables && view.reads_event_time();
+        view.is_relied_on = emits_final_rows || view.reads_event_time();
         if view.is_relied_on {
             keys.extend(view.finality.watermarks().flat_map(|(_, watermark)| watermark.keys().cloned()));
         }

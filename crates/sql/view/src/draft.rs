@@ -123,9 +123,6 @@ impl Draft {
 
     /// Adds a change that gives no name a new meaning: an owner, a grant, a property, a sequence or a condition.
     pub fn annotate(&mut self, change: DefinitionChange) -> Result<(), DraftError> {
-        if change.needs_upgrade() && !self.views.stores_attributes() {
-            return Err(DefinitionRefusal::NeedsUpgrade.into());
-        }
         self.apply(change).map(drop)
     }
 

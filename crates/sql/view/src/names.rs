@@ -63,7 +63,7 @@ impl DefinedNames {
     pub fn current(planner: Planner) -> Self {
         Self {
             definitions: Arc::clone(&planner.definitions),
-            reads_stored_tables: planner.reads_stored_tables,
+            reads_stored_tables: true,
             is_maintained: true,
             planner,
             bound: BTreeMap::new(),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use daybook_handle::{MissedOffsets, Presence, ViewReport};
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
-use daybook_types::{NodeId, NodeRole, RulesVersion};
+use daybook_types::{NodeId, NodeRole};
 
 use crate::blocking_wait::park_on;
 use crate::change_history::new_history;
@@ -134,10 +134,6 @@ impl RunContext {
     /// A serving member or a standby is included only while it can be copied, so that no table or view waits for it.
     pub fn others(&self) -> Vec<(NodeId, Option<ViewReport>)> {
         if self.options.other_members.is_none() || !self.shard.is_replicated() {
-            return Vec::new();
-        }
-        // Members of release 0.1 do not store tables, and so never report them.
-        if self.shared.is_table && self.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
             return Vec::new();
         }
 

@@ -15,8 +15,6 @@ use crate::names::DefinedNames;
 #[derive(Clone, Debug)]
 pub(crate) struct Planner {
     pub definitions: Arc<SqlCatalog>,
-    /// For new views: see [`Binding::reads_stored_tables`].
-    pub reads_stored_tables: bool,
     /// By the name of the state. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
     /// By the name of the view.
@@ -25,7 +23,7 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub fn new(definitions: Arc<SqlCatalog>, running: BTreeMap<String, Arc<Shape>>) -> Self {
-        Self { definitions, reads_stored_tables: false, running: Arc::new(running), planned: Arc::default() }
+        Self { definitions, running: Arc::new(running), planned: Arc::default() }
     }
 
     /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
@@ -54,7 +52,7 @@ impl Planner {
             time_zone: Some(time_zone.to_owned()).filter(|zone| zone != "UTC"),
             inputs: names.bound_inputs(),
             topics: compiled.topics(),
-            reads_stored_tables: self.reads_stored_tables,
+            reads_stored_tables: true,
             ..Binding::default()
         };
         // The running view will see a captured table without the labels of its enums.

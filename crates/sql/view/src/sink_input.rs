@@ -56,8 +56,7 @@ impl Views {
         let stored = view_of(sink, &planner.definitions).and_then(|name| planner.definitions.get(&name));
         // Appends need their own view, also if they name a materialized view.
         let stored = stored.filter(|stored| !sink.requires_appends() || stored.name == sink.view_name());
-        // A leader of release 0.1 needs a view for a table too.
-        let mut plan = match stored.filter(|stored| !stored.is_stored_table() || planner.reads_stored_tables) {
+        let mut plan = match stored {
             Some(stored) => self.plan_stored_rows(sink, stored, &planner)?,
             None => self.plan_sink_query(sink, select, &planner)?,
         };

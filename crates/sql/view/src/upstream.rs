@@ -71,11 +71,9 @@ struct Cursor {
 impl Upstreams {
     /// `histories` are those of the last checkpoint.
     pub fn open(context: &RunContext, tables: &Tables, histories: Option<Bytes>) -> Result<Self, RunError> {
-        // Release 0.1 can have advanced such a view, and would have left these values unchanged.
-        let is_portable = !context.compiled.reads_stored_tables;
-        let mut histories = histories.filter(|_| !is_portable).unwrap_or_default();
+        let mut histories = histories.unwrap_or_default();
 
-        let keeps_rows = is_portable || !context.compiled.inputs.is_empty();
+        let keeps_rows = !context.compiled.inputs.is_empty();
         let open = |(number, input): (usize, &ViewInput)| {
             let table = keeps_rows.then(|| tables.table(&format!("consumed {number}"))).transpose();
             let [history, lsn, pieces] = [(); 3].map(|()| histories.try_get_u64().unwrap_or(0));

@@ -28,7 +28,7 @@ use daybook_account::Account;
 use daybook_command::DefinitionId;
 use daybook_handle::{Erasures, ShardClient};
 use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog};
-use daybook_types::{Lsn, NodeId, RulesVersion, SendSync};
+use daybook_types::{Lsn, NodeId, SendSync};
 use parking_lot::Mutex;
 
 pub use self::check::Checked;
@@ -144,12 +144,6 @@ impl Views {
     /// Whether the owner of a definition may still run it. See [`OwnerCheck::verdict`].
     pub fn owner_verdict(&self, definition: DefinitionId) -> OwnerVerdict {
         self.inner.owner_check.verdict(definition, &self.inner.shard)
-    }
-
-    /// Whether a stored definition can have attributes, such as a scope. Members of release 0.1 would ignore them, so
-    /// until those are upgraded, a statement is stored as it is shown, and nothing can be renamed.
-    pub fn stores_attributes(&self) -> bool {
-        self.inner.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS
     }
 
     /// The view that has the state of a definition which is not in the log yet. `None` if that state is new.

@@ -5,7 +5,6 @@
 
 use daybook_command::{DefinitionChange, Grantee, Operation, Privilege};
 use daybook_handle::Definition;
-use daybook_types::RulesVersion;
 
 use super::{Identity, Proof, Rights};
 use crate::Resource;
@@ -47,12 +46,12 @@ impl Identity {
     }
 
     /// The change that gives a new definition to the current user. It belongs in the command that creates `name`. `None`
-    /// if the server is the owner: for the node itself, on an open node, and before the rules have owners.
+    /// if the server is the owner: for the node itself, and on an open node.
     pub fn ownership_of(&self, name: &str) -> Option<DefinitionChange> {
         let state = self.access().state();
         let is_acting = self.0.role.is_some();
         let is_server = !is_acting && self.is_unrestricted_in(&state);
-        if is_server || self.access().0.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+        if is_server {
             return None;
         }
 

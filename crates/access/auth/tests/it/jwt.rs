@@ -6,9 +6,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use daybook_auth::{Access, AccessOptions, JwtOptions, SignInError};
-use daybook_command::UpgradeRules;
 use daybook_test_shard::TestShard;
-use daybook_types::RulesVersion;
 use jsonwebtoken::{EncodingKey, Header, get_current_timestamp};
 use serde_json::{Value, json};
 
@@ -48,7 +46,6 @@ async fn the_signature_and_every_claim_are_checked_and_keys_can_be_replaced() {
     let identity = access.sign_in_bearer(FROM, &valid).await.unwrap();
     assert_eq!((identity.name(), identity.is_administrator()), ("billing", false));
 
-    shard.handle().propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
     access.internal().create_role("sales").await.unwrap();
     let mut grouped = claims();
     grouped["realm"] = json!({"roles": ["sales", "unknown"]});

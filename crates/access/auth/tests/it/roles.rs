@@ -2,9 +2,8 @@
 
 use daybook_auth::Operation::Read;
 use daybook_auth::{Access, AccessOptions, Acl, Grantee, Permission, Privilege, Resource, SignInError};
-use daybook_command::{ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, UpgradeRules};
+use daybook_command::{ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind};
 use daybook_test_shard::TestShard;
-use daybook_types::RulesVersion;
 
 use crate::harness::{FROM, PASSWORD, bob, secured};
 
@@ -12,8 +11,6 @@ use crate::harness::{FROM, PASSWORD, bob, secured};
 async fn with_roles() -> (TestShard, Access) {
     let (shard, access) = secured(AccessOptions::default()).await;
     let node = access.internal();
-    node.create_role("sales").await.unwrap_err();
-    shard.handle().propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
 
     for (role, member) in [("sales", "bob"), ("staff", "sales")] {
         node.create_role(role).await.unwrap();

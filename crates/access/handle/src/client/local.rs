@@ -6,7 +6,7 @@ use daybook_catalog::{Catalog, MemberRoles};
 use daybook_command::{Acknowledged, CheckLease, Command, LeaseId, Outcome, ProposeError, Stage};
 use daybook_state::access::AccessState;
 use daybook_state::definition::Definitions;
-use daybook_types::{Lsn, RulesVersion, ShardId};
+use daybook_types::{Lsn, ShardId};
 use tokio::sync::watch;
 
 use super::{Answer, ProposalTerms, Query, ShardConnection};
@@ -68,9 +68,9 @@ impl ShardConnection for ShardHandle {
 
     fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>> {
         let shard = terms.term.map_or_else(|| self.clone(), |term| self.fenced(term)).acknowledging(terms.stage);
-        // Without other members, and in release 0.1, only leaders hold leases. The term is then enough.
+        // Without other members, only leaders hold leases. The term is then enough.
         if let Some(lease) = terms.lease
-            && (terms.term.is_none() || (self.is_replicated() && self.rules() >= RulesVersion::CLUSTER_OPERATIONS))
+            && (terms.term.is_none() || self.is_replicated())
         {
             return Box::pin(propose_under(shard, lease, commands));
         }

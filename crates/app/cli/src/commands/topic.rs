@@ -255,7 +255,6 @@ async fn describe(session: &Session, cluster: &mut Cluster, arguments: &Describe
 fn stored_tables(session: &Session, topic: &str) -> Option<Vec<String>> {
     #[derive(Deserialize)]
     struct Described {
-        /// Absent in release 0.1.
         stored_tables: Option<Vec<String>>,
     }
 

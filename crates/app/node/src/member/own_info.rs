@@ -2,7 +2,6 @@
 
 use daybook_command::{DEFAULT_REGION, MemberId, MemberInfo, MemberProfile, MemberRefusal};
 use daybook_handle::ShardHandle;
-use daybook_membership::Refusal;
 use daybook_settings::Settings;
 use daybook_types::{NodeRole, RulesVersion};
 
@@ -24,12 +23,6 @@ pub(crate) fn own_info(settings: &Settings, id: MemberId) -> MemberInfo {
 pub(crate) fn check_profile(settings: &Settings, info: &MemberInfo, main: &ShardHandle) -> anyhow::Result<()> {
     if let Err(refusal @ MemberRefusal::OtherRole { .. }) = main.member_infos().check(info) {
         return Err(refusal.into());
-    }
-    if main.is_replicated()
-        && info.profile != MemberProfile::default()
-        && main.rules() < RulesVersion::CLUSTER_OPERATIONS
-    {
-        return Err(Refusal::NoRoles.into());
     }
     if !main.is_replicated() && info.profile.is_serving {
         anyhow::bail!(r#"node.role is "serving", but this node is the only voter of its data; remove that setting"#);

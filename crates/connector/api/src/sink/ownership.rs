@@ -15,7 +15,7 @@ use crate::sink::{SinkMode, TargetError, TargetSpec};
 pub const TAKE_OVER_OPTION: &str = "take_over";
 /// Follows the name of an owner that appends. Such a sink accepts rows of unknown origin, so it does not own all rows.
 const APPENDS: &str = " (appends)";
-/// Begins the last part of an owner. Release 0.1 did not store that part.
+/// Begins the last part of an owner.
 const TIMELINE: &str = " (timeline ";
 
 /// The cluster in which a sink runs.
@@ -24,8 +24,6 @@ pub struct SinkCluster {
     timeline: OwningTimeline,
     /// The value of [`TAKE_OVER_OPTION`], or 0.
     take_over: u64,
-    /// False while a member can run release 0.1, which would read the timeline as a part of the name.
-    pub stores_timeline: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,24 +36,23 @@ struct OwningTimeline {
 }
 
 impl SinkCluster {
-    pub fn new(timelines: &Timelines, take_over: u64, stores_timeline: bool) -> Self {
+    pub fn new(timelines: &Timelines, take_over: u64) -> Self {
         let began = timelines.current_branch().map_or(0, |branch| branch.began.0.unsigned_abs());
         let timeline = OwningTimeline { id: timelines.current(), first: timelines.first, rank: began.max(take_over) };
-        Self { timeline, take_over, stores_timeline }
+        Self { timeline, take_over }
     }
 
     /// Fails unless this cluster may write to a location that the sink `name` of `owner` has.
     fn check(&self, location: &str, name: &str, owner: OwningTimeline) -> Result<(), TargetError> {
         let is_related = owner.first == self.timeline.first;
         let rank = if is_related { self.timeline.rank } else { self.take_over };
-        if owner.id == self.timeline.id || self.stores_timeline && rank > owner.rank {
+        if owner.id == self.timeline.id || rank > owner.rank {
             return Ok(());
         }
 
         let cluster = if is_related { "another copy of this cluster, after a restore" } else { "another cluster" };
-        let upgrade = if self.stores_timeline { "" } else { "run `daybook cluster upgrade` and " };
         Err(TargetError::Invalid(format!(
-            "{location} belongs to the sink {name} of {cluster} (timeline {}); choose another name, or {upgrade}set \
+            "{location} belongs to the sink {name} of {cluster} (timeline {}); choose another name, or set \
              {TAKE_OVER_OPTION} = '{}' to stop that sink and write here instead",
             owner.id,
             owner.rank.saturating_add(1)
@@ -67,8 +64,7 @@ impl TargetSpec {
     /// The text that a target stores as its owner, and later passes to [`check_owner`].
     pub fn owner(&self) -> String {
         let appends = if self.mode == SinkMode::Append { APPENDS } else { "" };
-        let timeline = if self.cluster.stores_timeline { self.cluster.timeline.to_string() } else { String::new() };
-        format!("{}{appends}{timeline}", self.name)
+        format!("{}{appends}{}", self.name, self.cluster.timeline)
     }
 }
 

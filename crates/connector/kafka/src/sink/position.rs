@@ -15,8 +15,6 @@ pub(super) struct StoredPosition {
     /// The name of the sink that owns the topic.
     pub sink: String,
     pub epoch: Epoch,
-    /// Empty in the records of earlier releases.
-    #[serde(default)]
     pub transactional_id: String,
     pub topic_id: String,
     pub partitions: i32,

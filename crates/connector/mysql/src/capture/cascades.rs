@@ -123,7 +123,7 @@ impl Capture {
         }
 
         let missed = cascades.plan.warnings().map(|warning| (warning, KnownDifference::Cascades));
-        let collated = catalog.collation_warnings(source, self.has_collations);
+        let collated = catalog.collation_warnings(source);
         let all = missed.chain(collated.map(|warning| (warning, KnownDifference::Collation)));
         let (differences, warnings) =
             all.map(|((name, warning), kind)| ((source.topic_of(name), kind), warning)).unzip();

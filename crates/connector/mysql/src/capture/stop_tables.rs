@@ -86,7 +86,7 @@ impl Capture {
             // Other comparisons would wait for this one.
             table.was_complete = table.copy.is_none() || progress.comparisons.reason(name).is_some();
             progress.comparisons.retain(|other| other != name);
-            // A release that does not know stopped tables then copies it again.
+            // It misses changes from now on, so it needs a new copy.
             table.restart_copy(true);
             self.interrupt_cascades(name);
         } else {

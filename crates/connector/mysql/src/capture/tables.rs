@@ -9,7 +9,6 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{CATALOG_INTERVAL, Capture, OBSTACLE_INTERVAL};
-use crate::collation::has_collations;
 use crate::progress::TableProgress;
 use crate::records::is_outbox;
 use crate::server_settings;
@@ -145,8 +144,7 @@ impl Capture {
 
         let [old, new] =
             [&self.catalog, &catalog].map(|of| of.tables.values().map(|table| (&table.name, &table.columns)));
-        self.output.has_column_change |= !old.eq(new) || self.has_collations != has_collations(&self.context);
-        self.has_collations = has_collations(&self.context);
+        self.output.has_column_change |= !old.eq(new);
         self.monitor.table_warnings.retain(|name, _| catalog.tables.contains_key(name));
         let has_obstacles = self.stopped.has_obstacles() || catalog.unsupported().next().is_some();
         self.monitor.catalog_due = Instant::now() + if has_obstacles { OBSTACLE_INTERVAL } else { CATALOG_INTERVAL };

@@ -99,7 +99,6 @@ fn text_is_compared_by_its_collation() {
         ("set('a')", "latin1_swedish_ci", " COMPARED AS COLLATION 'latin1_swedish_ci' UNORDERED", true),
     ] {
         let column = column(declared, collation);
-        assert_eq!((column.sql_type(true), column.is_compared_exactly(true)), (format!("TEXT{comparison}"), is_exact));
-        assert_eq!((&*column.sql_type(false), column.is_compared_exactly(false)), ("TEXT", comparison.is_empty()));
+        assert_eq!((column.sql_type(), column.is_compared_exactly()), (format!("TEXT{comparison}"), is_exact));
     }
 }

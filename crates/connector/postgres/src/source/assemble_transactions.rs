@@ -50,8 +50,6 @@ pub(crate) struct Assembly {
     pub is_catalog_stale: bool,
     /// Whether the SQL columns of a table may have changed since this was last reset.
     pub has_column_change: bool,
-    /// See [`daybook_database::Writer::may_append`].
-    pub may_append: bool,
     /// The tables whose files may have changed before the changes that are not emitted yet.
     unchecked: BTreeSet<u32>,
     pub comparison_inputs: ComparisonInputs,
@@ -145,7 +143,6 @@ impl Assembly {
             tables: BTreeMap::new(),
             is_catalog_stale: false,
             has_column_change: false,
-            may_append: false,
             unchecked: BTreeSet::new(),
             comparison_inputs: ComparisonInputs::default(),
             is_awaited: false,
@@ -208,7 +205,7 @@ impl Assembly {
             events,
             may_repeat,
             is_open,
-            progress: if is_open { Bytes::new() } else { self.progress.write_for_step(self.may_append) },
+            progress: if is_open { Bytes::new() } else { self.progress.write_for_step() },
             position: lsn_text(self.last.lsn),
             mark: self.last,
             topics: if is_open { None } else { self.take_topics() },

@@ -108,12 +108,6 @@ impl Capture {
         Ok(capture)
     }
 
-    /// Lets its steps add to the stored progress if `may_append`. See [`daybook_database::Writer::may_append`].
-    pub(crate) fn appending(mut self, may_append: bool) -> Self {
-        self.assembly.may_append = may_append;
-        self
-    }
-
     /// Returns the capture, which now takes requests for comparisons, and knows which topics have records.
     pub(crate) fn comparing(mut self, inputs: ComparisonInputs) -> Self {
         self.assembly.comparison_inputs = inputs;

@@ -22,7 +22,7 @@ use crate::source::{CaptureError, publication, slot};
 
 const UNDEFINED_FILE: &str = "58P01";
 
-/// What identifies the history of a position. In the progress of an earlier version, everything is unknown.
+/// What identifies the history of a position. For a new source, everything is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct History {

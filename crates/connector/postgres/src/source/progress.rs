@@ -59,9 +59,6 @@ pub(crate) struct TableProgress {
     /// `None`: its rows are copied, or were not asked for.
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
     pub copying: Option<Copying>,
-    /// The second copies that release 0.1 has left unfinished.
-    #[serde(rename = "g", default, skip_serializing)]
-    pub again: Vec<serde_json::Value>,
     /// How many times the user has requested a new copy.
     #[serde(rename = "a", default, skip_serializing_if = "is_zero")]
     pub asked: u32,
@@ -112,12 +109,7 @@ fn is_zero(number: &u32) -> bool {
 impl Progress {
     /// Decodes stored progress. The input is empty before the first step.
     pub fn read(kept: &Bytes) -> Result<Self, CaptureError> {
-        let mut progress = read_progress(kept, |progress: &mut Self| &mut progress.tables)?.restarted();
-        let unfinished = progress.tables.iter().filter(|(_, table)| !table.again.is_empty());
-        for oid in Vec::from_iter(unfinished.map(|(oid, _)| *oid)) {
-            progress.compare(oid, ComparisonReason::Columns);
-        }
-        Ok(progress)
+        read_progress(kept, |progress: &mut Self| &mut progress.tables).map(Self::restarted)
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
@@ -164,12 +156,8 @@ impl Progress {
     }
 
     /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
-    pub fn write_for_step(&self, may_append: bool) -> Bytes {
-        if may_append || self.comparisons.is_empty() {
-            return self.tables.write_for_step(self, may_append);
-        }
-        // Release 0.1 takes a second copy for a first one, so it must start at the beginning.
-        self.clone().restarted().write()
+    pub fn write_for_step(&self) -> Bytes {
+        self.tables.write_for_step(self, true)
     }
 
     /// The rows of a second copy are lost in a restart, and so are the callers that wait for reports.

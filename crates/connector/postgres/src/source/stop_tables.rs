@@ -99,7 +99,7 @@ impl Assembly {
             let is_compared = progress.comparisons.reason(&oid).is_some();
             progress.comparisons.retain(|other| *other != oid);
             known.was_complete = is_compared || known.copying.as_ref().is_none_or(Copying::is_read);
-            // A release that does not know stopped tables then copies it again.
+            // It misses changes from now on, so it needs a new copy.
             known.copying = Some(Copying::default());
         } else {
             if std::mem::take(&mut known.was_complete) {

@@ -32,8 +32,7 @@ impl Upstream for PostgresUpstream {
 
         let capture = Capture::open(&source, &writer.progress(), context.status.clone());
         let capture = capture.map(|capture| capture.answering(context.catch_ups.clone()));
-        let capture =
-            capture.map(|capture| capture.appending(writer.may_append()).comparing(ComparisonInputs::new(context)));
+        let capture = capture.map(|capture| capture.comparing(ComparisonInputs::new(context)));
         let ended = async { writer.follow(self, capture?).await }.await;
         ended.map_err(|error| failover_check::after_error(&source, error).classified())
     }

@@ -114,7 +114,8 @@ impl CaptureConsumer {
             for table in &step.comparisons {
                 table.template.iter().for_each(|template| self.publish_difference(&table.topic, template));
             }
-            self.progress = step.progress;
+            let kept = if step.progress.starts_with(b"\n") { &self.progress[..] } else { &[] };
+            self.progress = [kept, &step.progress[..]].concat().into();
             keeper.kept(step.mark);
         }
         Ok(step.mark)

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use daybook_connector_api::sink::{
     SeparateTargets, SinkCluster, SinkMode, TAKE_OVER_OPTION, TargetError, TargetGroup, TargetKind, TargetOptions,
@@ -12,15 +11,11 @@ use daybook_connector_api::sink::{
 use daybook_connector_statements::sink::{ConnectionKind, SinkDefinition, SinkInput, SinkOptions, TableDescription};
 use daybook_handle::{Definition, DefinitionKind};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::RulesVersion;
 use daybook_view::{RowKeys, SinkFeed, SinkPlan, changelog_of};
 
 use super::Environment;
 use crate::fault::Fault;
 use crate::topic_target;
-
-/// How often a sink in a cluster with older rules checks whether they were upgraded.
-const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connects to the targets of all tables. A sink without tables needs no connection.
 ///
@@ -110,7 +105,7 @@ impl Environment {
 
         let options = TargetOptions(options.values().clone());
         let take_over = options.parsed(TAKE_OVER_OPTION).map_err(Fault::from)?.unwrap_or(0);
-        let cluster = SinkCluster::new(&self.shard.timelines(), take_over, self.stores_timelines());
+        let cluster = SinkCluster::new(&self.shard.timelines(), take_over);
         let active_sinks = self.active_sinks();
         let scratch = self.scratch_of(sink);
         let spec_of = |plan: &SinkPlan| TargetSpec {
@@ -159,18 +154,6 @@ impl Environment {
     pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
         let suffix = self.views.sink_rebuilt_at(sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
         self.scratch.join(format!("{}{suffix}", sink.id))
-    }
-
-    /// Whether all members can read an owner that includes a timeline.
-    pub fn stores_timelines(&self) -> bool {
-        self.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS
-    }
-
-    /// Waits until [`Self::stores_timelines`] is true.
-    pub(super) async fn upgraded(&self) {
-        while !self.stores_timelines() {
-            tokio::time::sleep(UPGRADE_INTERVAL).await;
-        }
     }
 
     fn active_sinks(&self) -> Vec<String> {

@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 
 use arrow::util::display::array_value_to_string;
 use daybook_auth::{Access, AccessOptions};
-use daybook_command::UpgradeRules;
 use daybook_connector_statements::sink::{ConnectorPolicy, SinkControl};
 use daybook_session::{Answer, Session, Sql, SqlOptions, SqlParts};
 use daybook_test_shard::TestShard;
 use daybook_text::SqlError;
-use daybook_types::{PartitionId, PartitionIndex, RulesVersion};
+use daybook_types::{PartitionId, PartitionIndex};
 use daybook_view::{ViewOptions, Views};
 use futures::TryStreamExt;
 use parking_lot::Mutex;
@@ -37,7 +36,6 @@ impl Node {
 
     pub async fn with_options(options: ViewOptions) -> Self {
         let log = TestShard::start().await;
-        log.handle().propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
 
         let mut node = Self::over(log, ViewOptions { steps_behind_max: usize::MAX / 2, ..options }).await;
         node.sql("CREATE TABLE t (id int PRIMARY KEY, v text)").await;

@@ -1,9 +1,7 @@
 //! A sink sends nothing that was written while its owner lacked a right.
 
 use daybook_auth::{Access, PutUser};
-use daybook_command::UpgradeRules;
 use daybook_connector_statements::sink::{SinkControl, SinkState};
-use daybook_types::RulesVersion;
 use daybook_view::ViewHandle;
 
 use super::harness::{Node, until};
@@ -12,7 +10,6 @@ use super::harness::{Node, until};
 async fn a_sink_stops_across_a_restart_and_continues_without_loss() {
     for input in ["t", "e"] {
         let mut node = Node::start().await;
-        node.log.handle().propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
         let administrator = PutUser { administrator: Some(true), ..PutUser::new("admin") };
         Access::open(node.log.handle()).internal().put_user(administrator).await.unwrap();
 

@@ -240,8 +240,7 @@ impl Upserts {
             let was_written = claimed.had_position || !self.writer.tables.can_wait(&claimed.id);
             was_written && self.tables[*other].sent_up_to.is_none() && connection.target.contents(*other).is_some()
         };
-        // A leader of release 0.1 would take the part for the whole load.
-        !self.unloaded.iter().any(has_earlier_rows) && connection.environment.stores_timelines()
+        !self.unloaded.iter().any(has_earlier_rows)
     }
 
     async fn end_load(&mut self, table: usize) -> Result<(), Fault> {

@@ -472,13 +472,13 @@ fn access_commands_have_the_documented_encoding() {
 
 #[test]
 fn changes_of_definitions_have_the_tags_of_their_commands() {
-    use crate::DefinitionChange::{Alter, Create, Drop, Rename};
+    use crate::DefinitionChange::{Alter, Create, Drop, Move};
     let kind = crate::DefinitionKind::View;
     let name = || "v".to_owned();
     let changes = vec![
         Create(crate::CreateDefinition { kind, name: name(), text: "a".into(), uses: vec![] }),
         Alter(crate::AlterDefinition { kind, name: name(), text: "b".into(), uses: vec!["t".into()] }),
-        Rename { name: name(), to: "w".into() },
+        Move { name: name(), to: "w".into() },
         Drop(crate::DropDefinition { kind, name: name(), cascade: true }),
     ];
     let command =

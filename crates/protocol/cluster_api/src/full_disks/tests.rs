@@ -1,13 +1,12 @@
 use super::*;
 
 /// Returns the nodes that stop records. Nodes 1 to 3 vote, and each letter describes a node: `w` works, `d` is down, `f` is
-/// full, `b` is full and behind, and `o` is full and runs an earlier program.
+/// full, and `b` is full and behind.
 fn stopping(nodes: &str, data_shard: &[u32]) -> Vec<u32> {
     let report = |(node, state): (u32, char)| Report {
         node,
-        in_sync: "wfo".contains(state),
-        is_disk_full: "fbo".contains(state),
-        can_fall_behind: state != 'o',
+        in_sync: "wf".contains(state),
+        is_disk_full: "fb".contains(state),
         ..Report::default()
     };
     let mut reports: Vec<_> = (1..).zip(nodes.chars()).map(report).collect();
@@ -25,6 +24,5 @@ fn a_full_member_stops_records_only_if_it_is_needed() {
 
     assert_eq!(stopping("wdf", &[]), [3]);
     assert_eq!(stopping("wfb", &[]), [2, 3]);
-    assert_eq!(stopping("wwo", &[]), [3]);
     assert_eq!(stopping("wwbbf", &[3, 4, 5]), [5]);
 }

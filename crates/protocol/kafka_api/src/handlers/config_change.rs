@@ -296,12 +296,6 @@ pub(super) fn check_topic_config(broker: &Broker, name: &str, value: &str) -> Re
         let message = "remote.storage.enable=true needs a bucket; set tier.url on the server, or omit this config";
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
-    let is_upgraded = broker.shards.of_metadata().rules() >= daybook_types::RulesVersion::CLUSTER_OPERATIONS;
-    if name == "daybook.constraint.validation" && value.trim().eq_ignore_ascii_case("true") && !is_upgraded {
-        let message =
-            "members with an older program would ignore daybook.constraint.validation; finish the upgrade first";
-        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
-    }
     topic_config::check(name, value).map_err(|refusal| Refusal::new(ErrorCode::InvalidConfig, refusal.to_string()))
 }
 

@@ -6,7 +6,6 @@ use crate::options::{
     ConnectionDefinition, ConnectorOptions, ConnectorPolicy, FIRST_NAME_OPTION, SecretReference, USING_OPTION,
     has_stored_secret, shown_option, unknown_connection, written_kind, written_options,
 };
-use crate::source::kind::NEW_OPTIONS;
 use crate::source::{DatabaseSource, SourceKind, SqlError};
 
 /// Another system whose data is written to the log.
@@ -143,13 +142,6 @@ impl SourceDefinition {
         let mut options = connection.options_with(&self.kind.connection_kind(), self.options.values())?;
         options.remove(USING_OPTION);
         options.resolve(&self.policy)
-    }
-
-    /// Whether it has an option that a member with rules version 5 cannot read.
-    pub fn needs_current_release(&self) -> bool {
-        let is_new =
-            |name: &str| NEW_OPTIONS.contains(&name) || (name == "tls_certificate" && self.kind.name() == "postgres");
-        self.options.all().any(|(name, _)| is_new(SecretReference::plain_name(name)))
     }
 
     /// Whether the configuration lets it sign in with the AWS credentials of this server.

@@ -59,9 +59,6 @@ pub(crate) const ADDRESS_OPTIONS: &[&str] = &[
 ];
 /// Options that `ALTER SOURCE … SET` cannot change.
 pub(crate) const FIXED: &[&str] = &["slot", "outbox_messages", "snapshot", "format", "promotion", FIRST_NAME_OPTION];
-/// The options of databases that a member with rules version 5 does not know.
-pub(crate) const NEW_OPTIONS: &[&str] =
-    &["abandon_position", "access_key_id", "auth", "exclude_tables", "region", "secret_access_key", "session_token"];
 
 /// A kind of source, as in `CREATE SOURCE … FROM POSTGRES (…)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

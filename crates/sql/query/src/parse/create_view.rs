@@ -51,11 +51,6 @@ impl CreateView {
         Self::parse_words(TokenCursor::new(text, &tokens[..end]))
     }
 
-    /// Whether the statement has the option, with any value.
-    pub fn names_option(&self, name: &str) -> bool {
-        self.parts.options.contains_key(name)
-    }
-
     /// A materialized view that the server creates for itself.
     pub fn materialized(name: &str, select: &StoredQuery) -> Result<Self, SqlError> {
         let head = "CREATE MATERIALIZED VIEW".to_owned();

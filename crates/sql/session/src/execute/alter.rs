@@ -5,7 +5,6 @@ use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
-use super::create_and_drop::refuse_new_option;
 use super::index::create_index;
 use super::pending::change_definition;
 use super::reserved_names::refuse_relation_name;
@@ -39,7 +38,6 @@ pub(crate) async fn alter_relation(session: &mut SessionState, alter: &Alter) ->
         AlterAction::Rename { to } => refuse_relation_name(&to).map(|()| Change::Rename { name, to })?,
         AlterAction::SetOptions(options) if found.kind == DefinitionKind::View => {
             let view = found.view()?.with_options(&options)?;
-            refuse_new_option(&session.shared, &view)?;
             let kind = found.kind;
             let text = found.text_with(view.text(), found.scope());
             let uses = found.uses.clone();

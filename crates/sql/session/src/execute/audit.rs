@@ -46,7 +46,7 @@ pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<A
             let cascade = if drop.cascade { " cascade" } else { "" };
             vec![AuditedChange::new(&format!("drop {}{cascade}", drop.kind), drop.name)]
         }
-        DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => {
+        DefinitionChange::Move { name, to } => {
             vec![AuditedChange::new("rename_from", name), AuditedChange::new("rename_to", to)]
         }
         DefinitionChange::SetOwner { name, owner, .. } => {

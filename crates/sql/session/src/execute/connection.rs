@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{
-    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
-    DropDefinition, Privilege,
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition, Privilege,
 };
 use daybook_connector_statements::sink::{
     ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, SinkDefinition, unknown_connection,
@@ -92,9 +91,6 @@ pub(super) fn connection_kinds<'a>(
 }
 
 async fn create_connection(session: &mut SessionState, connection: &ConnectionDefinition) -> Outcome {
-    if !session.shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
     let connection = connection.checked(&session.shared.options.connection_kinds)?;
 
     let name = connection_name(&connection.name);

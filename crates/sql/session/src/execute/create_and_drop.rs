@@ -91,7 +91,7 @@ async fn define_table(
     let name = table.name.clone();
     let if_not_exists = table.if_not_exists;
     refuse_system_name(&name)?;
-    let uses = uses_of_table(&session.shared, &session.definitions(), &table);
+    let uses = session.definitions().functions_of(&table);
     let relation = Relation::table(table);
     relation
         .decoder(&session.shared.shard)
@@ -126,23 +126,9 @@ fn skips_table(definitions: &SqlCatalog, table: &TableDefinition) -> bool {
     table.if_not_exists && is_table
 }
 
-/// A member of release 0.1 would drop the table together with one of these functions.
-pub(super) fn uses_of_table(shared: &EngineContext, definitions: &SqlCatalog, table: &TableDefinition) -> Vec<String> {
-    if shared.views.stores_attributes() { definitions.functions_of(table) } else { Vec::new() }
-}
-
-/// A member of release 0.1 could not read such a view.
-pub(super) fn refuse_new_option(shared: &EngineContext, view: &CreateView) -> Result<(), SqlError> {
-    if view.names_option("security_invoker") && !shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
-    Ok(())
-}
-
 pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -> Result<Answer, SqlError> {
     let tag = if view.materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" };
     if view.materialized { refuse_system_name(&view.name) } else { refuse_relation_name(&view.name) }?;
-    refuse_new_option(&session.shared, view)?;
     let moved = |error: SqlError| match view.select_offset {
         Some(offset) => error.moved_by(offset),
         None => SqlError { position: None, ..error },

@@ -27,7 +27,6 @@ use super::refuse_data_loss::{refuse_dropped_loss, refuse_loss};
 use super::replace_view::build_replacements;
 use crate::TransactionState;
 use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
 use crate::execute::temporary::limits::check_temporary_definitions;
 use crate::execute::transaction::lifecycle::refuse_serializable;
 use crate::execute::write::commit_rows::{RowChanges, add_topic_changes, commit_rows, may_drop_topics};
@@ -76,7 +75,7 @@ pub(super) async fn change_definition(session: &mut SessionState, change: Change
             let base = session.request.resolved_with.upgrade().unwrap_or_else(|| session.definitions());
             let expected = basis_of(&create, &base);
             let changes = with_owners(&session.privileges, vec![DefinitionChange::Create(create)]);
-            let command = conditional(&session.shared, &base, expected, changes);
+            let command = conditional(&base, expected, changes);
             propose_until_stage(session, command).await?.map(without_names)
         }
         Change::Drop(drop) if !drops_rows => {
@@ -93,13 +92,12 @@ pub(super) async fn change_definition(session: &mut SessionState, change: Change
 
 /// The command that makes `changes` if the `expected` definitions are still those of `base`.
 fn conditional(
-    shared: &EngineContext,
     base: &SqlCatalog,
     expected: BTreeMap<String, Lsn>,
     changes: Vec<DefinitionChange>,
 ) -> ChangeDefinitions {
     // Two definitions can have the same last change, and can have exchanged their names.
-    let is_checked = |found: &&Arc<CatalogItem>| shared.views.stores_attributes() && found.future_name().is_none();
+    let is_checked = |found: &&Arc<CatalogItem>| found.future_name().is_none();
     let known = expected.keys().filter_map(|name| base.get(name)).filter(is_checked);
     let conditions = known.map(|found| DefinitionChange::ExpectId { name: found.name.clone(), id: found.id });
 
@@ -271,7 +269,7 @@ async fn write_changes(
             .map_err(|error| draft_error(&session.privileges, &session.definitions(), error))?;
     }
 
-    let command = conditional(&session.shared, draft.base(), expected, draft.changes().cloned().collect());
+    let command = conditional(draft.base(), expected, draft.changes().cloned().collect());
     if !rows.is_empty() {
         commit_rows(session, rows, Some(command)).await?;
         building.iter_mut().for_each(|building| building.replacements.clear());

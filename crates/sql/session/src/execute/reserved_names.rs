@@ -1,12 +1,10 @@
 //! The names that a new definition cannot have.
 
-use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{TEMPORARY_PREFIX, sqlstate};
 
-use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
 use crate::internal_relations::refuse_view_of_sink;
 
 /// For a table or a view, which can be temporary.
@@ -34,15 +32,10 @@ pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
 
 /// Two sources or sinks with the same first name would use the same slot, topics or target.
 pub(super) fn check_first_name(
-    shared: &EngineContext,
     definitions: &SqlCatalog,
     kind: DefinitionKind,
-    name: &str,
     first_name: &str,
 ) -> Result<(), SqlError> {
-    if first_name != name && !shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
     if definitions.by_first_name(kind, first_name).is_none() {
         return Ok(());
     }

@@ -151,9 +151,6 @@ async fn create_sink(
     let sink = sink.with_new_id();
     let definitions = session.definitions();
     refuse_system_name(&sink.name)?;
-    if (sink.is_changelog() || sink.input.has_several_tables()) && !session.shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
     if let Some(found) = definitions.get(&sink.name) {
         let hint = match found.kind {
             DefinitionKind::Sink => "use ALTER SINK … SET, or choose another name",
@@ -163,7 +160,7 @@ async fn create_sink(
     }
 
     session.privileges.authorize(Operation::Create, Resource::sink(sink.first_name()))?;
-    check_first_name(&session.shared, &session.definitions(), DefinitionKind::Sink, &sink.name, sink.first_name())?;
+    check_first_name(&session.definitions(), DefinitionKind::Sink, sink.first_name())?;
     let mut uses = check_sink(session, &sink)?;
     let view = view_of_sink(session, &sink).map_err(without_position)?;
     let mut warnings = sink_control(&session.shared)?.check(&sink, true).await.map_err(without_position)?;
@@ -296,9 +293,6 @@ fn check_sink(session: &mut SessionState, sink: &SinkDefinition) -> Result<Vec<S
     privileges.authorize(Operation::Create, Resource::sink(&sink.name))?;
     if let Some(label) = &sink.members {
         daybook_sql_catalog::check_label(label)?;
-        if !session.shared.views.stores_attributes() {
-            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-        }
     }
     let connection = authorize_address(&session.privileges, &session.definitions(), sink)?;
     for secret in sink.secrets() {
@@ -328,9 +322,6 @@ fn view_of_sink(session: &SessionState, sink: &SinkDefinition) -> Result<Option<
         return Ok(None);
     }
     let Some(select) = sink_control(&session.shared)?.view_needed(sink)? else { return Ok(None) };
-    if sink.requires_appends() && !session.shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
     let name = sink.view_name();
     let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
 

@@ -19,7 +19,7 @@ use daybook_connector_statements::source::{
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::Lsn;
 
 use self::lookup::{defined_source, explained, source_control};
 use self::tables::{check_copy, missing_tables};
@@ -117,14 +117,7 @@ async fn create_source(
     with_tables: bool,
 ) -> Result<Notices, SqlError> {
     refuse_system_name(&source.name)?;
-    check_first_name(
-        &session.shared,
-        &session.definitions(),
-        DefinitionKind::Source,
-        &source.name,
-        source.first_name(),
-    )?;
-    check_release_of_options(&session.shared, source)?;
+    check_first_name(&session.definitions(), DefinitionKind::Source, source.first_name())?;
     let uses = uses_of_source(&session.definitions(), source)?;
     let mut notices = source_control(&session.shared)?.examine(source, true).await?;
     notices.extend(source.has_stored_secret().then(|| STORED_SECRET.to_owned()));
@@ -165,7 +158,6 @@ async fn alter_source(session: &mut SessionState, name: &str, alteration: &Alter
     let (before, altered) = defined_source(&session.shared, name)?;
     let source = before.altered(alteration)?;
     let mut notices = Vec::new();
-    check_release_of_options(&session.shared, &source)?;
     let uses = uses_of_source(&session.definitions(), &source)?;
     match alteration {
         Alteration::Pause | Alteration::Resume | Alteration::Promote { force: true } => {}
@@ -259,14 +251,6 @@ async fn change_source(
     let (lsn, outcome) = propose_changes(session, ChangeDefinitions { expected, changes }).await?;
     session.saw(lsn).await;
     outcome.map(drop).map_err(|error| refusal(&error))
-}
-
-/// A member with the earlier release could not read the definition.
-fn check_release_of_options(shared: &EngineContext, source: &SourceDefinition) -> Result<(), SqlError> {
-    if source.needs_current_release() && shared.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
-    Ok(())
 }
 
 /// A source depends only on its connection.

@@ -2,14 +2,14 @@
 
 use daybook_auth::Resource;
 use daybook_catalog::topic_config;
-use daybook_command::{CreateTopic, DefinitionRefusal, TopicRefusal};
+use daybook_command::{CreateTopic, TopicRefusal};
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use daybook_types::{TopicId, TopicName};
 
 use crate::Answer;
 use crate::answer::done;
-use crate::define_error::{propose, refusal};
+use crate::define_error::propose;
 use crate::session_state::SessionState;
 use crate::statement::NewTopic;
 
@@ -37,10 +37,6 @@ pub(crate) async fn create_topic(session: &mut SessionState, topic: &NewTopic) -
         SqlError::invalid_parameter(error.to_string())
             .with_hint("the options are partitions, and the configs of a topic")
     })?;
-
-    if configs.contains_key("daybook.constraint.validation") && !session.shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
 
     let create = CreateTopic { id: TopicId(uuid::Uuid::new_v4()), name, partitions, configs: Vec::from_iter(configs) };
     let applied = session.shared.shard.propose(create).await.map_err(|error| propose(&error))?;

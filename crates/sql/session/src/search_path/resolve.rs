@@ -8,11 +8,10 @@ use daybook_connector_statements::sink::{SinkAction, SinkDefinition, SinkInput, 
 use daybook_query::{CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery};
 use daybook_sql_catalog::scope_of_defaults;
 use daybook_table::CreateTable;
-use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, Scope, TEMPORARY, is_temporary, sqlstate, stored_name};
+use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, TEMPORARY, is_temporary, sqlstate, stored_name};
 
 use super::{SearchPath, schema_exists, unknown_schema};
 use crate::Statement;
-use crate::engine_context::EngineContext;
 use crate::execute::write::constraints::check_declaration;
 use crate::session_state::SessionState;
 use crate::statement::{
@@ -38,7 +37,7 @@ pub(crate) fn resolved_table(session: &SessionState, table: &CreateTable, name: 
     check_declaration(&session.shared, &table.definition)?;
 
     table.definition.scope = scope_of_defaults(&table.definition, &path);
-    if can_store(&session.shared, &table.definition.scope) { Ok(table) } else { table.spelled() }
+    Ok(table)
 }
 
 fn resolved_kind(session: &SessionState, kind: &Kind, text: &str) -> Result<Option<Kind>, SqlError> {
@@ -105,8 +104,7 @@ fn resolved_kind(session: &SessionState, kind: &Kind, text: &str) -> Result<Opti
 fn resolved_view(session: &SessionState, view: &CreateView, text: &str) -> Result<CreateView, SqlError> {
     let path = session.search_path();
     let name = path.new_name(&view.written_name, text)?;
-    let view = view.with_name(path.definitions.split_name(&name))?.with_scope(view.select.scope_in(&path));
-    if can_store(&session.shared, view.select.scope()) { Ok(view) } else { view.spelled() }
+    Ok(view.with_name(path.definitions.split_name(&name))?.with_scope(view.select.scope_in(&path)))
 }
 
 fn resolved_function(
@@ -116,8 +114,7 @@ fn resolved_function(
 ) -> Result<CreateFunction, SqlError> {
     let path = session.search_path();
     let name = path.new_name(&function.written_name, text)?;
-    let function = function.with_name(path.definitions.split_name(&name))?.with_scope(function.scope_in(&path));
-    if can_store(&session.shared, function.scope()) { Ok(function) } else { function.spelled() }
+    Ok(function.with_name(path.definitions.split_name(&name))?.with_scope(function.scope_in(&path)))
 }
 
 fn resolved_sink(session: &SessionState, sink: &SinkDefinition, relations: &[QualifiedName]) -> SinkDefinition {
@@ -129,11 +126,7 @@ fn resolved_sink(session: &SessionState, sink: &SinkDefinition, relations: &[Qua
         (SinkInput::Query(select), _) => sink.scope = StoredQuery::new(select).scope_in(&path),
         _ => {}
     }
-    if can_store(&session.shared, &sink.scope) { sink } else { sink.spelled() }
-}
-
-fn can_store(shared: &EngineContext, scope: &Scope) -> bool {
-    scope.is_empty() || shared.views.stores_attributes()
+    sink
 }
 
 /// A sink is planned without the temporary objects, so this only gives a clearer error.

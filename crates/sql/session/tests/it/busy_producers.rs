@@ -7,7 +7,7 @@ use daybook_auth::AccessState;
 use daybook_catalog::Catalog;
 use daybook_command::{Acknowledged, Command, Outcome};
 use daybook_handle::{Answer, Definitions, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection};
-use daybook_types::{Lsn, RulesVersion, ShardId, TopicId};
+use daybook_types::{Lsn, ShardId, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -93,7 +93,7 @@ impl Busy {
     async fn start() -> Self {
         let gate = Gate::default();
         let connect = |shard| ShardClient::new(Arc::new(Gated { shard, gate: Arc::clone(&gate) }));
-        let node = Node::with_connection(RulesVersion::LATEST, Node::options(), connect).await;
+        let node = Node::with_connection(Node::options(), connect).await;
 
         node.client().done("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0)").await;
         let topic = node.shard.catalog().topic("t").unwrap().id;

@@ -1,7 +1,5 @@
 //! The statements about connections. The suite `sinks` tests the sinks that use them.
 
-use daybook_types::RulesVersion;
-
 use crate::harness::Node;
 use crate::privileges::{outcome, secured, user};
 
@@ -62,9 +60,6 @@ async fn invalid_connections_are_refused() {
     ] {
         assert_eq!(client.error(statement).await.sqlstate, sqlstate, "{statement}");
     }
-
-    let earlier = Node::with_rules(RulesVersion::INITIAL).await;
-    assert!(earlier.client().error(CREATE).await.message.contains("upgrade"));
 }
 
 #[tokio::test]

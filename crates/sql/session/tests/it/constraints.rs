@@ -5,7 +5,6 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, StringArray};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_session::{Answer, SqlError};
-use daybook_types::RulesVersion;
 
 use crate::harness::{Client, Node};
 use crate::privileges::{secured, user};
@@ -143,21 +142,4 @@ async fn a_reader_of_a_topic_cannot_stop_its_producers() {
 
     administrator.done("CREATE TABLE logs (n int) FROM TOPIC logs").await;
     assert_eq!(check(&node, "logs", &["{}"]).await, Ok(None));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn older_members_must_be_upgraded_first() {
-    let node = Node::with_rules(RulesVersion::INITIAL).await;
-    let mut client = node.client();
-    client.done("CREATE TABLE t (a int, b int); CREATE VIEW v AS SELECT a FROM t").await;
-    for statement in [
-        "CREATE TABLE u (n int CHECK (n > 0))",
-        "CREATE TABLE u (n serial)",
-        "ALTER TABLE t DROP b",
-        "CREATE TOPIC u WITH (daybook.constraint.validation = true)",
-        "CREATE VIEW u WITH (security_invoker) AS SELECT 1",
-        "ALTER VIEW v SET (security_invoker = on)",
-    ] {
-        assert!(client.error(statement).await.to_string().contains("upgrade"), "{statement}");
-    }
 }

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 
 use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy};
 use daybook_session::{FileOptions, SqlOptions};
-use daybook_types::RulesVersion;
 use tempfile::TempDir;
 
 use crate::harness::{Client, Node};
@@ -37,7 +36,7 @@ impl Lake {
         options.connection_kinds.push(ConnectionKind { names: &["files"], options: vec!["endpoint"] });
         change(&mut options);
 
-        let node = Node::with_options(RulesVersion::LATEST, options).await;
+        let node = Node::with_options(options).await;
         Self { client: node.client(), node, parent }
     }
 

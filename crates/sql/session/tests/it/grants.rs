@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use daybook_auth::{Operation, Origin, Resource};
 use daybook_session::{Answer, to_sql_error};
-use daybook_types::RulesVersion;
 use futures::StreamExt;
 
 use crate::harness::{Client, Node};
@@ -265,16 +264,6 @@ async fn a_subscription_ends_with_the_membership_that_allowed_it() {
 
     admin.done("REVOKE readers FROM ann").await;
     assert_eq!(to_sql_error(rows.next().await.unwrap().unwrap_err()).sqlstate, "42501");
-}
-
-#[tokio::test]
-async fn before_the_upgrade_only_reading_can_be_granted() {
-    let (_node, _, mut admin) = Node::with_orders_and_rules(RulesVersion::INITIAL).await;
-    admin.done("GRANT SELECT ON orders TO ann").await;
-    assert_eq!(admin.rows("SELECT operation, name FROM daybook.acls").await, ["READ|orders"]);
-    for statement in ["GRANT INSERT ON orders TO ann", "CREATE ROLE staff"] {
-        assert_eq!(admin.error(statement).await.sqlstate, "55000", "{statement}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,14 +9,14 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Access, AccessOptions};
-use daybook_command::{AppendBatch, Command, CreateTopic, Outcome, UpgradeRules};
+use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
 use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind};
 use daybook_handle::{ShardClient, ShardHandle};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
 use daybook_table::column_cache::{CacheOptions, ColumnCache};
 use daybook_test_shard::TestShard;
-use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TopicName};
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use daybook_view::{ViewOptions, Views};
 use futures::TryStreamExt;
 
@@ -47,13 +47,8 @@ pub struct Client {
 }
 
 impl Node {
-    /// With the latest rules.
     pub async fn start() -> Self {
-        Self::with_rules(RulesVersion::LATEST).await
-    }
-
-    pub async fn with_rules(version: RulesVersion) -> Self {
-        Self::with_options(version, Self::options()).await
+        Self::with_options(Self::options()).await
     }
 
     pub fn options() -> SqlOptions {
@@ -66,32 +61,26 @@ impl Node {
         }
     }
 
-    pub async fn with_options(version: RulesVersion, options: SqlOptions) -> Self {
-        Self::with_connection(version, options, |shard| shard).await
+    pub async fn with_options(options: SqlOptions) -> Self {
+        Self::with_connection(options, |shard| shard).await
     }
 
     /// `connect` returns the client that sessions use.
-    pub async fn with_connection(
-        version: RulesVersion,
-        options: SqlOptions,
-        connect: impl FnOnce(ShardClient) -> ShardClient,
-    ) -> Self {
+    pub async fn with_connection(options: SqlOptions, connect: impl FnOnce(ShardClient) -> ShardClient) -> Self {
         let off = CacheOptions { disk_bytes_max: 0, ..CacheOptions::default() };
-        Self::with_parts(version, (options, off), connect).await
+        Self::with_parts((options, off), connect).await
     }
 
     /// The other nodes have no column cache.
     pub async fn with_cache(cache: CacheOptions) -> Self {
-        Self::with_parts(RulesVersion::LATEST, (Self::options(), cache), |shard| shard).await
+        Self::with_parts((Self::options(), cache), |shard| shard).await
     }
 
     pub async fn with_parts(
-        version: RulesVersion,
         (options, cache): (SqlOptions, CacheOptions),
         connect: impl FnOnce(ShardClient) -> ShardClient,
     ) -> Self {
         let log = TestShard::start().await;
-        log.handle().propose(UpgradeRules { version }).await.unwrap().unwrap();
 
         let column_cache = ColumnCache::open(log.dir().join("column-cache"), cache).unwrap();
         let views =
@@ -111,21 +100,16 @@ impl Node {
 
     /// One with the topic `orders`, the table over it and the view `spend`, and three orders.
     pub async fn with_orders() -> (Self, TopicId, Client) {
-        Self::with_orders_and_rules(RulesVersion::LATEST).await
+        Self::with_table(ORDERS).await
     }
 
     /// The table has no keys, so it loses the rows whose records are removed.
     pub async fn with_appended_orders() -> (Self, TopicId, Client) {
-        Self::with_table(RulesVersion::LATEST, &ORDERS.replace(", PRIMARY KEY (id)", "").replace("UPSERT", "APPEND"))
-            .await
+        Self::with_table(&ORDERS.replace(", PRIMARY KEY (id)", "").replace("UPSERT", "APPEND")).await
     }
 
-    pub async fn with_orders_and_rules(version: RulesVersion) -> (Self, TopicId, Client) {
-        Self::with_table(version, ORDERS).await
-    }
-
-    async fn with_table(version: RulesVersion, orders: &str) -> (Self, TopicId, Client) {
-        let node = Self::with_rules(version).await;
+    async fn with_table(orders: &str) -> (Self, TopicId, Client) {
+        let node = Self::start().await;
         let topic = node.topic("orders").await;
         let mut client = node.client();
         client.done(orders).await;

@@ -5,7 +5,7 @@ use daybook_command::{AppendBatch, DeleteTopic, TrimPartition};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_session::SqlOptions;
 use daybook_table::column_cache::CacheOptions;
-use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
 use crate::harness::{Client, Node};
 
@@ -151,7 +151,7 @@ async fn a_view_that_starts_from_chunks_reports_the_invalid_records() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_plain_scan_keeps_its_order_and_an_aggregate_uses_all_threads() {
     let options = (SqlOptions { query_threads: 2, ..Node::options() }, CacheOptions::immediate(8192));
-    let node = Node::with_parts(RulesVersion::LATEST, options, |shard| shard).await;
+    let node = Node::with_parts(options, |shard| shard).await;
     let partition = PartitionId { topic: node.topic("t").await, index: PartitionIndex(0) };
     let mut batch = BatchBuilder::new(Compression::None);
     for n in 0..33_000 {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_auth::PutUser;
 use daybook_session::{Answer, to_sql_error};
-use daybook_types::RulesVersion;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::harness::{Client, Node, lines};
@@ -213,13 +212,4 @@ async fn a_policy_is_shown_with_current_names_and_roles() {
     assert_eq!(admin.rows(shown).await, [text.as_str()]);
     admin.done(&format!("DROP POLICY p ON sales; {text}")).await;
     assert_eq!(admin.rows(shown).await, [text]);
-}
-
-#[tokio::test]
-async fn row_security_needs_the_upgrade() {
-    let (_node, _, mut client) = Node::with_orders_and_rules(RulesVersion::INITIAL).await;
-    for statement in ["ALTER TABLE orders ENABLE ROW LEVEL SECURITY", "CREATE POLICY p ON orders TO NONE USING (true)"]
-    {
-        assert_eq!(client.error(statement).await.sqlstate, "55000");
-    }
 }

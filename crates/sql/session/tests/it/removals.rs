@@ -2,7 +2,7 @@
 
 use daybook_command::{CommitOffsets, OffsetToCommit};
 use daybook_session::to_sql_error;
-use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, RulesVersion};
+use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex};
 use futures::StreamExt;
 
 use crate::harness::Node;
@@ -111,13 +111,6 @@ async fn the_rows_of_producers_can_be_removed_and_do_not_return() {
         ALTER TABLE facts ADD COLUMN extra int => 55000
         ALTER TABLE facts ADD COLUMN other int => ALTER TABLE";
     run(&node, script).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_table_stays_append_only_until_the_upgrade() {
-    let node = Node::with_rules(RulesVersion::INITIAL).await;
-    node.client().done(FACTS).await;
-    run(&node, "DELETE FROM facts => 55000\nCREATE TABLE other (n int) ENVELOPE CHANGES => 55000").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

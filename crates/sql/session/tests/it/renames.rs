@@ -2,7 +2,6 @@
 
 use daybook_auth::Resource;
 use daybook_query::to_sql_error;
-use daybook_types::RulesVersion;
 use futures::StreamExt;
 
 use crate::changing_views::trim;
@@ -246,12 +245,6 @@ async fn a_rename_does_not_end_a_denial() {
     deny(&node, "bob", Resource::view("big")).await;
     admin.done("ALTER VIEW large RENAME TO big").await;
     assert_eq!(outcome(user(&node, "bob"), "SELECT * FROM big").await, "42501");
-}
-
-#[tokio::test]
-async fn a_rename_needs_the_upgrade() {
-    let (_node, _, mut client) = Node::with_orders_and_rules(RulesVersion::INITIAL).await;
-    assert_eq!(client.error("ALTER TABLE orders RENAME TO sales").await.sqlstate, "55000");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,18 +1,13 @@
 //! Schemas and `search_path`; SHOW, DESCRIBE and `records()`.
 
 use daybook_session::Answer;
-use daybook_types::RulesVersion;
 use futures::StreamExt;
 
 use crate::harness::{Client, Node, lines};
 
 /// `public.orders` has the ids 1 to 3, and `sales.orders` has the id 7. The path is `sales, public`.
 async fn with_sales() -> (Node, Client) {
-    with_sales_and_rules(RulesVersion::LATEST).await
-}
-
-async fn with_sales_and_rules(version: RulesVersion) -> (Node, Client) {
-    let (node, _, mut client) = Node::with_orders_and_rules(version).await;
+    let (node, _, mut client) = Node::with_orders().await;
     node.order(node.topic("sold").await, 7, "eve", "1").await;
 
     client.done("CREATE SCHEMA sales; SET search_path = missing, Sales, public").await;
@@ -24,17 +19,7 @@ async fn with_sales_and_rules(version: RulesVersion) -> (Node, Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_means_what_its_query_meant_when_it_was_created() {
-    let (node, client) = with_sales().await;
-    check_meaning_of_views(node, client).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_view_keeps_its_meaning_without_a_stored_scope() {
-    let (node, client) = with_sales_and_rules(RulesVersion::INITIAL).await;
-    check_meaning_of_views(node, client).await;
-}
-
-async fn check_meaning_of_views(node: Node, mut client: Client) {
+    let (node, mut client) = with_sales().await;
     for function in [
         "FUNCTION public.plus(a bigint, b bigint) RETURNS bigint RETURN 0",
         "FUNCTION plus(a bigint, b bigint) RETURNS bigint RETURN plus.a + b",

@@ -1,7 +1,6 @@
 //! Queries that need more than `sql.memory_bytes_max`.
 
 use daybook_session::SqlOptions;
-use daybook_types::RulesVersion;
 
 use crate::harness::Node;
 
@@ -11,7 +10,7 @@ const WIDE: &str = "(SELECT g, repeat('x', 1000) || g AS w FROM generate_series(
 #[tokio::test(flavor = "multi_thread")]
 async fn joins_sorts_and_groupings_continue_on_disk() {
     let options = SqlOptions { memory_bytes_max: 16 << 20, query_threads: 2, ..Node::options() };
-    let node = Node::with_options(RulesVersion::LATEST, options).await;
+    let node = Node::with_options(options).await;
     let mut client = node.client();
     client.done("SET daybook.batch_rows = 200").await;
 

@@ -7,7 +7,7 @@ use daybook_command::{AppendBatch, CompactedTo, Erase, Outcome};
 use daybook_handle::{Erasure, ErasureRule, Selector};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_session::Answer;
-use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
 use crate::changing_views::trim;
 use crate::harness::{Client, Node, ORDERS};
@@ -51,10 +51,6 @@ async fn retain_is_set_altered_and_checked() {
         CREATE TEMPORARY TABLE d (id int PRIMARY KEY) WITH (retain = '1 day') => 0A000
         CREATE TABLE d (id int) FROM TOPIC orders WITH (retention.ms = 1) => 42601";
     run(&node, script).await;
-
-    let (_node, _, mut client) = Node::with_orders_and_rules(RulesVersion::INITIAL).await;
-    let error = client.error("ALTER TABLE orders SET (retain = '1 day')").await;
-    assert!(format!("{error:?}").contains("upgrade"), "{error:?}");
 }
 
 #[tokio::test]

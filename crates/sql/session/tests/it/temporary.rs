@@ -4,7 +4,6 @@ use daybook_auth::PutUser;
 use daybook_command::Erase;
 use daybook_handle::{Erasure, ErasureRule, Selector};
 use daybook_session::SqlOptions;
-use daybook_types::RulesVersion;
 
 use crate::harness::{Node, ORDERS};
 use crate::privileges::{secured, user};
@@ -105,7 +104,7 @@ async fn nothing_permanent_depends_on_a_temporary_object() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_belong_to_one_session_and_never_reach_the_log() {
-    let node = Node::with_rules(RulesVersion::INITIAL).await;
+    let node = Node::start().await;
     let mut first = node.client();
     let mut second = node.client();
     run_in(
@@ -167,7 +166,7 @@ async fn a_temporary_view_reads_with_the_current_rights_of_its_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sessions_of_a_user_share_one_limit_and_free_their_space() {
     let options = SqlOptions { temporary_bytes_per_user_max: 3_000_000, ..Node::options() };
-    let node = Node::with_options(RulesVersion::LATEST, options).await;
+    let node = Node::with_options(options).await;
     let administrator = PutUser { administrator: Some(true), ..PutUser::new("admin") };
     node.sql.access().internal().put_user(administrator).await.unwrap();
 
@@ -211,7 +210,7 @@ async fn an_erasure_follows_rows_through_a_temporary_table() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_frees_the_rows_of_an_idle_session_before_it_is_reported() {
     let options = SqlOptions { temporary_bytes_per_user_max: 3_000_000, ..Node::options() };
-    let node = Node::with_options(RulesVersion::LATEST, options).await;
+    let node = Node::with_options(options).await;
     let topic = node.topic("orders").await;
     node.order(topic, 1, "ann", "1").await;
     let administrator = PutUser { administrator: Some(true), ..PutUser::new("admin") };

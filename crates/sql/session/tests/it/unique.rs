@@ -6,7 +6,7 @@ use daybook_command::{
 };
 use daybook_handle::{Erasure, ErasureRule, Selector};
 use daybook_record::{BatchBuilder, Compression, join_transaction};
-use daybook_types::{PartitionId, PartitionIndex, RulesVersion, TransactionalId};
+use daybook_types::{PartitionId, PartitionIndex, TransactionalId};
 
 use crate::constraints::copy;
 use crate::harness::Node;
@@ -155,9 +155,6 @@ async fn definitions_follow_postgresql() {
         COMMIT => 40001
         UPDATE other SET email = 'b' WHERE id = 1 => 55000";
     run(&with_users().await, script).await;
-
-    let node = Node::with_rules(RulesVersion::INITIAL).await;
-    assert_eq!(node.client().error(USERS).await.sqlstate, "55000");
 }
 
 #[tokio::test(flavor = "multi_thread")]

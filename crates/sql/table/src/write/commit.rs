@@ -16,7 +16,7 @@ use daybook_command::{
 use daybook_handle::{Cut, QueryError, ShardClient, VisibleError};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{Lsn, PartitionId, RulesVersion, TopicId};
+use daybook_types::{Lsn, PartitionId, TopicId};
 
 use crate::write::error::{CommitError, check_interruption, conflict, internal, unreadable};
 use crate::write::reads::erased_meanwhile;
@@ -102,7 +102,7 @@ impl Commit {
             checked = self.check(&writes, checked).await?;
 
             let is_starved = attempt + 1 >= DIRECT_ATTEMPTS_MAX || started.elapsed() >= self.wait;
-            if is_starved && staging.is_none() && self.topics_to_stage(&writes).contains(&changed) {
+            if is_starved && staging.is_none() && Self::topics_to_stage(&writes).contains(&changed) {
                 staging = Some(self.stage(&writes, bytes, &mut command).await?);
                 checked = self.check(&writes, checked).await?;
                 started = Instant::now();
@@ -125,7 +125,7 @@ impl Commit {
             self.shard.propose_all(command.derivations.clone()).await?;
         }
 
-        command.staged_topics = self.topics_to_stage(writes);
+        command.staged_topics = Self::topics_to_stage(writes);
         command.batches.clear();
         let staging = Staging::new(&self.shard, &command.create_topics);
         command.end = Some(staging.write(writes, bytes).await?);
@@ -133,10 +133,7 @@ impl Commit {
     }
 
     /// The topics in which a producer's record is no conflict if it follows those of the transaction.
-    fn topics_to_stage(&self, writes: &Writes) -> Vec<TopicId> {
-        if self.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
-            return Vec::new();
-        }
+    fn topics_to_stage(writes: &Writes) -> Vec<TopicId> {
         writes.contested().filter(|writes| !writes.needs_all_records()).map(|writes| writes.topic.id).collect()
     }
 

@@ -163,9 +163,6 @@ impl Draft {
             let message = format!("a {kind} can have at most {INDEXES_PER_VIEW_MAX} indexes; drop one first");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
         }
-        if index.parts.iter().any(|part| part.column().is_none()) && !self.views.stores_attributes() {
-            return Err(DefinitionRefusal::NeedsUpgrade.into());
-        }
 
         IndexKey::new(&schema, &index.parts)?;
         self.set_index(&old, name, Some(index))

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_command::{DefinitionChange, DefinitionId, DefinitionRefusal};
+use daybook_command::{DefinitionChange, DefinitionId};
 use daybook_connector_statements::sink::SinkDefinition;
 use daybook_handle::DefinitionKind;
 use daybook_query::{SqlError, StoredQuery, relation_names};
@@ -33,10 +33,6 @@ type Successors = BTreeMap<String, String>;
 impl Draft {
     /// Renames a definition of any kind. The members of a schema and the view of a sink are renamed with it.
     pub fn rename(&mut self, name: &str, to: &str) -> Result<(), DraftError> {
-        if !self.views.stores_attributes() {
-            return Err(DefinitionRefusal::NeedsUpgrade.into());
-        }
-
         let before = Arc::clone(&self.definitions);
         let old = self.get(name)?;
         self.move_to(&old, to)?;

@@ -118,10 +118,7 @@ impl Draft {
             stored.zip(table.table().ok()).is_some_and(|(stored, table)| stored.decodes_like(table))
         };
         if !self.keyed_tables(&binding).iter().all(|table| is_stored(&table)) {
-            binding.reads_stored_tables = false;
-            for topic in std::mem::take(&mut binding.topics.of_tables) {
-                binding.topics.named.entry(topic).or_default();
-            }
+            binding.read_topics_of_tables();
         }
         binding
     }

@@ -25,7 +25,7 @@ pub(super) fn is_for_log(change: &DefinitionChange) -> Result<bool, SqlError> {
                     .with_hint("use CREATE TEMPORARY VIEW, or copy the rows into a permanent table"));
             }
         }
-        DefinitionChange::Rename { to, .. } | DefinitionChange::Move { to, .. } if is_temporary(to) == is_for_log => {
+        DefinitionChange::Move { to, .. } if is_temporary(to) == is_for_log => {
             return Err(SqlError::unsupported("cannot move objects into or out of temporary schemas")
                 .with_hint("copy the rows with CREATE TABLE … AS"));
         }

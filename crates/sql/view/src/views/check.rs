@@ -59,10 +59,6 @@ impl Views {
         definitions: &SqlCatalog,
     ) -> Result<(), SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
-        if create.options.contains_key(daybook_sql_catalog::MEMBERS_OPTION) && !self.stores_attributes() {
-            let message = daybook_command::DefinitionRefusal::NeedsUpgrade.to_string();
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-        }
         if let Some(name) = view.key.iter().flatten().find(|name| shape.schema.index_of(name).is_err()) {
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("key: the view has no column \"{name}\"")));
         }

@@ -122,11 +122,7 @@ impl Views {
     pub(crate) fn planner(&self, definitions: Arc<SqlCatalog>) -> Planner {
         self.inner.follow_definitions();
         let running = self.inner.running.lock().views.values().filter_map(super::Running::shape).collect();
-
-        // Members of release 0.1 must be able to maintain the same view.
-        let mut planner = Planner::new(definitions, running);
-        planner.reads_stored_tables = self.stores_attributes();
-        planner
+        Planner::new(definitions, running)
     }
 
     /// For a view without a plan: all records of the topics that it reads. `None` if one of them does not exist.

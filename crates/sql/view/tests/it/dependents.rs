@@ -2,10 +2,10 @@
 
 use datafusion::scalar::ScalarValue;
 use daybook_command::{
-    AlterDefinition, AlterTopicConfigs, ChangeDefinitions, CompactedTo, DefinitionKind, TrimPartition, UpgradeRules,
+    AlterDefinition, AlterTopicConfigs, ChangeDefinitions, CompactedTo, DefinitionKind, TrimPartition,
 };
 use daybook_connector_statements::source::{CapturedTable, SourceColumn, TableName, UpstreamTable};
-use daybook_types::{Offset, RulesVersion};
+use daybook_types::Offset;
 use daybook_view::{Draft, ViewOptions};
 
 use crate::batch::texts;
@@ -18,10 +18,7 @@ const REPORT: &str =
     "CREATE MATERIALIZED VIEW report AS SELECT page, sum(n) AS n FROM clicks JOIN spend USING (customer) GROUP BY page";
 
 async fn with_tables(options: ViewOptions) -> Node {
-    add_tables(Node::start(options).await).await
-}
-
-async fn add_tables(node: Node) -> Node {
+    let node = Node::start(options).await;
     for (topic, table) in [("orders", ORDERS), ("clicks", CLICKS)] {
         node.topic(topic, 1).await;
         node.table(table).await;
@@ -115,9 +112,9 @@ async fn a_dependent_continues_from_any_pair_of_checkpoints() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dependent_stalls_with_its_input_and_follows_a_corrected_state() {
-    let node = add_tables(Node::before_upgrade(options()).await).await;
+    let node = with_tables(options()).await;
     write(&node, 0..3).await;
-    node.view(SPEND).await;
+    node.view_of_topics(SPEND).await;
     trim(&node, "orders").await;
     node.view("CREATE MATERIALIZED VIEW customers AS SELECT count(*) FROM spend").await;
     assert_eq!(node.rows("customers").await, ["3"]);
@@ -182,7 +179,6 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
         CapturedTable::new("shop", &table, &[]).unwrap().text(name)
     };
     let node = with_tables(options()).await;
-    node.propose(UpgradeRules { version: RulesVersion::LATEST }.into()).await;
     node.topic("pages", 1).await;
     node.table(&captured("pages", "INT")).await;
     write(&node, 0..3).await;

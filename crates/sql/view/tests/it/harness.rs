@@ -7,16 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::{
     AppendBatch, AppendToTransaction, Applied, Command, CreateDefinition, CreateTopic, DefinitionKind, DropDefinition,
-    EndTransaction, InitProducer, Outcome, TransactionalProducer, UpgradeRules,
+    EndTransaction, InitProducer, Outcome, TransactionalProducer,
 };
 use daybook_handle::ShardHandle;
 use daybook_query::CreateView;
 use daybook_record::{BatchBuilder, Compression};
+use daybook_sql_catalog::CatalogItem;
 use daybook_table::TableDefinition;
 use daybook_test_shard::TestShard;
 use daybook_types::{
-    Lsn, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, TopicName,
-    TransactionalId,
+    Lsn, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName, TransactionalId,
 };
 use daybook_view::{TableHandle, ViewHandle, ViewOptions, ViewState, Views};
 use tempfile::TempDir;
@@ -54,13 +54,6 @@ pub fn options() -> ViewOptions {
 
 impl Node {
     pub async fn start(options: ViewOptions) -> Self {
-        let node = Self::before_upgrade(options).await;
-        node.propose(UpgradeRules { version: RulesVersion::LATEST }.into()).await;
-        node
-    }
-
-    /// Its views read the topics of tables with keys, as in release 0.1.
-    pub async fn before_upgrade(options: ViewOptions) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), options).await
     }
 
@@ -191,6 +184,19 @@ impl Node {
     /// Creates a view and waits until it is readable.
     pub async fn view(&self, text: &str) -> ViewHandle {
         self.create_view(text, true).await
+    }
+
+    /// Creates a view that reads the topics of its tables, like a replacement whose transaction has changed them.
+    pub async fn view_of_topics(&self, text: &str) {
+        let create = CreateView::parse(text).unwrap();
+        let checked = self.views.check(&create).unwrap();
+        let kind = DefinitionKind::MaterializedView;
+        let definition = daybook_handle::Definition::new(kind, create.name.clone(), checked.text(text), Lsn(0));
+        let mut binding = CatalogItem::new(definition).binding().unwrap().clone();
+        binding.read_topics_of_tables();
+
+        let lsn = self.define(kind, create.name.clone(), &binding.text(text), checked.uses).await;
+        self.views.view(&create.name).unwrap().wait(lsn, TEST_TIMEOUT).await.unwrap();
     }
 
     /// Creates a view without waiting for its backfill.

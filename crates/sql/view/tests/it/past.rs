@@ -30,10 +30,10 @@ async fn an_expired_lsn_reports_the_available_range() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_view_skips_to_the_latest_position() {
-    let node = Node::before_upgrade(options()).await;
+    let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
-    node.view(SPEND).await;
+    node.view_of_topics(SPEND).await;
     let before = node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
     assert_eq!(node.rows("spend").await, ["ada|1|1"]);
     let mut inside = Lsn(0);

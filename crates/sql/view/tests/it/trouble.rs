@@ -12,10 +12,10 @@ use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, ord
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_trimmed_below_what_the_view_has_read() {
-    let node = Node::before_upgrade(options()).await;
+    let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
-    node.view(SPEND).await;
+    node.view_of_topics(SPEND).await;
     node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
     node.rows("spend").await;
     let node = node
@@ -35,7 +35,7 @@ async fn a_topic_trimmed_below_what_the_view_has_read() {
     assert_eq!(refused, SnapshotError::Stalled { view: "spend".into(), reason });
     // A new view reads the remaining records.
     node.drop_view("spend").await;
-    node.view(SPEND).await;
+    node.view_of_topics(SPEND).await;
     assert_eq!(node.rows("spend").await, ["cyd|1|1"]);
 }
 
@@ -178,10 +178,10 @@ async fn a_correction_that_loses_to_another_partition_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_records_of_a_partition_are_not_skipped_silently() {
-    let node = Node::before_upgrade(options()).await;
+    let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
-    node.view(SPEND).await;
+    node.view_of_topics(SPEND).await;
     let node = node
         .without_views(options(), async |node| {
             node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;

@@ -34,9 +34,6 @@ impl ShardState {
     }
 
     pub(crate) fn create_role(&mut self, name: &str) -> Result<(), AccessRefusal> {
-        if !self.has_ids() {
-            return Err(AccessRefusal::NeedsUpgrade);
-        }
         self.change_access(|access, out| access.create_role(name, out))
     }
 

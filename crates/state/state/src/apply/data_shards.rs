@@ -19,7 +19,7 @@ use daybook_command::{
     SpreadShareRefusal,
 };
 use daybook_kv::KvError;
-use daybook_types::{DecisionNumber, NodeId, PartitionId, RulesVersion, ShardId, TimestampMs};
+use daybook_types::{DecisionNumber, NodeId, PartitionId, ShardId, TimestampMs};
 use tokio::sync::watch;
 
 use crate::partition::{DecisionQueue, OrderProgress, Placement};
@@ -82,20 +82,16 @@ impl ShardState {
 
     /// Adds the replicas of the standbys to `map`, and makes it the current map.
     pub(crate) fn publish_shard_map(&mut self, mut map: ShardMap) {
-        if self.rules() >= RulesVersion::CLUSTER_OPERATIONS {
-            let before = Arc::clone(&self.derived.shard_map.borrow());
-            map.assign_standbys(&before, self.derived.members().roles(), &mut self.counters.last_incarnation);
-        }
+        let before = Arc::clone(&self.derived.shard_map.borrow());
+        map.assign_standbys(&before, self.derived.members().roles(), &mut self.counters.last_incarnation);
         self.derived.set_shard_map(map);
     }
 
     pub(crate) fn plan_shard(&mut self, time: TimestampMs, plan: &PlanShard) -> Result<(), ShardRefusal> {
         let mut map = self.derived.copy_shard_map();
         map.plan(plan, &mut self.counters.last_incarnation)?;
-        if self.has_jobs() {
-            map.start_move(plan.shard, &self.derived.shard_map.borrow(), time);
-            map.end_jobs(time);
-        }
+        map.start_move(plan.shard, &self.derived.shard_map.borrow(), time);
+        map.end_jobs(time);
 
         if plan.generation == 0 {
             self.derived.queues.write().insert(plan.shard, Arc::default());
@@ -123,10 +119,8 @@ impl ShardState {
             map.draining.remove(&node);
         }
 
-        if self.has_jobs() {
-            map.start_removal(node, time);
-            map.end_jobs(time);
-        }
+        map.start_removal(node, time);
+        map.end_jobs(time);
         self.publish_shard_map(map);
     }
 
@@ -151,7 +145,7 @@ impl ShardState {
         for &id in &affected {
             let partition = &self.partitions[&id];
             let stored = partition.stored();
-            let keeps_earlier = partition.has_unspread_records() && self.rules() >= RulesVersion::CLUSTER_OPERATIONS;
+            let keeps_earlier = partition.has_unspread_records();
             let start =
                 partition.placement().filter(|_| keeps_earlier).map_or(stored.start, |placement| placement.from);
 

@@ -9,7 +9,7 @@ use daybook_command::{
     ChangeDefinitions, DefinitionChange, DefinitionId, DefinitionKind, DefinitionRefusal, InitProducer, ReserveValues,
     ReservedValues, SOURCE_TRANSACTION_PREFIX, SequenceRefusal,
 };
-use daybook_types::{Lsn, RulesVersion, TimestampMs, TransactionalId};
+use daybook_types::{Lsn, TimestampMs, TransactionalId};
 
 use crate::apply::Metadata;
 use crate::apply::state::ShardState;
@@ -76,17 +76,7 @@ impl ShardState {
             self.add_change(&mut after, change, at.lsn, time)?;
         }
 
-        let renames = all.changes.iter().filter(|change| matches!(change, DefinitionChange::Rename { .. }));
-        renames.clone().try_for_each(|rename| after.definitions.check_vacated(rename.name()))?;
-        if renames.count() > 0 && all.changes.iter().any(|change| matches!(change, DefinitionChange::Move { .. })) {
-            after.definitions.check_no_cycle()?;
-        }
-
-        if self.has_ids() {
-            note_former_names(&before, &mut after.definitions, at.lsn);
-        } else {
-            after.definitions.keep_initial_format();
-        }
+        note_former_names(&before, &mut after.definitions, at.lsn);
         Ok(after)
     }
 
@@ -101,9 +91,6 @@ impl ShardState {
     }
 
     pub(crate) fn reserve_values(&mut self, reserve: &ReserveValues) -> Result<ReservedValues, SequenceRefusal> {
-        if !self.has_ids() {
-            return Err(DefinitionRefusal::NeedsUpgrade.into());
-        }
         let definitions = self.definitions();
         let definition = definitions.by_id(reserve.definition).ok_or(SequenceRefusal::UnknownDefinition)?;
 
@@ -117,11 +104,6 @@ impl ShardState {
 
     pub(crate) fn definitions(&self) -> Arc<Definitions> {
         Arc::clone(&self.derived.definitions.borrow())
-    }
-
-    /// Whether the rules have the ids, owners, roles and sequences of decision 168.
-    pub(crate) fn has_ids(&self) -> bool {
-        self.rules() >= RulesVersion::CLUSTER_OPERATIONS
     }
 
     pub(crate) fn publish_definitions(&mut self, after: Definitions) {
@@ -142,17 +124,8 @@ impl ShardState {
     }
 
     fn check_allowed(&self, change: &DefinitionChange) -> Result<(), DefinitionRefusal> {
-        if !self.has_ids() {
-            return if change.needs_upgrade() { Err(DefinitionRefusal::NeedsUpgrade) } else { Ok(()) };
-        }
-
-        let new_name = match change {
-            DefinitionChange::Create(create) => &create.name,
-            DefinitionChange::Rename { to, .. } => to,
-            _ => "",
-        };
-        if new_name == PUBLIC_SCHEMA {
-            return Err(DefinitionRefusal::Exists { kind: DefinitionKind::Schema, name: new_name.to_owned() });
+        if matches!(change, DefinitionChange::Create(create) if create.name == PUBLIC_SCHEMA) {
+            return Err(DefinitionRefusal::Exists { kind: DefinitionKind::Schema, name: PUBLIC_SCHEMA.to_owned() });
         }
 
         let access = self.derived.access();
@@ -185,7 +158,7 @@ impl ShardState {
                 after.sequences.retain(|id, _| after.definitions.by_id(*id).is_some());
                 after.freed.extend(freed.into_iter().map(|name| (name, None)));
             }
-            _ => after.freed.extend(freed.into_iter().map(|name| (name, None))),
+            _ => {}
         }
         Ok(())
     }

@@ -68,7 +68,7 @@ impl ShardState {
     fn is_latest(&self, id: LeaseId) -> bool {
         let number = self.derived.leases.read().0.get(&id.definition).map_or(0, |lease| lease.number);
         let altered = self.definitions().by_id(id.definition).map(|found| found.altered);
-        self.has_ids() && number == id.number && altered == Some(id.altered)
+        number == id.number && altered == Some(id.altered)
     }
 
     fn may_hold_leases(&self, node: NodeId) -> bool {

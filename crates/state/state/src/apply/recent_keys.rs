@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
+use daybook_types::Offset;
 use daybook_types::codec::Codec;
-use daybook_types::{Offset, RulesVersion};
 
 /// Enough for the transactions that are in flight at one time. It is a rule of apply.
 const HASHES_MAX: usize = 1024;
@@ -12,7 +12,7 @@ const FORMAT_VERSION: u8 = 1;
 
 /// Includes the key of every record that became visible from `start` up to `end`.
 ///
-/// From `RulesVersion::CLUSTER_OPERATIONS` on, it also includes the keys of all SQL transactions that end after the first item.
+/// It also includes the keys of all SQL transactions that end after the first item.
 #[derive(Debug, Default, Codec)]
 #[codec(version = FORMAT_VERSION)]
 pub(crate) struct RecentKeys {
@@ -36,18 +36,14 @@ impl RecentKeys {
     }
 
     /// Adds a transaction that has appended its records, or its marker, from `start` up to `end`.
-    pub fn push(&mut self, start: Offset, end: Offset, hashes: &[u32], rules: RulesVersion) {
-        let keeps_all_commits = rules >= RulesVersion::CLUSTER_OPERATIONS;
+    pub fn push(&mut self, start: Offset, end: Offset, hashes: &[u32]) {
         if hashes.is_empty() || hashes.len() > HASHES_MAX {
-            if keeps_all_commits {
-                // The item only marks where the known keys begin.
-                *self = Self { start: end, end, hashes: [(end, 0)].into() };
-            }
+            // The item only marks where the known keys begin.
+            *self = Self { start: end, end, hashes: [(end, 0)].into() };
             return;
         }
         if start != self.end {
-            let hashes = if keeps_all_commits { std::mem::take(&mut self.hashes) } else { VecDeque::new() };
-            *self = Self { start, end, hashes };
+            self.start = start;
         }
 
         self.end = end;

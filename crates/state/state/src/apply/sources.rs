@@ -16,8 +16,7 @@ use crate::apply::state::ShardState;
 impl ShardState {
     /// All checks that could refuse a record run first. After that, only a stream can refuse, and only its own events.
     ///
-    /// A progress that begins with a line break is added to the stored one. Sources write such a progress only with
-    /// `RulesVersion::CLUSTER_OPERATIONS`.
+    /// A progress that begins with a line break is added to the stored one.
     pub(crate) fn advance_source(
         &mut self,
         at: EntryId,

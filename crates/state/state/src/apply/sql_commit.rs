@@ -11,7 +11,7 @@ use daybook_command::{
     TrimPartition,
 };
 use daybook_record::BatchHeader;
-use daybook_types::{Offset, PartitionId, RulesVersion, TimestampMs, TopicId};
+use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
 
 use crate::apply::events::circumstances;
 use crate::apply::state::ShardState;
@@ -38,7 +38,7 @@ impl ShardState {
         let catalog = self.catalog_after(commit)?;
         self.check_written_topics(&catalog, commit).map_err(TopicRefusal::from)?;
         for condition in &commit.conditions {
-            if self.knows_all_commits() && commit.staged_topics.contains(&condition.topic) {
+            if commit.staged_topics.contains(&condition.topic) {
                 self.check_keys_of_sql(&catalog, condition)?;
             } else {
                 self.check_keys(&catalog, condition)?;
@@ -154,11 +154,6 @@ impl ShardState {
         if has_conflict { Err(unchecked()) } else { Ok(()) }
     }
 
-    /// Whether the recent keys include every SQL transaction, whatever producers have written in between.
-    fn knows_all_commits(&self) -> bool {
-        self.rules() >= RulesVersion::CLUSTER_OPERATIONS
-    }
-
     /// The partitions whose markers must be noted in the recent keys, each with its end and the hashes of its topic.
     fn ends_of_conditions<'c>(
         &self,
@@ -166,7 +161,7 @@ impl ShardState {
         commit: &'c CommitWrites,
     ) -> Vec<(PartitionId, Offset, &'c [u32])> {
         let mut ends = Vec::new();
-        for condition in commit.conditions.iter().filter(|_| self.knows_all_commits()) {
+        for condition in &commit.conditions {
             if let Some(topic) = catalog.topic_by_id(condition.topic) {
                 ends.extend(topic.partition_ids().map(|id| (id, self.end_of(id), &condition.hashes[..])));
             }
@@ -179,15 +174,13 @@ impl ShardState {
     }
 
     fn note_keys(&mut self, id: PartitionId, offsets: Range<Offset>, hashes: &[u32]) {
-        let rules = self.rules();
-        self.recent_keys.entry(id).or_default().push(offsets.start, offsets.end, hashes, rules);
+        self.recent_keys.entry(id).or_default().push(offsets.start, offsets.end, hashes);
         self.changed.recent_keys.insert(id);
     }
 
     /// Without this, the records that one SQL transaction stages would make the concurrent ones stage theirs too.
     pub(crate) fn note_uncommitted(&mut self, id: PartitionId, offsets: Range<Offset>) {
-        if self.knows_all_commits()
-            && let Some(recent) = self.recent_keys.get_mut(&id)
+        if let Some(recent) = self.recent_keys.get_mut(&id)
             && recent.pass_uncommitted(offsets.start, offsets.end)
         {
             self.changed.recent_keys.insert(id);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_types::{RulesVersion, TimelineId, Timelines, TimestampMs};
+use daybook_types::{TimelineId, Timelines, TimestampMs};
 
 use crate::apply::state::ShardState;
 
@@ -26,10 +26,6 @@ impl ShardState {
         let mut timelines = self.derived.timelines().map_or_else(first, Arc::unwrap_or_clone);
         timelines.branch(new.random, self.applied, new.now);
         *self.derived.timelines.write() = Some(Arc::new(timelines));
-
-        // A program that does not know timelines must refuse this state.
-        let rules = self.rules().max(RulesVersion::CLUSTER_OPERATIONS);
-        *self.derived.rules.write() = rules;
 
         self.counters.next_producer_id += new.skipped_producer_ids;
         self.derived.transactions.write().fence_all();

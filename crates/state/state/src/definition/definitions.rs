@@ -46,12 +46,7 @@ impl Definitions {
             restored.public_schema = Arc::new(public_schema);
         }
 
-        let ids: BTreeMap<_, _> = all.iter().map(|each| (each.name.clone(), each.id)).collect();
-        for mut definition in all {
-            if definition.dependencies.is_empty() {
-                let bound = |name: &String| Some(Dependency { id: *ids.get(name)?, bound_name: name.clone() });
-                definition.dependencies = definition.uses.iter().filter_map(bound).collect();
-            }
+        for definition in all {
             restored.restore(definition);
         }
         restored
@@ -86,7 +81,7 @@ impl Definitions {
     }
 
     /// Whether a source or sink with this name may have been created, altered, renamed or dropped after `since`. Only
-    /// `false` is certain. Drops and renames are known from `RulesVersion::CLUSTER_OPERATIONS` on.
+    /// `false` is certain.
     pub fn may_have_changed(&self, name: &str, since: Lsn) -> bool {
         self.get(name).is_some_and(|found| found.altered > since) || self.former_names.may_have_changed(name, since)
     }
@@ -164,7 +159,6 @@ impl Definitions {
             new.id.number = new.id.number.wrapping_add(1);
         }
         self.restore(new);
-        self.bind_waiting_users(name);
         Ok(())
     }
 
@@ -206,7 +200,7 @@ impl Definitions {
     }
 
     /// Carries out one change of the definitions. Returns the names that the change has freed. Apply also checks the
-    /// rules version, the roles and the sequences.
+    /// roles and the sequences.
     pub fn change(
         &mut self,
         change: &DefinitionChange,
@@ -217,7 +211,6 @@ impl Definitions {
             DefinitionChange::Create(create) => self.create(create, lsn, time)?,
             DefinitionChange::Alter(alter) => self.alter(alter, lsn)?,
             DefinitionChange::Drop(drop) => return self.drop(drop),
-            DefinitionChange::Rename { name, to } => return self.rename(name, to, lsn),
             DefinitionChange::Move { name, to } => return self.move_to(name, to),
             DefinitionChange::SetOwner { name, owner, .. } => self.set_owner(name, owner.as_deref())?,
             DefinitionChange::Grant { name, grantee, privileges, .. } => self.grant(name, grantee, privileges)?,

@@ -16,8 +16,7 @@ use daybook_types::codec::DecodeError;
 
 use crate::definition::CompleteTopics;
 
-const FORMAT_VERSION: u8 = 1;
-const VERSION_WITH_TOPICS: u8 = 2;
+const FORMAT_VERSION: u8 = 3;
 /// More than the steps that one entry can have.
 const STEPS_PER_ENTRY: u64 = 1 << 20;
 
@@ -173,22 +172,16 @@ impl Progress {
     }
 
     pub fn encode(&self) -> Bytes {
-        daybook_types::codec::encode(
-            if self.complete.is_some() { VERSION_WITH_TOPICS } else { FORMAT_VERSION },
-            |out| {
-                out.u64(self.step);
-                self.complete.iter().for_each(|complete| out.put(complete));
-                out.raw(&self.body);
-            },
-        )
+        daybook_types::codec::encode(FORMAT_VERSION, |out| {
+            out.u64(self.step);
+            out.put(&self.complete);
+            out.raw(&self.body);
+        })
     }
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let has_topics = bytes.first() == Some(&VERSION_WITH_TOPICS);
-        daybook_types::codec::decode(bytes, if has_topics { VERSION_WITH_TOPICS } else { FORMAT_VERSION }, |from| {
-            let step = from.u64()?;
-            let complete = has_topics.then(|| from.get()).transpose()?;
-            Ok(Self { step, complete, body: from.rest() })
+        daybook_types::codec::decode(bytes, FORMAT_VERSION, |from| {
+            Ok(Self { step: from.u64()?, complete: from.get()?, body: from.rest() })
         })
     }
 }

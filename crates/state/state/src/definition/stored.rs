@@ -1,6 +1,4 @@
 //! One definition, and its bytes in a checkpoint.
-//!
-//! A definition is stored in the format of release 0.1 whenever that format can represent it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +9,7 @@ use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-const INITIAL_VERSION: u8 = 1;
-const VERSION_WITH_ID: u8 = 2;
+const FORMAT_VERSION: u8 = 2;
 
 /// The name by which changes set the owner, the grants and the properties of the schema `public`.
 pub const PUBLIC_SCHEMA: &str = "public.";
@@ -77,7 +74,7 @@ impl Definition {
     /// A definition of the server, without dependencies.
     pub fn new(kind: DefinitionKind, name: String, text: String, created: Lsn) -> Self {
         Self {
-            id: initial_id(created, &name),
+            id: DefinitionId { created, number: xxh3_64(name.as_bytes()) },
             kind,
             first_name: name.clone(),
             name,
@@ -145,62 +142,41 @@ impl Definition {
     }
 
     pub fn encode(&self) -> Bytes {
-        let has_id = !self.has_initial_format();
-        daybook_types::codec::encode(if has_id { VERSION_WITH_ID } else { INITIAL_VERSION }, |out| {
+        daybook_types::codec::encode(FORMAT_VERSION, |out| {
             out.put(&self.kind);
             out.put(&self.created);
             out.put(&self.created_at);
             out.put(&self.altered);
             out.put(&self.text);
             out.put(&self.uses);
-            if has_id {
-                out.put(&self.id);
-                out.put(&self.first_name);
-                out.put(&self.dependencies);
-                out.put(&self.owner);
-                out.put(&self.grants);
-                out.put(&self.properties);
-            }
+            out.put(&self.id);
+            out.put(&self.first_name);
+            out.put(&self.dependencies);
+            out.put(&self.owner);
+            out.put(&self.grants);
+            out.put(&self.properties);
         })
     }
 
-    /// Decodes a stored definition. The initial format has no `dependencies`. [`crate::definition::Definitions::from_stored`]
-    /// derives them.
     pub fn decode(name: String, bytes: Bytes) -> Result<Self, DecodeError> {
-        let has_id = bytes.first() != Some(&INITIAL_VERSION);
-        daybook_types::codec::decode(bytes, if has_id { VERSION_WITH_ID } else { INITIAL_VERSION }, |from| {
+        daybook_types::codec::decode(bytes, FORMAT_VERSION, |from| {
             let mut stored = Self::new(from.get()?, name, String::new(), from.get()?);
             stored.created_at = from.get()?;
             stored.altered = from.get()?;
             stored.text = from.get()?;
             stored.uses = from.get()?;
-            if has_id {
-                stored.id = from.get()?;
-                stored.first_name = from.get()?;
-                stored.dependencies = from.get()?;
-                stored.owner = from.get()?;
-                stored.grants = from.get()?;
-                stored.properties = from.get()?;
-            }
+            stored.id = from.get()?;
+            stored.first_name = from.get()?;
+            stored.dependencies = from.get()?;
+            stored.owner = from.get()?;
+            stored.grants = from.get()?;
+            stored.properties = from.get()?;
             Ok(stored)
         })
-    }
-
-    pub(crate) fn has_initial_format(&self) -> bool {
-        self.id == initial_id(self.created, &self.name)
-            && self.first_name == self.name
-            && self.renamed_inputs().next().is_none()
-            && self.owner.is_none()
-            && self.grants.is_empty()
-            && self.properties.is_empty()
     }
 }
 
 /// Whether [`property_key`] has made `key` with this role.
 pub(crate) fn key_has_role(key: &str, role: &str) -> bool {
     key.split(KEY_SEPARATOR).skip(1).any(|part| part == role)
-}
-
-pub(crate) fn initial_id(created: Lsn, name: &str) -> DefinitionId {
-    DefinitionId { created, number: xxh3_64(name.as_bytes()) }
 }

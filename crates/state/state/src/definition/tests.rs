@@ -86,7 +86,6 @@ proptest! {
             ..Definition::new(DefinitionKind::ALL[kind], "name".into(), text, Lsn(created))
         };
         let bytes = definition.encode();
-        prop_assert_eq!(bytes[0], if definition.owner.is_some() { 2 } else { 1 });
         prop_assert_eq!(Definition::decode("name".into(), bytes.clone()), Ok(definition));
         for end in 0..bytes.len() {
             prop_assert!(Definition::decode("name".into(), bytes.slice(..end)).is_err());

@@ -24,7 +24,7 @@ fn sink(first: u64, restores: &[i64], take_over: u64) -> TargetSpec {
         files_directory: None,
         may_use_aws_role: false,
         active_sinks: Vec::new(),
-        cluster: SinkCluster::new(&timelines, take_over, true),
+        cluster: SinkCluster::new(&timelines, take_over),
         scratch_directory: std::path::PathBuf::new(),
     }
 }
@@ -66,16 +66,11 @@ fn two_timelines_never_take_a_target_from_each_other() {
 }
 
 #[test]
-fn an_owner_without_a_timeline_is_adopted_and_is_written_until_the_upgrade() {
+fn only_a_sink_with_upserts_owns_all_rows() {
     let mut spec = sink(1, &[], 9);
     spec.options.0.clear();
-    assert_eq!(check(&spec, "s"), Ok(()));
     assert_eq!(check(&spec, &spec.owner()), Ok(()));
 
     let appending = TargetSpec { mode: SinkMode::Append, ..spec.clone() };
     assert!(check(&spec, &appending.owner()).unwrap_err().contains("would delete"));
-
-    spec.cluster.stores_timeline = false;
-    assert_eq!(spec.owner(), "s");
-    assert!(check(&spec, &sink(2, &[], 0).owner()).unwrap_err().contains("daybook cluster upgrade"));
 }

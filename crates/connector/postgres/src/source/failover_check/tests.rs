@@ -19,5 +19,5 @@ fn the_slot_must_have_the_last_transaction_unless_it_is_confirmed() {
     let idle = History { last: None, ..history };
     assert!(idle.agrees(10, None) && !idle.agrees(10, Some(last)));
     assert!(!idle.agrees(9, None), "the copy of the server is older than the source's rows");
-    assert!(History::default().agrees(10, Some(last)), "an earlier version has stored no fingerprint");
+    assert!(History::default().agrees(10, Some(last)), "a new source has stored no fingerprint");
 }

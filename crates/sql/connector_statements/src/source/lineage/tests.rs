@@ -275,7 +275,7 @@ fn topics_are_distinct_and_keep_their_names() {
     let topics =
         |capture: &Capture| Vec::from_iter(capture.tables.iter().map(|table| capture.source.topic_of(&table.name)));
 
-    // An earlier release has captured these.
+    // The source already captures these.
     let mut capture = Capture { tables: tables(4), ..Capture::new("tables = '*.*'", vec![]) };
     capture.observe(tables(4));
     let first = ["s.public.______", "s.public.a_b", "s.public.Known", "s.public.known"];

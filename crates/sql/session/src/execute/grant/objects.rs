@@ -52,12 +52,6 @@ pub(super) async fn grant_objects(
     let change = |rules| RuleChange { revokes, rules, users: users.to_vec() };
     let named = change(rules(objects, &names, false));
     let equivalent = change(rules(objects, &names, true));
-    // Before the upgrade, reading can be allowed only by a rule.
-    let is_only_read = |privilege: &Privilege| matches!(privilege, Privilege::Select | Privilege::Execute);
-    if !session.shared.views.stores_attributes() && (revokes || objects.privileges.iter().all(is_only_read)) {
-        session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        return change_access(session, tag, vec![AccessChange::Rules(equivalent)]).await;
-    }
 
     // A privilege can also come from a rule for the same name, which REVOKE must not leave in effect.
     let may_change_rules = session.privileges.identity.allows(Operation::Alter, Resource::CLUSTER);

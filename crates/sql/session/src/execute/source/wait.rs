@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use daybook_auth::{Operation, Resource};
-use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_command::DefinitionKind;
 use daybook_connector_statements::source::{CaughtUp, Polled, SourceControl, SourceState, SourceTable};
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
@@ -19,7 +19,6 @@ use super::lookup::{explained, refuse_mirror, source_control};
 use crate::Answer;
 use crate::catalog::sources::waited;
 use crate::choose_read_lsn::SOURCES_TOKEN;
-use crate::define_error::refusal;
 use crate::engine_context::EngineContext;
 use crate::plan_inputs::Uses;
 use crate::privileges::Privileges;
@@ -144,10 +143,6 @@ pub(super) async fn catch_up_source(
     patience: Patience,
     is_needed: impl Fn(&SourceTable) -> bool,
 ) -> Result<Result<CaughtUp, Obstacle>, SqlError> {
-    if !shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
-
     let control = source_control(shared)?;
     let shard = shared.shard.clone();
     let mut obstacle = Obstacle::Source(SourceState::Streaming);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_auth::{Operation, Resource};
-use daybook_command::{DefinitionKind, DefinitionRefusal, SequenceValue};
+use daybook_command::{DefinitionKind, SequenceValue};
 use daybook_query::to_sql_error;
 use daybook_sql_catalog::{CatalogItem, IndexKind, SqlCatalog};
 use daybook_table::TableDefinition;
@@ -22,7 +22,6 @@ use super::existing_rows::{require_no_later_rows, rows_of_table};
 use super::table_change::{apply_change, store_table};
 use super::unique_index::{add_unique, index_of_constraint, validate_unique_again};
 use crate::answer::done;
-use crate::define_error::refusal;
 use crate::read_at::ReadAt;
 use crate::sequences::Sequence;
 use crate::session_state::SessionState;
@@ -38,10 +37,6 @@ pub(super) async fn alter_table(
 ) -> Result<Answer, SqlError> {
     for action in actions {
         let item = altered_table(&session.definitions(), name)?;
-        if !matches!(action, TableAction::AddColumn { .. }) && !session.shared.views.stores_attributes() {
-            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-        }
-
         match action {
             TableAction::AddColumn { if_not_exists, column, .. } if item.table()?.column(column).is_some() => {
                 let message = format!("column \"{column}\" of table \"{name}\" already exists");

@@ -9,7 +9,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::execute_stream;
 use daybook_auth::{Operation, Resource};
-use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_command::DefinitionKind;
 use daybook_connector_statements::sink::SinkInput;
 use daybook_query::to_sql_error;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
@@ -27,7 +27,6 @@ use super::existing_rows::require_no_later_rows;
 use super::run::Run;
 use super::table_change::apply_change;
 use crate::SqlError;
-use crate::define_error::refusal;
 use crate::interruption::check_interruption;
 use crate::privileges::Privileges;
 use crate::session_state::SessionState;
@@ -51,9 +50,6 @@ pub(super) async fn allow_removals(
         return Ok(());
     }
     check_removable(&Table::new(table, &session.shared.shard)?)?;
-    if !session.shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
 
     if let Some((reader, hint)) = reader_of_rows(&session.privileges, &session.definitions(), table) {
         return Err(append_only(table, &format!("{reader} depends on that")).with_hint(hint));

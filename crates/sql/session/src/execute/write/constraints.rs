@@ -28,7 +28,7 @@ use crate::transaction::written_table::WrittenTable;
 pub(super) fn note_written(session: &mut SessionState, plan: &WritePlan) -> Result<(), SqlError> {
     let definitions = session.definitions();
     let table = &plan.table.definition;
-    let Some(item) = definitions.get(&table.name).filter(|_| session.shared.views.stores_attributes()) else {
+    let Some(item) = definitions.get(&table.name) else {
         return Ok(());
     };
     if definitions.is_sql_only(&table.topic) && !item.properties.contains_key(SQL_ONLY_TOPIC_KEY) {
@@ -120,10 +120,7 @@ pub(super) async fn identity_values(
     Ok(Arc::new(Int64Array::from(values)))
 }
 
-/// Fails if a new or changed table has an invalid constraint, or one that some members would not know.
+/// Fails if a new or changed table has an invalid constraint.
 pub(crate) fn check_declaration(shared: &EngineContext, table: &TableDefinition) -> Result<(), SqlError> {
-    if table.needs_upgrade() && !shared.views.stores_attributes() {
-        return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
-    }
     shared.checks.of(table).map(drop)
 }

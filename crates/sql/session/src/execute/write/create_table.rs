@@ -26,7 +26,7 @@ use crate::answer::done;
 use crate::define_error::refusal;
 use crate::execute::authorize::inputs::authorize_inputs;
 use crate::execute::create_and_drop::{
-    create_definition, notice_of_kept_rows, row_option_changes, skipped, uses_of_table, with_schemas,
+    create_definition, notice_of_kept_rows, row_option_changes, skipped, with_schemas,
 };
 use crate::execute::pending::draft::current_draft;
 use crate::execute::pending::{change_definition, extend_last_change};
@@ -123,19 +123,17 @@ async fn define_with_topic(session: &mut SessionState, statement: &CreateTable) 
 
     let statement = if options.is_named { statement } else { statement.with_topic(topic.as_str())? };
     let text = stored_text(statement.text(), &table.scope);
-    let uses = uses_of_table(&session.shared, &session.definitions(), &table);
+    let uses = session.definitions().functions_of(&table);
     let create = CreateDefinition { kind: DefinitionKind::Table, name: table.name.clone(), text, uses };
     create_definition(session, create, false, TAG, None).await?;
     if is_temporary(&table.name) {
         create_temporary_rows(&session.privileges, &session.at, &table, topic);
     } else {
         let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, options.partitions, configs);
-        if session.shared.views.stores_attributes() {
-            let name = table.name.clone();
-            let key = OWN_TOPIC_KEY.to_owned();
-            let value = Some(topic.id.0.to_string());
-            extend_last_change(session, vec![DefinitionChange::SetProperty { name, key, value, must_exist: vec![] }])?;
-        }
+        let name = table.name.clone();
+        let key = OWN_TOPIC_KEY.to_owned();
+        let value = Some(topic.id.0.to_string());
+        extend_last_change(session, vec![DefinitionChange::SetProperty { name, key, value, must_exist: vec![] }])?;
         extend_last_change(session, row_options)?;
         if let Some(notice) = notice_of_kept_rows(&table, &topic) {
             session.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));

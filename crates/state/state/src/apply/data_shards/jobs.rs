@@ -1,16 +1,11 @@
 //! Applies the commands about jobs and about the health of data shards (decisions 153 and 154).
 
 use daybook_command::{ExtendJob, StopJob};
-use daybook_types::{RulesVersion, ShardId, TimestampMs};
+use daybook_types::{ShardId, TimestampMs};
 
 use crate::apply::ShardState;
 
 impl ShardState {
-    /// Whether the rules in force record jobs, and the shards that are down.
-    pub(crate) fn has_jobs(&self) -> bool {
-        self.rules() >= RulesVersion::CLUSTER_OPERATIONS
-    }
-
     pub(crate) fn extend_job(&mut self, time: TimestampMs, extend: ExtendJob) {
         let mut map = self.derived.copy_shard_map();
         map.jobs.extend(extend, time);
@@ -25,10 +20,8 @@ impl ShardState {
     }
 
     pub(crate) fn set_down_shards(&mut self, shards: &[ShardId]) {
-        if self.has_jobs() {
-            let mut map = self.derived.copy_shard_map();
-            map.down = shards.iter().copied().filter(|shard| map.find(*shard).is_ok()).collect();
-            self.derived.set_shard_map(map);
-        }
+        let mut map = self.derived.copy_shard_map();
+        map.down = shards.iter().copied().filter(|shard| map.find(*shard).is_ok()).collect();
+        self.derived.set_shard_map(map);
     }
 }

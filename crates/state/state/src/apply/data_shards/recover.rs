@@ -12,9 +12,7 @@ use std::sync::Arc;
 
 use daybook_catalog::Catalog;
 use daybook_command::{CompactedTo, Decision, LostOffsets, MemberId, RecoverShard, ShardRefusal, Stamp};
-use daybook_types::{
-    BatchNumber, DecisionNumber, Lsn, Offset, PartitionId, ProducerId, RulesVersion, ShardId, Term, TimestampMs,
-};
+use daybook_types::{BatchNumber, DecisionNumber, Lsn, Offset, PartitionId, ProducerId, ShardId, Term, TimestampMs};
 
 use super::spread::topic_decision;
 use crate::apply::{DerivedState, ShardState};
@@ -102,7 +100,7 @@ impl ShardState {
         let &RecoverShard { shard, replica, .. } = recover;
         let mut map = self.derived.copy_shard_map();
         let info = map.find(shard)?;
-        if self.rules() < RulesVersion::CLUSTER_OPERATIONS || !info.is_formed {
+        if !info.is_formed {
             return Err(ShardRefusal::Invalid);
         }
 

@@ -17,12 +17,10 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(version: RulesVersion) -> Self {
+    fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let kv = Arc::new(Store::open(dir.path(), Options::default()).unwrap());
-        let mut fixture = Self { state: ShardState::empty(), kv, _dir: dir };
-        fixture.apply(UpgradeRules { version }).unwrap();
-        fixture
+        Self { state: ShardState::empty(), kv, _dir: dir }
     }
 
     fn apply<C: Proposable>(&mut self, command: C) -> C::Answer {
@@ -67,10 +65,6 @@ fn moved(name: &str, to: &str) -> DefinitionChange {
     DefinitionChange::Move { name: name.into(), to: to.into() }
 }
 
-fn renamed(name: &str, to: &str) -> DefinitionChange {
-    DefinitionChange::Rename { name: name.into(), to: to.into() }
-}
-
 fn owned(name: &str, owner: &str) -> DefinitionChange {
     DefinitionChange::SetOwner { name: name.into(), owner: Some(owner.into()), must_exist: true }
 }
@@ -81,22 +75,8 @@ fn granted(name: &str, role: &str) -> DefinitionChange {
 }
 
 #[test]
-fn the_initial_rules_store_only_the_initial_format() {
-    let mut log = Fixture::new(RulesVersion::INITIAL);
-    log.change([create(Table, "a", &[]), create(View, "v", &["a"]), renamed("a", "b"), create(Table, "a", &[])])
-        .unwrap();
-    assert!(log.state.definitions().all().all(|each| each.encode()[0] == 1));
-    assert_eq!(log.get("v").dependencies[0].id, log.get("a").id);
-
-    for change in [moved("b", "c"), owned("a", "ann"), create(Policy, "a (policy p)", &["a"])] {
-        assert_eq!(log.change([change]), Err(DefinitionRefusal::NeedsUpgrade));
-    }
-    assert_eq!(log.apply(CreateRole { name: "r".into() }), Err(AccessRefusal::NeedsUpgrade));
-}
-
-#[test]
 fn dependents_members_and_policies_follow_a_move() {
-    let mut log = Fixture::new(RulesVersion::LATEST);
+    let mut log = Fixture::new();
     log.change([create(Schema, "s.", &[]), create(Table, "s.t", &[]), create(View, "v", &["s.t"])]).unwrap();
     log.change([create(Policy, "s.t (policy p)", &["s.t"])]).unwrap();
     let before = log.get("s.t");
@@ -115,33 +95,15 @@ fn dependents_members_and_policies_follow_a_move() {
 }
 
 #[test]
-fn dependents_stay_with_a_name_that_another_definition_takes() {
-    let mut log = Fixture::new(RulesVersion::LATEST);
-    log.apply(CreateRole { name: "r".into() }).unwrap();
-    log.change([
-        create(View, "a", &[]),
-        owned("a", "r"),
-        create(Policy, "a (policy p)", &["a"]),
-        create(View, "v", &["a"]),
-    ])
-    .unwrap();
-
-    let circular = [create(View, "x", &["v"]), renamed("a", "old"), moved("x", "a"), moved("a", "y")];
-    assert!(matches!(log.change(circular), Err(DefinitionRefusal::Circular { .. })));
-
-    log.change([renamed("a", "old"), create(View, "a", &[]), dropped(View, "old")]).unwrap();
-    assert_eq!(log.get("v").dependencies[0].id, log.get("a").id);
-    // The owner and the policy have gone with the former view.
-    assert_eq!(log.get("a").owner, None);
-    assert_eq!(log.names(), ["a", "v"]);
-
+fn a_name_that_one_entry_creates_twice_gets_two_ids() {
+    let mut log = Fixture::new();
     log.change([create(View, "b", &[]), moved("b", "c"), create(View, "b", &[])]).unwrap();
     assert_ne!(log.get("b").id, log.get("c").id);
 }
 
 #[test]
 fn a_moved_connector_keeps_its_progress_and_refuses_late_commands() {
-    let mut log = Fixture::new(RulesVersion::LATEST);
+    let mut log = Fixture::new();
     log.change([create(Source, "a", &[]), create(Source, "b", &[]), create(Sink, "k", &[])]).unwrap();
     let step = |source: &'static str, step| AdvanceSource {
         source: source.into(),
@@ -170,7 +132,7 @@ fn a_moved_connector_keeps_its_progress_and_refuses_late_commands() {
 
 #[test]
 fn an_owner_cannot_be_deleted_and_a_grantee_loses_its_grants() {
-    let mut log = Fixture::new(RulesVersion::LATEST);
+    let mut log = Fixture::new();
     log.apply(PutUser::new("ann")).unwrap();
     log.apply(CreateRole { name: "r".into() }).unwrap();
     let key = property_key("default", &["r", "ann"]);
@@ -194,7 +156,7 @@ fn an_owner_cannot_be_deleted_and_a_grantee_loses_its_grants() {
 
 #[test]
 fn a_sequence_belongs_to_its_definition() {
-    let mut log = Fixture::new(RulesVersion::LATEST);
+    let mut log = Fixture::new();
     log.change([create(Table, "t", &[])]).unwrap();
     let reserve =
         ReserveValues { definition: log.get("t").id, column: "n".into(), start: 1, increment: 2, limit: 8, count: 3 };
@@ -219,7 +181,7 @@ fn a_sequence_belongs_to_its_definition() {
 #[test]
 fn a_late_declaration_does_not_undo_a_drop_or_a_rename() {
     for removal in [dropped(Sink, "k"), moved("k", "l")] {
-        let mut log = Fixture::new(RulesVersion::LATEST);
+        let mut log = Fixture::new();
         let declared = |since| [ExpectUnchanged { name: "k".into(), since }, create(Sink, "k", &[])];
         let start = log.state.applied;
 

@@ -1,5 +1,4 @@
-//! In the main shard: the data shards that are down, the jobs, and the replicas of standbys. Members of release 0.1 do
-//! not know this value, so it is stored only under newer rules.
+//! In the main shard: the data shards that are down, the jobs, and the replicas of standbys.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ impl Kind for JobsKind {
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
-        let is_stored = state.has_jobs() && state.derived.has_data_shards();
+        let is_stored = state.derived.has_data_shards();
         content.ops.extend(is_stored.then(|| put_meta(KEY, encode(state))));
     }
 

@@ -29,7 +29,6 @@ fn member(node: u32, region: &str) -> Command {
 fn cluster() -> (ShardState, LeaseId) {
     let mut state = ShardState::empty();
     let sink = CreateDefinition { kind: DefinitionKind::Sink, name: "out".into(), text: "-".into(), uses: Vec::new() };
-    apply(&mut state, 0, vec![UpgradeRules { version: RulesVersion::LATEST }.into()]);
     apply(&mut state, 0, vec![member(1, "first"), member(2, "first"), member(3, "second"), sink.into()]);
 
     let sink = Arc::clone(state.definitions().get("out").unwrap());

@@ -10,6 +10,9 @@ use daybook_types::{RulesVersion, Term, TimestampMs, UnsupportedRules};
 
 use crate::apply::{RestoreError, ShardState};
 
+const FIRST: u32 = RulesVersion::INITIAL.0;
+const SECOND: u32 = FIRST + 1;
+
 /// The empty state of a program that implements the rules up to `version`.
 fn release(version: u32) -> ShardState {
     ShardState { rules_max: RulesVersion(version), ..ShardState::empty() }
@@ -34,29 +37,33 @@ fn restart(mut state: ShardState, version: u32) -> Result<ShardState, RestoreErr
 
 #[test]
 fn a_newer_program_replays_each_command_under_its_original_rules_from_any_checkpoint() {
-    let log: [(&[u32], &[bool]); 4] =
-        [(&[5], &[true]), (&[5, 6, 5], &[true, true, false]), (&[5], &[false]), (&[6], &[true])];
+    let log: [(&[u32], &[bool]); 4] = [
+        (&[FIRST], &[true]),
+        (&[FIRST, SECOND, FIRST], &[true, true, false]),
+        (&[FIRST], &[false]),
+        (&[SECOND], &[true]),
+    ];
     let run = |state: &mut ShardState, entries: &[(&[u32], &[bool])]| {
         for (versions, accepted) in entries {
             assert_eq!(upgrade(state, versions).unwrap(), *accepted);
         }
     };
-    let mut original = release(6);
+    let mut original = release(SECOND);
     run(&mut original, &log);
     for checkpoint in 0..=log.len() {
-        let mut old = release(6);
+        let mut old = release(SECOND);
         run(&mut old, &log[..checkpoint]);
-        let mut new = restart(old, 7).unwrap();
+        let mut new = restart(old, SECOND + 1).unwrap();
         run(&mut new, &log[checkpoint..]);
-        assert_eq!(new.rules(), RulesVersion(6));
+        assert_eq!(new.rules(), RulesVersion(SECOND));
         assert_eq!(new.digest(), original.digest());
     }
 }
 
 #[test]
 fn the_digest_includes_the_version() {
-    let [first, second] = [5, 6].map(|version| {
-        let mut state = release(6);
+    let [first, second] = [FIRST, SECOND].map(|version| {
+        let mut state = release(SECOND);
         upgrade(&mut state, &[version]).unwrap();
         state.digest()
     });
@@ -65,9 +72,9 @@ fn the_digest_includes_the_version() {
 
 #[test]
 fn an_unsupported_version_is_an_error_in_the_log_and_in_a_checkpoint() {
-    let expected = UnsupportedRules::Newer { found: RulesVersion(6), supported: RulesVersion(5) };
-    assert!(matches!(upgrade(&mut release(5), &[6]), Err(ApplyError::Rules(error)) if error == expected));
-    let mut newer = release(6);
-    upgrade(&mut newer, &[6]).unwrap();
-    assert!(matches!(restart(newer, 5), Err(RestoreError::Rules(error)) if error == expected));
+    let expected = UnsupportedRules::Newer { found: RulesVersion(SECOND), supported: RulesVersion(FIRST) };
+    assert!(matches!(upgrade(&mut release(FIRST), &[SECOND]), Err(ApplyError::Rules(error)) if error == expected));
+    let mut newer = release(SECOND);
+    upgrade(&mut newer, &[SECOND]).unwrap();
+    assert!(matches!(restart(newer, FIRST), Err(RestoreError::Rules(error)) if error == expected));
 }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_command::{AllocateProducerId, Entry, InitProducer, Outcome, TransactionRefusal};
 use daybook_kv::Store;
-use daybook_types::{ProducerEpoch, ProducerId, RulesVersion, Term, TimelineId, TimestampMs, TransactionalId};
+use daybook_types::{ProducerEpoch, ProducerId, Term, TimelineId, TimestampMs, TransactionalId};
 
 use crate::apply::{NewTimeline, ShardState};
 
@@ -53,7 +53,6 @@ fn a_new_timeline_has_other_producer_ids_at_the_same_time_and_fences_the_lost_on
     kv.commit(stopped.take_checkpoint().ops).unwrap();
     let mut state = ShardState::restore(&kv).unwrap();
     assert_eq!(state.derived.timelines(), stopped.derived.timelines());
-    assert!(state.rules() >= RulesVersion::CLUSTER_OPERATIONS);
 
     let new = allocate(&mut state, 1000);
     assert!(new.iter().all(|id| !lost.contains(id)), "{lost:?} {new:?}");

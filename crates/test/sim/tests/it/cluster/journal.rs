@@ -133,9 +133,8 @@ impl Compared {
 impl StateMachine for Compared {
     fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         if self.local.lock().is_outdated {
-            return Err(
-                UnsupportedRules::Newer { found: RulesVersion::LATEST, supported: RulesVersion::INITIAL }.into()
-            );
+            let supported = RulesVersion::LATEST;
+            return Err(UnsupportedRules::Newer { found: RulesVersion(supported.0 + 1), supported }.into());
         }
         let outcomes = self.local.lock().state.apply(at, entry)?;
         self.note(at, Some(entry), &outcomes);

@@ -118,8 +118,6 @@ fn recovered(main_steps: usize, data_steps: usize, last_term: Term) -> (Cluster,
     let ordered = cluster.progress(FIRST).ordered;
     let recover =
         RecoverShard { shard: FIRST, replica: report(FIRST, 1).leader, term: last_term, ordered, damaged: vec![] };
-    assert_eq!(cluster.main.apply(recover.clone()), Err(ShardRefusal::Invalid));
-    cluster.main.apply(UpgradeRules { version: RulesVersion::CLUSTER_OPERATIONS }).unwrap();
     cluster.main.apply(recover.clone()).unwrap();
     cluster.main.restart();
 

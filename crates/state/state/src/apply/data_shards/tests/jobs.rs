@@ -4,12 +4,6 @@ use daybook_catalog::JobState::{self, Canceled, Completed, Overdue, Running, Sup
 
 use super::*;
 
-fn upgraded() -> TestShard {
-    let mut main = Cluster::new().main;
-    main.apply(UpgradeRules { version: RulesVersion::CLUSTER_OPERATIONS }).unwrap();
-    main
-}
-
 fn plan(main: &mut TestShard, nodes: &[u32]) -> u64 {
     let generation = main.state.derived.copy_shard_map().shards[&FIRST].generation;
     main.apply(PlanShard { shard: FIRST, generation, nodes: nodes.iter().copied().map(NodeId).collect() }).unwrap();
@@ -31,7 +25,7 @@ fn paused(main: &TestShard, now: i64) -> usize {
 
 #[test]
 fn a_stopped_move_returns_to_the_replicas_that_have_the_data() {
-    let main = &mut upgraded();
+    let main = &mut Cluster::new().main;
     plan(main, &[2]);
     plan(main, &[3]);
     main.apply(ExtendJob { job: 2, copied_bytes: 7, timeout_ms: 1000 });
@@ -53,7 +47,7 @@ fn a_stopped_move_returns_to_the_replicas_that_have_the_data() {
 
 #[test]
 fn a_canceled_removal_stops_its_moves_and_can_be_started_again() {
-    let main = &mut upgraded();
+    let main = &mut Cluster::new().main;
     let node = NodeId(1);
     main.apply(DrainMember { node });
     main.apply(DrainMember { node });
@@ -70,19 +64,8 @@ fn a_canceled_removal_stops_its_moves_and_can_be_started_again() {
 }
 
 #[test]
-fn the_rules_of_the_first_release_have_neither_jobs_nor_down_shards() {
-    let main = &mut Cluster::new().main;
-    plan(main, &[2]);
-    main.apply(DrainMember { node: NodeId(1) });
-    main.apply(SetDownShards { shards: vec![FIRST] });
-
-    assert_eq!(states(main), []);
-    assert!(main.state.derived.copy_shard_map().down.is_empty());
-}
-
-#[test]
 fn new_partitions_go_only_to_shards_that_work() {
-    let main = &mut upgraded();
+    let main = &mut Cluster::new().main;
     let id = |number| TopicId::from_bytes([number; 16]);
     let topic = |number: u8, spread: &str| CreateTopic {
         id: id(number),

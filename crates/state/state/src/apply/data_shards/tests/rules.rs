@@ -148,26 +148,23 @@ fn abandoning_a_shard_aborts_its_transactions_and_never_reuses_offsets_or_epochs
 
 #[test]
 fn abandoning_a_shard_keeps_the_records_from_before_the_topic_was_spread() {
-    for (version, start, lost_from) in [(RulesVersion::INITIAL, 4, 0), (RulesVersion::CLUSTER_OPERATIONS, 0, 2)] {
-        let mut cluster = Cluster::new();
-        let id = partition(1, 0);
-        cluster.main.apply(UpgradeRules { version }).unwrap();
-        cluster.main.apply(create(1, &[])).unwrap();
-        cluster.main.apply(direct(plain(id)));
-        cluster.main.apply(set(1, SPREAD)).unwrap();
-        cluster.main.apply(direct(plain(id)));
+    let mut cluster = Cluster::new();
+    let id = partition(1, 0);
+    cluster.main.apply(create(1, &[])).unwrap();
+    cluster.main.apply(direct(plain(id)));
+    cluster.main.apply(set(1, SPREAD)).unwrap();
+    cluster.main.apply(direct(plain(id)));
 
-        let lost = cluster.main.apply(AbandonShard { shard: FIRST, successor: SECOND });
-        assert_eq!(lost, Ok(vec![(id, Offset(lost_from)..Offset(4))]));
-        cluster.main.restart();
-        assert_eq!(cluster.main.state.partitions[&id].stored().start, Offset(start));
+    let lost = cluster.main.apply(AbandonShard { shard: FIRST, successor: SECOND });
+    assert_eq!(lost, Ok(vec![(id, Offset(2)..Offset(4))]));
+    cluster.main.restart();
+    assert_eq!(cluster.main.state.partitions[&id].stored().start, Offset(0));
 
-        cluster.data(SECOND).apply(plain(id));
-        cluster.order(SECOND);
-        cluster.place(SECOND);
-        let stored = cluster.data(SECOND).state.partitions[&id].stored();
-        assert_eq!(stored.start..stored.end, Offset(start.max(2))..Offset(6));
-    }
+    cluster.data(SECOND).apply(plain(id));
+    cluster.order(SECOND);
+    cluster.place(SECOND);
+    let stored = cluster.data(SECOND).state.partitions[&id].stored();
+    assert_eq!(stored.start..stored.end, Offset(2)..Offset(6));
 }
 
 #[test]
