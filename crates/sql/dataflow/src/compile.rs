@@ -380,11 +380,6 @@ impl Compiler<'_> {
         Ok(Cache::new(Some(table), fresh))
     }
 
-    /// Whether the node that is added next has stored state of this name. A view continues with the operator that built it.
-    fn has_state(&self, name: &str) -> bool {
-        self.state.tables.as_ref().is_some_and(|tables| tables.has_table(&format!("op{}/{name}", self.table_number())))
-    }
-
     /// The number in the table names of the node that is added next.
     fn table_number(&self) -> u32 {
         self.stored_table_numbers.get(self.stateful.len()).copied().unwrap_or(self.nodes.len() as u32)

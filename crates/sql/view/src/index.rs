@@ -28,8 +28,6 @@ use crate::run_error::{RunError, cannot_encode, state_failed};
 
 const LIST: &str = "ordered indexes";
 const ENTRIES: &str = "ordered index entries";
-/// The tables of release 0.1, whose entries are in the order of their hashes.
-const HASHED: [&str; 2] = ["indexes", "index entries"];
 /// The most rows that a lookup returns, because it holds the lock of the view. For more rows, the query scans instead.
 pub const LOOKUP_ROWS_MAX: usize = 16 * 1024;
 const LOOKUP_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -62,8 +60,6 @@ struct Index {
 
 impl Indexes {
     pub fn open(tables: &Tables, codec: &RowCodec) -> Result<Self, RunError> {
-        remove_hashed(tables).map_err(state_failed)?;
-
         let list = tables.table(LIST).map_err(state_failed)?;
         let entries = tables.table(ENTRIES).map_err(state_failed)?;
         let mut by_prefix = BTreeMap::new();
@@ -212,18 +208,4 @@ fn stored_key(schema: &SchemaRef, prefix: &[u8], parts: &[u8]) -> Option<Arc<Ind
         Arc::new(IndexKey::new(schema, &serde_json::from_slice::<Vec<IndexPart>>(parts).ok()?).ok()?)
     };
     Some(key).filter(|key| key.prefix == prefix)
-}
-
-/// These indexes are then filled again like new ones.
-fn remove_hashed(tables: &Tables) -> Result<(), daybook_kv::TablesError> {
-    for name in HASHED.into_iter().filter(|name| tables.has_table(name)) {
-        let table = tables.table(name)?;
-        let mut entries = table.scan(&[]).peekable();
-        while entries.peek().is_some() {
-            let mut batch = TablesBatch::default();
-            entries.by_ref().take(REMOVED_MAX).try_for_each(|entry| batch.remove(&table, &entry?.0))?;
-            tables.commit(batch, false)?;
-        }
-    }
-    Ok(())
 }

@@ -99,17 +99,8 @@ impl Compiler<'_> {
         let input = self.plan(&window.input)?;
         let span = RowRange { skip: 0, fetch: count };
         let schema = window.input.schema();
-        let top = match numbering.has_ties() && self.has_state("rows") {
-            true => self.window(window, input)?,
-            false => self.top_n(
-                &params.partition_by,
-                &params.order_by,
-                schema,
-                span,
-                Some((&window.schema, numbering)),
-                input,
-            )?,
-        };
+        let numbered = Some((&window.schema, numbering));
+        let top = self.top_n(&params.partition_by, &params.order_by, schema, span, numbered, input)?;
         self.nodes[top].finality = self.nodes[input].finality.after_window(window);
         let top = self.close_partitions(top, &params.partition_by, schema)?;
         projections.into_iter().rev().try_fold(top, |input, projection| self.projection(projection, input))

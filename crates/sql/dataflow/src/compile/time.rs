@@ -99,7 +99,7 @@ impl Compiler<'_> {
     /// Compiles a window node. `reader` is the node above it, if that is a projection.
     pub(super) fn timed_window(&mut self, window: &Window, reader: Option<&Projection>) -> Result<usize, CompileError> {
         let input = self.plan(&window.input)?;
-        let node = match SessionCalls::of(window).filter(|_| !self.has_state("rows")) {
+        let node = match SessionCalls::of(window) {
             Some(calls) => self.sessions(window, calls, reader, input)?,
             None => self.window(window, input)?,
         };

@@ -13,9 +13,7 @@ use crate::batch_plan;
 
 impl Compiler<'_> {
     pub(super) fn window(&mut self, window: &Window, input: usize) -> Result<usize, CompileError> {
-        if !self.has_state("rows")
-            && let Some(node) = self.window_of_neighbors(window, input)?
-        {
+        if let Some(node) = self.window_of_neighbors(window, input)? {
             return Ok(node);
         }
 

@@ -23,17 +23,9 @@ use crate::run_error::{RunError, lost, state_failed};
 
 /// The key among the metadata of a checkpoint.
 pub(crate) const CHUNKS: &[u8] = b"chunks";
-const FORMAT_VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 2;
 /// Each checkpoint writes the logs again. Except in the last one before a stop, larger ones would slow the steps.
 const LOG_BYTES_MAX: usize = 32 * 1024;
-
-#[derive(Codec)]
-struct StoredRanges {
-    /// Identify the checkpoint. Release 0.1 can have written a later one, and would have left this value unchanged.
-    lsn: Lsn,
-    progress: Bytes,
-    ranges: Vec<StoredRange>,
-}
 
 #[derive(Codec)]
 struct StoredRange {
@@ -44,31 +36,32 @@ struct StoredRange {
 }
 
 impl RelationChunks {
-    /// Restores the ranges of a checkpoint at `lsn`. `erased` is the last erasure that the rows of a table reflect.
+    /// Restores the ranges of a checkpoint. `erased` is the last erasure that the rows of a table reflect.
     pub fn open(
         cache: &ColumnCache,
         inputs: &[Arc<Relation>],
         meta: &Table,
         codec: &Arc<RowCodec>,
-        (lsn, progress): (Lsn, Progress),
+        progress: Progress,
         erased: Option<Lsn>,
     ) -> Result<Arc<Self>, RunError> {
         let bytes = meta.get(CHUNKS).map_err(lost)?.filter(|_| cache.options().disk_bytes_max > 0);
-        let stored = bytes
-            .and_then(|bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredRanges>).ok());
+        let stored = bytes.and_then(|bytes| {
+            daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<Vec<StoredRange>>).ok()
+        });
 
-        let ranges = match stored.filter(|stored| stored.lsn == lsn && stored.progress == progress.encode()) {
-            Some(stored) => ChunkRanges::new(stored.ranges.into_iter().map(StoredRange::restore).collect()),
+        let ranges = match stored {
+            Some(stored) => ChunkRanges::new(stored.into_iter().map(StoredRange::restore).collect()),
             None => ChunkRanges::without_chunks(progress.rows as i64),
         };
         Ok(Self::new(cache, inputs, codec, erased, ranges))
     }
 
-    /// Adds the ranges to the checkpoint at `lsn`. A range whose log is omitted is stored without its chunks.
+    /// Adds the ranges to a checkpoint. A range whose log is omitted is stored without its chunks.
     pub fn commit_into(
         &self,
         meta: &Table,
-        (lsn, progress): (Lsn, Progress),
+        progress: Progress,
         is_last: bool,
         batch: &mut TablesBatch,
     ) -> Result<(), RunError> {
@@ -101,9 +94,8 @@ impl RelationChunks {
         if ranges.iter().all(|range| range.chunks.is_none()) {
             return batch.remove(meta, CHUNKS).map_err(state_failed);
         }
-        let stored = StoredRanges { lsn, progress: progress.encode().into(), ranges };
         batch
-            .put(meta, CHUNKS, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&stored)))
+            .put(meta, CHUNKS, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&ranges)))
             .map_err(state_failed)
     }
 }

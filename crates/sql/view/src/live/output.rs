@@ -31,8 +31,6 @@ use crate::sink_outbox::Outbox;
 use crate::step::{Goal, Step};
 use crate::table::StoredTable;
 
-/// The history of a state that release 0.1 has written.
-const FIRST_HISTORY: u64 = 1;
 const IS_OPEN: &str = "the view is open while it is followed";
 
 pub(super) struct LiveOutput<'a> {
@@ -65,12 +63,11 @@ impl<'a> LiveOutput<'a> {
             Window::open(context.definition.retain, context.options.held_bytes_max, tables, &codec, (lsn, is_exact))?;
 
         let stored_history = meta.get(HISTORY).map_err(lost)?.and_then(|mut bytes| bytes.try_get_u64().ok());
-        let view_history =
-            stored_history.unwrap_or_else(|| if progress.phase.was_exact() { FIRST_HISTORY } else { new_history() });
+        let view_history = stored_history.unwrap_or_else(new_history);
 
         let erased = table.as_ref().map(|table| table.identity.erased);
         let cache = &context.options.column_cache;
-        let chunks = RelationChunks::open(cache, &context.compiled.all_inputs, meta, &codec, (lsn, progress), erased)?;
+        let chunks = RelationChunks::open(cache, &context.compiled.all_inputs, meta, &codec, progress, erased)?;
 
         let kept = Published {
             tables: tables.clone(),
@@ -284,9 +281,9 @@ impl<'a> LiveOutput<'a> {
     }
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
-    pub fn commit_into(&self, meta: &Table, at: (Lsn, Progress), batch: &mut TablesBatch) -> Result<(), RunError> {
+    pub fn commit_into(&self, meta: &Table, progress: Progress, batch: &mut TablesBatch) -> Result<(), RunError> {
         let is_last = *self.context.shared.stop.borrow() == Stop::Close;
-        self.chunks.commit_into(meta, at, is_last, batch)?;
+        self.chunks.commit_into(meta, progress, is_last, batch)?;
         self.outbox().map_or(Ok(()), |mut outbox| outbox.commit_into(meta, batch))?;
 
         let kept = self.read();

@@ -107,7 +107,7 @@ impl<'a> Live<'a> {
         let (rows, result_bytes) = self.output.size();
         let time = self.context.now();
         let progress = Progress { phase: self.phase, has_stepped: self.state.has_stepped(), rows, result_bytes, time };
-        self.output.commit_into(&meta, (self.input.position().lsn, progress), &mut batch)?;
+        self.output.commit_into(&meta, progress, &mut batch)?;
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
         batch.put(&meta, DEFINITION, self.context.compiled.definition_hash.to_be_bytes()).map_err(state_failed)?;
         batch.put(&meta, TOPICS, encode_topics(&shared.about.lock().names)).map_err(state_failed)?;

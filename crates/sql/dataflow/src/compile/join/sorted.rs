@@ -41,7 +41,7 @@ impl Compiler<'_> {
             && self.has_append_layout(&join.left, nodes[0])
             && self.has_append_layout(&join.right, nodes[1]);
         let is_suitable = only_appends || periods[0] != PeriodColumns::default();
-        (is_suitable && !self.has_state("left")).then_some(SortedInputs { nodes, periods })
+        is_suitable.then_some(SortedInputs { nodes, periods })
     }
 
     pub(super) fn sorted_join(
