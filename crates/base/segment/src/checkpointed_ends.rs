@@ -9,17 +9,11 @@ use thiserror::Error;
 
 use crate::file_names::{self, FileKind, PARTITIONS_DIR, SegmentName};
 
-/// Encoding versions, stored in the first byte. Version 2 adds generations and is written only if a segment was
-/// rewritten.
-const PLAIN_VERSION: u8 = 1;
-const GENERATIONS_VERSION: u8 = 2;
-/// Adds the compaction offset after the segment count. Written only for compacted files.
-const COMPACTED_VERSION: u8 = 3;
+const FORMAT_VERSION: u8 = 3;
 /// Follows the partition in the key of its file ends.
 const KEY_SUFFIX: u8 = 1;
 const HEAD_BYTES: usize = 1 + 4 + 8;
-const SEGMENT_BYTES: usize = 5 * 8;
-const GENERATION_BYTES: usize = 4;
+const SEGMENT_BYTES: usize = 5 * 8 + 4;
 
 /// The segments of a partition, ascending, and their ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,7 +43,7 @@ pub struct SegmentEnds {
 /// Why bytes cannot be decoded as [`FileEnds`].
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum EndsError {
-    #[error("the stored file ends have format version {version}, this program supports up to {COMPACTED_VERSION}")]
+    #[error("the stored file ends have format version {version}, this program supports only {FORMAT_VERSION}")]
     Version { version: u8 },
     #[error("file ends of {segments} segments can't have {bytes} bytes")]
     Length { segments: u32, bytes: usize },
@@ -88,27 +82,17 @@ impl FileEnds {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let has_generations = self.segments.iter().any(|segment| segment.generation > 0);
-        let mut out = Vec::with_capacity(HEAD_BYTES + self.segments.len() * (SEGMENT_BYTES + GENERATION_BYTES));
-        let is_compacted = self.compacted_to > Offset(0);
-        out.push(match (is_compacted, has_generations) {
-            (true, _) => COMPACTED_VERSION,
-            (false, true) => GENERATIONS_VERSION,
-            (false, false) => PLAIN_VERSION,
-        });
+        let mut out = Vec::with_capacity(HEAD_BYTES + self.segments.len() * SEGMENT_BYTES);
+        out.push(FORMAT_VERSION);
         out.extend((self.segments.len() as u32).to_be_bytes());
-        if is_compacted {
-            out.extend(self.compacted_to.0.to_be_bytes());
-        }
+        out.extend(self.compacted_to.0.to_be_bytes());
         for segment in &self.segments {
             out.extend(segment.base_offset.0.to_be_bytes());
             out.extend(segment.next_offset.0.to_be_bytes());
             out.extend(segment.data_bytes.to_be_bytes());
             out.extend(segment.index_bytes.to_be_bytes());
             out.extend(segment.max_timestamp.0.to_be_bytes());
-            if has_generations || is_compacted {
-                out.extend(segment.generation.to_be_bytes());
-            }
+            out.extend(segment.generation.to_be_bytes());
         }
         out
     }
@@ -116,26 +100,21 @@ impl FileEnds {
     pub fn decode(bytes: &[u8]) -> Result<Self, EndsError> {
         let truncated = EndsError::Truncated { bytes: bytes.len() };
         let (&version, rest) = bytes.split_first().ok_or(truncated)?;
-        let row_bytes = match version {
-            PLAIN_VERSION => SEGMENT_BYTES,
-            GENERATIONS_VERSION | COMPACTED_VERSION => SEGMENT_BYTES + GENERATION_BYTES,
-            _ => return Err(EndsError::Version { version }),
-        };
+        if version != FORMAT_VERSION {
+            return Err(EndsError::Version { version });
+        }
+
         let (count, rest) = rest.split_first_chunk().ok_or(truncated)?;
         let count = u32::from_be_bytes(*count);
-        let (compacted_to, rest) = if version == COMPACTED_VERSION {
-            let (to, rest) = rest.split_first_chunk().ok_or(truncated)?;
-            (Offset(i64::from_be_bytes(*to)), rest)
-        } else {
-            (Offset(0), rest)
-        };
+        let (compacted_to, rest) = rest.split_first_chunk().ok_or(truncated)?;
+        let compacted_to = Offset(i64::from_be_bytes(*compacted_to));
         if compacted_to < Offset(0) {
             return Err(EndsError::Order { base_offset: compacted_to });
         }
-        if rest.len() as u64 != u64::from(count) * row_bytes as u64 {
+        if rest.len() as u64 != u64::from(count) * SEGMENT_BYTES as u64 {
             return Err(EndsError::Length { segments: count, bytes: bytes.len() });
         }
-        let segments: Vec<_> = rest.chunks_exact(row_bytes).filter_map(segment).collect();
+        let segments: Vec<_> = rest.chunks_exact(SEGMENT_BYTES).filter_map(segment).collect();
         let mut from = Offset(0);
         for segment in &segments {
             if segment.base_offset < from || segment.next_offset <= segment.base_offset {
@@ -164,13 +143,13 @@ impl FileEnds {
     }
 }
 
-/// Decodes a row of either version; `None` if it is too short.
+/// Decodes a row; `None` if it is too short.
 fn segment(row: &[u8]) -> Option<SegmentEnds> {
-    let (fields, generation) = row.split_at_checked(SEGMENT_BYTES)?;
+    let (fields, generation) = row.split_last_chunk()?;
     let fields: &[[u8; 8]; 5] = fields.as_chunks().0.try_into().ok()?;
     Some(SegmentEnds {
         base_offset: Offset(i64::from_be_bytes(fields[0])),
-        generation: generation.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes)),
+        generation: u32::from_be_bytes(*generation),
         next_offset: Offset(i64::from_be_bytes(fields[1])),
         data_bytes: u64::from_be_bytes(fields[2]),
         index_bytes: u64::from_be_bytes(fields[3]),

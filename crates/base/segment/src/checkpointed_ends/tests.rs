@@ -52,32 +52,22 @@ proptest! {
 
 #[test]
 fn the_encoding_is_that_of_the_format_document() {
-    let mut ends = FileEnds {
+    let ends = FileEnds {
         segments: vec![SegmentEnds {
             base_offset: Offset(1),
-            generation: 0,
+            generation: 5,
             next_offset: Offset(2),
             data_bytes: 3,
             index_bytes: 4,
             max_timestamp: TimestampMs(-1),
         }],
-        compacted_to: Offset(0),
+        compacted_to: Offset(7),
     };
-    let mut expected = vec![1, 0, 0, 0, 1];
-    for field in [1_i64, 2, 3, 4, -1] {
+    let mut expected = vec![3, 0, 0, 0, 1];
+    for field in [7_i64, 1, 2, 3, 4, -1] {
         expected.extend(field.to_be_bytes());
     }
-    assert_eq!(ends.encode(), expected);
-    assert_eq!(FileEnds::decode(&expected), Ok(ends.clone()));
-    // If one segment was rewritten, every row includes a generation.
-    ends.segments[0].generation = 5;
-    expected[0] = 2;
     expected.extend(5_u32.to_be_bytes());
-    assert_eq!(ends.encode(), expected);
-    // The compaction offset follows the segment count.
-    ends.compacted_to = Offset(7);
-    expected[0] = 3;
-    expected.splice(5..5, 7_i64.to_be_bytes());
     assert_eq!(ends.encode(), expected);
     assert_eq!(FileEnds::decode(&expected), Ok(ends));
 }
@@ -88,7 +78,7 @@ fn invalid_ends_are_refused() {
     assert_eq!(FileEnds::decode(&[]), Err(EndsError::Truncated { bytes: 0 }));
     assert_eq!(FileEnds::decode(&good[..4]), Err(EndsError::Truncated { bytes: 4 }));
     assert_eq!(FileEnds::decode(&[4, 0, 0, 0, 0]), Err(EndsError::Version { version: 4 }));
-    assert_eq!(FileEnds::decode(&[1, 0, 0, 0, 1]), Err(EndsError::Length { segments: 1, bytes: 5 }));
+    assert_eq!(FileEnds::decode(&[&good[..], &[0][..]].concat()), Err(EndsError::Length { segments: 0, bytes: 14 }));
     assert_eq!(EndsError::Version { version: 3 }.kind(), FaultKind::Reject);
     assert_eq!(EndsError::Truncated { bytes: 0 }.kind(), FaultKind::Corrupt);
     let backwards = SegmentEnds {
