@@ -50,7 +50,8 @@ pub struct Node {
     pub subscriptions: ServiceHandle<Subscriptions>,
     services: Services,
     sql_process: SqlProcess,
-    pub(crate) member: LocalMember,
+    /// The engine and the membership, for a program that embeds the node.
+    pub member: LocalMember,
     pub(crate) follower: Option<Arc<Follower>>,
     listener_tasks: Vec<JoinHandle<()>>,
     stop: watch::Sender<bool>,
@@ -445,5 +446,3 @@ fn share_settings(settings: &Settings) -> daybook_queues::share_group::Settings 
     }
 }
 
-#[cfg(test)]
-mod tests;

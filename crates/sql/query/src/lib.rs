@@ -30,6 +30,7 @@
 //! - Time windows: `parse/time_windows`. `now()` in views: `time/clock`.
 //! - Which rows are final, and `EMIT ON WINDOW CLOSE`: `time/finality` and `time/emit`.
 //! - The order of joins, and joins on disk: `physical/join_order` and `physical/spilling_join`.
+//! - The memory and the temporary files of running queries: `query_memory` and `spill_files`.
 //! - The lists of rules: `optimize` and `physical`.
 //! - For all stages: `build` creates syntax trees, `walk` traverses trees and plans, and `error` converts DataFusion's
 //!   errors.
@@ -48,6 +49,8 @@ mod one_relation;
 mod optimize;
 mod parse;
 mod physical;
+mod query_memory;
+mod spill_files;
 mod rewrite;
 mod row_filter;
 mod scope;
@@ -64,6 +67,8 @@ mod workarounds;
 #[cfg(test)]
 mod tests;
 
+pub use query_memory::QueryMemory;
+pub use spill_files::SpillFiles;
 pub use bind::expansion::check_expansion;
 pub use context::{Extras, QueryContext, finish_view_plan};
 pub use daybook_function::{

@@ -12,7 +12,7 @@ use daybook_connector_statements::sink::{SinkControl, SinkDefinition, SinkInput}
 use daybook_connector_statements::source::{DatabaseSource, SourceControl};
 use daybook_distance::Distances;
 use daybook_handle::ShardClient;
-use daybook_query::SqlError;
+use daybook_query::{QueryMemory, SpillFiles, SqlError};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::SendSync;
@@ -22,8 +22,6 @@ use tokio::sync::{Semaphore, watch};
 use crate::backend::Backends;
 use crate::options::SqlOptions;
 use crate::owner_rights::OwnerRights;
-use crate::query_memory::QueryMemory;
-use crate::spill_files::SpillFiles;
 
 /// The subscriptions that are planned again at the same time. One changed policy can affect thousands.
 pub(crate) const CONCURRENT_RESTARTS_MAX: usize = 4;

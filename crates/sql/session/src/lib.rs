@@ -23,7 +23,7 @@
 //!   tables of a source), `forward` (queries that another member runs).
 //! - Scans: `relations`, `table_scan`, `key_lookup`, `index_scan`, `index_join`, `row_versions`, `removed_rows`, `skip_errors`.
 //! - Constraints: `check_constraints`, `producer_constraints` (CHECK for producers), `sequences` (identity columns).
-//! - Limits and cancellation: `backend`, `running_statement`, `statement_timeout`, `query_memory`, `spill_files`.
+//! - Limits and cancellation: `backend`, `running_statement`, `statement_timeout`.
 
 mod answer;
 mod as_of_removed_records;
@@ -62,7 +62,6 @@ mod plan_inputs;
 mod prepared_statements;
 mod privileges;
 mod producer_constraints;
-mod query_memory;
 mod read_at;
 mod read_only_request;
 mod relations;
@@ -81,7 +80,6 @@ mod session;
 mod session_state;
 mod settings;
 mod skip_errors;
-mod spill_files;
 mod stale_source_notices;
 mod statement;
 mod statement_timeout;

@@ -22,8 +22,6 @@ mod show;
 mod source;
 mod subscribe;
 mod table;
-#[cfg(test)]
-mod tests;
 mod topic;
 mod transaction;
 pub(crate) mod write;
@@ -146,7 +144,7 @@ pub(crate) enum Kind {
 
 impl Statement {
     /// Parses the statements of `text`. Fails if any of them is invalid.
-    pub(crate) fn split(text: &str, source_kinds: &[SourceKind]) -> Result<Vec<Self>, SqlError> {
+    pub fn split(text: &str, source_kinds: &[SourceKind]) -> Result<Vec<Self>, SqlError> {
         let words = tokenize(text)?;
         let mut statements = Vec::new();
         for part in words.split(|word| word.token == Token::SemiColon).filter(|part| !part.is_empty()) {

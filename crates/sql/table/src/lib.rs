@@ -19,9 +19,11 @@
 //! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
 //! - Scans: `scan`, `scan_report` and `uncommitted`. `scan/conditions` chooses the offsets to read.
 //! - Copies of rows in Parquet files: `column_cache`. `chunks` decides which offsets they cover, and when they are current.
+//! - Comparing the rows of two scans: `range_checksums`.
 //! - The rows that SQL statements write, and their commit: `write`.
 
 pub mod column_cache;
+pub mod range_checksums;
 pub mod write;
 
 mod chunks;

@@ -81,7 +81,8 @@ impl Port {
         bound.with_context(|| format!("can't listen for {callers} on {listen}"))
     }
 
-    fn candidates(self, settings: &Settings, remembered: &Remembered) -> Vec<u16> {
+    /// The ports that the listener tries, in this order. The port 0 means any free one.
+    pub fn candidates(self, settings: &Settings, remembered: &Remembered) -> Vec<u16> {
         let (listen, advertised) = self.configured(settings);
         let is_default =
             settings.entry(&format!("{}.listen", self.name())).is_some_and(|entry| entry.source == Source::Default);
@@ -108,5 +109,3 @@ pub(crate) fn resolve(address: &str) -> Option<SocketAddr> {
     address.to_socket_addrs().ok()?.next()
 }
 
-#[cfg(test)]
-mod tests;

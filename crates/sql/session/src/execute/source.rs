@@ -1,7 +1,6 @@
 //! Source statements: checked against the upstream system, then stored in the log like other definitions.
 
 pub(crate) mod lookup;
-mod range_checksums;
 pub(crate) mod tables;
 pub(crate) mod verify;
 pub(crate) mod wait;

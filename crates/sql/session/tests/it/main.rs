@@ -37,6 +37,7 @@ mod spilling;
 mod stored_chunks;
 mod stored_tables;
 mod subscriptions;
+mod syntax;
 mod table_history;
 mod table_status;
 mod tables;

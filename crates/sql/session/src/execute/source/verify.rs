@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use datafusion::physical_plan::execute_stream;
+use daybook_table::range_checksums::{RangeChecksums, RowDifferences, Side};
 use daybook_auth::Resource;
 use daybook_command::DefinitionKind;
 use daybook_connector_statements::sink::SinkDefinition;
@@ -21,7 +22,6 @@ use futures::TryStreamExt;
 use tokio::time::{Instant, sleep};
 
 use super::lookup::{defined_source, refuse_mirror, source_control};
-use super::range_checksums::{RangeChecksums, RowDifferences, Side};
 use super::wait::{Obstacle, Patience, RETRY_PAUSE, blocked_error, catch_up_source};
 use crate::Answer;
 use crate::as_of_removed_records::last_loss;

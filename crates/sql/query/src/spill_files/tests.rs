@@ -17,5 +17,5 @@ fn a_file_is_read_in_pieces() {
 
 #[test]
 fn a_full_disk_has_its_own_sqlstate() {
-    assert_eq!(daybook_query::to_sql_error(io::Error::from(io::ErrorKind::StorageFull)).sqlstate, "53100");
+    assert_eq!(crate::to_sql_error(io::Error::from(io::ErrorKind::StorageFull)).sqlstate, "53100");
 }

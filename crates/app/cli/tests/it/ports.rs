@@ -1,8 +1,8 @@
 //! The order in which ports are tried.
 
+use daybook_membership::Remembered;
+use daybook_node::member::Port;
 use daybook_settings::Layers;
-
-use super::*;
 
 #[test]
 fn only_a_member_replaces_a_port_and_only_one_that_was_not_set() {

@@ -16,7 +16,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 const READ_BYTES_MAX: u64 = 128 << 10;
 
 /// Creates the files of all queries.
-pub(crate) struct SpillFiles(TemporaryFiles);
+pub struct SpillFiles(TemporaryFiles);
 
 /// Clones refer to the same file.
 #[derive(Clone)]

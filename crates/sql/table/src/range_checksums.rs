@@ -18,14 +18,14 @@ const EXAMINED_ROWS_MAX: u64 = 200_000;
 const EXAMPLES_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub enum Side {
     Expected,
     Actual,
 }
 
 /// One pass over both sets.
 #[derive(Debug)]
-pub(super) struct RangeChecksums {
+pub struct RangeChecksums {
     /// The key columns. Without any, the whole row is its key, and is never shown.
     key: Vec<usize>,
     ranges: BTreeMap<u64, Checksums>,
@@ -40,7 +40,7 @@ struct Checksums([(u64, u64); 2]);
 
 /// How the actual rows differ from the expected ones.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct RowDifferences {
+pub struct RowDifferences {
     pub missing: u64,
     pub different: u64,
     pub extra: u64,

@@ -19,7 +19,7 @@ type User = Option<Arc<str>>;
 
 /// The reservations of all queries of a node.
 #[derive(Debug)]
-pub(crate) struct QueryMemory {
+pub struct QueryMemory {
     bytes_max: usize,
     user_share_percent: usize,
     /// Only users with a reservation or with an operator that can spill.

@@ -1,5 +1,6 @@
 //! A whole node loses and regains leadership a hundred times while clients write, PostgreSQL commits, a view writes its
 //! changelog topic and a persistent subscription is consumed. Nothing may be lost, repeated, or written without leadership.
+#![allow(clippy::unwrap_used)]
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -19,19 +20,16 @@ use daybook_queues::persistent_subscription::{
 use daybook_record::{BatchBuilder, Compression};
 use daybook_settings::Layers;
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, TimestampMs, TransactionalId};
 use daybook_world::{Clock, RealClock};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-
-use super::Node;
+use daybook_node::Node;
 
 const TERMS: usize = 100;
 /// Ends a test that hangs. It does not measure anything.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_taken_away_and_given_back_under_load() {
     let postgres = Postgres::start(&[]);
