@@ -20,7 +20,9 @@ pub fn http_get(address: &str, path: &str) -> io::Result<HttpAnswer> {
 
 /// POST with a JSON body.
 pub fn http_post(address: &str, path: &str, body: &str) -> io::Result<HttpAnswer> {
-    let head = format!("POST {path} HTTP/1.1\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    // MCP requires that a client accepts both types.
+    let types = "content-type: application/json\r\naccept: application/json, text/event-stream";
+    let head = format!("POST {path} HTTP/1.1\r\n{types}\r\ncontent-length: {}", body.len());
     request(address, &head, body)
 }
 

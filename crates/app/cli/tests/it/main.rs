@@ -11,6 +11,8 @@ mod installing;
 mod load;
 mod monitoring;
 mod operating;
+mod ports;
+mod protocols;
 mod records;
 mod schema_registry;
 mod serving;
