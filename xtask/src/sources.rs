@@ -8,6 +8,8 @@ use crate::tree::Tree;
 const LINES_MAX: usize = 600;
 /// Words that do not describe the purpose of a file.
 const VAGUE_WORDS: [&str; 9] = ["util", "utils", "helper", "helpers", "common", "misc", "manager", "managers", "impls"];
+/// Marks a test that only `cargo xtask suite rust` runs.
+const LONG_TIER: &str = "#[ignore = \"long tier: ";
 /// Calls that are not allowed in production code, with advice.
 const UNFINISHED: [(&str, &str); 5] = [
     (".unwrap()", "say why it can't fail with `expect`, or pass the error on"),
@@ -51,14 +53,14 @@ fn check_source(path: &str, text: &str) -> Vec<Finding> {
 
     let code = Code::of(text);
     let mut is_test_next = false;
-    for (number, line) in code.lines() {
+    for ((number, line), with_literals) in code.lines().zip(text.lines()) {
         for (word, advice) in UNFINISHED {
             if line.contains(word) && !is_test(path) {
                 say(number, format!("`{word}` outside tests: {advice}"));
             }
         }
-        if line.trim_start().starts_with("#[ignore") {
-            say(number, "tests must not be ignored; fix or remove this one".to_owned());
+        if line.trim_start().starts_with("#[ignore") && !with_literals.contains(LONG_TIER) {
+            say(number, format!("tests must not be ignored; fix this one, or mark it {LONG_TIER}REASON\"]"));
         }
         let inline_module = line.trim_start().starts_with("mod ") && line.trim_end().ends_with('{');
         if is_test_next && inline_module && !is_test(path) {

@@ -52,6 +52,7 @@ pub const TASKS: &[Task] = &[
     ("suite postgres-versions", "tests/postgres/run", "change capture from other versions of PostgreSQL"),
     ("suite properties", "tests/suites/properties", "each property test with many seeds"),
     ("suite random-queries", "tests/suites/random-queries", "random queries and views, compared with PostgreSQL"),
+    ("suite rust", "tests/suites/rust", "all Rust tests, also those that need librdkafka, other servers or much time"),
     ("suite sinks", "tests/sinks/run", "every sink against its real server"),
     ("suite soak", "tests/soak/run", "an application for 30 minutes, with faults"),
     ("suite sources", "tests/sources/run", "sources against real servers"),

@@ -1,4 +1,7 @@
-//! Rule: every test runs. A crate that saves build time with `test = false` or `doctest = false` has no such tests.
+//! Rule: a library has `test = false` or `doctest = false` exactly if it has no such tests.
+//!
+//! With the setting, existing tests would never run. Without it, `cargo test` would process the crate a second time
+//! and find nothing.
 
 #[cfg(test)]
 mod tests;
@@ -9,21 +12,29 @@ use crate::tree::Tree;
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (path, text) in tree.sources() {
-        let Some((dir, _)) = path.split_once("/src/") else { continue };
-        let manifest = format!("{dir}/Cargo.toml");
-
-        for (index, line) in tree.files.get(&manifest).into_iter().flat_map(|text| text.lines()).enumerate() {
-            let setting = line.replace(' ', "");
-            let hides_test = (setting.starts_with("test=false") && has_unit_test(text))
-                || (setting.starts_with("doctest=false") && has_doc_test(text));
-            if hides_test {
-                let message = format!("the tests in {path} do not run; remove this line");
-                findings.push(Finding::new(&manifest, index + 1, message));
-            }
-        }
+    for dir in tree.sources().filter_map(|(path, _)| path.strip_suffix("/src/lib.rs")) {
+        findings.extend(check_setting(tree, dir, "test = false", has_unit_test));
+        findings.extend(check_setting(tree, dir, "doctest = false", has_doc_test));
     }
     findings
+}
+
+fn check_setting(tree: &Tree, dir: &str, setting: &str, has_test: fn(&str) -> bool) -> Option<Finding> {
+    let manifest = format!("{dir}/Cargo.toml");
+    let lines = (1..).zip(tree.files.get(&manifest)?.lines());
+    let after_heading = lines.skip_while(|(_, line)| *line != "[lib]").skip(1);
+    let setting_line = after_heading.take_while(|(_, line)| !line.starts_with('[')).find(|(_, line)| *line == setting);
+
+    let source_dir = format!("{dir}/src/");
+    let file_with_test = tree.sources().find(|(path, text)| path.starts_with(&source_dir) && has_test(text));
+
+    match (setting_line, file_with_test) {
+        (Some((number, _)), Some((path, _))) => {
+            Some(Finding::new(&manifest, number, format!("the tests in {path} do not run; remove this line")))
+        }
+        (None, None) => Some(Finding::new(&manifest, 0, format!("add `{setting}` to [lib], which has no such tests"))),
+        _ => None,
+    }
 }
 
 fn has_unit_test(source: &str) -> bool {
@@ -35,5 +46,5 @@ fn has_doc_test(source: &str) -> bool {
     let lines = source.lines().map(str::trim_start);
     let comments = lines.filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
     let fences = comments.filter_map(|line| line.trim().strip_prefix("```"));
-    fences.step_by(2).any(|language| language != "text")
+    fences.step_by(2).any(|language| !matches!(language, "text" | "sql"))
 }

@@ -1,6 +1,6 @@
 //! A real PostgreSQL with a data directory and a port of its own, for tests.
 //!
-//! PostgreSQL must be installed from system packages. Mark each test that starts it with `#[requires(postgres)]`.
+//! PostgreSQL must be installed from system packages. A test that starts it belongs to the long tier.
 //! `DAYBOOK_POSTGRES` selects another version's program directory. The suite `postgres-versions` fetches several
 //! versions and runs the capture tests with each.
 

@@ -1,4 +1,4 @@
-//! A real S3 server: SeaweedFS, from `PATH`. Mark each test that starts it with `#[requires(s3)]`.
+//! A real S3 server: SeaweedFS, from `PATH`. A test that starts it belongs to the long tier.
 //!
 //! Every method panics if the server does not do what is asked.
 

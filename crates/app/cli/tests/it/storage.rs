@@ -7,7 +7,6 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use daybook_record::{BatchBuilder, Compression, Marker, MarkerKind};
-use daybook_test_requires::requires;
 use daybook_types::{ProducerEpoch, ProducerId, TimestampMs};
 use rustix::process::Signal;
 
@@ -282,8 +281,8 @@ fn a_scavenge_erases_new_events_from_every_file() {
     assert_eq!(start(data.path()).run(&["consume", "guest", "--format", "%o "]), "0 2 3 6 ");
 }
 
-#[requires(mount)]
 #[test]
+#[ignore = "long tier: mounts a file system"]
 fn deleting_a_topic_frees_a_full_disk() {
     let data = dir();
     // The small file system exists only in the server's mount namespace.

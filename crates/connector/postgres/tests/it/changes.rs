@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use daybook_connector_statements::source::{Alteration, SourceState, TableName, TableSelection};
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 use serde_json::{Value, json};
 
 use crate::harness::{CaptureConsumer, connect, version};
@@ -19,7 +18,6 @@ fn changes(consumer: &CaptureConsumer, topic: &str, from: usize) -> Vec<(String,
         .collect()
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_that_was_not_sent_is_absent_and_never_null() {
     let postgres = Postgres::start(&[]);
@@ -48,7 +46,6 @@ async fn a_value_that_was_not_sent_is_absent_and_never_null() {
     assert_eq!(consumer.rows("shop.public.long").len(), 1);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_changes_is_a_delete_and_an_insert() {
     let postgres = Postgres::start(&[]);
@@ -83,7 +80,6 @@ fn large() -> usize {
     std::env::var("DAYBOOK_CAPTURE_ROWS").map_or(60_000, |rows| rows.parse().expect("a number of rows"))
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_transaction_stays_atomic_when_interrupted() {
     let rows = large();
@@ -109,7 +105,6 @@ async fn a_large_transaction_stays_atomic_when_interrupted() {
 }
 
 /// Rows inserted by one COPY statement share a WAL position.
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_at_one_wal_position_survive_an_interruption() {
     const ROWS: usize = 30_000;
@@ -131,7 +126,6 @@ async fn changes_at_one_wal_position_survive_an_interruption() {
     assert!(positions.len() < ROWS / 10, "else this tests nothing: {}", positions.len());
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn unselected_data_is_not_captured() {
     let postgres = Postgres::start(&[]);
@@ -154,7 +148,6 @@ async fn unselected_data_is_not_captured() {
     assert!(consumer.records.iter().all(|record| record.value.is_some()), "no tombstones");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn columns_may_change_within_a_transaction() {
     let postgres = Postgres::start(&[]);
@@ -190,7 +183,6 @@ async fn columns_may_change_within_a_transaction() {
     assert_eq!(consumer.records.iter().filter(|record| &*record.topic == "shop-tables").count(), descriptions);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_are_created_dropped_and_recreated() {
     let postgres = Postgres::start(&[]);
@@ -226,7 +218,6 @@ async fn tables_are_created_dropped_and_recreated() {
     assert_eq!(parted.keys().collect::<Vec<_>>(), ["{\"id\":15}"], "a partitioned table is one table");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_database_does_not_keep_its_log_for_us() {
     let postgres = Postgres::start(&[]);
@@ -245,7 +236,6 @@ async fn an_idle_database_does_not_keep_its_log_for_us() {
     }
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_without_a_key_are_copied_whole_and_capture_inserts() {
     let postgres = Postgres::start(&[]);
@@ -272,7 +262,6 @@ async fn tables_without_a_key_are_copied_whole_and_capture_inserts() {
     assert!(warned.contains("public.log") && warned.contains("REPLICA IDENTITY FULL"), "{warned}");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_and_columns_are_chosen_and_masked() {
     let postgres = Postgres::start(&[]);
@@ -313,7 +302,6 @@ fn name(table: &str) -> TableName {
     TableName { schema: "public".into(), table: table.into() }
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_changes_stop_a_source_that_may_not_compare() {
     let postgres = Postgres::start(&[]);
@@ -336,7 +324,6 @@ async fn lost_changes_stop_a_source_that_may_not_compare() {
     assert_eq!(client.query("SELECT 1 FROM pg_replication_slots", &[]).await.unwrap().len(), 0, "it is not made again");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_upstream_wal_stops_a_source_of_events() {
     let postgres = Postgres::start(&["max_slot_wal_keep_size=1MB", "max_wal_size=32MB"]);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio_postgres::Client;
@@ -69,7 +68,6 @@ async fn write(client: Client, seed: u64, ends: Arc<AtomicBool>) {
     }
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn records_reproduce_the_tables_despite_interruptions() {
     let postgres = Postgres::start(&[]);

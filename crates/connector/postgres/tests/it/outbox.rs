@@ -1,14 +1,12 @@
 //! An outbox's rows, and messages without a table, as events.
 
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 
 use crate::harness::{CaptureConsumer, connect};
 
 const OUTBOX: &str = "CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text,
     payload jsonb, headers jsonb)";
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_an_outbox_are_events_though_they_are_deleted_at_once() {
     let postgres = Postgres::start(&[]);

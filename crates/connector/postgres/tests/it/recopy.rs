@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use daybook_connector_statements::source::{Alteration, DatabaseSource, TableName};
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 use tokio::time::timeout;
 use tokio_postgres::Client;
 
@@ -25,7 +24,6 @@ fn reads(consumer: &CaptureConsumer, topic: &str) -> usize {
     of_topic.filter(|record| record.value.as_ref().is_some_and(|value| is_read(value))).count()
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_comparison_during_changes_and_restarts_finds_no_false_difference() {
     const ROWS: usize = 3000;
@@ -64,7 +62,6 @@ async fn a_comparison_during_changes_and_restarts_finds_no_false_difference() {
     assert_eq!(reads(&consumer, "shop.public.t"), ROWS);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_brings_its_rows() {
     let postgres = Postgres::start(&[]);
@@ -95,7 +92,6 @@ async fn a_partition_brings_its_rows() {
     assert_eq!(reads(&consumer, "shop.public.parted"), 100, "the others are not copied again");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn external_changes_to_a_publication_lose_nothing() {
     let postgres = Postgres::start(&[]);
@@ -134,7 +130,6 @@ async fn external_changes_to_a_publication_lose_nothing() {
 }
 
 /// Up to PostgreSQL 17 the changes become unavailable; from 18 on they are skipped, and the rows must be copied again.
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_publication_that_is_gone_is_noticed() {
     let postgres = Postgres::start(&[]);
@@ -168,7 +163,6 @@ async fn a_publication_that_is_gone_is_noticed() {
 }
 
 /// A commit is streamed before it is visible to other sessions; much earlier if it waits for a standby.
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_copied_when_all_streamed_commits_are_visible() {
     const LATE: i32 = 1500;
@@ -213,7 +207,6 @@ async fn rows_are_copied_when_all_streamed_commits_are_visible() {
     assert_same(&consumer, &client, "t").await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_masked_column_is_hidden_under_each_of_its_names() {
     let postgres = Postgres::start(&[]);
@@ -232,7 +225,6 @@ async fn a_masked_column_is_hidden_under_each_of_its_names() {
     assert_eq!(consumer.rows("shop.public.u")[r#"{"id":2}"#]["mail"], "****");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_follow_changes_that_the_stream_omits() {
     let postgres = Postgres::start(&[]);
@@ -268,7 +260,6 @@ async fn rows_follow_changes_that_the_stream_omits() {
     assert_eq!(consumer.rows("shop.public.t"), rows_of(&client, "(SELECT id, p::text, g FROM t)", &["id"]).await);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_change_that_is_not_yet_visible_keeps_its_large_value() {
     let postgres = Postgres::start(&[]);

@@ -3,7 +3,6 @@
 use daybook_connector_statements::source::{ConnectorPolicy, DatabaseSource};
 use daybook_postgres::source::{drop_upstream, examine};
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 
 use crate::harness::{CaptureConsumer, connect, version};
 
@@ -17,7 +16,6 @@ fn source(postgres: &Postgres, options: &[(&str, &str)]) -> DatabaseSource {
     .unwrap()
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_are_reported_before_anything_is_created() {
     let postgres = Postgres::start(&[]);
@@ -46,7 +44,6 @@ async fn errors_are_reported_before_anything_is_created() {
     assert_eq!(client.query("SELECT 1 FROM pg_publication", &[]).await.unwrap().len(), 0);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slot_follows_a_failover_if_it_is_asked_to() {
     let postgres = Postgres::start(&[]);
@@ -65,7 +62,6 @@ async fn a_slot_follows_a_failover_if_it_is_asked_to() {
     assert!(client.query("SELECT 1 FROM pg_replication_slots WHERE failover", &[]).await.unwrap().is_empty());
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn all_connections_present_the_client_certificate() {
     // The client uses the certificate of the server, which is also its own CA.
@@ -101,7 +97,6 @@ async fn all_connections_present_the_client_certificate() {
     assert!(!consumer.source().shown().contains("PRIVATE KEY"));
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_are_as_safe_as_they_are_asked_to_be() {
     let postgres = Postgres::start(&["ssl=on"]);
@@ -127,7 +122,6 @@ async fn connections_are_as_safe_as_they_are_asked_to_be() {
     assert!(refused.what.to_lowercase().contains("ssl") || refused.what.contains("TLS"), "{refused:?}");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_left_upstream() {
     let postgres = Postgres::start(&[]);

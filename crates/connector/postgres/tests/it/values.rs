@@ -1,7 +1,6 @@
 //! Every type, copied and changed: the same bytes, and nothing lost.
 
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 use serde_json::{Value, json};
 
 use crate::harness::{CaptureConsumer, connect};
@@ -41,7 +40,6 @@ fn after(consumer: &CaptureConsumer, op: &str) -> Vec<Value> {
     changes.filter(|change| change["op"] == op).map(|change| change["after"].clone()).collect()
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_is_the_same_copied_and_changed_and_is_all_there() {
     let postgres = Postgres::start(&[]);

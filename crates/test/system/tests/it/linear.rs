@@ -1,11 +1,10 @@
-//! Checks event store histories with many writers and kills, and tests the checker with forged histories.
+//! Checks event store histories with many writers and kills.
 //!
 //! `DAYBOOK_LINEAR_WRITERS`, `…_STREAMS`, `…_REQUESTS` (between two kills) and `…_KILLS` make a run longer.
 //! `DAYBOOK_TEST_SEED` repeats a run's random choices, as far as timing allows. A failed run keeps its data directory
 //! and prints the path. `…_MEMBERS=5` makes the cluster larger.
 
 mod campaign;
-mod forged;
 mod http;
 mod kafka;
 mod reading;

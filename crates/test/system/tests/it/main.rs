@@ -1,10 +1,10 @@
-//! The tests of this crate, with one module for each subject.
+//! Tests of the built program, with one module for each subject.
 //!
 //! - `capture`: end-to-end source tests: captured tables equal PostgreSQL's, whichever process is killed.
 //! - `clients`: the server as librdkafka sees it.
 //! - `cluster`: clusters of real processes on this machine.
 //! - `crash`: durability guarantees of a server that is killed at any moment.
-//! - `linear`: checks event store histories with many writers and kills, and tests the checker with forged histories.
+//! - `linear`: checks event store histories with many writers and kills.
 //! - `tables`: tests tables over topics through the built server's SQL listener: scripts, and views across kills and
 //!   upgrades.
 //! - `transactions`: checks transaction histories while the server is killed repeatedly.

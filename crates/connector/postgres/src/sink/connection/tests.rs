@@ -1,6 +1,5 @@
 use daybook_connector_statements::options::{ConnectorOptions, ConnectorPolicy};
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 
 use super::*;
 
@@ -12,8 +11,8 @@ async fn open(postgres: &Postgres, parameters: &str, certificates: &Postgres) ->
     Connection::open(&TargetOptions(options.resolve(&policy).unwrap().values().clone()), false).await
 }
 
-#[requires(postgres)]
 #[tokio::test]
+#[ignore = "long tier: needs PostgreSQL"]
 async fn sslrootcert_names_the_trusted_ca() {
     let postgres = Postgres::start(&["ssl=on"]);
     let other = Postgres::start(&["ssl=on"]);

@@ -51,9 +51,9 @@ pub struct Workload {
     follows_promotion: AtomicBool,
     acknowledged: Mutex<Lsn>,
     producer_ids: Mutex<BTreeSet<ProducerId>>,
-    events: Mutex<daybook_test_system::linear::History>,
+    events: Mutex<daybook_test_history::linear::History>,
     records: Mutex<Vec<producers::Sent>>,
-    transactions: Mutex<daybook_test_system::transactions::History>,
+    transactions: Mutex<daybook_test_history::transactions::History>,
 }
 
 /// Why a request has no answer.

@@ -1,13 +1,11 @@
 //! `ALTER TABLE` in PostgreSQL reaches the table and its views.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, command, rows, try_rows};
 
 const SETUP: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, price numeric(6,2), note text);
     INSERT INTO t VALUES (1, 10, 1.25, 'a'), (2, 20, 2.25, 'b')";
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_follows_its_columns_and_keeps_its_views() {
     let pair = Pair::start(SETUP, "").await;
@@ -41,7 +39,6 @@ async fn a_table_follows_its_columns_and_keeps_its_views() {
     pair.expect("SELECT state FROM daybook.views", &["stalled", "stalled"]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_added_column_neither_copies_rows_nor_rebuilds_views() {
     let mut pair = Pair::start(SETUP, "").await;
@@ -64,7 +61,6 @@ async fn an_added_column_neither_copies_rows_nor_rebuilds_views() {
     assert_eq!(rows(&pair.here, "SELECT op FROM records").await, ["r", "r", "u"]);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_leave_with_their_partition_do_not_remain() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id);
@@ -80,7 +76,6 @@ async fn rows_that_leave_with_their_partition_do_not_remain() {
     }
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_key_gets_the_rows_of_an_attached_partition() {
     let setup = "CREATE TABLE t (n int) PARTITION BY LIST (n); CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1);
@@ -91,7 +86,6 @@ async fn a_table_without_a_key_gets_the_rows_of_an_attached_partition() {
     pair.agree("SELECT * FROM t").await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_report_a_table_that_is_no_longer_captured() {
     let pair = Pair::start(SETUP, "").await;
@@ -113,7 +107,6 @@ async fn hint(pair: &Pair, sql: &str) -> String {
     try_rows(&pair.here, sql).await.unwrap_err().as_db_error().unwrap().hint().unwrap().to_owned()
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_over_a_dropped_column_can_be_replaced_also_if_records_are_gone() {
     let pair = Pair::start(SETUP, "").await;
@@ -136,7 +129,6 @@ async fn a_view_over_a_dropped_column_can_be_replaced_also_if_records_are_gone()
     pair.expect("SELECT * FROM v", &["3"]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_hint_for_a_captured_table_says_how_to_query_it() {
     let pair = Pair::start(SETUP, "").await;

@@ -1,6 +1,5 @@
 //! Types that are captured as text compare as in PostgreSQL, or the comparison is refused.
 
-use daybook_test_requires::requires;
 use tokio_postgres::error::SqlState;
 
 use crate::capture::harness::{Pair, rows, try_rows};
@@ -50,7 +49,6 @@ const REFUSED: &[&str] = &[
     "CREATE MATERIALIZED VIEW v AS SELECT id FROM t WHERE level > 'low'",
 ];
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_and_views_compare_as_postgres_does() {
     let pair = Pair::start(SETUP, "").await;

@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use daybook_test_harness::postgres::Postgres;
 use daybook_test_harness::{Cluster, Launch, eventually, http_get};
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, TEST_TIMEOUT, create_source, daybook, expect_notices, rows, upstream};
 
@@ -12,7 +11,6 @@ use crate::capture::harness::{Pair, TEST_TIMEOUT, create_source, daybook, expect
 const HOLD_COPIES: &str = "BEGIN; SELECT pg_current_xact_id()";
 const INCOMPLETE: &str = "\"t\" is incomplete: its source has not copied all rows yet";
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_is_reported_and_does_not_empty_the_target_of_a_sink() {
     let pair = Pair::start("CREATE TABLE other (id int PRIMARY KEY)", ", snapshot_chunk_rows = 1").await;
@@ -50,7 +48,6 @@ async fn a_copy_is_reported_and_does_not_empty_the_target_of_a_sink() {
     pair.expect("SELECT state FROM daybook.sinks", &["running"]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_does_not_run_is_reported() {
     let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY)", ", snapshot = 'never'").await;
@@ -76,7 +73,6 @@ async fn a_source_that_does_not_run_is_reported() {
     });
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn every_member_reports_a_copy_and_a_pause() {
     let postgres = Postgres::start(&[]);
@@ -102,7 +98,6 @@ async fn every_member_reports_a_copy_and_a_pause() {
     expect(&["\"t\" is incomplete: its source has not copied all rows, and is paused"]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_dropped_during_a_copy_leaves_the_target_of_a_sink_unchanged() {
     let pair = Pair::start("CREATE TABLE whole (id int PRIMARY KEY); INSERT INTO whole VALUES (1)", "").await;

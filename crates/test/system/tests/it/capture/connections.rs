@@ -1,11 +1,9 @@
 //! A source that uses a connection, its dump, and its preview.
 
 use daybook_test_harness::Launch;
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, catch_up, daybook, rows, try_rows};
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_follows_its_connection_and_is_recreated_by_a_dump() {
     let pair =
@@ -43,7 +41,6 @@ async fn a_source_follows_its_connection_and_is_recreated_by_a_dump() {
     assert_eq!(rows(&restored, "SELECT id FROM copy ORDER BY id").await, ["1", "2"]);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_preview_lists_the_tables_and_creates_nothing() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE log (line text)";

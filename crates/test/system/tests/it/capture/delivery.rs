@@ -1,6 +1,5 @@
 //! A sink never gets NULL in place of a value that the database has.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, rows, upstream};
 
@@ -13,7 +12,6 @@ async fn deliver(pair: &Pair) {
     rows(&pair.here, "CREATE TABLE delivered (id int, v text) FROM TOPIC delivered").await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn old_values_that_do_not_fit_a_new_type_wait_for_the_comparison_also_after_a_restart() {
     let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'abc')", "").await;
@@ -39,7 +37,6 @@ async fn old_values_that_do_not_fit_a_new_type_wait_for_the_comparison_also_afte
     pair.expect_notices("SELECT * FROM t", &[]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_is_parked_while_it_lacks_a_value() {
     let setup =

@@ -1,6 +1,5 @@
 //! A second copy publishes only the rows that differ, and no view has a state that the database never had.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, command, rows, upstream};
 
@@ -33,7 +32,6 @@ async fn expect_records(pair: &Pair, table: &str, count: usize) {
     pair.expect(&format!("SELECT count(*) FROM records('shop.public.{table}')"), &[count.to_string()]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_rows_that_differ_are_published_in_each_format() {
     for format in ["json", "avro"] {
@@ -59,7 +57,6 @@ async fn only_the_rows_that_differ_are_published_in_each_format() {
     }
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn other_tables_continue_unless_a_view_combines_them_and_a_restart_shows_nothing_half() {
     let pair = Pair::start(SETUP, "").await;
@@ -87,7 +84,6 @@ async fn other_tables_continue_unless_a_view_combines_them_and_a_restart_shows_n
     pair.expect_notices("SELECT * FROM joined", &[]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erased_row_stays_erased_and_a_trimmed_topic_is_replaced_at_once() {
     let pair = Pair::start(SETUP, ", tables = 'sales'").await;

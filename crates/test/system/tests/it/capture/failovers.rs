@@ -1,7 +1,6 @@
 //! The tables equal the database after it has failed over, was restored, or has lost the slot.
 
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 use tokio_postgres::Client;
 
 use crate::capture::harness::{Pair, TEST_TIMEOUT, catch_up, rows, upstream};
@@ -35,7 +34,6 @@ async fn wait_until(database: &Client, condition: &str) {
     }
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_failover_that_loses_transactions_causes_a_comparison() {
     let mut pair = start().await;
@@ -64,7 +62,6 @@ async fn only_a_failover_that_loses_transactions_causes_a_comparison() {
     expect_warning(&pair, "timeline 3 lacks transactions").await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_disk_and_a_lost_slot_are_repaired_but_another_database_needs_consent() {
     let mut pair = start().await;

@@ -1,6 +1,5 @@
 //! A parent of `INHERITS` has the rows of its children, or its queries have a notice.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, rows};
 
@@ -11,7 +10,6 @@ const SETUP: &str = "CREATE TABLE sales (id int PRIMARY KEY, amount int, card te
     INSERT INTO south VALUES (1, 100); INSERT INTO coast VALUES (1, 1000), (2, 2000)";
 const SALES: &str = "SELECT tableoid, id, amount FROM sales";
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn children_are_part_of_their_parent() {
     let pair =

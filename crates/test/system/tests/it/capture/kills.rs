@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use daybook_test_harness::postgres::Postgres;
 use daybook_test_harness::{Cluster, Launch, Server};
-use daybook_test_requires::requires;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio_postgres::Client;
@@ -60,7 +59,6 @@ fn assert_same(what: &str, found: &[String], kept: &[String]) {
     assert_eq!((found.len(), differs), (kept.len(), None), "{what}");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn tables_match_after_either_side_is_killed() {
     let postgres = Postgres::start(&["max_connections=50"]);
@@ -105,7 +103,6 @@ async fn tables_match_after_either_side_is_killed() {
 }
 
 /// With these settings of the database, the frozen leader would keep the slot permanently.
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_gets_the_slot_of_a_frozen_one() {
     let postgres = Postgres::start(&["wal_sender_timeout=0"]);

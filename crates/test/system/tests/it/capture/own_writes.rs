@@ -2,7 +2,6 @@
 
 use daybook_test_harness::postgres::Postgres;
 use daybook_test_harness::{Cluster, Launch, http_get, http_post};
-use daybook_test_requires::requires;
 use tokio_postgres::Client;
 
 use crate::capture::harness::{Pair, command, create_source, daybook, rows, try_rows, upstream};
@@ -17,7 +16,6 @@ async fn expect_error(client: &Client, sql: &str, sqlstate: &str, words: &str) {
     assert!(error.code().code() == sqlstate && error.message().contains(words), "{sql}: {error:?}");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_subscriptions_and_sinks_include_the_last_commit() {
     let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY)", "").await;
@@ -69,7 +67,6 @@ async fn queries_subscriptions_and_sinks_include_the_last_commit() {
     expect_error(here, "SELECT * FROM v", "55000", "no longer captured").await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_waits_too_and_explains_a_copy_and_a_pause() {
     let postgres = Postgres::start(&[]);

@@ -1,6 +1,5 @@
 //! A source refuses what would harm the database or give wrong rows, and its remedies work.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, create_source, rows};
 
@@ -16,7 +15,6 @@ async fn version(pair: &Pair) -> u32 {
     rows(&pair.there, "SHOW server_version_num").await[0].parse::<u32>().unwrap() / 10_000
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_captured_or_refused_without_blocking_updates() {
     let setup = "CREATE TABLE deferred (id int PRIMARY KEY DEFERRABLE, n int);
@@ -56,7 +54,6 @@ async fn keys_are_captured_or_refused_without_blocking_updates() {
     pair.agree("SELECT * FROM parted").await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn masks_and_filters_must_match() {
     let setup = "CREATE SCHEMA auth; CREATE TABLE auth.users (id int PRIMARY KEY, email text); CREATE TABLE t (id int PRIMARY KEY, n int)";
@@ -89,7 +86,6 @@ async fn masks_and_filters_must_match() {
     rows(&pair.there, "UPDATE t SET n = 3").await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn row_security_does_not_hide_rows_silently() {
     let setup =

@@ -6,11 +6,9 @@ use std::time::Instant;
 
 use daybook_test_harness::postgres::Postgres;
 use daybook_test_harness::{Cluster, Launch, wait_until};
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, TEST_TIMEOUT, command, daybook, rows, try_command};
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn only_topics_with_a_key_are_compacted_and_a_source_keeps_retain() {
     let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE log (line text)", "").await;
@@ -26,7 +24,6 @@ async fn only_topics_with_a_key_are_compacted_and_a_source_keeps_retain() {
     assert_eq!(rows(&pair.here, "SELECT retain FROM daybook.tables WHERE name = 't'").await, ["1 day"]);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn compaction_keeps_omitted_values_and_truncations() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, likes int, a text, b text);
@@ -63,7 +60,6 @@ fn files_with(text: &str, directory: &Path) -> String {
     String::from_utf8(Command::new("grep").args(["-rlF", text]).arg(directory).output().unwrap().stdout).unwrap()
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scavenge_removes_former_passwords_from_every_member() {
     let postgres = Postgres::start(&[]);
@@ -89,7 +85,6 @@ async fn a_scavenge_removes_former_passwords_from_every_member() {
     assert_eq!(rows(&daybook(cluster.member(1)).await, "SELECT name FROM daybook.sinks").await, ["s"]);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_can_be_deleted_only_after_its_table_has_left_the_source() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, note text); INSERT INTO t VALUES (1, 'clear');

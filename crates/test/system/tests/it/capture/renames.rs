@@ -1,6 +1,5 @@
 //! The pipeline of the shop example continues after all its objects are renamed, and its relations are moved to another schema.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, rows, try_rows};
 
@@ -15,7 +14,6 @@ const SINKS: [&str; 4] = [
     "paid FROM (SELECT orders.id, total FROM orders WHERE status = 'paid') INTO TOPIC (key = 'id')",
 ];
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn views_sinks_and_rules_continue_after_every_object_was_renamed() {
     let mut pair = Pair::start(UPSTREAM, ", tables = 'products, orders'").await;

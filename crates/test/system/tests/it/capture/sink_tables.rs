@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use daybook_test_harness::{Server, http_get};
-use daybook_test_requires::requires;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
@@ -25,7 +24,6 @@ async fn until_stuck(server: &Server, words: &str) {
     timeout(TEST_TIMEOUT, listed).await.expect(words);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_follows_the_tables_of_its_source_until_it_is_finished() {
     let create = |name: &str| format!("CREATE TABLE {name} (id int PRIMARY KEY); INSERT INTO {name} VALUES (1);");
@@ -68,7 +66,6 @@ async fn a_sink_follows_the_tables_of_its_source_until_it_is_finished() {
     assert_eq!(rows(here, "SELECT input, state FROM daybook.sinks").await, ["SOURCE store|paused"]);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_delivers_masked_dates_and_does_not_finish_with_a_missed_delete() {
     let tables = "CREATE TABLE people (id int PRIMARY KEY, born date); INSERT INTO people VALUES (1, '2000-01-01');

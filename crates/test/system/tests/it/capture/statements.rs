@@ -2,11 +2,9 @@
 
 use daybook_test_harness::Launch;
 use daybook_test_harness::postgres::Postgres;
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{catch_up, create_source, daybook, rows, upstream};
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_lives_from_create_to_drop() {
     let postgres = Postgres::start(&[]);
@@ -70,7 +68,6 @@ async fn a_source_lives_from_create_to_drop() {
     assert_eq!(rows(&here, "SELECT count(*) FROM orders").await, ["490"], "what it has written stays");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_copy_of_an_outbox_repeats_no_event_of_a_long_stream() {
     let postgres = Postgres::start(&[]);
@@ -92,7 +89,6 @@ async fn a_second_copy_of_an_outbox_repeats_no_event_of_a_long_stream() {
     }
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn mistakes_say_what_to_do() {
     let postgres = Postgres::start(&[]);
@@ -112,7 +108,6 @@ async fn mistakes_say_what_to_do() {
     assert!(refused("CREATE TABLE t FROM SOURCE shop TABLE nope").await.contains("nope does not exist"));
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_sources_does_not_use_or_drop_the_slot() {
     let postgres = Postgres::start(&[]);
@@ -140,7 +135,6 @@ async fn a_node_without_sources_does_not_use_or_drop_the_slot() {
     assert_eq!(rows(&there, "SELECT slot_name FROM pg_replication_slots").await, ["daybook_shop"]);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn one_statement_creates_the_source_and_all_tables_or_nothing() {
     let postgres = Postgres::start(&[]);

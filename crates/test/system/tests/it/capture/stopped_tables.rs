@@ -1,13 +1,11 @@
 //! A table that cannot be captured stops alone, shows why, and catches up when the cause is gone.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, command, create_source, rows};
 
 const STOPPED: &str = r#"SELECT "table" FROM daybook.source_tables WHERE reason IS NOT NULL"#;
 const NONE: &[&str] = &[];
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_rights_stops_alone() {
     let setup = "CREATE ROLE app LOGIN REPLICATION; GRANT CREATE ON DATABASE postgres TO app; CREATE ROLE analyst;
@@ -36,7 +34,6 @@ async fn a_table_without_rights_stops_alone() {
 }
 
 /// With this many tables, a step stores the progress of only those that have changed.
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_whose_records_are_refused_catches_up_after_a_restart() {
     let tables = (0..20)

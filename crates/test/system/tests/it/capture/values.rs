@@ -1,6 +1,5 @@
 //! The extreme values of PostgreSQL's types either arrive exactly or are reported.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, rows, try_rows};
 
@@ -63,13 +62,11 @@ pair | (1,"a b")"#;
 
 const REJECTED: &str = "SELECT rejected_rows FROM daybook.source_tables";
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
     check_extreme_values(VALUES, "json").await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn registered_formats_keep_extreme_and_unchanged_values_and_follow_columns() {
     for format in ["avro", "protobuf", "json_schema"] {
@@ -133,7 +130,6 @@ async fn check_extreme_values(values: &str, format: &str) -> Pair {
     pair
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn infinite_times_are_never_treated_as_finite() {
     let setup = "CREATE TABLE t (d date PRIMARY KEY, s timestamp, z timestamptz);
@@ -158,7 +154,6 @@ async fn infinite_times_are_never_treated_as_finite() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn types_grow_with_values_and_what_cannot_fit_is_reported() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, n numeric, a text[], s timestamp, i interval, j jsonb, long text);
@@ -193,7 +188,6 @@ async fn types_grow_with_values_and_what_cannot_fit_is_reported() {
     pair.expect(REJECTED, &["0"]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_without_a_key_keep_equal_rows() {
     let setup = "CREATE TABLE t (a int, b text[]); ALTER TABLE t REPLICA IDENTITY FULL; CREATE TABLE inserts (a int);

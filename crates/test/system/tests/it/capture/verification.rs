@@ -1,6 +1,5 @@
 //! `VERIFY SOURCE` finds and repairs the changes that a source has missed, and nothing else.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, command, rows, try_command, try_rows, upstream};
 
@@ -10,7 +9,6 @@ const UNPUBLISHED: [&str; 2] = [
     "ALTER PUBLICATION daybook_shop SET (publish = 'insert, update, delete, truncate')",
 ];
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn missed_changes_are_reported_and_repaired() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, n int, card text);

@@ -1,6 +1,5 @@
 //! Values that are masked, omitted or not granted reach no topic, whatever is done to their tables.
 
-use daybook_test_requires::requires;
 
 use crate::capture::harness::{Pair, create_source, rows};
 
@@ -15,7 +14,6 @@ async fn assert_nothing_is_revealed(pair: &Pair) {
     }
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn masks_follow_renames_and_partitions_and_new_tables_wait() {
     let setup = r#"CREATE TABLE users (id int PRIMARY KEY, email text, note text); ALTER TABLE users REPLICA IDENTITY FULL;
@@ -61,7 +59,6 @@ async fn masks_follow_renames_and_partitions_and_new_tables_wait() {
     assert_nothing_is_revealed(&pair).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn only_granted_columns_are_published() {
     let setup = "CREATE ROLE app LOGIN REPLICATION; CREATE TABLE t (id int PRIMARY KEY, secret text, note text, later text);
@@ -86,7 +83,6 @@ async fn only_granted_columns_are_published() {
     assert_nothing_is_revealed(&pair).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn conditions_and_exclusions_follow_renames_and_partitions() {
     let setup = "CREATE TABLE orders (id int PRIMARY KEY, note text); INSERT INTO orders VALUES (1, 'hidden'), (11, 'a');

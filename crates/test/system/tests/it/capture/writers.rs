@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use daybook_test_harness::http_post;
-use daybook_test_requires::requires;
 use rdkafka::ClientConfig;
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
@@ -29,7 +28,6 @@ async fn produce(pair: &Pair) -> Option<RDKafkaErrorCode> {
     Some(error.rdkafka_error_code().unwrap())
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_captured_topic_refuses_other_writers_until_its_source_is_dropped() {
     let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)", "").await;
@@ -60,7 +58,6 @@ async fn a_captured_topic_refuses_other_writers_until_its_source_is_dropped() {
     assert_eq!(produce(&pair).await, None);
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_can_be_erased_from_a_compacted_captured_topic() {
     let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)", "").await;
@@ -71,7 +68,6 @@ async fn a_key_can_be_erased_from_a_compacted_captured_topic() {
     pair.expect("SELECT id FROM t", &["2"]).await;
 }
 
-#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_can_append_to_the_streams_of_an_outbox() {
     let setup = "CREATE TABLE outbox (id serial PRIMARY KEY, aggregatetype text DEFAULT 'order',

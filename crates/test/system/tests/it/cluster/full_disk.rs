@@ -4,7 +4,6 @@ use std::fs;
 use std::path::PathBuf;
 
 use daybook_test_harness::{Cluster, Server, eventually, http_get};
-use daybook_test_requires::requires;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -51,7 +50,6 @@ fn wait_for_status(member: &Server, text: &str) {
     });
 }
 
-#[requires(mount)]
 #[test]
 fn a_full_leader_hands_over_and_returns_after_a_deletion() {
     let root = tempfile::tempdir().unwrap();
@@ -80,7 +78,6 @@ fn a_full_leader_hands_over_and_returns_after_a_deletion() {
     assert!(log.matches("cannot catch up until").count() <= log.matches("restarting to").count(), "{log}");
 }
 
-#[requires(mount)]
 #[test]
 fn records_are_refused_while_the_majority_needs_a_full_member_and_a_deletion_ends_that() {
     let root = tempfile::tempdir().unwrap();
@@ -99,7 +96,6 @@ fn records_are_refused_while_the_majority_needs_a_full_member_and_a_deletion_end
     }
 }
 
-#[requires(mount)]
 #[test]
 fn a_learner_reuses_its_segment_when_the_rest_fits() {
     let root = tempfile::tempdir().unwrap();

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use daybook_test_harness::{Cluster, Launch, S3Server, Server, eventually, http_get};
-use daybook_test_requires::requires;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -153,7 +152,6 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, message: &str) {
     assert!(result.as_ref().is_err_and(|error| error.contains(message)), "{result:?}");
 }
 
-#[requires(s3)]
 #[test]
 fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage() {
     let mut site = Site::start();
@@ -199,7 +197,6 @@ fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage()
     assert_eq!(consume(&site.without_bucket("restored").start().unwrap(), "lines"), Ok((0..count).collect()));
 }
 
-#[requires(s3)]
 #[test]
 fn retention_compaction_deletion_and_scavenge_reach_the_bucket() {
     let site = Site::start();
@@ -257,7 +254,6 @@ fn retention_compaction_deletion_and_scavenge_reach_the_bucket() {
     assert!(run(&format!("stream read person-2 --http {}", server.http())).unwrap().contains("keep-me"));
 }
 
-#[requires(s3)]
 #[test]
 fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
     let site = Site::start();
@@ -321,7 +317,6 @@ fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
     assert_eq!(restored_lines("", "replaced"), Ok((0..11).chain([50]).collect()));
 }
 
-#[requires(s3)]
 #[test]
 fn retention_waits_until_a_restore_point_has_the_rows_of_a_table() {
     let site = Site::start();
@@ -345,7 +340,6 @@ fn retention_waits_until_a_restore_point_has_the_rows_of_a_table() {
     assert_eq!(crate::cluster::client::number(&restored, "SELECT sum(id) FROM people"), 2);
 }
 
-#[requires(s3)]
 #[test]
 fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     let site = Site::start();
@@ -392,7 +386,6 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     assert_eq!(consume(&site.launch("node").start().unwrap(), "lines"), Ok((10..21).collect()));
 }
 
-#[requires(s3)]
 #[test]
 fn a_member_repairs_a_damaged_chunk_list_without_a_reader_and_uploads_again() {
     let site = Site::start();
@@ -411,7 +404,6 @@ fn a_member_repairs_a_damaged_chunk_list_without_a_reader_and_uploads_again() {
     assert_eq!(consume(cluster.member(1), "lines"), Ok((0..21).collect()));
 }
 
-#[requires(s3)]
 #[test]
 fn members_share_the_bucket_across_failovers_and_a_new_one_starts_from_it() {
     let site = Site::start();
@@ -451,7 +443,6 @@ fn members_share_the_bucket_across_failovers_and_a_new_one_starts_from_it() {
     ledger.check_at(restored.http());
 }
 
-#[requires(s3)]
 #[test]
 fn after_all_members_stop_together_the_bucket_and_a_recovered_member_have_everything() {
     let site = Site::start();
@@ -484,7 +475,6 @@ fn after_all_members_stop_together_the_bucket_and_a_recovered_member_have_everyt
     wait_lsn(&recovered, "tier_restore_point_lsn");
 }
 
-#[requires(s3)]
 #[test]
 fn a_data_shard_moves_while_chunks_are_collected_and_is_restored_with_shard_0() {
     let site = Site::start();

@@ -3,7 +3,6 @@
 use std::thread;
 
 use daybook_test_harness::{Cluster, Server, eventually};
-use daybook_test_requires::requires;
 
 use crate::cluster::client::{WAIT_MAX, daybook, launch, operate, produce, run_at};
 use crate::cluster::replicas::start_with_tmpfs;
@@ -103,7 +102,6 @@ fn failed_removal(member: &Server, then: impl FnOnce()) -> String {
     })
 }
 
-#[requires(mount)]
 #[test]
 fn a_member_without_room_gets_no_replica_and_a_removal_that_needs_it_is_refused() {
     let root = tempfile::tempdir().unwrap();

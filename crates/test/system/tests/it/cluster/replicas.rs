@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 
 use daybook_test_harness::{Cluster, Launch, Server, eventually, http_get};
-use daybook_test_requires::requires;
 use serde_json::Value;
 
 use crate::cluster::client::{WAIT_MAX, assert_refused, launch, operate, produce, run_at, sql};
@@ -122,7 +121,6 @@ fn data_shards_are_refused_while_a_member_does_not_fsync() {
     assert!(operate(cluster.member(1), "shards 1").unwrap_err().contains("node 2 has wal.sync"));
 }
 
-#[requires(mount)]
 #[test]
 fn a_full_replica_falls_behind_until_the_topic_is_deleted() {
     let root = tempfile::tempdir().unwrap();
@@ -146,7 +144,6 @@ fn a_full_replica_falls_behind_until_the_topic_is_deleted() {
     eventually("a write", WAIT_MAX, || produce(member, "next", "x"));
 }
 
-#[requires(mount)]
 #[test]
 fn records_are_refused_while_only_the_device_of_the_log_is_full() {
     let root = tempfile::tempdir().unwrap();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use daybook_test_harness::{Cluster, Launch, Server};
-use daybook_test_system::linear::{History, Request, StreamPart, check_history};
+use daybook_test_history::linear::{History, Request, StreamPart, check_history};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
@@ -174,7 +174,7 @@ async fn make_topics(shared: &WritersContext) -> Result<(), String> {
     for category in CATEGORIES {
         let part = StreamPart {
             stream: format!("{category}-first"),
-            expected: daybook_test_system::linear::Expected::NoStream,
+            expected: daybook_test_history::linear::Expected::NoStream,
             events: 1,
         };
         let request = Request { streams: vec![part], ..Request::default() };

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use daybook_test_system::linear::{Outcome, Request, TopicRecord, event_data, event_id};
+use daybook_test_history::linear::{Outcome, Request, TopicRecord, event_data, event_id};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{Header, Headers, Message, OwnedHeaders};
@@ -48,7 +48,7 @@ pub async fn produce(producer: &FutureProducer, number: u32, request: &Request) 
     if let Some(tag) = &request.tag {
         headers = headers.insert(Header { key: "daybook-tag", value: Some(tag) });
     }
-    let topic = daybook_test_system::linear::topic_of(Some(&part.stream));
+    let topic = daybook_test_history::linear::topic_of(Some(&part.stream));
     let record = FutureRecord::to(topic).key(&part.stream).payload(&data).headers(headers);
     match producer.send(record, TEST_TIMEOUT).await {
         Ok(delivery) => Ok(Outcome::Produced { partition: delivery.partition, offset: delivery.offset }),

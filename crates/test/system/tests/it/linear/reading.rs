@@ -5,7 +5,7 @@ use std::io;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use daybook_test_system::linear::{Event, Found, Request};
+use daybook_test_history::linear::{Event, Found, Request};
 use serde_json::Value;
 
 use crate::linear::http::Connection;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use daybook_test_system::linear::{Attempt, History, Observation, Observed, Outcome, Request};
+use daybook_test_history::linear::{Attempt, History, Observation, Observed, Outcome, Request};
 use parking_lot::Mutex;
 
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use daybook_test_system::linear::{Actual, Expected, Outcome, Request, Span, event_data, event_id};
+use daybook_test_history::linear::{Actual, Expected, Outcome, Request, Span, event_data, event_id};
 use serde_json::{Value, json};
 
 use crate::linear::http::{Answer, Connection};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use daybook_test_system::linear::{Actual, Condition, Expected, Observed, Outcome, Request, StreamPart};
+use daybook_test_history::linear::{Actual, Condition, Expected, Observed, Outcome, Request, StreamPart};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rdkafka::producer::FutureProducer;

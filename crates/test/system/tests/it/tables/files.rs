@@ -1,7 +1,6 @@
 //! Files through the built server: those of a sink, those for a client, and those in S3.
 
 use daybook_test_harness::{Launch, S3Server};
-use daybook_test_requires::requires;
 use futures::TryStreamExt;
 
 use crate::tables::database::Database;
@@ -41,7 +40,6 @@ async fn the_files_of_a_sink_and_of_a_client_are_read_again() {
     assert_eq!(text(&database, "SELECT sum(price) FROM read_parquet('copy.parquet')").await, "3.75");
 }
 
-#[requires(s3)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_reads_and_writes_its_bucket() {
     let directory = tempfile::tempdir().unwrap();

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use daybook_test_harness::{Cluster, Launch, Server};
-use daybook_test_system::transactions::{History, Isolation, Plan, check_history};
+use daybook_test_history::transactions::{History, Isolation, Plan, check_history};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_test_system::transactions::{Isolation, RecordId};
+use daybook_test_history::transactions::{Isolation, RecordId};
 use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::{DeliveryResult, Message};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_test_system::transactions::{Follower, Found, FoundRecord, Isolation, Observed, Polled};
+use daybook_test_history::transactions::{Follower, Found, FoundRecord, Isolation, Observed, Polled};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use daybook_test_system::transactions::{
+use daybook_test_history::transactions::{
     Consumed, Ending, Follower, History, Instance, Kinds, Observation, Observed, Plan, RecordId, Sent, Transaction,
 };
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_test_system::transactions::{Consumed, Isolation, Plan};
+use daybook_test_history::transactions::{Consumed, Isolation, Plan};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rdkafka::consumer::{BaseConsumer, Consumer};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_test_system::transactions::Plan;
+use daybook_test_history::transactions::Plan;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -9,7 +9,7 @@ use daybook_command::{
 use daybook_handle::{Isolation, Order, ShardHandle};
 use daybook_record::event::NewEvent;
 use daybook_record::{BatchBuilder, Compression};
-use daybook_test_system::linear::{
+use daybook_test_history::linear::{
     Actual, Attempt, Event, Expected, Observation, Observed, Outcome, Request, Span, StreamPart, TopicRecord,
     check_history, event_data, event_id,
 };

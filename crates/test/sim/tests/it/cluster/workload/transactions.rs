@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_command::{AppendToTransaction, EndTransaction, InitProducer, TransactionalProducer};
 use daybook_handle::{Isolation, ShardHandle};
 use daybook_record::{BatchBuilder, Compression};
-use daybook_test_system::transactions::{
+use daybook_test_history::transactions::{
     Ending, Follower, FoundRecord, Instance, Observation, Observed, Plan, Polled, RecordId, Sent, Transaction,
     check_history,
 };
@@ -107,7 +107,7 @@ pub async fn consume(workload: Arc<Workload>) {
             workload.transactions.lock().looks.push(Observation { begin, end: tick(), at });
         }
     }
-    let isolation = daybook_test_system::transactions::Isolation::Committed;
+    let isolation = daybook_test_history::transactions::Isolation::Committed;
     workload.transactions.lock().followers.push(Follower { isolation, polled });
 }
 

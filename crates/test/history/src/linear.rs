@@ -28,3 +28,6 @@ pub use history::{
     Actual, Attempt, Condition, Event, Expected, Found, History, Observation, Observed, Outcome, Request, Span,
     StreamPart, TopicRecord, event_data, event_id, topic_of,
 };
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! Tests that run the built program. They are in `tests/it`; this library has the checkers of their histories.
+//! Checks the histories that clients record in simulations and in tests of the built program.
 //!
 //! - `linear`: a checker for event store histories: requests, their timing and responses, and the final contents.
 //! - `transactions`: a checker for transactional histories: producer actions, responses and consumer results.

@@ -1,6 +1,6 @@
 //! Invalid histories that the checker must reject, and one valid history.
 
-use daybook_test_system::linear::{
+use crate::linear::{
     Actual, Attempt, Condition, Event, Expected, History, Observation, Observed, Outcome, Request, Span, StreamPart,
     TopicRecord, Violation, check_history, event_data, event_id, topic_of,
 };
