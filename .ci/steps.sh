@@ -1,5 +1,5 @@
-# What .ci/run and .ci/long share: the environment, the steps that install and compile, and the loop over steps.
-# The step `a-b` is the function `step_a_b`. It stops at its first failed command.
+# What .ci/run and .ci/long share: the environment, and the steps that install tools and compile.
+source .ci/queue.sh
 
 # Incremental compilation only costs time and disk space in a clean build.
 [[ -d target/debug ]] || export CARGO_INCREMENTAL=0
@@ -50,74 +50,22 @@ step_tools() {
     echo "${packages[*]} $validator" >installed
 }
 
-step_install_clients() {
-    RUSTC_WORKSPACE_WRAPPER='' tests/clients/run --prepare
-    tests/sinks/run --prepare
-    tests/sources/run --prepare
-    tests/monitoring/run --prepare
-    examples/run bank --prepare
+step_build() { compile build build; }
+step_build_quick_tier() { compile quick-tier test --workspace --no-run; }
+
+step_build_long_tier() {
+    compile long-tier build --workspace --tests --test it --bench '*'
+    .ci/cache save <target/long-tier.json
 }
 
-# A warning fails the step but not the build, so that the tests still run.
-step_build() {
+# The first argument names the log files, and the others are passed to Cargo. A warning fails the step but not the build,
+# so that the tests still run. The compiler has a low priority, because the tests that run beside it have timeouts.
+compile() {
+    local output=target/$1
     mkdir -p target
-    cargo build --locked --workspace --bins --tests --examples --bench '*' --keep-going --message-format json-render-diagnostics \
-        2>&1 >target/build.json | tee target/build.log
-    .ci/cache save <target/build.json
+    nice cargo "${@:2}" --locked --message-format json-render-diagnostics 2>&1 >"$output.json" | tee "$output.log"
 
-    if grep -E '^warning: .* generated [0-9]+ warning' target/build.log; then
+    if grep -E '^warning: .* generated [0-9]+ warning' "$output.log"; then
         return 1
     fi
-}
-
-# Each argument is a step, or several steps joined by `+`, which run at the same time. In `a+b,c`, the steps b and c run
-# one after the other, beside a. Every step runs even if an earlier one failed, so that one run reports all failures.
-run_steps() {
-    local group name sequence sequences
-    for name in ${*//[+,]/ }; do
-        declare -F "step_${name//-/_}" >/dev/null && continue
-        echo "ci: $name is not a step; use one of: $(compgen -A function step_ | cut -c6- | tr '_\n' '- ')" >&2
-        return 2
-    done
-    logs=$(mktemp -d)
-    trap 'rm -rf "$logs"' EXIT
-
-    for group; do
-        IFS=+ read -ra sequences <<<"$group"
-        for sequence in "${sequences[@]:1}"; do
-            run_sequence "$sequence" "beside ${sequences[0]}" >"$logs/$sequence.log" &
-        done
-        run_sequence "${sequences[0]}" ""
-        wait
-        for sequence in "${sequences[@]:1}"; do
-            cat "$logs/$sequence.log"
-        done
-    done
-
-    local status=0
-    printf '\n%-18s %7s  %s\n' step seconds result
-    for name in ${*//[+,]/ }; do
-        cat "$logs/$name.row"
-        grep -qw ok "$logs/$name.row" || status=1
-    done
-    printf '%-18s %7d  %s\n' total "$SECONDS" "$( ((status)) && echo FAILED || echo ok)"
-    return "$status"
-}
-
-run_sequence() {
-    local name
-    for name in ${1//,/ }; do
-        run_step "$name" "$2"
-    done
-}
-
-run_step() {
-    local name=$1 note=$2 start=$SECONDS result=ok
-    echo "=== $name"
-    # Bash ignores `set -e` inside a condition, so the status is tested afterwards.
-    (set -e; "step_${name//-/_}") </dev/null 2>&1
-    (($? == 0)) || result=FAILED
-
-    echo "=== $name: $result, $((SECONDS - start)) s"
-    printf '%-18s %7d  %-6s  %s\n' "$name" $((SECONDS - start)) "$result" "$note" >"$logs/$name.row"
 }
