@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use daybook_auth::Identity;
 use daybook_listen::poll_sized;
+use futures::future::BoxFuture;
 use thiserror::Error;
 
 use crate::answer::{Answer, AnswerPiece};
@@ -39,9 +40,20 @@ impl LocalClient {
         request.encode(&mut body, version).map_err(failed)?;
 
         let head = Head { row, version, correlation_id: 0, client_id: None };
-        let answer = poll_sized(body.len(), Box::pin(self.answer(client, head, body.freeze()))).await?;
+        let answer = poll_sized(body.len(), self.boxed_answer(client, head, body.freeze())).await?;
         let [AnswerPiece::Memory(response)] = &answer.pieces[..] else { return Err(failed("unsupported API")) };
         wire::decode_own_response(version, response.clone()).map_err(failed)
+    }
+
+    /// The body of an `async fn` is compiled in each crate that awaits it. The box keeps all handlers in this crate.
+    #[inline(never)]
+    fn boxed_answer(
+        &self,
+        identity: Identity,
+        head: Head,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<Answer, LocalCallError>> {
+        Box::pin(self.answer(identity, head, body))
     }
 
     async fn answer(&self, identity: Identity, head: Head, body: Bytes) -> Result<Answer, LocalCallError> {

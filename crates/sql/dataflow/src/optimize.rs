@@ -9,6 +9,7 @@ use datafusion::execution::SessionState;
 use datafusion::execution::session_state::SessionStateBuilder;
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::{Distinct, Expr, ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, Volatility, lit};
+use daybook_query::on_plan;
 
 use crate::CompileError;
 
@@ -21,7 +22,7 @@ const RULES_LEFT_OUT: [&str; 3] = ["push_down_limit", "extract_leaf_expressions"
 /// optimization, which would replace some of them by constants.
 pub fn optimize_for_maintenance(plan: LogicalPlan, session: &SessionState) -> Result<LogicalPlan, CompileError> {
     refuse_changing_functions(&plan)?;
-    let plan = plan.transform_up_with_subqueries(first_of_each)?.data;
+    let plan = plan.transform_up_with_subqueries(on_plan(&mut first_of_each))?.data;
     let rules = session.optimizer().rules.iter().filter(|rule| !RULES_LEFT_OUT.contains(&rule.name()));
     let rules = rules.cloned().collect();
     let session = for_maintenance(session, |builder| builder.with_optimizer_rules(rules));

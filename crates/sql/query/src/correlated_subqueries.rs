@@ -37,7 +37,7 @@ pub(crate) use random_values::{WithNames, refuse_shared_random_values};
 pub(crate) use uncorrelated::JoinUncorrelated;
 
 use crate::shared_rows::is_volatile;
-use crate::walk::plan::{has_node, transform_expr, transform_plan};
+use crate::walk::plan::{has_node, on_expr, on_plan, transform_expr, transform_plan};
 
 /// A condition with more terms is not split, because each term adds a level to the rebuilt expression.
 const SPLIT_TERMS_MAX: usize = 100;
@@ -93,9 +93,9 @@ fn has_random_values(subquery: &LogicalPlan) -> bool {
 
 /// A test is rewritten before those inside it, because they copy rows into their subqueries that must not be correlated.
 fn simplify_tests(plan: LogicalPlan, joined: &mut usize) -> Result<Transformed<LogicalPlan>> {
-    plan.transform_up(|node| {
+    plan.transform_up(on_plan(&mut |node| {
         with_simple_tests(node, joined)?.transform_data(|node| node.map_subqueries(|own| simplify_tests(own, joined)))
-    })
+    }))
 }
 
 /// Rewrites the subqueries of EXISTS, IN, ANY and ALL so that only a filter on their result refers to the outer row.
@@ -120,7 +120,7 @@ fn with_simple_tests(node: LogicalPlan, joined: &mut usize) -> Result<Transforme
             rows.project(subquery.subquery.schema().columns().into_iter().map(Expr::Column))?.build()?.into();
         Ok(Transformed::yes(part))
     };
-    node.map_expressions(|expr| transform_expr(expr, &mut simplify))
+    node.map_expressions(on_expr(&mut |expr| transform_expr(expr, &mut simplify)))
 }
 
 fn is_simple_with_limit(plan: &LogicalPlan) -> bool {

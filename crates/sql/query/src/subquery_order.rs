@@ -26,7 +26,7 @@ pub(crate) use row_identity::{PastPlaceholders, is_placeholder, replace_placehol
 
 use crate::correlated_subqueries::is_correlated;
 use crate::shared_rows::depends_on_order;
-use crate::walk::plan::{columns, has_node, transform_expr, transform_plan};
+use crate::walk::plan::{columns, has_node, on_plan, transform_expr, transform_plan};
 
 pub(crate) const POSITIONAL_FUNCTIONS: [&str; 7] =
     ["row_number", "ntile", "lag", "lead", "first_value", "last_value", "nth_value"];
@@ -308,14 +308,14 @@ fn without_unused_sorts(plan: LogicalPlan) -> Result<LogicalPlan> {
             return Ok(Transformed::no(node));
         }
         let mut has_limit = false;
-        node.transform_down(|mut node| {
+        node.transform_down(on_plan(&mut |mut node| {
             let is_changed = !has_limit && matches!(node, LogicalPlan::Sort(_));
             if !has_limit && let LogicalPlan::Sort(Sort { input, fetch: None, .. }) = &node {
                 node = LogicalPlan::clone(input);
             }
             has_limit |= matches!(node, LogicalPlan::Limit(_));
             Ok(Transformed::new_transformed(node, is_changed))
-        })
+        }))
     })?;
     Ok(rewritten.data)
 }

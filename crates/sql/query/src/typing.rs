@@ -41,7 +41,7 @@ use datafusion::logical_expr::{
 
 use crate::correlated_subqueries::is_correlated;
 use crate::subquery_order::Destination;
-use crate::walk::plan::{has_node, transform_expr};
+use crate::walk::plan::{has_node, on_expr, on_plan, transform_expr};
 pub(crate) use keys::needs_key;
 use keys::{comparable, key, order_keys};
 use numbers::narrowed;
@@ -93,7 +93,7 @@ impl Typing {
                 self.subquery(&mut subquery).map(|()| LogicalPlan::Subquery(subquery))
             }
             node => {
-                let node = node.map_children(|input| self.plan(input).map(Transformed::yes))?.data;
+                let node = node.map_children(on_plan(&mut |input| self.plan(input).map(Transformed::yes)))?.data;
                 self.node(node)
             }
         }
@@ -113,7 +113,7 @@ impl Typing {
         {
             self.outer.push(Arc::clone(projection.input.schema()));
         }
-        let node = node.map_expressions(|expr| self.expr(expr, &schema).map(Transformed::yes))?.data;
+        let node = node.map_expressions(on_expr(&mut |expr| self.expr(expr, &schema).map(Transformed::yes)))?.data;
         self.outer.truncate(depth);
         if self.is_strict {
             refusals::node(&node, &schema)?;

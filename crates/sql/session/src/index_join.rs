@@ -13,7 +13,7 @@ use datafusion::common::{JoinType, NullEquality, Result, ScalarValue};
 use datafusion::datasource::{MemTable, TableType, provider_as_source, source_as_provider};
 use datafusion::logical_expr::{Expr, Join, LogicalPlan, TableScan, lit};
 use datafusion::physical_plan::execute_stream;
-use daybook_query::{QueryContext, SqlError, to_sql_error, with_lookup};
+use daybook_query::{QueryContext, SqlError, on_plan, to_sql_error, with_lookup};
 use futures::TryStreamExt;
 
 use crate::index_scan::{RangeScan, stored_rows};
@@ -93,10 +93,10 @@ fn find_joins(plan: &LogicalPlan, path: &mut Path, found: &mut Vec<Path>) {
 fn replaced(plan: LogicalPlan, path: &[usize], new: &LogicalPlan) -> Result<LogicalPlan> {
     let Some((wanted, rest)) = path.split_first() else { return Ok(new.clone()) };
     let mut numbers = 0..;
-    let changed = plan.map_children(|input| match numbers.next() == Some(*wanted) {
+    let changed = plan.map_children(on_plan(&mut |input| match numbers.next() == Some(*wanted) {
         true => replaced(input, rest, new).map(Transformed::yes),
         false => Ok(Transformed::no(input)),
-    });
+    }));
     Ok(changed?.data)
 }
 

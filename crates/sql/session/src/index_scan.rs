@@ -14,7 +14,7 @@ use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, TableScan};
-use daybook_query::{SqlError, to_sql_error, transform_plan};
+use daybook_query::{SqlError, on_plan, to_sql_error, transform_plan};
 use daybook_types::Lsn;
 use daybook_view::{
     FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, SnapshotError, ViewHandle, comparable_form,
@@ -58,11 +58,11 @@ pub(crate) fn with_ordered_limits(plan: LogicalPlan, state: &dyn Session) -> Res
             return Ok(Transformed::no(node));
         };
 
-        node.transform_up(|node| {
+        node.transform_up(on_plan(&mut |node| {
             let LogicalPlan::TableScan(scan) = node else { return Ok(Transformed::no(node)) };
             let source = limited(&scan, &steps).map_or_else(|| Arc::clone(&scan.source), provider_as_source);
             Ok(Transformed::yes(LogicalPlan::TableScan(TableScan { source, ..scan })))
-        })
+        }))
     });
     Ok(marked.map_err(to_sql_error)?.data)
 }

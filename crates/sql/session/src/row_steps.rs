@@ -20,7 +20,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Expr, LogicalPlan, TableScan};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
-use daybook_query::over_scan;
+use daybook_query::{on_expr, over_scan};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowSteps {
@@ -235,7 +235,7 @@ impl Computed {
             Self::Fixed(expr) => Arc::clone(expr),
             Self::Open(open) => {
                 let (expr, columns, properties) = &**open;
-                let bound = expr.clone().transform_up(|part| {
+                let bound = expr.clone().transform_up(on_expr(&mut |part| {
                     let at =
                         if let Expr::Placeholder(parameter) = &part { parameter_index(&parameter.id) } else { None };
                     let value = at.and_then(|at| parameters.get(at));
@@ -243,7 +243,7 @@ impl Computed {
                         || Transformed::no(part),
                         |value| Transformed::yes(Expr::Literal(value.clone(), None)),
                     ))
-                });
+                }));
                 physical(&bound.ok()?.data, columns, properties)?
             }
         };

@@ -8,7 +8,7 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::{Expr, LogicalPlan};
-use daybook_query::{SqlError, to_sql_error, transform_plan};
+use daybook_query::{SqlError, on_plan, to_sql_error, transform_plan};
 
 use crate::relations::TopicScan;
 
@@ -22,7 +22,7 @@ pub(crate) fn with_ordered_scans(plan: LogicalPlan) -> Result<LogicalPlan, SqlEr
 
 fn in_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     use LogicalPlan::{Limit, Projection, SubqueryAlias, TableScan, Union};
-    plan.transform_down(|node| match node {
+    plan.transform_down(on_plan(&mut |node| match node {
         Limit(_) | Projection(_) | SubqueryAlias(_) | Union(_) => Ok(Transformed::no(node)),
         _ if is_unsorted_window(&node) => Ok(Transformed::no(node)),
         TableScan(mut scan) => {
@@ -33,7 +33,7 @@ fn in_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             Ok(Transformed::yes(TableScan(scan)))
         }
         _ => Ok(Transformed::new(node, false, TreeNodeRecursion::Jump)),
-    })
+    }))
 }
 
 fn is_unsorted_window(node: &LogicalPlan) -> bool {

@@ -17,7 +17,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use daybook_dataflow::{evaluate_rows, row_expressions};
-use daybook_query::{QueryContext, SqlError, to_sql_error, transform_plan};
+use daybook_query::{QueryContext, SqlError, on_expr, on_plan, to_sql_error, transform_plan};
 use daybook_text::sqlstate;
 
 use crate::Notices;
@@ -58,7 +58,11 @@ impl Rewriter<'_> {
             }
             LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Window(_) | LogicalPlan::Sort(_) => {
                 let expressions = row_expressions(&node);
-                Ok(node.map_children(|input| self.without_failing(input, &expressions).map(Transformed::yes))?.data)
+                Ok(node
+                    .map_children(on_plan(&mut |input| {
+                        self.without_failing(input, &expressions).map(Transformed::yes)
+                    }))?
+                    .data)
             }
             other => Ok(other),
         }
@@ -79,7 +83,7 @@ impl Rewriter<'_> {
     fn attempt(&self, expression: &Expr, input: &DFSchema, is_condition: bool) -> Result<Option<Expr>> {
         let mut arguments = Vec::new();
         let mut fields = Vec::new();
-        let body = expression.clone().transform_down(|part| {
+        let body = expression.clone().transform_down(on_expr(&mut |part| {
             if !matches!(part, Expr::Column(_) | Expr::ScalarSubquery(_)) {
                 return Ok(Transformed::no(part));
             }
@@ -88,7 +92,7 @@ impl Rewriter<'_> {
             fields.push(Arc::unwrap_or_clone(part.to_field(input)?.1).with_name(&name).with_nullable(true));
             arguments.push(part);
             Ok(Transformed::new(ident(name), true, TreeNodeRecursion::Jump))
-        })?;
+        }))?;
         if arguments.is_empty() || matches!(body.data, Expr::Column(_)) {
             return Ok(None);
         }

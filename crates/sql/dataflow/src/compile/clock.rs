@@ -10,7 +10,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{Expr, ident, when};
-use daybook_query::{ClockComparison, with_guards};
+use daybook_query::{ClockComparison, on_expr, with_guards};
 
 use super::{Compiler, NodeDescription, codec, list};
 use crate::CompileError;
@@ -103,7 +103,7 @@ impl Compiler<'_> {
 /// Replaces each comparison with the clock by a column. Also returns the comparisons, in the order of their columns.
 fn with_columns(predicate: Expr) -> Result<(Expr, Vec<Expr>)> {
     let mut comparisons = Vec::new();
-    let replaced = predicate.transform_down(|part| {
+    let replaced = predicate.transform_down(on_expr(&mut |part| {
         let Some((_, time)) = ClockComparison::of(&part) else { return Ok(Transformed::no(part)) };
         let at = comparisons.iter().position(|known| *known == part).unwrap_or(comparisons.len());
         if at == comparisons.len() {
@@ -114,7 +114,7 @@ fn with_columns(predicate: Expr) -> Result<(Expr, Vec<Expr>)> {
         let result = ident(result_field(at).name());
         let mut checked = when(result.clone().is_not_null(), result.clone());
         checked.when(time.clone().is_not_null(), result).end().map(Transformed::yes)
-    })?;
+    }))?;
     Ok((replaced.data, comparisons))
 }
 

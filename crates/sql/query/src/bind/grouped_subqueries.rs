@@ -14,7 +14,7 @@ use daybook_text::sqlstate;
 use crate::correlated_subqueries::{in_subqueries, subquery_mut};
 use crate::rewrite::{IN_RELATION, output_name};
 use crate::walk::node_rule::rewrite_matching;
-use crate::walk::plan::transform_plan;
+use crate::walk::plan::{on_expr, on_plan, transform_plan};
 
 /// The left operand of `IN (SELECT …)` can have been moved into the subquery. This makes it read the grouped expressions, such as
 /// `b + 1`, from the result of the aggregate.
@@ -50,14 +50,14 @@ fn in_comparison(node: LogicalPlan, aggregate: &Aggregate) -> Result<LogicalPlan
                 let field = Arc::clone(aggregate.schema.field_from_column(&column)?);
                 Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
             };
-            let rewritten = node.map_expressions(|value| {
+            let rewritten = node.map_expressions(on_expr(&mut |value| {
                 let name = names.save(&value);
                 Ok(value.transform_down(grouped)?.update_data(|value| name.restore(value)))
-            });
+            }));
             Ok(rewritten?.data)
         }
         _ if matches!(node, LogicalPlan::Projection(_)) => {
-            Ok(node.map_children(|input| in_comparison(input, aggregate).map(Transformed::yes))?.data)
+            Ok(node.map_children(on_plan(&mut |input| in_comparison(input, aggregate).map(Transformed::yes)))?.data)
         }
         _ => Ok(node),
     }

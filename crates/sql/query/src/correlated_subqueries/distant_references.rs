@@ -13,22 +13,22 @@ use datafusion::logical_expr::{Expr, Join, LogicalPlan, LogicalPlanBuilder, Subq
 
 use super::free_columns::{free_columns, has_subquery, in_subqueries, own_free_columns, subquery_mut};
 use super::outer::{Outer, Rows};
-use crate::walk::plan::{columns, transform_expr};
+use crate::walk::plan::{columns, on_expr, on_plan, transform_expr};
 
 pub(super) fn shorten(plan: LogicalPlan, joined: &mut usize) -> Result<LogicalPlan> {
-    let shortened = plan.transform_down_with_subqueries(|node| match node {
+    let shortened = plan.transform_down_with_subqueries(on_plan(&mut |node| match node {
         LogicalPlan::Join(join) => lateral(join, joined),
         node => {
             let [input] = node.inputs()[..] else { return Ok(Transformed::no(node)) };
             let input = input.clone();
-            node.map_expressions(|expr| {
+            node.map_expressions(on_expr(&mut |expr| {
                 transform_expr(expr, &mut |mut part| {
                     let is_changed = subquery_mut(&mut part).map(|own| provide(own, &input, joined)).transpose()?;
                     Ok(Transformed::new_transformed(part, is_changed == Some(true)))
                 })
-            })
+            }))
         }
-    })?;
+    }))?;
     Ok(shortened.data)
 }
 
@@ -55,7 +55,7 @@ fn provide(subquery: &mut Subquery, rows: &LogicalPlan, joined: &mut usize) -> R
     if wanted.is_empty() {
         return Ok(false);
     }
-    let provided = LogicalPlan::clone(&subquery.subquery).transform_up(|node| {
+    let provided = LogicalPlan::clone(&subquery.subquery).transform_up(on_plan(&mut |node| {
         if !distant_columns(&node).iter().any(|column| wanted.contains(column)) {
             return Ok(Transformed::no(node));
         }
@@ -66,7 +66,7 @@ fn provide(subquery: &mut Subquery, rows: &LogicalPlan, joined: &mut usize) -> R
         let outer = Outer::new(rows, read, *joined, Rows::Distinct)?;
         *joined += 1;
         with_copy(node, &outer).map(Transformed::yes)
-    })?;
+    }))?;
     if provided.transformed {
         subquery.outer_ref_columns = provided.data.all_out_ref_exprs();
         subquery.subquery = Arc::new(provided.data);
@@ -116,19 +116,19 @@ fn with_copy(node: LogicalPlan, outer: &Outer) -> Result<LogicalPlan> {
 }
 
 fn redirect(plan: LogicalPlan, outer: &Outer) -> Result<LogicalPlan> {
-    let redirected = plan.transform_down_with_subqueries(|node| {
+    let redirected = plan.transform_down_with_subqueries(on_plan(&mut |node| {
         // A view or a WITH query can have a table of the same name.
         if !outer.is_meant_by(&node) {
             return Ok(Transformed::new(node, false, TreeNodeRecursion::Jump));
         }
         let names = NamePreserver::new(&node);
-        node.map_expressions(|value| {
+        node.map_expressions(on_expr(&mut |value| {
             let name = names.save(&value);
             let redirected = transform_expr(value, &mut |part| {
                 Ok(outer.copy_of(&part, Expr::OuterReferenceColumn).map_or(Transformed::no(part), Transformed::yes))
             })?;
             Ok(redirected.update_data(|value| name.restore(value)))
-        })
-    })?;
+        }))
+    }))?;
     Ok(redirected.data)
 }

@@ -12,6 +12,7 @@ use datafusion::common::{Column, JoinConstraint, JoinType, Result};
 use datafusion::logical_expr::{Expr, Join, LogicalPlan, Projection};
 
 use super::scans;
+use crate::walk::plan::on_plan;
 use estimate::Estimate;
 
 /// If all scans have fewer rows, any order is fast enough.
@@ -53,12 +54,12 @@ fn ordered(plan: LogicalPlan) -> Result<Ordered> {
     }
 
     let mut inputs = Vec::new();
-    let plan = plan.map_subqueries(|subquery| order(subquery).map(Transformed::yes))?.data;
-    let plan = plan.map_children(|input| {
+    let plan = plan.map_subqueries(on_plan(&mut |subquery| order(subquery).map(Transformed::yes)))?.data;
+    let plan = plan.map_children(on_plan(&mut |input| {
         let input = ordered(input)?;
         inputs.push(input.estimate);
         Ok(Transformed::yes(input.plan))
-    })?;
+    }))?;
 
     match (plan.data, &inputs[..]) {
         (LogicalPlan::Join(join), [left, right]) => {

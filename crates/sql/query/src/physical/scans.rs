@@ -23,6 +23,8 @@ use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::future::{BoxFuture, ready};
 
+use crate::walk::plan::on_plan;
+
 type Plan = Arc<dyn ExecutionPlan>;
 
 /// Replaces the provider of a scan, and returns the plan that this provider has made.
@@ -38,7 +40,7 @@ struct PlannedScan {
 pub(super) async fn plan(state: &SessionState, plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut scans = Vec::new();
     let mut has_joins = false;
-    let replaced = plan.transform_down_with_subqueries(|mut node| {
+    let replaced = plan.transform_down_with_subqueries(on_plan(&mut |mut node| {
         has_joins |= matches!(node, LogicalPlan::Join(_));
         let LogicalPlan::TableScan(scan) = &mut node else { return Ok(Transformed::no(node)) };
         let Some(provider) = source_as_provider(&scan.source).ok().filter(|own| !own.is::<CteWorkTable>()) else {
@@ -51,7 +53,7 @@ pub(super) async fn plan(state: &SessionState, plan: LogicalPlan) -> Result<Logi
         let filters = unnormalize_cols(scan.filters.iter().cloned());
         scans.push((planned, scan.projection.clone(), filters, scan.skip, scan.fetch));
         Ok(Transformed::yes(node))
-    })?;
+    }))?;
 
     for (planned, projection, filters, skip, limit) in scans {
         let wanted = ScanArgs::default().with_projection(projection.as_deref()).with_filters(Some(&filters[..]));

@@ -21,7 +21,7 @@ use datafusion::logical_expr::{
 use self::operands::Operands;
 use self::step::Step;
 use crate::transform_plan;
-use crate::walk::plan::{has_node, transform_expr};
+use crate::walk::plan::{has_node, on_expr, transform_expr};
 
 /// Compares a value of the clock, such as `current_date - 7`, with its argument, which is a date or a timestamp.
 #[derive(Clone, Debug)]
@@ -109,11 +109,11 @@ pub(crate) fn replace_comparisons(plan: LogicalPlan, state: &SessionState, zone:
 
         let schema = merge_schema(&node.inputs());
         let operands = Operands { schema: &schema, state, zone };
-        node.map_expressions(|condition| {
+        node.map_expressions(on_expr(&mut |condition| {
             transform_expr(condition, &mut |part| {
                 Ok(operands.replacement(&part).map_or_else(|| Transformed::no(part), Transformed::yes))
             })
-        })
+        }))
     });
     Ok(replaced?.data)
 }

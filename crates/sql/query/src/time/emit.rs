@@ -20,7 +20,7 @@ use super::finality::{CLOCK_CAUSE, PlanFinality, TimeColumn, has_subquery};
 use super::{EMIT_MARK, TimeCondition, has_zone};
 use crate::typing::original;
 use crate::walk::node_rule::NodeRule;
-use crate::walk::plan::{columns, has_node, rewrite, transform_plan, visit_plan_expressions};
+use crate::walk::plan::{columns, has_node, on_plan, rewrite, transform_plan, visit_plan_expressions};
 use crate::{Finality, Names, SqlError, WatermarkKey};
 
 /// With this offset, every watermark has passed the time. It is used for the matched rows of an outer join.
@@ -45,7 +45,8 @@ pub(crate) const SEPARATE_FILTERS: NodeRule = NodeRule("separate_emit_filters", 
 pub(crate) fn insert_filters(plan: LogicalPlan, names: &dyn Names) -> Result<LogicalPlan> {
     let filtered = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Filter(filter) if is_mark(&filter.predicate) => {
-            let query = Arc::unwrap_or_clone(filter.input).map_children(|query| only_final_rows(query, names))?;
+            let query =
+                Arc::unwrap_or_clone(filter.input).map_children(on_plan(&mut |query| only_final_rows(query, names)))?;
             match finality(&query.data, names).missing_watermark {
                 Some(cause) if !query.transformed => Err(refusal(&cause)),
                 _ => Ok(Transformed::yes(query.data)),
@@ -133,7 +134,7 @@ fn only_final_rows(node: LogicalPlan, names: &dyn Names) -> Result<Transformed<L
         }
     }
 
-    let filtered = node.map_children(|input| only_final_rows(input, names))?;
+    let filtered = node.map_children(on_plan(&mut |input| only_final_rows(input, names)))?;
     if passes_rows {
         return Ok(filtered);
     }

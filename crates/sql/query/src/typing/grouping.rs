@@ -20,7 +20,7 @@ use super::keys::{key, needs_key};
 use super::numbers::narrowed;
 use super::projection::{named, project};
 use super::{compared_text, json};
-use crate::walk::plan::{columns, transform_expr};
+use crate::walk::plan::{columns, on_expr, transform_expr};
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut names = node.schema.columns();
@@ -118,7 +118,9 @@ fn precompute_sets(node: &mut Aggregate) -> Result<Vec<(usize, Expr)>> {
             |call: &&mut Expr| matches!(call, Expr::AggregateFunction(call) if call.func.name() == "grouping");
         for user in node.group_expr.iter_mut().chain(node.aggr_expr.iter_mut().filter(is_grouping)) {
             *user = take(user)
-                .map_children(|own| Ok(Transformed::yes(if own == member { column.clone() } else { own })))?
+                .map_children(on_expr(&mut |own| {
+                    Ok(Transformed::yes(if own == member { column.clone() } else { own }))
+                }))?
                 .data;
         }
     }

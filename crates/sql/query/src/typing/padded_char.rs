@@ -9,6 +9,7 @@ use daybook_text::sqlstate;
 
 use super::numbers::{is_untyped, type_of};
 use crate::typing::constants::is_comparison;
+use crate::walk::plan::on_expr;
 
 /// These see the padding.
 const UNTRIMMED: [&str; 9] = [
@@ -52,7 +53,7 @@ pub(super) fn operands(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         Expr::InList(_) | Expr::Between(_) => true,
         _ => return refuse(),
     };
-    let trimmed = expr.map_children(|operand| {
+    let trimmed = expr.map_children(on_expr(&mut |operand| {
         let is_parameter = matches!(operand, Expr::Placeholder(_));
         Ok(Transformed::yes(if is_parameter && type_of(&operand, schema).is_nested() {
             overloaded("rtrim_items", "UTC").call(vec![operand])
@@ -61,7 +62,7 @@ pub(super) fn operands(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         } else {
             operand
         }))
-    })?;
+    }))?;
     Ok(trimmed.data)
 }
 

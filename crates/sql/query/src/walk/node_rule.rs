@@ -6,6 +6,8 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
+use crate::walk::plan::on_expr;
+
 /// A rule that is applied to each node, parents before children.
 #[derive(Debug)]
 pub(crate) struct NodeRule(pub &'static str, pub fn(LogicalPlan) -> Result<Transformed<LogicalPlan>>);
@@ -31,11 +33,11 @@ pub(crate) fn rewrite_matching(
     rewrite: &dyn Fn(Expr) -> Result<Transformed<Expr>>,
 ) -> Result<Transformed<LogicalPlan>> {
     let names = NamePreserver::new(&node);
-    node.map_expressions(|expr| {
+    node.map_expressions(on_expr(&mut |expr| {
         if !expr.exists(|part| Ok(matches(part)))? {
             return Ok(Transformed::no(expr));
         }
         let name = names.save(&expr);
         Ok(rewrite(expr)?.update_data(|expr| name.restore(expr)))
-    })
+    }))
 }

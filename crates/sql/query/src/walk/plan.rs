@@ -11,6 +11,17 @@ use datafusion::logical_expr::{Expr, LogicalPlan, Subquery};
 
 type Transform<'a, T> = &'a mut dyn FnMut(T) -> Result<Transformed<T>>;
 
+/// Hides the type of a closure for a traversal of plans, as in `plan.map_children(on_plan(&mut |input| ...))`. All such
+/// calls of one traversal then share its code.
+pub fn on_plan(transform: Transform<'_, LogicalPlan>) -> Transform<'_, LogicalPlan> {
+    transform
+}
+
+/// Like [`on_plan`], for a traversal of expressions.
+pub fn on_expr(transform: Transform<'_, Expr>) -> Transform<'_, Expr> {
+    transform
+}
+
 /// Transforms every node of `plan` and its subqueries, children before parents.
 #[inline(never)]
 pub fn transform_plan(plan: LogicalPlan, transform: Transform<'_, LogicalPlan>) -> Result<Transformed<LogicalPlan>> {
@@ -42,14 +53,14 @@ pub(crate) fn rewrite(
             schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
         }
         let names = NamePreserver::new(&node);
-        let node = node.map_expressions(|expr| {
+        let node = node.map_expressions(on_expr(&mut |expr| {
             // Grouping set expressions are matched by equality, so they must not change.
             if matches!(expr, Expr::GroupingSet(_)) {
                 return Ok(Transformed::no(expr));
             }
             let name = names.save(&expr);
             Ok(transform_expr(expr, &mut |part| change(part, &schema))?.update_data(|expr| name.restore(expr)))
-        })?;
+        }))?;
         node.map_data(LogicalPlan::recompute_schema)
     })?;
     Ok(rewritten.data)

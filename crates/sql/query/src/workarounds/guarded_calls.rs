@@ -19,6 +19,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, Operator, case, lit};
 use daybook_value::NUMERIC;
 
 use crate::walk::node_rule::{NodeRule, rewrite_matching};
+use crate::walk::plan::on_expr;
 use crate::{ClockComparison, TimeCondition};
 
 /// None of these fails if its first argument is NULL.
@@ -106,14 +107,14 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
         .filter(|condition| !can_fail(condition))
         .for_each(|condition| add(&mut guards, condition));
     let op = if let Expr::BinaryExpr(binary) = &expr { Some(binary.op) } else { None };
-    let guarded = expr.map_children(|child| {
+    let guarded = expr.map_children(on_expr(&mut |child| {
         let child = guard(child, &guards, schema)?;
         // Once it is guarded itself, an operand that can fail guards those after it.
         if let Some(op @ (Operator::And | Operator::Or)) = op {
             split_binary(&child.data, op).into_iter().for_each(|operand| add(&mut guards, undecided(operand, op)));
         }
         Ok(child)
-    })?;
+    }))?;
     guarded.transform_data(|mut expr| {
         let first = match (is_fallible(&expr, schema), &mut expr) {
             (true, Expr::ScalarFunction(call)) => call.args.first_mut(),

@@ -20,7 +20,7 @@ use daybook_function::optional;
 
 use crate::correlated_subqueries::is_correlated;
 use crate::walk::node_rule::{NodeRule, rewrite_matching};
-use crate::walk::plan::{columns, transform_expr, transform_plan};
+use crate::walk::plan::{columns, on_expr, transform_expr, transform_plan};
 
 pub(crate) fn respect_nulls(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = transform_plan(plan, &mut |mut node| {
@@ -101,13 +101,13 @@ pub(crate) const NULLABLE_OPERANDS: NodeRule = NodeRule("nullable_operands", |no
         test.negated && read.all(|field| !field.is_nullable()) && test.expr.nullable(&schema).unwrap_or(true)
     };
     rewrite_matching(node, &|part| matches!(part, Expr::InSubquery(test) if is_overlooked(test)), &|value| {
-        value.transform_down(|part| match part {
+        value.transform_down(on_expr(&mut |part| match part {
             Expr::InSubquery(mut test) if is_overlooked(&test) => {
                 test.subquery = with_item(test.subquery, |item| optional().call(vec![item]))?;
                 Ok(Transformed::yes(Expr::InSubquery(test)))
             }
             part => Ok(Transformed::no(part)),
-        })
+        }))
     })
 });
 

@@ -16,12 +16,15 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 
 use crate::walk::node_rule::{NodeRule, rewrite_matching};
+use crate::walk::plan::on_expr;
 
 pub(crate) const UNIQUE_SORT_KEYS: NodeRule = NodeRule("unique_sort_keys", |node| {
     let is_sorted = |part: &Expr| matches!(part, Expr::AggregateFunction(call) if call.params.order_by.len() > 1);
     let LogicalPlan::Aggregate(own) = &node else { return Ok(Transformed::no(node)) };
     let schema = Arc::clone(own.input.schema());
-    rewrite_matching(node, &is_sorted, &|value| value.transform_down(|part| without_repeated_keys(part, &schema)))
+    rewrite_matching(node, &is_sorted, &|value| {
+        value.transform_down(on_expr(&mut |part| without_repeated_keys(part, &schema)))
+    })
 });
 
 fn without_repeated_keys(mut part: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
@@ -40,11 +43,11 @@ fn without_repeated_keys(mut part: Expr, schema: &DFSchema) -> Result<Transforme
 
 /// A physical expression has no aliases, and no casts to the type that the operand already has.
 fn as_executed(value: Expr, schema: &DFSchema) -> Result<Expr> {
-    let executed = value.unalias_nested().data.transform_up(|part| match part {
+    let executed = value.unalias_nested().data.transform_up(on_expr(&mut |part| match part {
         Expr::Cast(own) if own.expr.get_type(schema).is_ok_and(|kind| kind == *own.field.data_type()) => {
             Ok(Transformed::yes(*own.expr))
         }
         part => Ok(Transformed::no(part)),
-    });
+    }));
     Ok(executed?.data)
 }

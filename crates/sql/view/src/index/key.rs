@@ -23,8 +23,8 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr, expressions}
 use datafusion::sql::sqlparser::ast;
 use daybook_dataflow::{evaluate_rows, with_one_zero};
 use daybook_query::{
-    QueryContext, SqlError, adds_time_zone, context_of_rows, is_row_by_row, move_to_utc, over_scan, parse_expression,
-    select_from_rows, to_sql_error,
+    QueryContext, SqlError, adds_time_zone, context_of_rows, is_row_by_row, move_to_utc, on_expr, over_scan,
+    parse_expression, select_from_rows, to_sql_error,
 };
 use daybook_sql_catalog::IndexPart;
 use daybook_table::write::{KeyHash, UniqueKey};
@@ -228,7 +228,7 @@ impl KeyPart {
 /// the order of `value`, because no part depends on the time zone.
 pub fn comparable_form(value: Expr, columns: &Schema) -> Expr {
     let type_of = |expr: &Expr| Some(columns.field_with_name(&expr.try_as_col()?.name).ok()?.data_type().clone());
-    let simplified = value.clone().transform_up(|part| {
+    let simplified = value.clone().transform_up(on_expr(&mut |part| {
         Ok(match part {
             Expr::Column(column) => Transformed::yes(Expr::Column(Column::new_unqualified(column.name))),
             Expr::Cast(cast)
@@ -248,7 +248,7 @@ pub fn comparable_form(value: Expr, columns: &Schema) -> Expr {
             }
             other => Transformed::no(other),
         })
-    });
+    }));
     simplified.map_or(value, |simplified| simplified.data)
 }
 
