@@ -142,7 +142,7 @@ impl SharedView {
             let rows = kept.window.encoded(&change, &kept.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
                 if is_wanted(&rows.storage_key(index)) {
-                    *later.entry_ref(rows.row(index)).or_default() += weight;
+                    *later.entry(rows.row(index).into()).or_default() += weight;
                 }
             }
         }

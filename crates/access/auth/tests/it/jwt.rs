@@ -77,8 +77,12 @@ async fn the_signature_and_every_claim_are_checked_and_keys_can_be_replaced() {
     }
     for forged in [
         signed(&Ed25519KeyPair::generate().unwrap(), "old", &claims()),
-        jsonwebtoken::encode(&Header::default(), &claims(), &EncodingKey::from_secret(key.public_key().as_ref()))
-            .unwrap(),
+        jsonwebtoken::encode(
+            &Header::default(),
+            &claims(),
+            &EncodingKey::from_secret(key.public_key().as_ref()).unwrap(),
+        )
+        .unwrap(),
         format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(claims().to_string())),
     ] {
         assert_eq!(access.sign_in_bearer(FROM, &forged).await.unwrap_err(), SignInError::Invalid, "{forged}");

@@ -56,7 +56,7 @@ impl SharedView {
             let rows = kept.window.encoded(&change, &kept.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
                 if let Some(range) = range_of(ranges, &rows.storage_key(index)) {
-                    *later[range].entry_ref(rows.row(index)).or_default() += weight;
+                    *later[range].entry(rows.row(index).into()).or_default() += weight;
                 }
             }
         }

@@ -365,7 +365,7 @@ impl KeyedView {
             let indexes = UInt32Array::from_iter_values(undone.iter().map(|row| *row as u32));
             let encoded = self.codec.encode(&take_record_batch(&change.rows, &indexes)?)?;
             for (at, row) in undone.into_iter().enumerate() {
-                *rows.entry_ref(encoded.row(at)).or_default() -= change.weights[row];
+                *rows.entry(encoded.row(at).into()).or_default() -= change.weights[row];
             }
         }
 

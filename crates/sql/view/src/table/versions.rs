@@ -150,7 +150,7 @@ impl RowVersions {
 
             let row = rows.row(index);
             for _ in 0..*weight {
-                self.starts.entry_ref(row).or_default().push(moment);
+                self.starts.entry(row.into()).or_default().push(moment);
             }
             for _ in *weight..0 {
                 let start = self.take_start(row);

@@ -442,7 +442,7 @@ impl EventStreams {
             self.counters.next_stream += 1;
             Stream::new(id)
         });
-        Ok(slot.insert(Box::new(Touched::new(stream))))
+        Ok(slot.insert_with_key(name.into(), Box::new(Touched::new(stream))))
     }
 
     fn chain(&mut self, words: &[u64]) {
