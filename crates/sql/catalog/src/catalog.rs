@@ -201,8 +201,8 @@ impl SqlCatalog {
         self.sinks_by_table.take();
 
         // These can also change the definitions that depend on a name.
-        use DefinitionChange::{Create, Move, Rename};
-        if matches!(change, Create(_) | Rename { .. } | Move { .. }) {
+        use DefinitionChange::{Create, Move};
+        if matches!(change, Create(_) | Move { .. }) {
             *self = self.followed_by(Arc::clone(&self.stored));
             return Ok(freed);
         }

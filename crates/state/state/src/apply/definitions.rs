@@ -142,10 +142,8 @@ impl ShardState {
     ) -> Result<(), DefinitionRefusal> {
         let freed = after.definitions.change(change, lsn, time)?;
         match change {
-            DefinitionChange::Move { name, to } => {
-                if after.definitions.get(to).is_some_and(is_connector) {
-                    after.freed.push((name.clone(), Some(to.clone())));
-                }
+            DefinitionChange::Move { name, to } if after.definitions.get(to).is_some_and(is_connector) => {
+                after.freed.push((name.clone(), Some(to.clone())));
             }
             DefinitionChange::SetSequence { name, column, value } => {
                 if let Some(id) = after.definitions.get(name).map(|found| found.id) {
