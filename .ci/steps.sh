@@ -1,8 +1,6 @@
 # What .ci/run and .ci/long share: the environment, and the steps that install tools and compile.
 source .ci/queue.sh
 
-# Incremental compilation only costs time and disk space in a clean build.
-[[ -d target/debug ]] || export CARGO_INCREMENTAL=0
 export CARGO_TERM_COLOR=never CARGO_TERM_PROGRESS_WHEN=never
 unset CARGO_TARGET_DIR
 # Clippy compiles our crates as part of the full build, so dependencies are not processed a second time for it.

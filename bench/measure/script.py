@@ -58,7 +58,7 @@ def arguments(description, parts, **sizes):
     """Parses the command line. `parts` maps names to help texts. Each size becomes a flag: (default, default with --smoke, help)."""
     listed = "".join(f"\n  {name:<14}{text.splitlines()[0]}" for name, text in parts.items())
     parser = argparse.ArgumentParser(description=f"{description}\nparts:{listed}", formatter_class=argparse.RawDescriptionHelpFormatter,
-                                     epilog="Daybook is the program $DAYBOOK, with daybook-bench beside it. Without it, both are built with --release.")
+                                     epilog="Daybook is the program $DAYBOOK, with daybook-bench beside it. Without it, both are built with --profile measure.")
     parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
     purpose = parser.add_mutually_exclusive_group()
     purpose.add_argument("--smoke", action="store_true", help="only check that the script works; the figures are not meaningful")
@@ -103,8 +103,8 @@ def program():
     if not os.environ.get("DAYBOOK"):
         # One at a time, so that the server has the features of its own dependencies only.
         for package in ("daybook-cli", "daybook-bench"):
-            subprocess.run(["cargo", "build", "--release", "--package", package], cwd=ROOT, check=True)
-    path = find_program("release")
+            subprocess.run(["cargo", "build", "--profile", "measure", "--package", package], cwd=ROOT, check=True)
+    path = find_program("measure")
     require_program(path)
     return path
 
