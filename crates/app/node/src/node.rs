@@ -445,4 +445,3 @@ fn share_settings(settings: &Settings) -> daybook_queues::share_group::Settings 
         ..daybook_queues::share_group::Settings::default()
     }
 }
-

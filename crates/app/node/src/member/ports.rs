@@ -108,4 +108,3 @@ pub fn member_host(settings: &Settings) -> String {
 pub(crate) fn resolve(address: &str) -> Option<SocketAddr> {
     address.to_socket_addrs().ok()?.next()
 }
-

@@ -14,6 +14,7 @@ use daybook_command::{
 use daybook_event_store::StartScavengeError;
 use daybook_handle::{ServiceHandle, ShardHandle};
 use daybook_kafka_client::{Acks, Cluster, ClusterOptions};
+use daybook_node::Node;
 use daybook_queues::persistent_subscription::{
     Definition, Profile, Source, StartFrom, SubscriptionName, Subscriptions,
 };
@@ -23,7 +24,6 @@ use daybook_test_harness::postgres::Postgres;
 use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, TimestampMs, TransactionalId};
 use daybook_world::{Clock, RealClock};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-use daybook_node::Node;
 
 const TERMS: usize = 100;
 /// Ends a test that hangs. It does not measure anything.

@@ -49,6 +49,7 @@ const NEAR: &str = "a.k = b.k AND b.at BETWEEN a.at - INTERVAL '1 s' AND a.at + 
 const FULL_JOIN: &str = "SELECT b.k, a.n, b.at FROM $a a FULL JOIN $b b ON $near";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long tier: tries many random cases"]
 async fn final_rows_never_change_and_equal_the_batch_with_level_state() {
     let seed = std::env::var("FINALITY_SEED").map_or(0, |seed| seed.parse().unwrap());
     let mut node = node().await;

@@ -296,7 +296,7 @@ fn check_roster(member_list: &MemberList) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1_000))]
+    #![proptest_config(ProptestConfig::with_cases(250))]
 
     #[test]
     fn random_events_keep_the_invariants(

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use datafusion::physical_plan::execute_stream;
-use daybook_table::range_checksums::{RangeChecksums, RowDifferences, Side};
 use daybook_auth::Resource;
 use daybook_command::DefinitionKind;
 use daybook_connector_statements::sink::SinkDefinition;
@@ -17,6 +16,7 @@ use daybook_connector_statements::source::{
 };
 use daybook_query::{Named, SqlError, to_sql_error};
 use daybook_sql_catalog::CatalogItem;
+use daybook_table::range_checksums::{RangeChecksums, RowDifferences, Side};
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
 use tokio::time::{Instant, sleep};

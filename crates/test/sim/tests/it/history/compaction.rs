@@ -227,6 +227,7 @@ pub const EAGER: (&str, &str) = ("min.cleanable.dirty.ratio", "0.01");
 pub const NO_GRACE: (&str, &str) = ("delete.retention.ms", "0");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier: tries many random cases"]
 async fn random_histories_keep_the_latest_of_each_key() {
     for seed in 0..4 {
         println!("seed {seed}");

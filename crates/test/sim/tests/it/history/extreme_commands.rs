@@ -39,6 +39,7 @@ impl Clock for FixedClock {
 
 /// `DAYBOOK_EXTREME_SEEDS` sets a larger number of histories.
 #[tokio::test]
+#[ignore = "long tier: tries many random cases"]
 async fn every_command_is_answered_stored_and_restored() {
     let seeds = std::env::var("DAYBOOK_EXTREME_SEEDS").map_or(14, |seeds| seeds.parse().unwrap());
 

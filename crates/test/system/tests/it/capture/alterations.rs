@@ -1,6 +1,5 @@
 //! `ALTER TABLE` in PostgreSQL reaches the table and its views.
 
-
 use crate::capture::harness::{Pair, command, rows, try_rows};
 
 const SETUP: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, price numeric(6,2), note text);

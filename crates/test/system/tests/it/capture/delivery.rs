@@ -1,6 +1,5 @@
 //! A sink never gets NULL in place of a value that the database has.
 
-
 use crate::capture::harness::{Pair, rows, upstream};
 
 /// A copy does not begin before this transaction ends.

@@ -1,6 +1,5 @@
 //! A second copy publishes only the rows that differ, and no view has a state that the database never had.
 
-
 use crate::capture::harness::{Pair, command, rows, upstream};
 
 /// A copy does not begin before this transaction ends.

@@ -1,6 +1,5 @@
 //! A parent of `INHERITS` has the rows of its children, or its queries have a notice.
 
-
 use crate::capture::harness::{Pair, rows};
 
 const SETUP: &str = "CREATE TABLE sales (id int PRIMARY KEY, amount int, card text);

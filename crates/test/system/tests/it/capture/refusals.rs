@@ -1,6 +1,5 @@
 //! A source refuses what would harm the database or give wrong rows, and its remedies work.
 
-
 use crate::capture::harness::{Pair, create_source, rows};
 
 /// Returns the hint.

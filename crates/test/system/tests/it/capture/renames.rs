@@ -1,6 +1,5 @@
 //! The pipeline of the shop example continues after all its objects are renamed, and its relations are moved to another schema.
 
-
 use crate::capture::harness::{Pair, rows, try_rows};
 
 const UPSTREAM: &str = include_str!("../../../../../../examples/shop/postgres.sql");

@@ -1,6 +1,5 @@
 //! A table that cannot be captured stops alone, shows why, and catches up when the cause is gone.
 
-
 use crate::capture::harness::{Pair, command, create_source, rows};
 
 const STOPPED: &str = r#"SELECT "table" FROM daybook.source_tables WHERE reason IS NOT NULL"#;

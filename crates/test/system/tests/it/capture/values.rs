@@ -1,6 +1,5 @@
 //! The extreme values of PostgreSQL's types either arrive exactly or are reported.
 
-
 use crate::capture::harness::{Pair, rows, try_rows};
 
 /// A type on each line, followed by its values.

@@ -1,6 +1,5 @@
 //! `VERIFY SOURCE` finds and repairs the changes that a source has missed, and nothing else.
 
-
 use crate::capture::harness::{Pair, command, rows, try_command, try_rows, upstream};
 
 /// The source does not receive the changes between these statements.

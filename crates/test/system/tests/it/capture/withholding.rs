@@ -1,6 +1,5 @@
 //! Values that are masked, omitted or not granted reach no topic, whatever is done to their tables.
 
-
 use crate::capture::harness::{Pair, create_source, rows};
 
 const STOPPED: &str = r#"SELECT "table" FROM daybook.source_tables WHERE reason IS NOT NULL"#;
