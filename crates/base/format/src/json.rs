@@ -132,7 +132,7 @@ impl WantedPaths {
     }
 }
 
-/// Indexes into [`WantedPaths::fields`], as bits. Only very wide tables need an allocation.
+/// Indexes into `WantedPaths::fields`, as bits. Only very wide tables need an allocation.
 #[derive(Default)]
 pub struct FieldSet {
     first: u64,

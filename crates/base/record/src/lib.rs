@@ -1,10 +1,10 @@
 //! Kafka's record batch, version 2: the same bytes on the wire, in memory and in segment files.
 //!
 //! Entry points:
-//! - to accept batches from clients: [`batches`], then [`check`] on each, and [`check_records`] if the records must be
+//! - to accept batches from clients: [`batches`], then [`check()`] on each, and [`check_records`] if the records must be
 //!   examined;
 //! - to assign offsets: [`stamp`], since the CRC covers neither base offset nor leader epoch;
-//! - to read files: [`verify`]; to read records: [`decode`], [`records`], [`offset_for_timestamp`], [`latest_record`];
+//! - to read files: [`verify`]; to read records: [`decode()`], [`records`], [`offset_for_timestamp`], [`latest_record`];
 //! - to end transactions: [`Marker`];
 //! - to build batches: [`BatchBuilder`]; to remove records from them: [`filter_batch`].
 //!

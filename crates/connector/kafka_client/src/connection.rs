@@ -28,7 +28,7 @@ pub struct WireOptions {
     /// Sent to the broker with every request.
     pub client_id: String,
     pub connect_timeout_ms: u64,
-    /// How long [`Wire::call`] waits for its answer.
+    /// How long `Wire::call` waits for its answer.
     pub answer_timeout_ms: u64,
     /// The maximum size of a response.
     pub answer_bytes_max: usize,

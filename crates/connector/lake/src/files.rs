@@ -1,6 +1,6 @@
 //! `INTO FILES`: Parquet, JSON Lines or CSV, in a local directory or in a bucket. See docs/reference/sinks/files.md.
 //!
-//! Files never change, so upserts are written as a log of changes. [`commits`] makes each row appear exactly once.
+//! Files never change, so upserts are written as a log of changes. `commits` makes each row appear exactly once.
 
 mod commits;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `INTO ICEBERG`: a table of format version 2 in a REST catalog. See docs/reference/sinks/iceberg.md and decision 99.
 //!
 //! One commit of the catalog adds the files and stores the position. An update adds the new row and deletes the old one by
-//! its position, which [`key_index`] finds.
+//! its position, which `key_index` finds.
 
 mod catalog;
 mod create_and_alter_table;

@@ -1,6 +1,6 @@
 //! Copies the checkpoint of a running shard to another member or to a backup. See `docs/formats/backup.md`.
 //!
-//! The sender pins a checkpoint and answers requests ([`Pins`]). The receiver builds a shard directory ([`pull`]) or a
+//! The sender pins a checkpoint and answers requests ([`Pins`]). The receiver builds a shard directory ([`pull()`]) or a
 //! [`Backup`]. Requests and answers are opaque bytes, so any protocol can carry them. They contain no paths: both sides
 //! derive the list of files from the index store. All functions block.
 //!

@@ -3,7 +3,7 @@
 //! Handlers only translate: requests into calls of `daybook_event_store`, results into JSON, and errors into problem
 //! documents (RFC 9457). Each module declares its routes.
 //!
-//! Everything a peer can make large has a maximum in [`limits`].
+//! Everything a peer can make large has a maximum in `limits`.
 
 mod append;
 mod event_json;

@@ -1,7 +1,7 @@
 //! KurrentDB's gRPC protocol: streams, batch append, the second protocol's multi-stream append, gossip and server features.
 //!
-//! Commit and prepare positions are the store's position plus 1: see [`commit_position`]. A category and a type can be read as
-//! the streams `$ce-<category>` and `$et-<type>`, which exist in reads only: see [`category_and_type_streams`].
+//! Commit and prepare positions are the store's position plus 1: see `commit_position`. A category and a type can be read as
+//! the streams `$ce-<category>` and `$et-<type>`, which exist in reads only: see `category_and_type_streams`.
 //! Persistent subscriptions are a separate gRPC service.
 
 mod append;

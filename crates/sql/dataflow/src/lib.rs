@@ -1,6 +1,6 @@
 //! Incremental operators over rows with weights (Z-sets, the algebra of DBSP), planned from DataFusion's logical plans.
 //!
-//! [`optimize_for_maintenance`] produces a maintainable plan, [`compile`] turns it into a [`Dataflow`], and
+//! [`optimize_for_maintenance`] produces a maintainable plan, [`compile()`] turns it into a [`Dataflow`], and
 //! [`Dataflow::step`] turns input changes into result changes. After every step, the sum of all result changes equals
 //! the batch result over the sum of all inputs. State is stored in [`StateTables`]. [`Dataflow::commit_into`] writes
 //! changed state in one atomic batch with the caller's data, so that a restart resumes at exactly that point.

@@ -17,7 +17,7 @@ use crate::CompileError;
 /// splitting projections for file scans.
 const RULES_LEFT_OUT: [&str; 3] = ["push_down_limit", "extract_leaf_expressions", "push_down_leaf_projections"];
 
-/// Analyses and optimizes `plan`, as it comes from the SQL planner, so that [`crate::compile`] can take it. Refuses functions whose
+/// Analyses and optimizes `plan`, as it comes from the SQL planner, so that [`crate::compile()`] can take it. Refuses functions whose
 /// value changes without an input changing (now(), random()), naming the expression; so it must be given the plan before any other
 /// optimization, which would replace some of them by constants.
 pub fn optimize_for_maintenance(plan: LogicalPlan, session: &SessionState) -> Result<LogicalPlan, CompileError> {

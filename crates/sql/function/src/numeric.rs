@@ -46,7 +46,7 @@ fn field(kind: DataType) -> FieldRef {
     Arc::new(Field::new("value", kind, true))
 }
 
-/// Calls one of the functions in [`evaluate`]. Its name in the plan begins with `numeric_`.
+/// Calls one of the functions in `evaluate`. Its name in the plan begins with `numeric_`.
 pub fn numeric_call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
     if arguments.is_empty() {
         return Err(failure(sqlstate::UNDEFINED_FUNCTION, format!("function {name} requires arguments")));

@@ -150,7 +150,7 @@ fn each_text(args: &ScalarFunctionArgs, change: fn(&str) -> String) -> Result<Co
     Ok(ColumnarValue::Array(Arc::new(changed)))
 }
 
-/// Each value cast to text. This differs from [`outputs`] for booleans, which are written in full.
+/// Each value cast to text. This differs from `outputs` for booleans, which are written in full.
 pub fn texts(array: &ArrayRef) -> Result<StringArray> {
     match array.data_type() {
         DataType::Boolean => Ok(cast(array, &DataType::Utf8)?.as_string::<i32>().clone()),

@@ -2,7 +2,7 @@
 //! and tag.
 //!
 //! `EventStreams` belongs to apply: it decides appends and indexes their events. `StreamIndex` is shared with readers.
-//! Events since the last checkpoint are indexed in memory (a [`generation`]). Older ones are in the index store, where
+//! Events since the last checkpoint are indexed in memory (a `generation`). Older ones are in the index store, where
 //! a stream costs a few keys and no memory.
 //!
 //! Invariants: versions and positions are assigned without gaps in apply order; an event's location never changes;

@@ -1,7 +1,7 @@
 //! Tools that the tests of many crates share. The main one runs the built server as a child process.
 //!
 //! [`Launch`] configures the start, [`Process`] is a started child, and [`Server`] is a child that has reported that it
-//! is ready. A [`guard`] ensures that no child outlives the test process. When a test fails, the end of the child's log
+//! is ready. A `guard` ensures that no child outlives the test process. When a test fails, the end of the child's log
 //! is printed to standard error.
 //!
 //! Files:

@@ -100,7 +100,7 @@ impl Process {
         self.into_exit(status)
     }
 
-    /// Waits for the child's own end; `None` if it doesn't come in [`STOP_TIMEOUT`], and the child is killed.
+    /// Waits for the child's own end; `None` if it doesn't come in `STOP_TIMEOUT`, and the child is killed.
     pub fn wait(mut self) -> Option<Exit> {
         let wait = |process: &mut Self| process.child.try_wait().expect("the child is ours to wait for");
         // Dropped before the child is reaped; from here on only Drop ends it.

@@ -3,7 +3,7 @@
 //!
 //! In outer, semi, anti and mark joins, a row can change between matched and unmatched. Without a residual predicate,
 //! this depends only on whether the other side has rows with its key. With one, each row counts its matches
-//! ([`crate::state::RowCounts::matches`]).
+//! (`RowCounts::matches`).
 
 mod output;
 pub(crate) mod sorted;

@@ -32,7 +32,7 @@ impl Lookups {
     }
 }
 
-/// Fails if planning `query` would reach the limit of [`Lookups`], but plans nothing. `view_of` returns the query of a plain view.
+/// Fails if planning `query` would reach the limit of `Lookups`, but plans nothing. `view_of` returns the query of a plain view.
 pub fn check_expansion(query: Query, view_of: &dyn Fn(&str) -> Option<Query>) -> Result<(), SqlError> {
     let lookups = Lookups::default();
     let mut inputs = BTreeMap::new();
