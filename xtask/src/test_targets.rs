@@ -12,7 +12,7 @@ use crate::tree::Tree;
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for dir in tree.sources().filter_map(|(path, _)| path.strip_suffix("/src/lib.rs")) {
+    for dir in tree.crates.keys().filter(|dir| tree.has(&format!("{dir}/src/lib.rs"))) {
         findings.extend(check_setting(tree, dir, "test = false", has_unit_test));
         findings.extend(check_setting(tree, dir, "doctest = false", has_doc_test));
     }
