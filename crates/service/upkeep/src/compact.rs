@@ -88,7 +88,9 @@ impl Worker {
         self.failed.remove(&partition);
         metrics::counter!("daybook_compactions_total", "result" => "finished").increment(1);
         metrics::counter!("daybook_compaction_records_removed_total").increment(done.records_removed);
-        metrics::counter!("daybook_compaction_bytes_freed_total").increment(done.bytes_before - done.bytes_after);
+        // A batch that is compressed again without some of its records can be larger than before.
+        let bytes_freed = done.bytes_before.saturating_sub(done.bytes_after);
+        metrics::counter!("daybook_compaction_bytes_freed_total").increment(bytes_freed);
         metrics::histogram!("daybook_compaction_seconds").record(began.elapsed().as_secs_f64());
         tracing::info!(
             %partition, topic = %topic.name, to = done.to.0, keys = done.keys, segments = done.segments, removed = done.records_removed,
