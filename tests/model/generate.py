@@ -1,0 +1,69 @@
+"""Makes a sequence of steps from a seed.
+
+Most faults need several operations on one table with no wait in between, which independent choices rarely give. So a
+sequence consists of episodes: some operations that prefer one table, followed by readers.
+"""
+
+import itertools
+import random
+
+from schema import CAPTURED, KEYED
+from steps import ACTIONS, Step, actions
+
+# These follow every episode, because a later operation could repair a wrong row.
+REGULAR_READERS = ("views", "scans")
+# The steps before and after a burst. The source follows it, reads it later, or loses it in a restore.
+BURST_SURROUNDINGS = [
+    ([], []),
+    ([Step("pause_source")], []),
+    ([Step("kill_server")], []),
+    ([Step("back_up")], [Step("restore")]),
+]
+
+
+def generate(seed, count):
+    """Returns `count` steps and then each reader. A longer sequence with the same seed begins with the same steps."""
+    rng = random.Random(seed)
+    steps = list(itertools.islice(episodes(rng), count))
+    return steps + [reader.random_step(rng) for reader in actions("reader")]
+
+
+def episodes(rng):
+    operations = shuffled_cycle(rng, [action for action in actions("operation", "migration") for _ in range(action.weight)])
+    readers = shuffled_cycle(rng, [action for action in actions("reader") if action.name not in REGULAR_READERS])
+    tables = shuffled_cycle(rng, [*KEYED, *CAPTURED, "clicks"])
+    while True:
+        table = next(tables)
+        if table in KEYED and rng.random() < 0.4:
+            yield from burst(rng, table)
+        else:
+            for action in itertools.islice(operations, rng.randint(4, 12)):
+                yield action.random_step(rng, table if rng.random() < 0.6 else None)
+
+        yield from map(Step, REGULAR_READERS)
+        for action in itertools.islice(readers, 2):
+            yield action.random_step(rng)
+
+
+def burst(rng, table):
+    """Migrations with writes in between. Half of the bursts repeat them in reverse order, which restores names and types."""
+    candidates = [action for action in actions("migration") if action.accepts(table)]
+    # Many migrations make the source compare the table, which hides the faults of the others. So short bursts are frequent.
+    count = rng.choice([1, 1, 2, 3])
+    migrations = [action.random_step(rng, table) for action in rng.sample(candidates, count)]
+    if rng.random() < 0.5:
+        migrations += migrations[::-1]
+
+    before, after = rng.choice(BURST_SURROUNDINGS)
+    yield from before
+    for migration in migrations:
+        yield migration
+        if rng.random() < 0.8:
+            yield ACTIONS["write"].random_step(rng, table)
+    yield from after
+
+
+def shuffled_cycle(rng, items):
+    """Yields all items before it repeats one, so that a short run has each of them."""
+    while True:
+        yield from rng.sample(items, len(items))

@@ -1,0 +1,44 @@
+"""Finds the states that need a person. All operations are legitimate, so each such state is a failure."""
+
+import psycopg
+from harness import wait_until
+from steps import Failure
+
+PROBLEMS = """
+    SELECT 'view', name, state, reason FROM daybook.views WHERE state IN ('stalled', 'stopped', 'failing')
+    UNION ALL SELECT 'table', name, state, reason FROM daybook.tables WHERE state IN ('stalled', 'stopped')
+    UNION ALL SELECT 'source', name, state, reason FROM daybook.sources WHERE state = 'stopped'
+    UNION ALL SELECT 'sink', name, state, last_error FROM daybook.sinks WHERE state = 'failed'
+    UNION ALL SELECT 'sink', name, 'parking rows', last_error FROM daybook.sinks WHERE parked_rows > 0"""
+CHECK_INTERVAL_MS = 3000
+
+
+def check(node):
+    node.server.check()
+    if problems := node.sql(PROBLEMS):
+        kind, name, state, reason = min(problems, key=str)
+        raise Failure(f"{kind} {name} is {state}", reason)
+
+
+def wait_for_source(node):
+    """WAIT FOR SOURCE ignores stopped tables. A migration during a copy can stop one, and it must continue by itself."""
+    def has_all_tables():
+        [(_lsn, _token, stopped_tables)] = wait_for(node, "SOURCE shop")
+        return stopped_tables == 0
+
+    wait_until(lambda: f"the source captures all tables: {node.sql('SELECT warnings FROM daybook.sources')}", has_all_tables)
+
+
+def wait_for(node, subject):
+    """Runs `WAIT FOR subject`, but ends early if a problem would make it wait without end."""
+    timeouts = []
+
+    def has_caught_up():
+        try:
+            return node.sql(f"WAIT FOR {subject} TIMEOUT {CHECK_INTERVAL_MS}")
+        except psycopg.errors.QueryCanceled as timeout:
+            timeouts.append(timeout)
+        check(node)
+        return False
+
+    return wait_until(lambda: f"WAIT FOR {subject}: {timeouts[-1]}", has_caught_up)

@@ -1,0 +1,52 @@
+"""What a run must have reached. Without this check, a changed default or a skipped step could leave a part untested."""
+
+from known_faults import ALWAYS_FAILING
+from schema import Writer
+from steps import ACTIONS
+
+# Without the prefix `daybook_`.
+METRICS = (
+    "checkpoints_total",
+    "checkpoint_bytes_total",
+    "retention_trims_total",
+    "compaction_records_removed_total",
+    "column_cache_read_chunks_total",
+    "column_cache_written_bytes_total",
+    "sql_process_restarts_total",
+)
+QUERIES = {
+    "a checkpoint of a table": "SELECT count(*) FROM daybook.tables WHERE checkpoint_lsn > 0",
+    "a finished erasure": "SELECT count(*) FROM daybook.erasures WHERE state = 'done'",
+}
+# These mechanisms have no metric.
+LOG_MESSAGES = (
+    "view resumes from its checkpoint",
+    "view skips to the latest position",
+    "comparing the table with the database",
+)
+# Operations and readers count these in `world.reached`.
+OBSERVATIONS = (
+    *(f"a write to {writer.value}" for writer in Writer),
+    *(f"a migration of {writer.value}" for writer in Writer),
+    "a migration that is rolled back",
+    "an index scan",
+    "AS OF with rows that have changed",
+    "a resumed subscription",
+    "a reset of a subscription",
+    "an update without its large value",
+    "a denied query",
+    "a policy that hides rows",
+)
+
+
+def count(world):
+    """Returns a number for each operation, reader and mechanism, which is 0 if it was never reached."""
+    node = world.node
+    node.read_metrics()
+    log = node.server.log.read_text(errors="replace")
+
+    counts = {name: world.reached[name] for name in (*ACTIONS, *OBSERVATIONS) if name not in ALWAYS_FAILING}
+    counts |= {name: node.metrics[name] for name in METRICS}
+    counts |= {name: node.sql(query)[0][0] for name, query in QUERIES.items()}
+    counts |= {message: log.count(message) for message in LOG_MESSAGES}
+    return counts

@@ -1,0 +1,48 @@
+"""Backups and restores. Daybook's own tables return to the backup, and the captured tables must catch up again.
+
+The model saves only rows. So an operation that changes anything else in Daybook discards `world.backup`.
+"""
+
+import shutil
+from dataclasses import dataclass
+
+from steps import operation
+
+
+@dataclass
+class Backup:
+    is_source_paused: bool
+
+
+@operation()
+def back_up(world):
+    """Updates the previous backup, if there is one."""
+    world.node.command("backup", world.directory / "backup")
+    for table in own_tables(world):
+        world.in_model(f"DROP TABLE IF EXISTS saved_{table.id}")
+        world.in_model(f"CREATE TABLE model.saved_{table.id} AS TABLE {table.name}")
+    world.backup = Backup(world.is_source_paused)
+
+
+@operation()
+def restore(world):
+    if not world.backup:
+        back_up(world)
+    server = world.node.server
+    world.node.kill()
+    shutil.rmtree(server.data)
+    server.run("restore", world.directory / "backup", "--data", server.data)
+
+    for table in own_tables(world):
+        world.in_model(f"DELETE FROM {table.name}")
+        world.in_model(f"INSERT INTO {table.name} TABLE saved_{table.id}")
+    world.is_source_paused = world.backup.is_source_paused
+    world.snapshots.clear()
+
+    # The restored server is another cluster, which cannot update this backup.
+    shutil.rmtree(world.directory / "backup")
+    world.backup = None
+
+
+def own_tables(world):
+    return [table for table in world.tables.values() if not table.is_captured]

@@ -1,0 +1,73 @@
+"""Retention, compaction and erasure. Each returns when the records are gone, so that later steps have a known state."""
+
+import random
+
+import statements
+import topics
+from harness import wait_until
+from schema import KEYED, KEYS
+from steps import SEEDS, Failure, operation, require
+
+DAY_MS = 86_400_000
+
+
+@operation()
+def expire_clicks(world):
+    """The table loses its rows, but the view `visits` must continue to count them."""
+    require(world.in_model("SELECT 1 FROM clicks LIMIT 1"))
+    topics.configure(world.node, "clicks", "retention.ms=1")
+    remaining = "SELECT 1 FROM daybook.partitions WHERE topic = 'clicks' AND start_offset < end_offset"
+    wait_until("the retention of all clicks", lambda: not world.node.sql(remaining))
+    topics.configure(world.node, "clicks", "retention.ms=-1")
+
+    world.in_model("WITH expired AS (DELETE FROM clicks RETURNING *) INSERT INTO expired_clicks TABLE expired")
+    world.node.read_metrics()
+    world.backup = None
+
+
+@operation(table=KEYED, key=KEYS, seed=SEEDS)
+def compact(world, table, key, seed):
+    """Replaces a row until compaction has removed an earlier version. Only a write can close the current segment."""
+    replacement = statements.insert(random.Random(seed), table, [key])
+    world.write(table, [replacement])
+    world.catch_up()
+    topic = world.node.topic(table)
+    earlier = max(offsets(world, topic, record_key(table, key)))
+
+    def is_compacted():
+        world.write(table, [replacement])
+        return earlier not in offsets(world, topic, record_key(table, key))
+
+    topics.configure(world.node, topic, "segment.ms=100", "min.cleanable.dirty.ratio=0", "delete.retention.ms=0")
+    wait_until(f"the compaction of {topic}", is_compacted, pause_seconds=0.3)
+    # Compaction continues during later steps. It must keep the tombstones then, or a consumer could miss a deletion.
+    topics.configure(world.node, topic, f"delete.retention.ms={DAY_MS}")
+    world.node.read_metrics()
+
+
+@operation(table=KEYED, key=KEYS)
+def erase(world, table, key):
+    """Follows the guide: a captured row is deleted in its database first. In other tables, the erasure removes the row."""
+    world.in_model(f"DELETE FROM {table.name} WHERE id = {key}")
+    world.catch_up()
+    flags = []
+    if table.id == "customers" and world.has_expired_clicks():
+        flags = ["--rebuild", "visits"]
+        world.in_model("DELETE FROM expired_clicks")
+
+    topic = world.node.topic(table)
+    world.node.command("erase", "--topic", topic, "--key", record_key(table, key), "--wait", *flags)
+    if remaining := offsets(world, topic, record_key(table, key)):
+        raise Failure(f"erased records of {table.id} remain", f"offsets {remaining} of {topic}")
+    table.has_erasure = True
+    world.snapshots.clear()
+    world.backup = None
+
+
+def record_key(table, key):
+    return f'{{"id":{key}}}' if table.is_captured else str(key)
+
+
+def offsets(world, topic, key):
+    query = f"""SELECT "offset" FROM records('{topic}') WHERE key = %s AND value IS NOT NULL"""
+    return [offset for (offset,) in world.node.sql(query, [key])]

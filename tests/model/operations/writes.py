@@ -1,0 +1,48 @@
+"""Writes by SQL, by a Kafka producer and in the captured database. The table determines which is used."""
+
+import random
+
+import statements
+from schema import CAPTURED, KEYED, KEYS, TABLES
+from steps import SEEDS, operation, require
+
+
+@operation(weight=14, table=TABLES, seed=SEEDS)
+def write(world, table, seed):
+    world.write(table, random_changes(table, seed))
+    world.reached[f"a write to {table.writer.value}"] += 1
+
+
+@operation(weight=8, table=TABLES, seed=SEEDS, ending=("commit", "commit", "rollback"))
+def write_in_transaction(world, table, seed, ending):
+    world.write(table, random_changes(table, seed), ending)
+
+
+@operation(weight=3, table=KEYED, seed=SEEDS)
+def write_all_rows(world, table, seed):
+    world.write(table, [statements.insert(random.Random(seed), table, KEYS)])
+
+
+@operation(weight=3, table=("stock", "clicks"), seed=SEEDS, codec=("gzip", "snappy", "lz4", "zstd"))
+def produce_compressed(world, table, seed, codec):
+    world.produce(table, random_changes(table, seed), "autocommit", codec)
+
+
+@operation(weight=2, table=(*CAPTURED, "products"), seed=SEEDS)
+def change_key(world, table, seed):
+    """In `customers`, the change cascades to the orders. In `payments`, the row can move to another partition."""
+    used = [key for (key,) in world.in_model(f"SELECT id FROM {table.name} ORDER BY id")]
+    free = [key for key in KEYS if key not in used]
+    require(used and free)
+    rng = random.Random(seed)
+    world.write(table, [f"UPDATE {{{table.id}}} SET id = {rng.choice(free)} WHERE id = {rng.choice(used)}"])
+
+
+@operation(table=("orders", "payments", "products"))
+def truncate(world, table):
+    world.write(table, [f"TRUNCATE {{{table.id}}}"])
+
+
+def random_changes(table, seed):
+    rng = random.Random(seed)
+    return [statements.change(rng, table) for _ in range(rng.randint(1, 4))]

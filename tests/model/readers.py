@@ -1,0 +1,151 @@
+"""All ways to read from Daybook. Each reader compares its result with that of PostgreSQL."""
+
+import random
+
+import health
+import psycopg
+import records
+import statements
+import topics
+from compare import expect_rows, multiset
+from database import execute
+from harness import wait_until
+from schema import CAPTURED, KEYED, KEYS, TABLES, VIEWS
+from shop import VIEWS_WITH_SINKS
+from steps import SEEDS, Failure, reader
+from subscriber import Subscriber
+
+SNAPSHOTS_MAX = 2
+SUBSCRIPTIONS = {
+    "spend": "SELECT * FROM {spend} v",
+    "inventory": "SELECT * FROM {inventory} v",
+    "payments": "SELECT id, amount FROM {payments} WHERE tenant = 'acme'",
+}
+DENIED = [("permission denied",)]
+
+
+@reader()
+def scans(world):
+    for table in TABLES:
+        expect_same(world, f"table {table}", world.schema.query(table))
+        if table in KEYED:
+            remember(world, table)
+
+
+@reader()
+def views(world):
+    for view in VIEWS:
+        expect_same(world, f"view {view}", world.schema.query(view))
+        remember(world, view)
+
+
+@reader(key=KEYS)
+def keys(world, key):
+    for relation in (*KEYED, "spend"):
+        query = world.schema.query(relation)
+        expect_same(world, f"a key of {relation}", f"{query} WHERE id = %s", [key])
+        expect_same(world, f"a range of {relation}", f"{query} WHERE id > %s ORDER BY id LIMIT 3", [key])
+
+
+@reader(seed=SEEDS)
+def indexes(world, seed):
+    rng = random.Random(seed)
+    wait_until("all indexes are ready", lambda: not world.node.sql("SELECT 1 FROM daybook.indexes WHERE NOT ready"))
+    for table in world.tables.values():
+        if not table.indexed_column:
+            continue
+        column = table.columns[table.indexed_column]
+        value = statements.constant(rng, column.type)
+        for operator in ("<", "=", ">"):
+            query = f"{table.query} WHERE {column.name} {operator} {value}"
+            expect_same(world, f"the index of {table.id}", query)
+        world.reached["an index scan"] += "Index scan" in str(world.in_daybook(f"EXPLAIN {query}"))
+
+
+@reader()
+def as_of(world):
+    """Reads what `scans` and `views` have seen earlier. Daybook may refuse only what is before its history."""
+    for relation, snapshots in world.snapshots.items():
+        for lsn, expected in snapshots:
+            try:
+                actual = world.in_daybook(f"{world.schema.query(relation)} AS OF LSN {lsn}")
+            except psycopg.errors.InvalidParameterValue:
+                if lsn >= oldest_lsn(world, relation):
+                    raise
+                continue
+            expect_rows(f"the past of {relation}", actual, expected)
+            world.reached["AS OF with rows that have changed"] += lsn < snapshots[-1][0]
+
+
+@reader()
+def subscribers(world):
+    for name, query in SUBSCRIPTIONS.items():
+        subscriber = world.subscribers.setdefault(name, Subscriber(query))
+        expect_rows(f"the subscription to {name}", subscriber.current_rows(world), world.in_model(query))
+
+
+@reader()
+def sinks(world):
+    health.wait_for(world.node, "SINK replica TOKEN 'sources'")
+    for table in CAPTURED:
+        query = world.schema.for_model(world.schema.query(table))
+        expect_rows(f"the replica of {table}", execute(world.database.target, query), world.in_model(query))
+    for view in VIEWS_WITH_SINKS:
+        health.wait_for(world.node, f"SINK {view}_out TOKEN 'sources'")
+        expect_rows(f"the target of {view}", execute(world.database.target, f"TABLE {view}"), world.in_model(world.schema.query(view)))
+    health.check(world.node)
+
+
+@reader()
+def consumers(world):
+    tables = {world.node.topic(table): table for table in world.tables.values()}
+    for topic, consumed in topics.consume(world.node, tables).items():
+        table = tables[topic]
+        expect_rows(f"the topic of {table.id}", records.to_rows(world, table, consumed), world.in_model(table.query))
+
+
+@reader()
+def restricted_user(world):
+    for table in world.tables.values():
+        with world.database.session.transaction(force_rollback=True):
+            world.in_model("SET LOCAL ROLE ann")
+            expected = rows_or_denial(world.database.session, world.schema.for_model(table.query))
+        actual = rows_or_denial(world.node.session("ann"), world.schema.for_daybook(table.query))
+        expect_rows(f"what ann reads from {table.id}", actual, expected)
+
+        if actual == DENIED:
+            world.reached["a denied query"] += 1
+        elif 0 < len(actual) < len(world.in_model(table.query)):
+            world.reached["a policy that hides rows"] += 1
+
+
+def expect_same(world, subject, query, parameters=None):
+    try:
+        actual = world.in_daybook(query, parameters)
+    except psycopg.DatabaseError as error:
+        health.check(world.node)
+        raise Failure(f"{subject} cannot be read", error) from error
+    expect_rows(subject, actual, world.in_model(query, parameters))
+
+
+def remember(world, relation):
+    """Saves the rows of the model with the LSN of the last query, if they have changed."""
+    rows = world.in_model(world.schema.query(relation))
+    snapshots = world.snapshots[relation]
+    if not snapshots or multiset(snapshots[-1][1]) != multiset(rows):
+        [(lsn,)] = world.node.sql("SHOW daybook.lsn")
+        snapshots.append((int(lsn), rows))
+        del snapshots[:-SNAPSHOTS_MAX]
+
+
+def oldest_lsn(world, relation):
+    catalog = "views" if relation in VIEWS else "tables"
+    [(lsn,)] = world.in_daybook(f"SELECT oldest_lsn FROM daybook.{catalog} WHERE name = '{{{relation}}}'")
+    return lsn
+
+
+def rows_or_denial(session, query):
+    try:
+        return execute(session, query)
+    except psycopg.errors.InsufficientPrivilege:
+        return DENIED

@@ -1,0 +1,114 @@
+"""Runs a sequence on new servers, and reports its result."""
+
+import collections
+import contextlib
+import shutil
+import time
+import traceback
+
+import mechanisms
+import operations  # noqa: F401 (declares the operations)
+import readers  # noqa: F401 (declares the readers)
+import self_check
+import shop
+from generate import generate
+from known_faults import FAULTS
+from shrink import Shrinker
+from steps import Failure, Skip, Step
+from world import World
+
+PROGRESS_STEPS = 500
+
+
+class Runner:
+    def __init__(self, options, directory):
+        self.options = options
+        self.directory = directory
+        self.performed = []
+        self.skipped = collections.Counter()
+
+    def run(self):
+        """Returns whether the test has passed."""
+        if self.options.replay:
+            steps = [Step.parse(line) for line in self.options.replay if line.strip()]
+        else:
+            steps = generate(self.options.seed, self.options.steps)
+
+        with self.new_world("run") as world:
+            error = self.perform_all(world, steps)
+            if not error:
+                return self.finish(world)
+        self.report(error)
+        return False
+
+    @contextlib.contextmanager
+    def new_world(self, name):
+        directory = self.directory / name
+        shutil.rmtree(directory, ignore_errors=True)
+        avoided = [fault for fault in FAULTS.values() if fault.__name__ not in self.options.enable]
+        with contextlib.closing(World(directory, avoided)) as world:
+            shop.create(world)
+            yield world
+
+    def perform_all(self, world, steps):
+        """Returns the first error, or None."""
+        for number, step in enumerate(steps, 1):
+            started = time.monotonic()
+            self.performed.append(step)
+            try:
+                world.perform(step)
+            except Skip as reason:
+                self.performed.pop()
+                self.skipped[str(reason)] += 1
+                continue
+            except Exception as error:
+                print(f"step {number} failed: {step}")
+                return error
+            if self.options.verbose or number % PROGRESS_STEPS == 0:
+                print(f"{number:6} {time.monotonic() - started:5.2f} s  {step}")
+        return None
+
+    def finish(self, world):
+        for reason, count in self.skipped.most_common():
+            print(f"skipped {count}: {reason}")
+        if not self.options.replay:
+            counts = mechanisms.count(world)
+            if self.options.verbose:
+                print(*(f"{count:8.0f} {name}" for name, count in counts.items()), sep="\n")
+            if missing := [name for name, count in counts.items() if not count]:
+                print(f"model: never reached: {', '.join(missing)}; use more steps")
+                return False
+            self_check.run(world)
+        print(f"model: {len(self.performed)} steps passed")
+        return True
+
+    def report(self, error):
+        print(error if isinstance(error, Failure) else "".join(traceback.format_exception(error)))
+        self.save("all.steps", self.performed)
+
+        shrinker = Shrinker(self.performed, lambda steps: self.fails_with(error, steps), self.options.shrink_seconds)
+        steps = shrinker.shrink()
+        path = self.save("shrunk.steps", steps)
+        flags = "".join(f" --enable {name}" for name in self.options.enable)
+        print(f"model: these {len(steps)} steps fail:", *steps, sep="\n  ")
+        print(f"repeat them with: cargo xtask suite model{flags} --replay {path}")
+
+    def fails_with(self, original, steps):
+        with self.new_world("shrinking") as world:
+            try:
+                for step in steps:
+                    with contextlib.suppress(Skip):
+                        world.perform(step)
+            except Exception as error:
+                return identity(error) == identity(original)
+        return False
+
+    def save(self, name, steps):
+        path = self.directory / name
+        path.write_text("".join(f"{step}\n" for step in steps))
+        return path
+
+
+def identity(error):
+    """What two errors have in common if they probably show the same fault. The clients have a type for each SQLSTATE."""
+    return error.summary if isinstance(error, Failure) else type(error)

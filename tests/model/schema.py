@@ -1,0 +1,135 @@
+"""The tables and views of a shop with several tenants, as the migrations have left them.
+
+Steps refer to a table or a column by its id, which is its first name. So a step keeps its meaning after a rename.
+"""
+
+import enum
+import re
+from dataclasses import dataclass, field
+
+TENANTS = ("acme", "globex", "initech")
+# Few keys, so that writes often meet an existing row.
+KEYS = range(30)
+PARTITIONS = {"payments_1": range(0, 10), "payments_2": range(10, 20), "payments_3": range(20, 30)}
+
+
+class Writer(enum.Enum):
+    DATABASE = "a captured table"
+    SQL = "a table that SQL writes"
+    KAFKA = "a table that a producer writes"
+
+
+@dataclass
+class Column:
+    name: str
+    type: str
+
+
+@dataclass
+class Table:
+    id: str
+    name: str
+    writer: Writer
+    columns: dict
+    indexed_column: str | None = None
+    dropped_columns: int = 0
+    has_erasure: bool = False
+
+    @property
+    def is_captured(self):
+        return self.writer is Writer.DATABASE
+
+    @property
+    def daybook_name(self):
+        """A captured table keeps its first name in Daybook."""
+        return self.id if self.is_captured else self.name
+
+    @property
+    def column_names(self):
+        return [column.name for column in self.columns.values()]
+
+    @property
+    def query(self):
+        return f"SELECT {', '.join(self.column_names)} FROM {{{self.id}}}"
+
+
+def first_tables():
+    tables = [
+        new_table("customers", Writer.DATABASE, label="text", score="int", born="date", profile="jsonb"),
+        new_table("orders", Writer.DATABASE, label="text", score="int", customer="int", amount="numeric(12,2)"),
+        new_table("payments", Writer.DATABASE, label="text", score="int", amount="numeric(12,2)", paid="timestamptz"),
+        new_table("products", Writer.SQL, label="text", score="int", amount="numeric(12,2)"),
+        new_table("stock", Writer.KAFKA, label="text", score="int"),
+        new_table("clicks", Writer.KAFKA, visitor="int"),
+    ]
+    return {table.id: table for table in tables}
+
+
+def new_table(name, writer, **types):
+    """Each table has a key, a tenant, a document that can be large, and two columns that no view reads."""
+    types = {"id": "int", "tenant": "text", **types, "document": "text", "note": "text", "legacy": "int"}
+    return Table(name, name, writer, {column: Column(column, type) for column, type in types.items()})
+
+
+TABLES = tuple(first_tables())
+CAPTURED = tuple(table.id for table in first_tables().values() if table.is_captured)
+KEYED = tuple(table for table in TABLES if table != "clicks")
+# No view or policy reads these, so it is legitimate to drop them.
+UNUSED_COLUMNS = ("note", "legacy", "extra")
+
+# A replacement of a view changes {minimum}.
+VIEWS = {
+    "spend": """
+        SELECT c.id, c.{customers.label} AS label, count(o.id) AS orders, sum(o.amount) AS total
+        FROM {customers} c LEFT JOIN {orders} o ON o.customer = c.id AND o.{orders.score} >= {minimum} GROUP BY 1, 2""",
+    "best_customers": """
+        SELECT id, total FROM {spend} s WHERE total >= {minimum} ORDER BY total DESC, id LIMIT 5""",
+    "revenue": """
+        SELECT tenant, sum(amount) AS total, max(length({payments.document})) AS longest
+        FROM {payments} WHERE {payments.score} >= {minimum} GROUP BY tenant""",
+    "inventory": """
+        SELECT p.{products.label} AS label, count(*) AS products, sum(p.amount * s.{stock.score}) AS total
+        FROM {products} p JOIN {stock} s ON s.id = p.id WHERE p.{products.score} >= {minimum} GROUP BY 1""",
+    "visits": """
+        SELECT c.{customers.label} AS label, count(*) AS clicks
+        FROM {counted_clicks} k JOIN {customers} c ON c.id = k.visitor WHERE k.id >= {minimum} GROUP BY 1""",
+}
+
+
+@dataclass
+class Schema:
+    """Translates a statement with {table}, {table.column} and {view} for each system."""
+
+    tables: dict = field(default_factory=first_tables)
+    minimums: dict = field(default_factory=lambda: dict.fromkeys(VIEWS, 0))
+
+    def for_daybook(self, text):
+        relations = {table.id: table.daybook_name for table in self.tables.values()}
+        relations |= {view: view for view in VIEWS}
+        relations["counted_clicks"] = "clicks"
+        return self.substitute(text, relations)
+
+    def for_model(self, text):
+        """A view becomes a subquery, because PostgreSQL refuses to change the type of a column that a view reads."""
+        relations = {table.id: table.name for table in self.tables.values()}
+        relations["counted_clicks"] = "(TABLE clicks UNION ALL TABLE expired_clicks)"
+        for view in VIEWS:
+            relations[view] = f"({self.substitute(self.view_query(view), relations)})"
+        return self.substitute(text, relations)
+
+    def substitute(self, text, relations):
+        def name(match):
+            relation, column = match.groups()
+            return self.tables[relation].columns[column].name if column else relations[relation]
+
+        return re.sub(r"\{(\w+)(?:\.(\w+))?\}", name, text)
+
+    def view_query(self, view):
+        return VIEWS[view].replace("{minimum}", str(self.minimums[view]))
+
+    def view_definition(self, view):
+        return f"MATERIALIZED VIEW {view} WITH (retain = '50 changes') AS {self.for_daybook(self.view_query(view))}"
+
+    def query(self, relation):
+        """Selects all rows of a table or a view."""
+        return f"SELECT * FROM {{{relation}}} v" if relation in VIEWS else self.tables[relation].query

@@ -1,0 +1,71 @@
+"""Creates the state with which every sequence begins: tables with rows, a source, views, sinks and a user."""
+
+import random
+
+import statements
+from node import PASSWORD
+from operations.access import set_policy
+from operations.definitions import create_index
+from schema import KEYED, KEYS, PARTITIONS, VIEWS, Writer
+
+# Each of these views has a sink into a table with its name.
+VIEWS_WITH_SINKS = ("spend", "inventory")
+
+
+def create(world):
+    for table in world.tables.values():
+        create_table(world, table)
+    world.database.sql("ALTER TABLE orders ADD FOREIGN KEY (customer) REFERENCES customers ON DELETE CASCADE ON UPDATE CASCADE")
+    world.database.sql("CREATE TABLE model.expired_clicks (LIKE clicks)")
+    for partition in PARTITIONS:
+        world.database.sql(statements.create_partition("payments", partition))
+
+    rng = random.Random(0)
+    for table in world.tables.values():
+        world.write(table, [statements.insert(rng, table, rng.sample(KEYS, 20))])
+
+    create_source(world)
+    for view in VIEWS:
+        world.node.sql(f"CREATE {world.schema.view_definition(view)}")
+    create_index(world, world.tables["orders"], "score")
+    create_sinks(world)
+    create_user(world)
+
+
+def create_table(world, table):
+    columns = ", ".join(f"{column.name} {column.type}" for column in table.columns.values())
+    key = ", PRIMARY KEY (id)" if table.id in KEYED else ""
+    definition = f"{table.name} ({columns}{key})"
+    if table.is_captured:
+        partitioning = "PARTITION BY RANGE (id)" if table.id == "payments" else ""
+        world.database.sql(f"CREATE TABLE {definition} {partitioning}")
+        return
+
+    world.database.sql(f"CREATE TABLE model.{definition}")
+    if table.writer is Writer.SQL:
+        world.node.sql(f"CREATE TABLE {definition} WITH (retain = '50 changes')")
+    else:
+        world.node.command("topic", "create", table.id, "--partitions=2", f"--config=cleanup.policy={'compact' if key else 'delete'}")
+        world.node.sql(f"CREATE TABLE {definition} FROM TOPIC {table.id} ENVELOPE {'UPSERT' if key else 'APPEND'}")
+
+
+def create_source(world):
+    world.node.sql(f"""
+        CREATE SOURCE shop FROM POSTGRES (
+            connection = '{world.database.url("shop")}', tables = 'public.*', snapshot_chunk_rows = 7, heartbeat_interval_ms = 500
+        ) FOR ALL TABLES""")
+    world.catch_up()
+
+
+def create_sinks(world):
+    connection = f"connection = '{world.database.url('target')}'"
+    world.node.sql(f"CREATE SINK replica FROM SOURCE shop INTO POSTGRES ({connection})")
+    for view in VIEWS_WITH_SINKS:
+        world.node.sql(f"CREATE SINK {view}_out FROM {view} INTO POSTGRES ({connection}, table = '{view}')")
+
+
+def create_user(world):
+    world.define(f"CREATE USER ann PASSWORD '{PASSWORD}'")
+    world.database.sql("GRANT USAGE ON SCHEMA model TO ann")
+    world.define("GRANT SELECT ON orders, payments, products TO ann")
+    set_policy(world, world.tables["orders"], "tenant")

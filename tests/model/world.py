@@ -1,0 +1,128 @@
+"""Both servers, and what the test remembers between steps.
+
+Invariant: after each step, PostgreSQL has the rows and rights that Daybook must show when its source has caught up.
+"""
+
+import collections
+import contextlib
+
+import health
+import topics
+from database import Database
+from node import Node
+from schema import VIEWS, Schema, Writer
+from steps import Skip
+
+
+class World:
+    def __init__(self, directory, avoided_faults):
+        self.directory = directory
+        self.avoided_faults = avoided_faults
+        self.database = Database(directory / "postgres")
+        self.node = Node(directory / "daybook")
+        self.schema = Schema()
+        self.reached = collections.Counter()
+
+        self.is_source_paused = False
+        # The steps since the last wait for the source. It may or may not have read their changes.
+        self.unawaited = []
+        self.backup = None
+        self.subscribers = {}
+        # For each table and view, pairs of an LSN and the rows of the model at that time.
+        self.snapshots = collections.defaultdict(list)
+
+    @property
+    def tables(self):
+        return self.schema.tables
+
+    def perform(self, step):
+        for causes_fault in self.avoided_faults:
+            if causes_fault(self, step):
+                raise Skip(f"known fault {causes_fault.__name__}")
+
+        arguments = dict(step.arguments)
+        if step.table:
+            arguments["table"] = self.tables[step.table]
+        is_reader = step.action.kind == "reader"
+        if is_reader and self.unawaited:
+            self.catch_up()
+
+        step.action.function(self, **arguments)
+        self.reached[step.name] += 1
+        if not is_reader:
+            self.unawaited.append(step)
+
+    def catch_up(self):
+        if self.is_source_paused:
+            self.node.sql("ALTER SOURCE shop RESUME")
+            self.is_source_paused = False
+        health.wait_for_source(self.node)
+        health.check(self.node)
+        self.node.read_metrics()
+        self.unawaited.clear()
+
+    def in_model(self, text, parameters=None):
+        return self.database.sql(self.schema.for_model(text), parameters)
+
+    def in_daybook(self, text, parameters=None):
+        return self.node.sql(self.schema.for_daybook(text), parameters)
+
+    def define(self, statement):
+        """Changes a definition in both systems."""
+        self.in_model(statement)
+        self.in_daybook(statement)
+        self.backup = None
+
+    def alter(self, table, change):
+        statement = f"ALTER TABLE {{{table.id}}} {change}"
+        if table.is_captured:
+            self.in_model(statement)
+        else:
+            self.define(statement)
+        for relation in (table.id, *VIEWS):
+            self.snapshots.pop(relation, None)
+        self.reached[f"a migration of {table.writer.value}"] += 1
+
+    def write(self, table, statements, ending="autocommit"):
+        """Changes rows in the model and through the writer of the table. With `commit` or `rollback`, it uses a transaction."""
+        if table.writer is Writer.KAFKA:
+            self.produce(table, statements, ending)
+            return
+        with self.transaction(table, ending):
+            for statement in statements:
+                self.in_model(statement)
+                if table.writer is Writer.SQL:
+                    self.in_daybook(statement)
+
+    def produce(self, table, statements, ending, codec="none"):
+        """Makes a record of each row that the statements change in the model."""
+        records = []
+        with transaction(self.database.session, ending):
+            for statement in statements:
+                for key, row in self.in_model(f"{statement} RETURNING id::text, to_json({table.name})::text"):
+                    records.append((key, None if statement.startswith("DELETE") else row))
+        topics.produce(self.node, table.id, records, ending, codec)
+
+    @contextlib.contextmanager
+    def transaction(self, table, ending):
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(transaction(self.database.session, ending))
+            if not table.is_captured:
+                stack.enter_context(transaction(self.node.session(), ending))
+            yield
+
+    def has_expired_clicks(self):
+        """Whether the view `visits` has lost input, so that it cannot be computed again."""
+        return bool(self.database.sql("SELECT 1 FROM expired_clicks LIMIT 1"))
+
+    def close(self):
+        for subscriber in self.subscribers.values():
+            subscriber.disconnect()
+        self.node.kill()
+        self.database.kill()
+
+
+def transaction(session, ending):
+    if ending == "autocommit":
+        return contextlib.nullcontext()
+    return session.transaction(force_rollback=ending == "rollback")
