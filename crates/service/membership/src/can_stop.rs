@@ -23,6 +23,8 @@ pub struct Safety {
     staying: BTreeSet<NodeId>,
     /// For each member, the number of materialized views that no other member in sync has.
     sole_views: BTreeMap<NodeId, usize>,
+    /// For each member at whose address a newer one has joined, as after a new disk, that newer member.
+    successors: BTreeMap<NodeId, NodeId>,
 }
 
 /// What a member says about its replica of one shard.
@@ -66,9 +68,12 @@ impl Safety {
         let members = main.members_with_health();
         let map = main.shard_map().borrow().clone();
         // A member counts as in sync for a moment after it has stopped. A newer one at its address shows that it is gone.
-        let is_replaced = |member: &MemberStatus| {
-            members.iter().any(|other| other.address == member.address && other.id.node > member.id.node)
+        let with_successor = |member: &MemberStatus| {
+            let is_newer = |other: &&MemberStatus| other.address == member.address && other.id.node > member.id.node;
+            Some((member.id.node, members.iter().find(is_newer)?.id.node))
         };
+        let successors = BTreeMap::from_iter(members.iter().filter_map(with_successor));
+        let is_replaced = |member: &MemberStatus| successors.contains_key(&member.id.node);
         let leader = main.leader();
         let working =
             members.iter().filter(|member| (member.in_sync || leader == Some(member.id)) && !is_replaced(member));
@@ -93,7 +98,7 @@ impl Safety {
         let staying = members.iter().map(|member| member.id.node).filter(stays).collect();
 
         let sole_views = sole_views(&main.member_reports(), &roles);
-        Self { shards, staying, sole_views }
+        Self { shards, staying, sole_views, successors }
     }
 
     /// Adds the answers of one member. `answer` is called for each shard in which that member votes.
@@ -130,6 +135,10 @@ impl Safety {
     /// Like [`Self::stop_risks`], for a member that is removed. Its vote is then no longer counted.
     pub fn removal_risks(&self, node: NodeId) -> Vec<Risk> {
         self.risks(node, |id, quorum| {
+            if let Some(old) = self.lost_predecessor(quorum, node) {
+                return Some(format!("it has not yet replaced node {old}, which had the same address"));
+            }
+
             // The only replica is copied to another member before the removal.
             let is_copied = quorum.voters.len() == 1 && quorum.is_in_sync(node);
             quorum.lacking_majority(id, node, quorum.voters.len().saturating_sub(1)).filter(|_| !is_copied)
@@ -179,6 +188,14 @@ impl Safety {
         let expected = if self.staying.len() >= REPLICAS { REPLICAS } else { 1 };
         let good = |quorum: &Quorum| self.staying.iter().filter(|node| quorum.is_in_sync(**node)).count();
         self.data_shards().find(|(_, quorum)| good(quorum) < expected).map(|(id, _)| id)
+    }
+
+    /// A voter that is gone, and that `node` is about to replace. Only its successor shows that it will not return.
+    /// If the successor were removed first, the lost voter would keep its vote.
+    fn lost_predecessor(&self, quorum: &Quorum, node: NodeId) -> Option<NodeId> {
+        let is_gone = |voter: &Voter| !matches!(voter.answer, Some(ReplicaAnswer::Running { .. }));
+        let mut gone = quorum.voters.iter().filter(|(_, voter)| is_gone(voter)).map(|(old, _)| *old);
+        gone.find(|old| self.successors.get(old) == Some(&node) && self.staying.contains(old))
     }
 
     fn risks(&self, node: NodeId, reason: impl Fn(ShardId, &Quorum) -> Option<String>) -> Vec<Risk> {

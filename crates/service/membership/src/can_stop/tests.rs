@@ -29,7 +29,7 @@ fn cluster(voters: &[u32], in_sync: &[u32], wanted: &[u32]) -> Safety {
 
     let members = BTreeSet::from_iter(nodes(&[1, 2, 3, 4]));
     let shards = BTreeMap::from([(SHARD, Quorum::of_data_shard(&info, REQUIRED, &members))]);
-    Safety { shards, staying: members, sole_views: BTreeMap::new() }
+    Safety { shards, staying: members, ..Safety::default() }
 }
 
 fn healthy() -> Safety {
@@ -159,4 +159,14 @@ fn the_only_member_with_a_complete_view_cannot_stop() {
     without.views.values_mut().for_each(|view| view.presence = Presence::Elsewhere);
     assert_eq!(can_stop(&with_reports([report(true, true), without.clone(), without])), [1, 2, 3, 4]);
     assert_eq!(can_stop(&with_reports([report(true, true), report(true, true), report(true, false)])), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_member_with_a_new_disk_is_removed_only_after_its_predecessor() {
+    let mut safety = Safety { successors: BTreeMap::from([(NodeId(3), NodeId(9))]), ..healthy() };
+    assert!(safety.removal_risks(NodeId(9))[0].reason.contains("not yet replaced node 3"));
+
+    // The old disk has returned.
+    safety.hear(NodeId(3), |_| ReplicaAnswer::Running { applied: None, problem: None });
+    assert_eq!(safety.removal_risks(NodeId(9)), []);
 }
