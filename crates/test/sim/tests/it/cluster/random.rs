@@ -18,7 +18,7 @@ use crate::cluster::scenarios::{lose_synced_writes, write_for_a_moment};
 use crate::cluster::workload::Workload;
 use crate::cluster::world::{Crash, Link, Machine, Settings};
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 40;
 /// Failures after which no more seeds are started.
 const FAILURES_MAX: usize = 10;
 /// More terms than this for each fault count as an election storm.

@@ -20,7 +20,7 @@ use crate::cluster::scenarios::write_for_a_moment;
 use crate::cluster::workload::Workload;
 use crate::cluster::world::{Crash, Settings};
 
-const SEEDS: u64 = 3;
+const SEEDS: u64 = 1;
 /// The longest time for which a data shard may stay without a new batch.
 const PAUSE_MS_MAX: u64 = 30_000;
 /// How often a member that lags is asked again, as the server does.

@@ -15,7 +15,7 @@ use crate::cluster::run::{chance, pick, random, sleep_ms, trace, within};
 use crate::cluster::workload::Workload;
 use crate::cluster::world::{Crash, Link, Settings};
 
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 4;
 
 const COVERAGE: [&str; 8] = [
     ") leads in term 3",

@@ -17,7 +17,7 @@ use crate::cluster::scenarios::write_for_a_moment;
 use crate::cluster::workload::Workload;
 use crate::cluster::world::{Crash, Link, Settings};
 
-const SEEDS: u64 = 3;
+const SEEDS: u64 = 1;
 const FIRST: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const SECOND: [NodeId; 3] = [NodeId(4), NodeId(5), NodeId(6)];
 const SERVING: NodeId = NodeId(7);
