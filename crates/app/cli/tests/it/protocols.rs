@@ -24,7 +24,7 @@ async fn each_protocol_reads_the_events_that_the_others_wrote() {
     let grpc = connect_grpc(&server).await;
 
     post(&server.http, "/streams/order-1", &json!([{"type": "placed", "data": "by-http"}]));
-    server.run_with(&["produce", "order", "--key", STREAM], b"\"by-kafka\"\n");
+    server.run_with(&["produce", "order", "--key-separator", "="], b"order-1=\"by-kafka\"\n");
     append_as_kurrent(&grpc, "\"by-kurrent\"").await;
     call_tool(&server, "append_event", &json!({"stream": STREAM, "type": "placed", "data": "\"by-mcp\""}));
     server.run(&["topic", "alter", "order", "--config", "daybook.ldes=true"]);

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::Protobuf;
 use crate::examples::protobuf::{SCHEMA, order};
 use crate::extract::{Extractor, Target};
-use crate::schema::{PROTOBUF_DEPTH_MAX, standalone_protobuf};
+use crate::schema::standalone_protobuf;
 
 impl Protobuf {
     fn to_json(&self, value: &[u8]) -> Result<String, String> {
@@ -108,7 +108,8 @@ fn no_schema_overflows_the_stack() {
     let nested = |depth, start: &str| start.repeat(depth) + &"}".repeat(depth);
     let long = "é1".repeat(100_000);
 
-    standalone_protobuf(&nested(PROTOBUF_DEPTH_MAX, "message A {")).unwrap();
+    // The parser has the same limit as protoc.
+    standalone_protobuf(&nested(31, "message A {")).unwrap();
     standalone_protobuf(&format!("//{long}\n/*{long}*/ option a = '{long}'; option b = {};", nested(100_000, "{a")))
         .unwrap();
 

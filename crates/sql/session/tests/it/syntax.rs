@@ -106,7 +106,7 @@ async fn each_form_of_a_setting_or_a_transaction_mode_has_its_effect() {
         ("SET \"TimeZone\" TO DEFAULT", "timezone", "UTC"),
         ("SET extra_float_digits = -1", "extra_float_digits", "-1"),
         ("START TRANSACTION; SET LOCAL search_path TO a, b", "search_path", "a, b"),
-        ("COMMIT; BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY", "transaction_isolation", "serializable"),
+        ("COMMIT; BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY", "transaction_read_only", "on"),
         ("COMMIT AND CHAIN", "transaction_read_only", "on"),
         ("SET app.a = 1; SAVEPOINT a; SET app.a = 2; ROLLBACK TO SAVEPOINT a", "app.a", "1"),
     ] {
@@ -114,7 +114,11 @@ async fn each_form_of_a_setting_or_a_transaction_mode_has_its_effect() {
         assert_eq!(client.rows(&format!("SHOW {setting}")).await, [value], "{text}");
     }
 
-    client.done("COMMIT; PREPARE p AS SELECT 1; DEALLOCATE ALL").await;
+    client.done("COMMIT; CREATE TABLE t (n int)").await;
+    client.done("BEGIN ISOLATION LEVEL SERIALIZABLE, READ WRITE").await;
+    assert_eq!(client.error("INSERT INTO t VALUES (1)").await.sqlstate, "0A000");
+
+    client.done("ROLLBACK; PREPARE p AS SELECT 1; DEALLOCATE ALL").await;
     assert_eq!(client.error("EXECUTE p").await.sqlstate, "26000");
 }
 
