@@ -47,12 +47,6 @@ def new_row_with_erased_key_is_lost(world, step):
 
 
 @fault
-def compaction_panics(world, step):
-    """Compaction panics if a segment grows, which it can when a batch is compressed again without some of its records."""
-    return step.name == "produce_compressed" and step.table == "stock"
-
-
-@fault
 def dropped_column_stalls_view(world, step):
     """A view stalls if a captured column is dropped that it does not read, and its other input has expired."""
     return meets_expired_input(world, step, "drop_column")

@@ -30,7 +30,7 @@ class Runner:
     def run(self):
         """Returns whether the test has passed."""
         if self.options.replay:
-            steps = [Step.parse(line) for line in self.options.replay if line.strip()]
+            steps = [Step.parse(line) for line in self.options.replay if line.strip() and not line.startswith("#")]
         else:
             steps = generate(self.options.seed, self.options.steps)
 

@@ -56,7 +56,11 @@ class Step:
     @classmethod
     def parse(cls, line):
         name, *words = line.split()
-        pairs = (word.split("=") for word in words)
+        if name not in ACTIONS:
+            raise SystemExit(f"model: {name} is not an operation or a reader; use one of: {', '.join(ACTIONS)}")
+        pairs = [word.partition("=")[::2] for word in words]
+        if {key for key, _ in pairs} != set(ACTIONS[name].choices):
+            raise SystemExit(f"model: {name} takes the arguments {list(ACTIONS[name].choices)}, but has {words}")
         return cls(name, {key: int(value) if value.isdigit() else value for key, value in pairs})
 
     @property
