@@ -24,7 +24,8 @@ async fn each_protocol_reads_the_events_that_the_others_wrote() {
     let grpc = connect_grpc(&server).await;
 
     post(&server.http, "/streams/order-1", &json!([{"type": "placed", "data": "by-http"}]));
-    server.run_with(&["produce", "order", "--key-separator", "="], b"order-1=\"by-kafka\"\n");
+    let produce = ["produce", "order", "--key-separator", "=", "--header", "content-type=application/json"];
+    server.run_with(&produce, b"order-1=\"by-kafka\"\n");
     append_as_kurrent(&grpc, "\"by-kurrent\"").await;
     call_tool(&server, "append_event", &json!({"stream": STREAM, "type": "placed", "data": "\"by-mcp\""}));
     server.run(&["topic", "alter", "order", "--config", "daybook.ldes=true"]);
@@ -34,7 +35,7 @@ async fn each_protocol_reads_the_events_that_the_others_wrote() {
         ("Kafka", server.run(&["consume", "order"])),
         ("KurrentDB", read_as_kurrent(&grpc).await),
         ("UmaDB", read_as_umadb(&grpc).await),
-        ("MCP", call_tool(&server, "read_stream", &json!({"stream": STREAM}))),
+        ("MCP", call_tool(&server, "read_stream", &json!({"name": STREAM}))),
         ("LDES", get(&server.http, "/ldes/order/0-256")),
     ] {
         let positions = ["by-http", "by-kafka", "by-kurrent", "by-mcp"].map(|value| answer.find(value));
@@ -146,6 +147,9 @@ async fn read_as_kurrent(grpc: &Channel) -> String {
         stream_option: Some(read_options::StreamOption::Stream(stream)),
         count_option: Some(read_options::CountOption::Count(10)),
         filter_option: Some(read_options::FilterOption::NoFilter(Empty {})),
+        uuid_option: Some(read_options::UuidOption {
+            content: Some(read_options::uuid_option::Content::String(Empty {})),
+        }),
         ..Default::default()
     };
     let response = StreamsClient::new(grpc.clone()).read(ReadReq { options: Some(options) }).await;
