@@ -7,7 +7,7 @@ use prost_reflect::{DynamicMessage, Value};
 use super::tokens::{Token, Tokens};
 use crate::schema::NAME_BYTES_MAX;
 
-/// Allows 32 levels of messages in a top-level message, and an enum or oneof in the innermost one.
+/// Leaves room for an enum or oneof inside the 31 levels of messages that the parser allows.
 pub const DEPTH_MAX: usize = 34;
 /// A longer string is split into adjacent strings, which mean the same.
 const STRING_PART_BYTES: usize = 256;
