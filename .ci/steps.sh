@@ -52,8 +52,8 @@ step_build() { compile build build; }
 step_build_quick_tier() { compile quick-tier test --workspace --no-run; }
 
 step_build_long_tier() {
-    compile long-tier build --workspace --tests --test it --bench '*'
-    .ci/cache save <target/long-tier.json
+    compile long-tier build --workspace --test it --bench '*'
+    cat target/*-tier.json | .ci/cache save
 }
 
 # The first argument names the log files, and the others are passed to Cargo. A warning fails the step but not the build,
