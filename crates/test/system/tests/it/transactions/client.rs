@@ -34,6 +34,9 @@ fn client(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap);
     config.set("reconnect.backoff.ms", "10").set("reconnect.backoff.max.ms", "100");
+    // After it has lost all brokers, librdkafka 2.16 can wait without end for a coordinator that it has discarded.
+    // docs/reference/kafka.md recommends this setting for that reason.
+    config.set("metadata.recovery.strategy", "none");
     config
 }
 
