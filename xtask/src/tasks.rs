@@ -58,6 +58,7 @@ pub const TASKS: &[Task] = &[
     ("suite soak", "tests/soak/run", "an application for 30 minutes, with faults"),
     ("suite sources", "tests/sources/run", "sources against real servers"),
     ("suite sqllogictest", "tests/suites/sqllogictest", "the SQL test scripts of other databases"),
+    ("suite tenants", "tests/tenants/run", "hostile users, who must not reach or stop other users"),
     ("suite tutorials", "tests/docs/run", "the commands of the README and the tutorials"),
 
     ("bench build", "bench/build", "the time of a build from an empty directory"),
