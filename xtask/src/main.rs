@@ -17,6 +17,7 @@ mod rebuild;
 mod rust_text;
 mod sources;
 mod sql_text;
+mod stages;
 mod statements;
 mod tasks;
 mod test_targets;
@@ -120,6 +121,7 @@ fn tidy(tree: &Tree) -> ExitCode {
 fn check(tree: &Tree) -> Vec<Finding> {
     let rules = [
         layers::check,
+        stages::check,
         purity::check,
         sources::check,
         statements::check,

@@ -13,7 +13,7 @@ const PARSERS: [&str; 9] = [
     "crates/sql/connector_statements/src/options/statement",
     "crates/sql/query/src/parse",
     "crates/sql/table/src/parse",
-    "crates/sql/session/src/statement",
+    "crates/sql/statement/src",
     "crates/sql/connector_statements/src/sink/statement",
     "crates/sql/connector_statements/src/source/statement",
     "crates/sql/connector_statements/src/source/selection",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::finding::Finding;
 use crate::rust_text::Code;
 use crate::tree::{Tree, TreeError};
-use crate::{formats, layers, links, map, purity, sources};
+use crate::{formats, layers, links, map, purity, sources, stages};
 
 pub fn tree(files: &[(&str, &str)]) -> Tree {
     let files: BTreeMap<String, String> =
@@ -288,4 +288,15 @@ fn this_repository_can_be_read() {
     let tree = Tree::read(root).unwrap();
     assert!(tree.crates.contains_key("crates/base/types"));
     assert!(tree.files.contains_key("xtask/src/main.rs"));
+}
+
+#[test]
+fn a_stage_of_a_statement_uses_only_earlier_stages() {
+    let stray = "crates/sql/session/src/limits.rs";
+    let names = "crates/sql/session/src/plan/names.rs";
+    let text =
+        "use crate::{authorize::A, plan::B};\nuse crate::read::C;\nuse crate::Answer;\nuse super::super::execute::D;\n";
+
+    let found = stages::check(&tree(&[(stray, ""), (names, text)]));
+    expect(&found, &[(stray, 0, "move"), (names, 2, "read::C"), (names, 3, "Answer"), (names, 4, "execute::D")]);
 }

@@ -9,7 +9,7 @@ parse_query(&format!(\"SELECT {list}\"))?;
 
 #[test]
 fn code_outside_a_parser_does_not_work_on_sql_text() {
-    let path = "crates/sql/session/src/statement_timeout.rs";
+    let path = "crates/sql/table/src/parse_error.rs";
     expect(&check(&tree(&[(path, SOURCE)])), &[(path, 1, "tokenize"), (path, 2, "edited"), (path, 3, "built")]);
 
     let path = "crates/app/cli/src/main.rs";
@@ -18,7 +18,7 @@ fn code_outside_a_parser_does_not_work_on_sql_text() {
 
 #[test]
 fn parsers_and_tests_may() {
-    for path in ["src/statement.rs", "src/statement/write.rs", "tests/it/writes.rs"] {
-        expect(&check(&tree(&[(&format!("crates/sql/session/{path}"), SOURCE)])), &[]);
+    for path in ["src/parse.rs", "src/parse/create_table.rs", "tests/it/writes.rs"] {
+        expect(&check(&tree(&[(&format!("crates/sql/table/{path}"), SOURCE)])), &[]);
     }
 }

@@ -1,21 +1,31 @@
 //! The handlers of statements, one file or folder for each family. `session/dispatch.rs` chooses among them.
+//!
+//! They share `session_state` and `open_transaction`, and return an `answer`. `write` has INSERT, UPDATE, DELETE, MERGE,
+//! COPY FROM and ALTER TABLE, `pending` the commit of definitions, and `forward` the queries that another member runs.
 
 pub(crate) mod alter;
+pub(crate) mod answer;
 mod audit;
-pub(crate) mod authorize;
 pub(crate) mod comment;
 pub(crate) mod connection;
+pub(crate) mod copy_in;
 pub(crate) mod create_and_drop;
+pub(crate) mod cursor;
+pub(crate) mod definition_inputs;
+pub(crate) mod dump;
 pub(crate) mod explain;
+pub(crate) mod forward;
 pub(crate) mod function;
 pub(crate) mod grant;
 pub(crate) mod index;
+pub(crate) mod open_transaction;
 pub(crate) mod own_changes;
 mod owner;
 pub(crate) mod owner_statements;
 pub(crate) mod pending;
 mod placement;
 pub(crate) mod policy;
+pub(crate) mod prepared_statements;
 mod proposal;
 pub(crate) mod query;
 mod refuse_data_loss;
@@ -24,11 +34,13 @@ mod replace_view;
 mod reserved_names;
 pub(crate) mod role;
 pub(crate) mod schema;
+pub(crate) mod session_state;
 pub(crate) mod setting;
 pub(crate) mod show;
 pub(crate) mod sink;
 pub(crate) mod source;
 pub(crate) mod subscribe;
+pub(crate) mod subscription;
 pub(crate) mod temporary;
 pub(crate) mod topic;
 pub(crate) mod transaction;

@@ -1,4 +1,16 @@
-//! Plans queries and caches the plans while they are valid.
+//! The stage that plans queries. It caches the plans while they are valid.
+//!
+//! The planner asks `names` for each relation. There the right to read it is checked, `policies` adds the row policies, and
+//! `inputs` records it. `catalog` has the system relations, and `functions` the functions that depend on the session. These
+//! two and `names` are recursive: a query can name a system relation, which plans the views whose columns it lists.
+
+pub(crate) mod applied_policies;
+pub(crate) mod catalog;
+pub(crate) mod functions;
+pub(crate) mod inputs;
+pub(crate) mod maintained_names;
+pub(crate) mod names;
+pub(crate) mod policies;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -10,19 +22,19 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_query::{QueryContext, SqlError, cast_parameters, to_sql_error, transform_plan, visit_plan_expressions};
 use daybook_sql_catalog::SqlCatalog;
+use daybook_statement::query::{PARAMETERS_MAX, give_position};
+use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
 
-use crate::catalog::pg::{fill, nothing};
-use crate::functions::set_config::{SET_CONFIG, check_calls};
-use crate::functions::signal_backend::refuse_misplaced_calls;
-use crate::key_lookup::KeyLookup;
-use crate::names::SessionNames;
-use crate::output;
-use crate::plan_inputs::Uses;
-use crate::row_security::applied::AppliedPolicies;
-use crate::stale_source_notices::CapturedInputs;
-use crate::statement::query::{PARAMETERS_MAX, give_position};
-use crate::statement::{Kind, QueryStatement};
+use crate::context::output;
+use crate::context::stale_source_notices::CapturedInputs;
+use crate::plan::applied_policies::AppliedPolicies;
+use crate::plan::catalog::pg::{fill, nothing};
+use crate::plan::functions::set_config::{SET_CONFIG, check_calls};
+use crate::plan::functions::signal_backend::refuse_misplaced_calls;
+use crate::plan::inputs::Uses;
+use crate::plan::names::SessionNames;
+use crate::scan::key_lookup::KeyLookup;
 
 /// Maximum cached plans per session.
 const PLANS_MAX: usize = 256;
@@ -160,7 +172,7 @@ pub(crate) fn plan(
     let keep = !reads_clock && !uses.system && !uses.files;
     if !keep {
         refuse_misplaced_calls(&plan)?;
-        crate::functions::sequences::refuse_nested_setval(&plan)?;
+        crate::plan::functions::sequences::refuse_nested_setval(&plan)?;
     }
     let sets_config = !keep && check_calls(&plan)?;
 

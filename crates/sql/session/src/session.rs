@@ -1,8 +1,12 @@
 //! The interface of one connection's session. It starts and ends statements, and leaves their work to `execute/`.
 
 mod dispatch;
+pub(crate) mod engine;
 mod live_query;
+mod producer_constraints;
+pub(crate) mod replica;
 mod request;
+mod serve_forwarded;
 
 use std::os::fd::RawFd;
 use std::pin::pin;
@@ -13,23 +17,26 @@ use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_account::{Account, Owner};
 use daybook_connector_statements::sink::SinkDefinition;
+use daybook_query::SqlError;
+use daybook_statement::{CursorStatement, Kind, Statement};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Timelines};
 
-use crate::backend::Backend;
-use crate::copy_in::CopyIn;
-use crate::cursor::Cursor;
+use crate::authorize::read_only_request::allow_only_reads;
+use crate::context::backend::Backend;
+use crate::context::notices::Notices;
+use crate::context::running_statement::RunningStatement;
+use crate::context::transaction_state::TransactionState;
+use crate::execute::answer::{Answer, Described};
+use crate::execute::copy_in::CopyIn;
+use crate::execute::cursor::Cursor;
+use crate::execute::prepared_statements::PreparedStatements;
+use crate::execute::session_state::SessionState;
 use crate::execute::setting::end_settings;
 use crate::execute::sink::declare_configured_sink;
 use crate::execute::transaction::roll_back;
 use crate::execute::write::copy_in::{add_copied_rows, complete_copy};
-use crate::prepared_statements::PreparedStatements;
-use crate::read_only_request::allow_only_reads;
-use crate::replica::{catch_up, note_role};
-use crate::running_statement::RunningStatement;
-use crate::session_state::SessionState;
-use crate::statement::{CursorStatement, Kind};
-use crate::{Answer, Described, Notices, SqlError, Statement, TransactionState};
+use crate::session::replica::{catch_up, note_role};
 
 /// Runs the statements of one connection, by passing each one to the handler of its kind.
 pub struct Session {

@@ -1,22 +1,18 @@
 //! ALTER for tables and views. The changes of columns and constraints are in `write/alter_table.rs`.
 
-use daybook_auth::{Operation, Resource};
 use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
+use daybook_statement::{Alter, AlterAction, TableAction};
 use daybook_text::sqlstate;
 
 use super::index::create_index;
 use super::pending::change_definition;
 use super::reserved_names::refuse_relation_name;
 use super::write::{Work, execute_write};
-use crate::Answer;
-use crate::answer::done;
-use crate::define_error::refusal;
-use crate::execute::authorize::inputs::{authorize_inputs, authorize_inputs_and_changelog};
-use crate::execute::rename::rights::authorize_rename;
-use crate::session_state::SessionState;
-use crate::statement::{Alter, AlterAction, TableAction};
-use crate::transaction::definition_change::Change;
+use crate::context::define_error::refusal;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 const APPEND_ONLY: &str = "append_only";
 
@@ -66,46 +62,6 @@ pub(crate) async fn alter_relation(session: &mut SessionState, alter: &Alter) ->
 
     change_definition(session, change).await?.map_err(|error| refusal(&error))?;
     Ok(done(tag))
-}
-
-pub(super) fn authorize_alter(session: &mut SessionState, Alter { name, action, .. }: &Alter) -> Result<(), SqlError> {
-    if daybook_text::is_temporary(name) {
-        return Ok(());
-    }
-
-    if let AlterAction::Rename { to } = action {
-        return authorize_rename(session, DefinitionKind::View, name, to);
-    }
-
-    session.privileges.authorize(Operation::Alter, Resource::view(name))?;
-    let Some(found) = session.named_definition(name) else { return Ok(()) };
-    match action {
-        // A new column shows more of the topic and of its schemas, and a changelog topic shows the view.
-        AlterAction::Table(_) if found.kind == DefinitionKind::Table => {
-            let table = found.table()?;
-            table.subjects().iter().try_for_each(|subject| session.privileges.authorize_schemas(subject))?;
-            if session.shared.has_own_topic(&found) && session.privileges.identity.owns(&found) {
-                return Ok(());
-            }
-            authorize_inputs(
-                &session.privileges,
-                &mut session.transaction,
-                vec![crate::privileges::readable::Readable::Topic(table.topic.clone())],
-            )
-        }
-        AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {
-            let mut view = found.view()?.clone();
-            view.options.extend(options.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))));
-            authorize_inputs_and_changelog(session, &view)
-        }
-        // The options of a plain view decide which rows its readers get, so they need the rights for its query.
-        AlterAction::SetOptions(_) if found.kind == DefinitionKind::View => {
-            let mut view = found.view()?.clone();
-            view.or_replace = true;
-            authorize_inputs_and_changelog(session, &view)
-        }
-        _ => Ok(()),
-    }
 }
 
 pub(super) fn skip_if(skips: bool, tag: &str, error: SqlError) -> Result<Answer, SqlError> {

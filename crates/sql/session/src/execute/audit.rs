@@ -8,9 +8,9 @@ use daybook_handle::Definition;
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::Lsn;
 
-use crate::engine_context::EngineContext;
-use crate::privileges::OWN_TOPIC_KEY;
-use crate::session_state::SessionState;
+use crate::authorize::privileges::OWN_TOPIC_KEY;
+use crate::context::engine_context::EngineContext;
+use crate::execute::session_state::SessionState;
 
 /// One record, which is written when the outcome of the change is known.
 pub(super) struct AuditedChange {

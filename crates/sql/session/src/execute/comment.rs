@@ -5,18 +5,18 @@ use std::sync::Arc;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal};
 use daybook_handle::{PUBLIC_SCHEMA, policy_name};
+use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, Commented};
+use daybook_statement::{Comment, CommentTarget};
 use daybook_text::{PUBLIC, is_temporary, sqlstate};
 
 use super::pending::change_definition;
-use crate::answer::done;
-use crate::define_error::refusal;
+use crate::authorize::privileges::{Privileges, resource_of};
+use crate::context::define_error::{permission_denied, refusal};
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::current_draft;
-use crate::privileges::{Privileges, permission_denied, resource_of};
-use crate::session_state::SessionState;
-use crate::statement::{Comment, CommentTarget};
-use crate::transaction::definition_change::Change;
-use crate::{Answer, SqlError};
+use crate::execute::session_state::SessionState;
 
 /// The name must be resolved.
 pub(crate) async fn execute_comment(
@@ -40,7 +40,8 @@ pub(crate) async fn execute_comment(
         CommentTarget::Definition(_) => Commented::Definition.change(&name, text.clone()),
         CommentTarget::Index => Commented::Index(definitions.split_name(&name).1).change(&found.name, text.clone()),
         CommentTarget::Column(column) => {
-            if crate::catalog::relation(&session.names(), Some(PUBLIC), &name)?.columns.index_of(column).is_err() {
+            if crate::plan::catalog::relation(&session.names(), Some(PUBLIC), &name)?.columns.index_of(column).is_err()
+            {
                 let message = format!("column \"{column}\" of relation \"{name}\" does not exist");
                 return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message));
             }
@@ -85,7 +86,7 @@ fn commented_definition(
     Err(match target {
         CommentTarget::Index => undefined(&format!("index \"{name}\"")),
         CommentTarget::Definition(DefinitionKind::Schema) => {
-            crate::search_path::unknown_schema(name.trim_end_matches('.'))
+            crate::context::define_error::unknown_schema(name.trim_end_matches('.'))
         }
         CommentTarget::Definition(DefinitionKind::Function) => {
             SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function {name} does not exist"))

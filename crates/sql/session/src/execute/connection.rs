@@ -4,12 +4,11 @@
 
 use std::sync::Arc;
 
-use daybook_auth::{Operation, Resource};
 use daybook_command::{
-    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition, Privilege,
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition,
 };
 use daybook_connector_statements::sink::{
-    ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, SinkDefinition, unknown_connection,
+    ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, SinkDefinition,
 };
 use daybook_handle::connection_name;
 use daybook_query::SqlError;
@@ -21,11 +20,11 @@ use super::owner::with_owners;
 use super::proposal::propose_changes;
 use super::refuse_data_loss::refuse_dropped_loss;
 use super::source::{STORED_SECRET, drop_source, refuse_sink_of_source};
-use crate::Answer;
-use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
-use crate::privileges::{Privileges, permission_denied};
-use crate::session_state::SessionState;
+use crate::authorize::privileges::Privileges;
+use crate::context::define_error::{permission_denied, refusal};
+use crate::context::engine_context::EngineContext;
+use crate::execute::answer::Answer;
+use crate::execute::session_state::SessionState;
 
 /// The notice of a statement, if it has one.
 type Outcome = Result<Option<String>, SqlError>;
@@ -165,24 +164,6 @@ async fn change_connection(
     let (lsn, outcome) = propose_changes(session, ChangeDefinitions { expected, changes }).await?;
     session.saw(lsn).await;
     outcome.map(drop).map_err(|error| refusal(&error))
-}
-
-impl Privileges {
-    /// Fails unless the user has USAGE on the connection.
-    pub(crate) fn usable_connection(&self, definitions: &SqlCatalog, name: &str) -> Result<Arc<CatalogItem>, SqlError> {
-        let identity = &self.identity;
-        match definitions.connection(name) {
-            Ok(found) if identity.has_privilege(found, Privilege::Usage) => Ok(Arc::clone(found)),
-            Err(_) if identity.is_administrator() => Err(unknown_connection(name)),
-            // The error does not reveal whether the connection exists.
-            _ => {
-                let denied = identity.deny(Operation::Read, Resource::view(&connection_name(name)));
-                let message = format!("permission denied for connection \"{name}\"");
-                Err(SqlError { message, ..permission_denied(&denied) }
-                    .with_hint("an administrator can GRANT USAGE ON CONNECTION"))
-            }
-        }
-    }
 }
 
 fn version_of(definition: &CatalogItem) -> (String, Lsn) {

@@ -10,6 +10,7 @@ use daybook_command::{
 };
 use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery};
 use daybook_sql_catalog::{SqlCatalog, stored_text};
+use daybook_statement::{Drop, DropKind, QueryStatement};
 use daybook_table::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
@@ -19,31 +20,30 @@ use super::pending::{change_definition, change_together, commit_pending};
 use super::proposal::wait_for_view;
 use super::reserved_names::{refuse_relation_name, refuse_system_name};
 use super::schema::check_dropped_schemas;
-use crate::answer::done;
-use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
-use crate::execute::authorize::inputs::authorize_inputs;
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::Readable;
+use crate::authorize::row_security::refuse_stored_result;
+use crate::context::define_error::refusal;
+use crate::context::engine_context::EngineContext;
+use crate::context::notices::counted;
+use crate::context::settings::{Settings, checked_time_zone};
+use crate::context::transaction_state::TransactionState;
+use crate::execute::answer::{Answer, done};
+use crate::execute::definition_inputs::authorize_inputs;
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::take_pending;
-use crate::functions::set_config::misplaced_call;
-use crate::notices::counted;
+use crate::execute::session_state::SessionState;
+use crate::plan::functions::set_config::misplaced_call;
+use crate::plan::inputs::Uses;
 use crate::plan::plan;
-use crate::plan_inputs::Uses;
-use crate::privileges::Privileges;
-use crate::privileges::readable::Readable;
-use crate::row_security::refuse_stored_result;
-use crate::search_path::resolve::resolved_table;
-use crate::session_state::SessionState;
-use crate::settings::{Settings, checked_time_zone};
-use crate::statement::{Drop, DropKind, QueryStatement};
-use crate::transaction::definition_change::Change;
-use crate::{Answer, TransactionState};
+use crate::resolve::resolved_table;
 
 /// Creates a table over a topic that is not its own.
 pub(crate) async fn create_table(session: &mut SessionState, text: &str, name: &str) -> Result<Answer, SqlError> {
     if is_temporary(name) {
-        return Err(crate::temporary::without_topic());
+        return Err(crate::context::temporary::without_topic());
     }
-    let table = resolved_table(session, &CreateTable::parse(text)?, name)?;
+    let table = resolved_table(&session.resolver(), &CreateTable::parse(text)?, name)?;
     session.privileges.authorize(Operation::Create, Resource::view(&table.definition.name))?;
     authorize_inputs(
         &session.privileges,

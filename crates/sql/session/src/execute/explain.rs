@@ -7,20 +7,21 @@ use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::Growth;
 use daybook_query::{SqlError, to_sql_error, without_marks};
+use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
 use super::create_and_drop::in_time_zone;
 use super::query::{Positioned, position_query, requested_position};
+use crate::context::internal_relations::is_internal;
+use crate::context::output;
+use crate::context::requested_position::RequestedPosition;
+use crate::execute::answer::{Answer, RowsTag};
+use crate::execute::forward::{RemoteStatement, forward_explain, remote_inputs};
+use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
-use crate::forward::{RemoteStatement, forward_explain, remote_inputs};
-use crate::internal_relations::is_internal;
-use crate::interruptible_plan::{interruptible, without_checks};
 use crate::plan::plan;
-use crate::requested_position::RequestedPosition;
-use crate::session_state::SessionState;
-use crate::statement::{Kind, QueryStatement};
-use crate::{Answer, RowsTag, output};
+use crate::read::interruptible_plan::{interruptible, without_checks};
 
 pub(crate) async fn explain(
     session: &mut SessionState,

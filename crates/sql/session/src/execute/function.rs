@@ -8,9 +8,9 @@ use daybook_sql_catalog::stored_text;
 
 use super::create_and_drop::{alter_definition, create_definition};
 use super::reserved_names::refuse_system_name;
-use crate::Answer;
-use crate::execute::authorize::inputs::authorize_inputs;
-use crate::session_state::SessionState;
+use crate::execute::answer::Answer;
+use crate::execute::definition_inputs::authorize_inputs;
+use crate::execute::session_state::SessionState;
 
 pub(crate) async fn create_function(session: &mut SessionState, function: &CreateFunction) -> Result<Answer, SqlError> {
     refuse_system_name(&function.name)?;

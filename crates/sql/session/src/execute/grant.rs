@@ -8,20 +8,20 @@ use std::collections::BTreeSet;
 
 use daybook_auth::{Acl, ChangeError, Operation, Permission, Resource};
 use daybook_query::SqlError;
+use daybook_statement::{AclStatement, Grant, GrantTarget, Rules};
 use daybook_text::sqlstate;
 
 use self::defaults::grant_defaults;
 use self::objects::grant_objects;
 use super::role::check_role;
-use crate::Answer;
-use crate::define_error::{change_error, propose};
-use crate::engine_context::EngineContext;
+use crate::context::define_error::{change_error, propose};
+use crate::context::engine_context::EngineContext;
+use crate::execute::answer::Answer;
+use crate::execute::open_transaction::Transaction;
+use crate::execute::open_transaction::access_change::{AccessChange, RuleChange};
 use crate::execute::policy::warnings::warn_about_policies;
 use crate::execute::role::lookup::role_named;
-use crate::session_state::SessionState;
-use crate::statement::{AclStatement, Grant, GrantTarget, Rules};
-use crate::transaction::Transaction;
-use crate::transaction::access_change::{AccessChange, RuleChange};
+use crate::execute::session_state::SessionState;
 
 const RULES_MAX: usize = 100_000;
 /// The changes that wait for one commit.

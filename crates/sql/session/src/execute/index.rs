@@ -5,19 +5,18 @@ pub(crate) mod check;
 use daybook_auth::{Operation, Resource};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, IndexPart, label_change};
+use daybook_statement::TableAction;
 use daybook_text::{is_temporary, sqlstate};
 
 use self::check::name_of_new_index;
 use super::alter::skip_if;
 use super::pending::change_definition;
 use super::write::{Work, execute_write};
-use crate::Answer;
-use crate::answer::done;
-use crate::define_error::refusal;
+use crate::context::define_error::refusal;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::current_draft;
-use crate::session_state::SessionState;
-use crate::statement::TableAction;
-use crate::transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 const TAG: &str = "CREATE INDEX";
 /// As in PostgreSQL.

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
 use daybook_query::SqlError;
+use daybook_statement::QueryStatement;
 use daybook_text::sqlstate;
 use daybook_view::ViewHandle;
 
+use crate::authorize::privileges::readable::Readable;
+use crate::context::read_at::ReadAt;
+use crate::execute::session_state::SessionState;
 use crate::plan::{Planned, plan};
-use crate::privileges::readable::Readable;
-use crate::read_at::ReadAt;
-use crate::session_state::SessionState;
-use crate::statement::QueryStatement;
 
 const HINT: &str = "put COMMIT before the query, or send it separately";
 

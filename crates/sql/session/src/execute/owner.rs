@@ -10,17 +10,18 @@ use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, Defin
 use daybook_handle::Definition;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_statement::ObjectClass;
 use daybook_text::is_temporary;
 use daybook_view::Draft;
 
-use crate::engine_context::EngineContext;
+use crate::authorize::owner_rights::{described, missing_right, own_loss};
+use crate::authorize::privileges::default_grants::{DefaultGrant, stored_in};
+use crate::authorize::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, resource_of};
+use crate::context::define_error::permission_denied;
+use crate::context::engine_context::EngineContext;
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::draft_error;
-use crate::owner_rights::{described, missing_right, own_loss};
-use crate::privileges::default_grants::{DefaultGrant, stored_in};
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, permission_denied, resource_of};
-use crate::session_state::SessionState;
-use crate::statement::ObjectClass;
-use crate::transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 /// Adds the owner after each definition that `changes` create. Every command that creates one passes through here.
 pub(super) fn with_owners(privileges: &Privileges, changes: Vec<DefinitionChange>) -> Vec<DefinitionChange> {

@@ -10,23 +10,22 @@ use daybook_command::{DefinitionChange, DefinitionKind, DropDefinition, Grantee}
 use daybook_handle::{Definition, connection_name};
 use daybook_query::{RoleName, SqlError};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_statement::{AlterOwner, OwnerStatement};
 use daybook_text::{is_temporary, quoted, sqlstate};
 
 use super::owner::{authorize_owner, must_be_owner, set_owner, transfer_ownership};
 use super::pending::change_together;
-use crate::Answer;
-use crate::answer::done;
-use crate::catalog::pg::OWNER_NAME;
-use crate::client_connection::ClientConnection;
-use crate::define_error::refusal;
+use crate::authorize::owner_rights::{described, missing_right, own_loss};
+use crate::authorize::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, resource_of};
+use crate::context::client_connection::ClientConnection;
+use crate::context::define_error::{permission_denied, refusal};
+use crate::context::internal_relations::is_internal;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::{current_draft, draft_error};
 use crate::execute::role::lookup::role_named;
-use crate::internal_relations::is_internal;
-use crate::owner_rights::{described, missing_right, own_loss};
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, permission_denied, resource_of};
-use crate::session_state::SessionState;
-use crate::statement::{AlterOwner, OwnerStatement};
-use crate::transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
+use crate::plan::catalog::pg::OWNER_NAME;
 
 pub(crate) async fn change_owners(session: &mut SessionState, statement: &OwnerStatement) -> Result<Answer, SqlError> {
     match statement {

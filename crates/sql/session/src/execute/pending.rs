@@ -25,17 +25,17 @@ use super::placement::explain_placement;
 use super::proposal::{propose_changes, propose_until_stage};
 use super::refuse_data_loss::{refuse_dropped_loss, refuse_loss};
 use super::replace_view::build_replacements;
-use crate::TransactionState;
-use crate::define_error::refusal;
+use crate::context::define_error::refusal;
+use crate::context::read_at::ReadAt;
+use crate::context::sequences::Counter;
+use crate::context::temporary::definitions_after_commit;
+use crate::context::transaction_state::TransactionState;
+use crate::execute::open_transaction::Transaction;
+use crate::execute::open_transaction::definition_change::{Change, Pending};
+use crate::execute::session_state::SessionState;
 use crate::execute::temporary::limits::check_temporary_definitions;
 use crate::execute::transaction::lifecycle::refuse_serializable;
 use crate::execute::write::commit_rows::{RowChanges, add_topic_changes, commit_rows, may_drop_topics};
-use crate::read_at::ReadAt;
-use crate::sequences::Counter;
-use crate::session_state::SessionState;
-use crate::temporary::definitions_after_commit;
-use crate::transaction::Transaction;
-use crate::transaction::definition_change::{Change, Pending};
 
 /// Each change keeps a copy of the map of definitions.
 const CHANGES_MAX: usize = 256;

@@ -8,10 +8,10 @@ use daybook_text::sqlstate;
 use daybook_types::NodeId;
 use daybook_view::PlacementReason;
 
-use crate::engine_context::EngineContext;
-use crate::plan_inputs::Uses;
-use crate::privileges::Privileges;
-use crate::read_at::ReadAt;
+use crate::authorize::privileges::Privileges;
+use crate::context::engine_context::EngineContext;
+use crate::context::read_at::ReadAt;
+use crate::plan::inputs::Uses;
 
 /// Whether a plan is out of date because of a move, which need not change any definition.
 pub(super) fn has_moved_input(shared: &EngineContext, uses: &Uses) -> bool {

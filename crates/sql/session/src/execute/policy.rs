@@ -1,6 +1,5 @@
 //! The statements that change the policies of a relation, or switch its row security. Only its owner may run them.
 
-pub(crate) mod restrictions;
 pub(crate) mod warnings;
 
 use std::collections::BTreeSet;
@@ -12,21 +11,20 @@ use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DropD
 use daybook_handle::{DefinitionKind, policy_name};
 use daybook_query::{CreatePolicy, PolicyClauses, RoleName, SqlError, build};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_statement::{PolicyAction, PolicyStatement, QueryStatement};
 use daybook_text::{PUBLIC, is_temporary, sqlstate};
 
-use self::restrictions::not_owner;
 use self::warnings::warnings_after;
 use super::pending::change_definition;
-use crate::Answer;
-use crate::answer::done;
-use crate::define_error::refusal;
+use crate::authorize::policy_bypass::not_owner;
+use crate::authorize::privileges::Privileges;
+use crate::context::define_error::refusal;
+use crate::context::internal_relations::is_internal;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::role::lookup::role_named;
-use crate::internal_relations::is_internal;
+use crate::execute::session_state::SessionState;
 use crate::plan::plan;
-use crate::privileges::Privileges;
-use crate::session_state::SessionState;
-use crate::statement::{PolicyAction, PolicyStatement, QueryStatement};
-use crate::transaction::definition_change::Change;
 
 pub(crate) async fn execute_policy(
     session: &mut SessionState,
@@ -197,7 +195,7 @@ fn check_policy(
 fn grants_of_policy(session: &SessionState, policy: &str, roles: Option<&[RoleName]>) -> Vec<DefinitionChange> {
     let identity = &session.privileges.identity;
     let named = |role: &RoleName| {
-        crate::privileges::default_grants::grantee(&role_named(&session.privileges, &session.client, role))
+        crate::authorize::privileges::default_grants::grantee(&role_named(&session.privileges, &session.client, role))
     };
     let grantees: BTreeSet<_> =
         roles.map_or_else(|| [Grantee::Public].into(), |roles| roles.iter().map(named).collect());

@@ -5,10 +5,10 @@ use daybook_query::SqlError;
 use daybook_types::Lsn;
 
 use super::audit::audited_changes;
-use crate::define_error::propose;
-use crate::engine_context::EngineContext;
-use crate::session_state::SessionState;
-use crate::settings::Settings;
+use crate::context::define_error::propose;
+use crate::context::engine_context::EngineContext;
+use crate::context::settings::Settings;
+use crate::execute::session_state::SessionState;
 
 /// Waits for the stage in `daybook.ack`. Returns `None` if the command is not committed yet.
 pub(super) async fn propose_until_stage<C, T: Send + 'static>(

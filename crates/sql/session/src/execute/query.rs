@@ -10,8 +10,11 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, TimezoneInfo};
+use daybook_files::FileExport;
 use daybook_handle::PastPosition;
 use daybook_query::{AsOf, QueryContext, SqlError, build, parse_expression, to_sql_error};
+use daybook_statement::query::types_of;
+use daybook_statement::{CopyOut, Kind, Modes, QueryStatement};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
@@ -19,31 +22,31 @@ use futures::TryStreamExt;
 use super::own_changes::with_own_changes;
 use super::placement::has_moved_input;
 use super::setting::{change_setting, end_settings};
-use crate::as_of_removed_records::PastRead;
-use crate::choose_read_lsn::{WaitLimit, at, find, nearest, reach, token_lsn};
-use crate::engine_context::EngineContext;
+use crate::authorize::privileges::Privileges;
+use crate::context::engine_context::EngineContext;
+use crate::context::members::message::Purpose;
+use crate::context::notices::Notices;
+use crate::context::output::{self, Rows};
+use crate::context::read_at::{ReadAt, SettingChange};
+use crate::context::requested_position::RequestedPosition;
+use crate::context::settings::Settings;
+use crate::context::statement_timeout::limit_planning;
+use crate::context::transaction_state::TransactionState;
+use crate::execute::answer::{Answer, RowsTag};
+use crate::execute::forward::{RemoteStatement, forward_query, remote_inputs};
+use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
 use crate::execute::transaction::lifecycle::{begin_implicit, discard_work};
-use crate::files::FileExport;
-use crate::forward::message::Purpose;
-use crate::forward::{RemoteStatement, forward_query, remote_inputs};
-use crate::index_join::with_index_joins;
-use crate::index_scan::with_ordered_limits;
-use crate::interruptible_plan::interruptible;
-use crate::key_lookup::KeyLookup;
-use crate::output::{self, Rows};
 use crate::plan::{Planned, bind, plan};
-use crate::privileges::Privileges;
-use crate::read_at::{ReadAt, SettingChange};
-use crate::requested_position::RequestedPosition;
-use crate::scan_error::{NOT_YET, PASSED};
-use crate::scan_order::with_ordered_scans;
-use crate::session_state::SessionState;
-use crate::settings::Settings;
-use crate::statement::query::types_of;
-use crate::statement::{CopyOut, Kind, Modes, QueryStatement};
-use crate::statement_timeout::limit_planning;
-use crate::{Answer, Notices, RowsTag, TransactionState, omitted_records, skip_errors};
+use crate::read::choose_read_lsn::{WaitLimit, at, find, nearest, reach, token_lsn};
+use crate::read::index_join::with_index_joins;
+use crate::read::interruptible_plan::interruptible;
+use crate::read::scan_order::with_ordered_scans;
+use crate::read::{omitted_records, skip_errors};
+use crate::scan::as_of_removed_records::PastRead;
+use crate::scan::index_scan::with_ordered_limits;
+use crate::scan::key_lookup::KeyLookup;
+use crate::scan::scan_error::{NOT_YET, PASSED};
 
 /// The pause between attempts to find a position at which all views are readable.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -126,7 +129,7 @@ pub(crate) async fn copy(
     match file {
         Some(file) => {
             let zone = daybook_value::Zone::named(session.settings.time_zone());
-            Ok(crate::answer::done(&format!("COPY {}", Box::pin(file.write(rows, &copy.format, zone)).await?)))
+            Ok(crate::execute::answer::done(&format!("COPY {}", Box::pin(file.write(rows, &copy.format, zone)).await?)))
         }
         None => Ok(Answer::CopyOut { schema, rows, format: copy.format.clone() }),
     }
@@ -504,7 +507,7 @@ async fn positioned(
     skipped: Option<Notices>,
     planned: &Planned,
     parameters: &[ScalarValue],
-    at: &crate::read_at::ReadAt,
+    at: &crate::context::read_at::ReadAt,
 ) -> Result<Positioned, SqlError> {
     if let Some(lookup) = &planned.lookup
         && let Some(rows) = lookup.rows(at.lsn(), parameters)

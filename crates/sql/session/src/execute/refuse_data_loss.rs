@@ -6,16 +6,15 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::DefinitionChange;
 use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
 use daybook_handle::DefinitionKind;
-use daybook_query::SqlError;
+use daybook_query::{SqlError, check_interruption};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_view::{Replacement, ViewState};
 
-use crate::engine_context::EngineContext;
+use crate::authorize::privileges::INSUFFICIENT_PRIVILEGE;
+use crate::context::engine_context::EngineContext;
 use crate::execute::pending::draft::view_in_message;
-use crate::interruption::check_interruption;
-use crate::privileges::INSUFFICIENT_PRIVILEGE;
-use crate::session_state::SessionState;
+use crate::execute::session_state::SessionState;
 
 pub(super) async fn refuse_loss(session: &mut SessionState, replacements: &[Replacement]) -> Result<(), SqlError> {
     for name in replacements.iter().filter_map(|replacement| replacement.discards.as_ref()) {

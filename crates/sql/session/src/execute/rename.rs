@@ -3,24 +3,21 @@
 //! The owner and the grants belong to a definition, but access rules belong to names. Invariants: a rename gives its user no
 //! right that the user has lacked, and it ends no denial.
 
-pub(crate) mod rights;
-
 use std::sync::Arc;
 
 use daybook_command::{DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
+use daybook_statement::Rename;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, sqlstate};
 
 use super::pending::change_definition;
 use super::reserved_names::refuse_system_name;
 use super::schema::schema_definition;
-use crate::Answer;
-use crate::answer::done;
-use crate::define_error::refusal;
-use crate::search_path::schema_exists;
-use crate::session_state::SessionState;
-use crate::statement::Rename;
-use crate::transaction::definition_change::Change;
+use crate::context::define_error::refusal;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
+use crate::resolve::search_path::schema_exists;
 
 pub(crate) async fn rename_definition(session: &mut SessionState, rename: &Rename) -> Result<Answer, SqlError> {
     let Rename { tag, kind, .. } = rename;

@@ -11,12 +11,12 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{Replacement, SnapshotError};
 
-use crate::define_error::{propose, refusal};
+use crate::context::define_error::{propose, refusal};
 use crate::execute::pending::draft::{sees_view, view_in_message};
 use crate::execute::refuse_data_loss::refuse_loss;
-use crate::scan_error::snapshot_error;
-use crate::session_state::SessionState;
-use crate::view_progress;
+use crate::execute::session_state::SessionState;
+use crate::read::view_progress;
+use crate::scan::scan_error::snapshot_error;
 
 /// How often the reports of the other members are checked.
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);

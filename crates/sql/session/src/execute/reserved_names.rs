@@ -5,7 +5,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{TEMPORARY_PREFIX, sqlstate};
 
-use crate::internal_relations::refuse_view_of_sink;
+use crate::context::internal_relations::refuse_view_of_sink;
 
 /// For a table or a view, which can be temporary.
 pub(super) fn refuse_relation_name(name: &str) -> Result<(), SqlError> {

@@ -8,19 +8,17 @@ use daybook_auth::{
     Operation, PASSWORD_BYTES_MAX, PutUser, Resource, ScramMechanism, ScramVerifier, verifiers_of_password,
 };
 use daybook_query::SqlError;
+use daybook_statement::{Password, ROLE, RoleOptions, RoleStatement};
 use daybook_text::sqlstate;
 
 use self::lookup::{role_named, unknown_role};
 use super::grant::{change_access, refuse_access_change_in_block};
 use super::setting::change_setting;
-use crate::Answer;
-use crate::answer::done;
-use crate::define_error::{change_error, propose};
-use crate::engine_context::EngineContext;
-use crate::session_state::SessionState;
-use crate::settings::ROLE;
-use crate::statement::{Password, RoleOptions, RoleStatement};
-use crate::transaction::access_change::AccessChange;
+use crate::context::define_error::{change_error, propose};
+use crate::context::engine_context::EngineContext;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::access_change::AccessChange;
+use crate::execute::session_state::SessionState;
 
 pub(crate) async fn execute_role(session: &mut SessionState, statement: &RoleStatement) -> Result<Answer, SqlError> {
     session.shared.shard.catch_up().await.map_err(|error| propose(&error))?;

@@ -11,14 +11,13 @@ use super::owner::set_owner;
 use super::owner_statements::authorized_owner;
 use super::pending::change_together;
 use super::reserved_names::refuse_system_name;
-use crate::Answer;
-use crate::answer::done;
-use crate::define_error::refusal;
+use crate::authorize::privileges::Privileges;
+use crate::context::define_error::refusal;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::role::lookup::role_named;
-use crate::privileges::Privileges;
-use crate::search_path::schema_exists;
-use crate::session_state::SessionState;
-use crate::transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
+use crate::resolve::search_path::schema_exists;
 
 const TAG: &str = "CREATE SCHEMA";
 

@@ -1,21 +1,23 @@
 //! SET, SHOW, RESET, DISCARD and DEALLOCATE. As in PostgreSQL, a rollback undoes the changes of settings.
 
+use daybook_query::SqlError;
+use daybook_statement::{Modes, ROLE, SettingStatement};
 use daybook_text::sqlstate;
 
 use super::temporary::remove_temporary;
-use crate::answer::done;
-use crate::choose_read_lsn::{SOURCES_TOKEN, token_lsn};
-use crate::client_connection::ClientConnection;
-use crate::engine_context::EngineContext;
+use crate::context::client_connection::ClientConnection;
+use crate::context::define_error::permission_denied;
+use crate::context::engine_context::EngineContext;
+use crate::context::output;
+use crate::context::settings::{Settings, TRANSACTION_READ_ONLY};
+use crate::context::transaction_state::TransactionState;
+use crate::execute::answer::{Answer, RowsTag, done};
+use crate::execute::open_transaction::SettingsAtEnd;
+use crate::execute::prepared_statements::PreparedStatements;
 use crate::execute::role::lookup::unknown_role;
+use crate::execute::session_state::SessionState;
 use crate::execute::transaction::lifecycle::set_modes;
-use crate::prepared_statements::PreparedStatements;
-use crate::privileges::permission_denied;
-use crate::session_state::SessionState;
-use crate::settings::{ROLE, Settings, TRANSACTION_READ_ONLY};
-use crate::statement::{Modes, SettingStatement};
-use crate::transaction::SettingsAtEnd;
-use crate::{Answer, RowsTag, SqlError, TransactionState, output};
+use crate::read::choose_read_lsn::{SOURCES_TOKEN, token_lsn};
 
 /// The name of the column that SHOW answers with.
 pub(crate) fn shown_name(name: &str) -> &str {

@@ -3,17 +3,21 @@
 use daybook_handle::{DefinitionKind, connection_name};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_statement::{Show, Shown};
 use daybook_text::{is_temporary, sqlstate, stored_name};
 
 use super::source::map_position;
-use crate::catalog::pg::{pg_type, type_name};
-use crate::internal_relations::is_internal;
-use crate::privileges::Privileges;
-use crate::privileges::readable::Readable;
-use crate::search_path::{schema_exists, unknown_schema};
-use crate::session_state::SessionState;
-use crate::statement::{Show, Shown};
-use crate::{Answer, RowsTag, catalog, dump, output};
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::Readable;
+use crate::context::define_error::unknown_schema;
+use crate::context::internal_relations::is_internal;
+use crate::context::output;
+use crate::execute::answer::{Answer, RowsTag};
+use crate::execute::dump;
+use crate::execute::session_state::SessionState;
+use crate::plan::catalog;
+use crate::plan::catalog::pg::{pg_type, type_name};
+use crate::resolve::search_path::schema_exists;
 
 type Rows = Vec<Vec<String>>;
 

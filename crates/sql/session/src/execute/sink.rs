@@ -2,6 +2,7 @@
 //!
 //! A sink and the materialized view that belongs to it are created in one entry, and dropped in one entry.
 
+pub(crate) mod results;
 mod tables;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use tokio::time::Instant;
 
+use self::results::{verified, waited};
 use self::tables::{check_sink_tables, wait_for_source_of_sink, warnings_about_tables};
 use super::connection::{authorize_address, connection_kinds};
 use super::create_and_drop::check_select;
@@ -32,17 +34,16 @@ use super::proposal::propose_changes;
 use super::refuse_data_loss::{has_query, refuse_dropped_loss};
 use super::reserved_names::{check_first_name, refuse_system_name};
 use super::source::STORED_SECRET;
-use crate::Answer;
-use crate::answer::done;
-use crate::catalog::sinks::{shown_error, verified, waited};
-use crate::choose_read_lsn::{SOURCES_TOKEN, token_lsn};
-use crate::define_error::{propose, refusal};
-use crate::engine_context::EngineContext;
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::Readable;
+use crate::context::define_error::{permission_denied, propose, refusal};
+use crate::context::engine_context::EngineContext;
+use crate::execute::answer::{Answer, done};
+use crate::execute::session_state::SessionState;
 use crate::execute::source::verify::refuse_missed_changes;
 use crate::execute::source::wait::{has_sources_token, wait_for_sources};
-use crate::privileges::readable::Readable;
-use crate::privileges::{Privileges, permission_denied};
-use crate::session_state::SessionState;
+use crate::plan::catalog::sinks::shown_error;
+use crate::read::choose_read_lsn::{SOURCES_TOKEN, token_lsn};
 
 const COMPUTED_IN_UTC: &str = "the query of a sink is computed in UTC, not in the time zone of this session; for local \
     times, use AT TIME ZONE, or let the sink read a materialized view";
@@ -126,21 +127,6 @@ pub(crate) async fn execute_sink(
             waited(lsn, wait_for_sink(session, name, lsn, started, timeout).await?.parked_rows)
         }
     }
-}
-
-/// The rights on the sink itself. `check_sink` adds those that depend on its definition.
-pub(super) fn authorize_sink(privileges: &Privileges, statement: &SinkStatement) -> Result<(), SqlError> {
-    let needed: &[Operation] = match statement.action {
-        SinkAction::Create { .. } => &[Operation::Create],
-        SinkAction::Alter(_) | SinkAction::Retry(_) | SinkAction::Skip(_) | SinkAction::Finish { .. } => {
-            &[Operation::Alter]
-        }
-        SinkAction::Drop { .. } => &[Operation::Delete],
-        SinkAction::Verify { repair: false } => &[Operation::Read],
-        SinkAction::Verify { repair: true } => &[Operation::Read, Operation::Alter],
-        SinkAction::Wait { .. } => &[Operation::Describe],
-    };
-    needed.iter().try_for_each(|operation| privileges.authorize(*operation, Resource::sink(&statement.name)))
 }
 
 async fn create_sink(
@@ -313,7 +299,7 @@ fn check_sink(session: &mut SessionState, sink: &SinkDefinition) -> Result<Vec<S
     }
     let inputs = query_of_sink(sink).map(|select| check_select(session, &select)).transpose();
     let inputs = inputs.map_err(without_position)?.unwrap_or_default();
-    crate::row_security::refuse_stored_result(&inputs.restricted)?;
+    crate::authorize::row_security::refuse_stored_result(&inputs.restricted)?;
     Ok(inputs.definitions.into_iter().chain(check_sink_tables(session, sink)?).chain(connection).collect())
 }
 

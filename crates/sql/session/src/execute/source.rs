@@ -1,6 +1,7 @@
 //! Source statements: checked against the upstream system, then stored in the log like other definitions.
 
 pub(crate) mod lookup;
+pub(crate) mod results;
 pub(crate) mod tables;
 pub(crate) mod verify;
 pub(crate) mod wait;
@@ -27,13 +28,13 @@ use self::wait::wait_for_database;
 use super::owner::with_owners;
 use super::proposal::propose_changes;
 use super::reserved_names::{check_first_name, refuse_system_name};
-use crate::Answer;
-use crate::catalog::sources::previewed;
-use crate::define_error::{propose, refusal};
-use crate::engine_context::EngineContext;
-use crate::privileges::Privileges;
-use crate::session_state::SessionState;
-use crate::settings::Settings;
+use crate::authorize::privileges::Privileges;
+use crate::context::define_error::{propose, refusal};
+use crate::context::engine_context::EngineContext;
+use crate::context::settings::Settings;
+use crate::execute::answer::Answer;
+use crate::execute::session_state::SessionState;
+use crate::execute::source::results::previewed;
 
 /// The polling interval while a source connects or is promoted.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

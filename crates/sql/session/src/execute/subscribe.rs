@@ -8,15 +8,15 @@ use datafusion::common::DataFusionError;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, to_sql_error};
+use daybook_statement::{Kind, Subscribe};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use futures::{TryStreamExt, future};
 
-use crate::session_state::SessionState;
-use crate::statement::{Kind, Subscribe};
-use crate::subscription::event::Reporting;
-use crate::subscription::open_subscription;
-use crate::{Answer, LiveEvent};
+use crate::execute::answer::Answer;
+use crate::execute::session_state::SessionState;
+use crate::execute::subscription::event::{LiveEvent, Reporting};
+use crate::execute::subscription::open_subscription;
 
 /// Turns events into rows.
 struct EventRows {

@@ -7,34 +7,23 @@ use std::sync::Arc;
 use daybook_catalog::Topic;
 use daybook_command::{CreateDefinition, DefinitionKind, DropDefinition};
 use daybook_handle::Definition;
+use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_table::TableDefinition;
 use daybook_table::write::{ROW_BYTES_MAX, in_background};
-use daybook_text::{TEMPORARY_PREFIX, is_temporary};
+use daybook_text::TEMPORARY_PREFIX;
 use daybook_types::{TopicId, TopicName};
 
 use self::limits::{exceeds_temporary_bytes, temporary_usage};
 use super::pending::change_definition;
-use crate::answer::done;
-use crate::define_error::refusal;
-use crate::privileges::Privileges;
-use crate::read_at::ReadAt;
-use crate::session_state::SessionState;
-use crate::statement::Kind;
-use crate::temporary::{Committed, schema};
-use crate::transaction::definition_change::Change;
-use crate::{Answer, SqlError, Statement, TransactionState};
-
-impl Statement {
-    /// The statement must be resolved.
-    pub(crate) fn creates_temporary(&self) -> bool {
-        match &*self.kind {
-            Kind::CreateTable(table) => is_temporary(&table.name),
-            Kind::CreateView(view) => is_temporary(&view.name),
-            _ => false,
-        }
-    }
-}
+use crate::authorize::privileges::Privileges;
+use crate::context::define_error::refusal;
+use crate::context::read_at::ReadAt;
+use crate::context::temporary::{Committed, schema};
+use crate::context::transaction_state::TransactionState;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 pub(crate) fn has_temporary_schema(definitions: &SqlCatalog) -> bool {
     definitions.get(TEMPORARY_PREFIX).is_some()

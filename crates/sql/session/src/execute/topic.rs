@@ -4,14 +4,13 @@ use daybook_auth::Resource;
 use daybook_catalog::topic_config;
 use daybook_command::{CreateTopic, TopicRefusal};
 use daybook_query::SqlError;
+use daybook_statement::NewTopic;
 use daybook_text::sqlstate;
 use daybook_types::{TopicId, TopicName};
 
-use crate::Answer;
-use crate::answer::done;
-use crate::define_error::propose;
-use crate::session_state::SessionState;
-use crate::statement::NewTopic;
+use crate::context::define_error::propose;
+use crate::execute::answer::{Answer, done};
+use crate::execute::session_state::SessionState;
 
 const TAG: &str = "CREATE TOPIC";
 /// The same as for a request of Kafka.

@@ -2,28 +2,22 @@
 
 pub(crate) mod lifecycle;
 
+use daybook_query::SqlError;
+use daybook_statement::{Modes, TransactionStatement};
 use daybook_table::write::Writes;
 use daybook_text::sqlstate;
 
 use self::lifecycle::{discard_work, keep_default_modes, set_modes};
 use super::setting::{adopt_settings, change_setting, end_settings};
-use crate::answer::done;
+use crate::context::transaction_state::TransactionState;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::Savepoint;
 use crate::execute::pending::draft::take_pending;
+use crate::execute::session_state::SessionState;
 use crate::execute::write::commit;
-use crate::session_state::SessionState;
-use crate::statement::{Modes, TransactionStatement};
-use crate::transaction::Savepoint;
-use crate::{Answer, SqlError, TransactionState};
 
 /// Savepoints that may be open at a time.
 const SAVEPOINTS_MAX: usize = 1000;
-
-impl TransactionStatement {
-    /// Whether it is accepted after a failure.
-    pub(crate) fn ends(&self) -> bool {
-        matches!(self, Self::Commit { .. } | Self::Rollback { .. } | Self::RollbackTo(_))
-    }
-}
 
 pub(crate) async fn transact(session: &mut SessionState, statement: &TransactionStatement) -> Result<Answer, SqlError> {
     let is_idle = session.transaction.state == TransactionState::Idle;

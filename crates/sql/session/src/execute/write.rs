@@ -32,7 +32,10 @@ use std::time::{Duration, Instant};
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Privilege;
+use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
+use daybook_statement::write::{Modification, TableName, Truncate, Write, WriteAction};
+use daybook_statement::{NewTable, TableAction};
 use daybook_text::{is_temporary, sqlstate};
 
 use self::alter_table::{alter_table, restart_all};
@@ -47,15 +50,12 @@ use self::reads::begin_reads;
 use self::rows::write_rows;
 use self::target::{require_on_table, target_table};
 use super::pending::change_definition;
-use crate::answer::done;
-use crate::define_error::refusal;
+use crate::context::define_error::refusal;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::Transaction;
+use crate::execute::open_transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 use crate::execute::transaction::lifecycle::{begin_implicit, discard_work, refuse_serializable};
-use crate::session_state::SessionState;
-use crate::statement::write::{Modification, TableName, Truncate, Write, WriteAction};
-use crate::statement::{NewTable, TableAction};
-use crate::transaction::Transaction;
-use crate::transaction::definition_change::Change;
-use crate::{Answer, SqlError};
 
 /// The longest pause before a statement runs again after a conflict.
 const BACKOFF_MS_MAX: u64 = 32;

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
+use daybook_query::SqlError;
+use daybook_statement::{CursorStatement, Kind, SettingStatement, Statement, TableForm};
 
-use crate::answer::done;
+use crate::authorize::authorize_statement;
+use crate::execute::answer::{Answer, Described, done};
+use crate::execute::definition_inputs::authorize_definition_inputs;
 use crate::execute::source::{self, tables};
 use crate::execute::write::{self, Work, copy_in, describe};
 use crate::execute::{
-    alter, authorize, comment, connection, create_and_drop, explain, function, grant, index, owner_statements, policy,
-    query, rename, role, schema, setting, show, sink, subscribe, temporary, topic, transaction,
+    alter, comment, connection, create_and_drop, explain, function, grant, index, owner_statements, policy, query,
+    rename, role, schema, setting, show, sink, subscribe, temporary, topic, transaction,
 };
-use crate::search_path::resolve;
+use crate::resolve;
 use crate::session::Session;
-use crate::statement::{CursorStatement, Kind, SettingStatement, TableForm};
-use crate::{Answer, Described, SqlError, Statement};
 
 impl Session {
     pub(crate) async fn describe_kind(
@@ -39,9 +41,9 @@ impl Session {
                 let schema = Some(subscribe::schema(&planned.schema, subscribe));
                 Described { parameters: planned.parameters.clone(), schema }
             }
-            Kind::Sink(sink) => crate::catalog::sinks::describe(&sink.action),
-            Kind::Source(source) => crate::catalog::sources::describe_statement(source),
-            Kind::SourceInquiry(inquiry) => crate::catalog::sources::describe(&inquiry.action),
+            Kind::Sink(sink) => sink::results::describe(&sink.action),
+            Kind::Source(source) => source::results::describe_statement(source),
+            Kind::SourceInquiry(inquiry) => source::results::describe(&inquiry.action),
             Kind::Write(write) => describe::describe_writes(&mut self.state, std::slice::from_ref(&**write), given)?,
             Kind::Merge(clauses) => describe::describe_writes(&mut self.state, clauses, given)?,
             Kind::Explain { .. } | Kind::ExplainView(_) => texts(&["QUERY PLAN"]),
@@ -70,20 +72,20 @@ impl Session {
     ) -> Result<Answer, SqlError> {
         let definitions = self.state.definitions();
         self.state.request.resolved_with = Arc::downgrade(&definitions);
-        let mut resolved = resolve::resolve_statement(&self.state, statement)?;
+        let mut resolved = resolve::resolve_statement(&self.state.resolver(), statement)?;
         if resolved.as_ref().is_some_and(|resolved| resolved.creates_temporary())
             && !temporary::has_temporary_schema(&self.state.definitions())
         {
             Box::pin(temporary::create_temporary_schema(&mut self.state)).await?;
-            resolved = resolve::resolve_statement(&self.state, statement)?;
+            resolved = resolve::resolve_statement(&self.state.resolver(), statement)?;
         }
         self.execute_kind(resolved.as_ref().unwrap_or(statement), parameters).await
     }
 
     async fn execute_kind(&mut self, statement: &Statement, parameters: &[ScalarValue]) -> Result<Answer, SqlError> {
         let state = &mut self.state;
-        authorize::refuse_internal_target(state, &statement.kind)?;
-        authorize::authorize(state, statement)?;
+        authorize_statement(&state.privileges, &state.definitions(), &statement.kind)?;
+        authorize_definition_inputs(state, &statement.kind)?;
 
         // Each execution moves this future several times, so it contains only those of the most frequent statements.
         match &*statement.kind {
@@ -147,7 +149,7 @@ impl Session {
     async fn execute_prepared(
         &mut self,
         name: &str,
-        arguments: Option<&crate::statement::QueryStatement>,
+        arguments: Option<&daybook_statement::QueryStatement>,
     ) -> Result<Answer, SqlError> {
         let statement = self.prepared.statement(name)?;
         let values = match arguments {

@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
+use daybook_query::SqlError;
+use daybook_statement::Statement;
 use futures::StreamExt;
 use futures::stream::unfold;
 use tokio::sync::watch;
 
-use crate::replica::catch_up;
-use crate::running_statement::RunningStatement;
+use crate::context::running_statement::RunningStatement;
+use crate::execute::subscription::event::{LiveEvent, Reporting};
+use crate::execute::subscription::{LiveQuery, open_subscription};
 use crate::session::Session;
-use crate::subscription::event::{LiveEvent, Reporting};
-use crate::subscription::{LiveQuery, open_subscription};
-use crate::{SqlError, Statement};
+use crate::session::replica::catch_up;
 
 impl Session {
     /// Runs a SUBSCRIBE, and frees the session except for its [`crate::Backend`].

@@ -7,13 +7,15 @@
 use std::pin::pin;
 
 use datafusion::scalar::ScalarValue;
+use daybook_query::SqlError;
+use daybook_statement::{Effect, Kind, Modes, Statement, TransactionStatement};
 use daybook_text::sqlstate;
 
+use crate::context::transaction_state::TransactionState;
+use crate::execute::answer::Answer;
 use crate::execute::transaction::lifecycle::{begin_implicit, refuse_in_read_only};
 use crate::execute::write::commit::{commit_implicit, commit_work};
 use crate::session::Session;
-use crate::statement::{Effect, Kind, Modes, TransactionStatement};
-use crate::{Answer, SqlError, Statement, TransactionState};
 
 impl Session {
     /// Refuses a request in which a change follows a statement that no rollback can undo. Call it before the first

@@ -7,16 +7,15 @@ use std::collections::BTreeSet;
 use daybook_auth::{Operation, Privilege, Resource};
 use daybook_command::DefinitionChange;
 use daybook_query::SqlError;
+use daybook_statement::ObjectClass;
 
 use super::{RULES_MAX, too_many};
-use crate::define_error::refusal;
+use crate::authorize::privileges::INSUFFICIENT_PRIVILEGE;
+use crate::authorize::privileges::default_grants::{DefaultGrant, grantee, parsed};
+use crate::context::define_error::{refusal, unknown_schema};
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::change_definition;
-use crate::privileges::INSUFFICIENT_PRIVILEGE;
-use crate::privileges::default_grants::{DefaultGrant, grantee, parsed};
-use crate::search_path::unknown_schema;
-use crate::session_state::SessionState;
-use crate::statement::ObjectClass;
-use crate::transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 /// `creators` and `users` are names of roles, and `*` is PUBLIC.
 pub(super) async fn grant_defaults(

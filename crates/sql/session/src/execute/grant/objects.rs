@@ -3,38 +3,26 @@
 use std::sync::Arc;
 
 use daybook_auth::{Operation, PatternType, Privilege, Resource, ResourceType};
-use daybook_command::{DefinitionChange, DefinitionKind, DefinitionRefusal};
+use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_handle::{Definition, PUBLIC_SCHEMA};
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
+use daybook_statement::{ObjectClass, Objects, Rules};
 use daybook_text::{is_temporary, sqlstate};
 
 use super::{RULES_MAX, too_many};
-use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::default_grants::grantee;
+use crate::context::define_error::{refusal, unknown_schema};
+use crate::context::engine_context::EngineContext;
+use crate::context::internal_relations::is_internal;
 use crate::execute::grant::{change_access, notice_of_grantees, refuse_access_change_in_block, revoked_rules};
+use crate::execute::open_transaction::access_change::{AccessChange, RuleChange};
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::owner::not_grantor;
 use crate::execute::pending::change_definition;
-use crate::internal_relations::is_internal;
-use crate::privileges::Privileges;
-use crate::privileges::default_grants::grantee;
-use crate::search_path::{schema_exists, unknown_schema};
-use crate::session_state::SessionState;
-use crate::statement::{ObjectClass, Objects, Rules};
-use crate::transaction::access_change::{AccessChange, RuleChange};
-use crate::transaction::definition_change::Change;
-
-impl ObjectClass {
-    pub(crate) fn of(kind: DefinitionKind) -> Option<Self> {
-        match kind {
-            DefinitionKind::Table | DefinitionKind::View | DefinitionKind::MaterializedView => Some(Self::Relation),
-            DefinitionKind::Function => Some(Self::Function),
-            DefinitionKind::Schema => Some(Self::Schema),
-            DefinitionKind::Connection => Some(Self::Connection),
-            DefinitionKind::Source | DefinitionKind::Sink | DefinitionKind::Policy => None,
-        }
-    }
-}
+use crate::execute::session_state::SessionState;
+use crate::resolve::search_path::schema_exists;
 
 /// Returns a notice.
 pub(super) async fn grant_objects(

@@ -6,10 +6,10 @@ use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, SqlCatalog};
 use daybook_text::{is_temporary, sqlstate, stored_name};
 use daybook_view::changelog_of;
 
-use crate::engine_context::EngineContext;
+use crate::context::engine_context::EngineContext;
 use crate::execute::index::{PARTS_MAX, label, refuse_placed_unique};
 use crate::execute::pending::draft::current_draft;
-use crate::session_state::SessionState;
+use crate::execute::session_state::SessionState;
 
 /// The stored name of a new index. Without `written`, it is the one that PostgreSQL would choose. Fails if `relation`
 /// cannot have the index.

@@ -11,12 +11,12 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{Draft, DraftError};
 
-use crate::define_error::refusal;
-use crate::privileges::{Basis, Privileges};
-use crate::read_at::ReadAt;
-use crate::session_state::SessionState;
-use crate::transaction::Transaction;
-use crate::transaction::definition_change::Pending;
+use crate::authorize::privileges::{Basis, Privileges};
+use crate::context::define_error::refusal;
+use crate::context::read_at::ReadAt;
+use crate::execute::open_transaction::Transaction;
+use crate::execute::open_transaction::definition_change::Pending;
+use crate::execute::session_state::SessionState;
 
 /// The names of the definitions that a change dropped.
 pub(crate) type Outcome = Result<Vec<String>, DefinitionRefusal>;

@@ -12,9 +12,9 @@ use daybook_sql_catalog::SqlCatalog;
 use daybook_text::is_temporary;
 use daybook_view::Draft;
 
-use crate::commit_turns::Turn;
-use crate::engine_context::EngineContext;
-use crate::transaction::definition_change::{Change, Pending};
+use crate::context::commit_turns::Turn;
+use crate::context::engine_context::EngineContext;
+use crate::execute::open_transaction::definition_change::{Change, Pending};
 
 /// Returns `pending` as it is if its changes could have another meaning now. Its commit then reports the conflict.
 pub(super) async fn rebased_changes(shared: &EngineContext, pending: Vec<Pending>) -> (Vec<Pending>, Option<Turn>) {

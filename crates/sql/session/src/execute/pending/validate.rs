@@ -10,12 +10,12 @@ use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::Draft;
 
-use crate::define_error::refusal;
+use crate::authorize::privileges::Basis;
+use crate::authorize::renames::refuse_ended_denials;
+use crate::context::define_error::refusal;
+use crate::execute::open_transaction::definition_change::{Change, Pending};
 use crate::execute::owner::{authorize_owner, not_grantor};
-use crate::execute::rename::rights::refuse_ended_denials;
-use crate::privileges::Basis;
-use crate::session_state::SessionState;
-use crate::transaction::definition_change::{Change, Pending};
+use crate::execute::session_state::SessionState;
 
 /// All statements of a transaction must fit in one entry of the log.
 pub(crate) const TEXT_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -6,13 +6,13 @@ use daybook_auth::{Acl, Operation, Permission, Resource, ResourceType};
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, ROW_SECURITY_KEY, SqlCatalog, has_row_security};
+use daybook_statement::PolicyAction;
 use daybook_text::{sqlstate, written_name};
 
-use crate::engine_context::EngineContext;
-use crate::internal_relations::is_internal;
-use crate::privileges::Privileges;
-use crate::session_state::SessionState;
-use crate::statement::PolicyAction;
+use crate::authorize::privileges::Privileges;
+use crate::context::engine_context::EngineContext;
+use crate::context::internal_relations::is_internal;
+use crate::execute::session_state::SessionState;
 
 /// A warning names at most this many rules or definitions.
 const LISTED_MAX: usize = 10;

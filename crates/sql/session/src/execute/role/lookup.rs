@@ -3,9 +3,9 @@
 use daybook_auth::AccessRefusal;
 use daybook_query::{RoleName, SqlError};
 
-use crate::client_connection::ClientConnection;
-use crate::define_error::change_error;
-use crate::privileges::Privileges;
+use crate::authorize::privileges::Privileges;
+use crate::context::client_connection::ClientConnection;
+use crate::context::define_error::change_error;
 
 /// `*` is PUBLIC.
 pub(crate) fn role_named(privileges: &Privileges, client: &ClientConnection, name: &RoleName) -> String {

@@ -11,13 +11,13 @@ use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{PUBLIC, is_temporary, sqlstate};
 use tokio::time::{Instant, sleep};
 
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::is_restricted;
+use crate::authorize::row_security::refuse_stored_result;
+use crate::context::define_error::unknown_schema;
+use crate::execute::session_state::SessionState;
 use crate::execute::source::lookup::defined_source;
 use crate::execute::source::wait::wait_for_tables;
-use crate::privileges::Privileges;
-use crate::privileges::readable::is_restricted;
-use crate::row_security::refuse_stored_result;
-use crate::search_path::unknown_schema;
-use crate::session_state::SessionState;
 
 /// How long the status of a source and its SQL tables may differ after a table was created or dropped upstream.
 const DIFFERENCE_WAIT_MAX: Duration = Duration::from_secs(5);

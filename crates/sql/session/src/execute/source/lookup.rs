@@ -8,8 +8,8 @@ use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
-use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
+use crate::context::define_error::refusal;
+use crate::context::engine_context::EngineContext;
 
 /// Also returns the LSN of its last change.
 pub(crate) fn defined_source(shared: &EngineContext, name: &str) -> Result<(SourceDefinition, Lsn), SqlError> {

@@ -7,23 +7,23 @@ use daybook_connector_statements::source::{CapturedTable, DatabaseSource, Source
 use daybook_handle::ShardClient;
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
+use daybook_statement::TableOfSource;
 use daybook_table::TableDefinition;
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 
 use super::Notices;
 use super::lookup::{defined_source, source_control};
-use crate::Answer;
-use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
+use crate::context::define_error::refusal;
+use crate::context::engine_context::EngineContext;
+use crate::execute::answer::Answer;
 use crate::execute::create_and_drop::{create_definition, joined, notice_of_missed_rows};
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::change_together;
 use crate::execute::pending::validate::TEXT_BYTES_MAX;
 use crate::execute::reserved_names::refuse_system_name;
 use crate::execute::schema::schema_definition;
-use crate::search_path::schema_exists;
-use crate::session_state::SessionState;
-use crate::statement::TableOfSource;
-use crate::transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
+use crate::resolve::search_path::schema_exists;
 
 const OTHER_NAME: &str = "Create the source without FOR, give this table another name with CREATE TABLE … FROM SOURCE, \
                           and add the others with ALTER SOURCE … CREATE TABLES.";

@@ -14,7 +14,7 @@ use daybook_connector_statements::sink::SinkDefinition;
 use daybook_connector_statements::source::{
     Polled, RowDifference, SourceState, SourceTable, TableName, Verified, VerifiedTable, VerifyRequest,
 };
-use daybook_query::{Named, SqlError, to_sql_error};
+use daybook_query::{Named, SqlError, check_interruption, to_sql_error};
 use daybook_sql_catalog::CatalogItem;
 use daybook_table::range_checksums::{RangeChecksums, RowDifferences, Side};
 use daybook_text::sqlstate;
@@ -23,15 +23,14 @@ use tokio::time::{Instant, sleep};
 
 use super::lookup::{defined_source, refuse_mirror, source_control};
 use super::wait::{Obstacle, Patience, RETRY_PAUSE, blocked_error, catch_up_source};
-use crate::Answer;
-use crate::as_of_removed_records::last_loss;
-use crate::catalog::sources::{TableReport, verified};
+use crate::authorize::privileges::Privileges;
+use crate::context::settings::Settings;
+use crate::execute::answer::Answer;
 use crate::execute::placement::refuse_absent_table;
-use crate::interruptible_plan::interruptible;
-use crate::interruption::check_interruption;
-use crate::privileges::Privileges;
-use crate::session_state::SessionState;
-use crate::settings::Settings;
+use crate::execute::session_state::SessionState;
+use crate::execute::source::results::{TableReport, verified};
+use crate::read::interruptible_plan::interruptible;
+use crate::scan::as_of_removed_records::last_loss;
 
 /// How often the rows of a table are read, if compaction or an erasure changes its topic meanwhile.
 const ATTEMPTS_MAX: usize = 3;

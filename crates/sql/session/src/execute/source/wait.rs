@@ -16,16 +16,16 @@ use daybook_types::Lsn;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::lookup::{explained, refuse_mirror, source_control};
-use crate::Answer;
-use crate::catalog::sources::waited;
-use crate::choose_read_lsn::SOURCES_TOKEN;
-use crate::engine_context::EngineContext;
-use crate::plan_inputs::Uses;
-use crate::privileges::Privileges;
-use crate::privileges::readable::Readable;
-use crate::session_state::SessionState;
-use crate::settings::Settings;
-use crate::transaction::Transaction;
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::Readable;
+use crate::context::engine_context::EngineContext;
+use crate::context::settings::Settings;
+use crate::execute::answer::Answer;
+use crate::execute::open_transaction::Transaction;
+use crate::execute::session_state::SessionState;
+use crate::execute::source::results::waited;
+use crate::plan::inputs::Uses;
+use crate::read::choose_read_lsn::SOURCES_TOKEN;
 
 /// The pause before the next request, while a table is copied or no leader answers.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);

@@ -3,14 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use datafusion::execution::memory_pool::MemoryConsumer;
-use daybook_query::to_sql_error;
+use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 
-use crate::SqlError;
-use crate::privileges::Privileges;
-use crate::read_at::ReadAt;
-use crate::temporary::{Usage, memory_of};
+use crate::authorize::privileges::Privileges;
+use crate::context::read_at::ReadAt;
+use crate::context::temporary::{Usage, memory_of};
 
 pub(crate) fn check_temporary_rows(privileges: &Privileges, at: &ReadAt) -> Result<(), SqlError> {
     if exceeds_temporary_bytes(privileges, at) {

@@ -1,13 +1,14 @@
 //! Begins a transaction, applies its modes, and discards its work.
 
+use daybook_query::SqlError;
+use daybook_statement::{Effect, Kind, Modes, Statement};
 use daybook_text::{is_temporary, sqlstate};
 
+use crate::context::settings::Settings;
+use crate::context::transaction_state::TransactionState;
+use crate::execute::open_transaction::Transaction;
 use crate::execute::pending::draft::take_pending;
-use crate::session_state::SessionState;
-use crate::settings::Settings;
-use crate::statement::{Effect, Kind, Modes};
-use crate::transaction::Transaction;
-use crate::{SqlError, Statement, TransactionState};
+use crate::execute::session_state::SessionState;
 
 /// Changes the modes of the open transaction.
 pub(crate) fn set_modes(session: &mut SessionState, new: Modes) -> Result<(), SqlError> {

@@ -8,27 +8,26 @@ use std::sync::Arc;
 use datafusion::arrow::array::RecordBatch;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, SequenceValue};
-use daybook_query::to_sql_error;
+use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, IndexKind, SqlCatalog};
+use daybook_statement::TableAction;
+use daybook_statement::write::TableName;
 use daybook_table::TableDefinition;
 use daybook_text::{is_temporary, sqlstate};
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;
 use super::change_keyless_rows::{Consent, allow_removals, refuse_written_field};
-use super::constraints::check_declaration;
 use super::drop_column::drop_column;
 use super::existing_rows::{require_no_later_rows, rows_of_table};
 use super::table_change::{apply_change, store_table};
 use super::unique_index::{add_unique, index_of_constraint, validate_unique_again};
-use crate::answer::done;
-use crate::read_at::ReadAt;
-use crate::sequences::Sequence;
-use crate::session_state::SessionState;
-use crate::statement::TableAction;
-use crate::statement::write::TableName;
-use crate::transaction::definition_change::Change;
-use crate::{Answer, SqlError};
+use crate::context::engine_context::check_declaration;
+use crate::context::read_at::ReadAt;
+use crate::context::sequences::Sequence;
+use crate::execute::answer::{Answer, done};
+use crate::execute::open_transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 pub(super) async fn alter_table(
     session: &mut SessionState,

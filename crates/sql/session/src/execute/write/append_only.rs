@@ -1,10 +1,9 @@
 //! Which tables refuse UPDATE and DELETE.
 
+use daybook_query::SqlError;
 use daybook_table::TableDefinition;
 use daybook_table::write::Table;
 use daybook_text::sqlstate;
-
-use crate::SqlError;
 
 /// Fails unless rows can be removed from `table`, which has no key.
 pub(super) fn check_removable(table: &Table) -> Result<(), SqlError> {

@@ -1,17 +1,18 @@
 //! Prepares a transaction for writes: its time, its snapshot and its buffer of rows.
 
 use daybook_handle::Cut;
+use daybook_query::SqlError;
+use daybook_statement::Modes;
 
-use crate::choose_read_lsn::{WaitLimit, find};
-use crate::engine_context::EngineContext;
+use crate::context::engine_context::EngineContext;
+use crate::context::settings::Settings;
+use crate::context::transaction_state::TransactionState;
+use crate::execute::open_transaction::Transaction;
 use crate::execute::query::requested_position;
+use crate::execute::session_state::SessionState;
 use crate::execute::transaction::lifecycle::begin_implicit;
-use crate::plan_inputs::Uses;
-use crate::session_state::SessionState;
-use crate::settings::Settings;
-use crate::statement::Modes;
-use crate::transaction::Transaction;
-use crate::{SqlError, TransactionState};
+use crate::plan::inputs::Uses;
+use crate::read::choose_read_lsn::{WaitLimit, find};
 
 pub(super) fn begin_write(shared: &EngineContext, settings: &Settings, transaction: &mut Transaction) {
     if transaction.state == TransactionState::Idle {

@@ -1,14 +1,14 @@
 //! The rows that a transaction has written and not yet committed.
 
+use daybook_query::SqlError;
 use daybook_table::TableDefinition;
 use daybook_table::write::Writes;
 use daybook_text::is_temporary;
 
-use crate::SqlError;
-use crate::engine_context::EngineContext;
+use crate::authorize::privileges::Privileges;
+use crate::context::engine_context::EngineContext;
+use crate::context::read_at::ReadAt;
 use crate::execute::temporary::limits::check_temporary_rows;
-use crate::privileges::Privileges;
-use crate::read_at::ReadAt;
 
 pub(super) fn with_writes<T>(shared: &EngineContext, at: &ReadAt, change: impl FnOnce(&mut Writes) -> T) -> T {
     change(at.writes.lock().get_or_insert_with(|| Writes::new(shared.options.temporary_directory.clone())))

@@ -11,7 +11,7 @@ use datafusion::physical_plan::execute_stream;
 use daybook_auth::{Operation, Resource};
 use daybook_command::DefinitionKind;
 use daybook_connector_statements::sink::SinkInput;
-use daybook_query::to_sql_error;
+use daybook_query::{SqlError, check_interruption, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_table::write::Table;
 use daybook_table::{Column, Envelope, Relation, RelationTable, TableDefinition};
@@ -26,11 +26,9 @@ use super::buffer::change_writes;
 use super::existing_rows::require_no_later_rows;
 use super::run::Run;
 use super::table_change::apply_change;
-use crate::SqlError;
-use crate::interruption::check_interruption;
-use crate::privileges::Privileges;
-use crate::session_state::SessionState;
-use crate::transaction::definition_change::Change;
+use crate::authorize::privileges::Privileges;
+use crate::execute::open_transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 /// Whether a user who may alter the table has accepted that its topic gets records which remove rows.
 #[derive(Clone, Copy, PartialEq, Eq)]

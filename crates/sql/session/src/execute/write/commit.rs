@@ -3,21 +3,21 @@
 use daybook_auth::{Operation, Resource};
 use daybook_command::Stage;
 use daybook_handle::DefinitionKind;
+use daybook_query::SqlError;
 use daybook_sql_catalog::{SqlCatalog, UNCOMMITTED};
 
 use super::commit_rows::RowChanges;
-use crate::SqlError;
+use crate::context::settings::Settings;
+use crate::context::temporary::Committing;
 use crate::execute::grant::run_grants;
+use crate::execute::open_transaction::Transaction;
+use crate::execute::open_transaction::access_change::AccessChange;
 use crate::execute::pending::draft::take_pending;
 use crate::execute::pending::{commit_changes, defer_counters};
 use crate::execute::proposal::wait_for_view;
+use crate::execute::session_state::SessionState;
 use crate::execute::setting::end_settings;
 use crate::execute::transaction::lifecycle::discard_work;
-use crate::session_state::SessionState;
-use crate::settings::Settings;
-use crate::temporary::Committing;
-use crate::transaction::Transaction;
-use crate::transaction::access_change::AccessChange;
 
 pub(crate) async fn commit_implicit(session: &mut SessionState) -> Result<(), SqlError> {
     if session.transaction.is_implicit { Box::pin(commit(session)).await } else { Ok(()) }

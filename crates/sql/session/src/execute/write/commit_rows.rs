@@ -6,18 +6,18 @@ use std::sync::Arc;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DropDefinition};
 use daybook_handle::{Cut, DefinitionKind};
+use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_table::write::{Commit, CommitError, Writes};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId};
 use daybook_view::Draft;
 
-use crate::SqlError;
-use crate::define_error::{propose, refusal};
-use crate::engine_context::EngineContext;
+use crate::context::define_error::{propose, refusal};
+use crate::context::engine_context::EngineContext;
 use crate::execute::audit::{AuditedChange, audited_changes};
-use crate::session_state::SessionState;
-use crate::transaction::written_table::WrittenTable;
+use crate::execute::open_transaction::written_table::WrittenTable;
+use crate::execute::session_state::SessionState;
 
 /// What a transaction changes besides definitions.
 #[derive(Default)]

@@ -6,6 +6,7 @@ use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use daybook_auth::Operation;
 use daybook_command::DefinitionRefusal;
 use daybook_handle::{DefinitionKind, SQL_ONLY_TOPIC_KEY};
+use daybook_query::SqlError;
 use daybook_record::Record;
 use daybook_sql_catalog::{CatalogItem, UNCOMMITTED};
 use daybook_table::TableDefinition;
@@ -15,14 +16,12 @@ use daybook_types::TimestampMs;
 
 use super::plan::{Source, WritePlan};
 use super::policies::is_restricted_in;
-use crate::SqlError;
-use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
-use crate::privileges::readable::Readable;
-use crate::sequences::Sequence;
-use crate::session_state::SessionState;
-use crate::transaction::Transaction;
-use crate::transaction::written_table::WrittenTable;
+use crate::authorize::privileges::readable::Readable;
+use crate::context::define_error::refusal;
+use crate::context::sequences::Sequence;
+use crate::execute::open_transaction::Transaction;
+use crate::execute::open_transaction::written_table::WrittenTable;
+use crate::execute::session_state::SessionState;
 
 /// Makes the commit fail if the table of `plan` gets another constraint before it.
 pub(super) fn note_written(session: &mut SessionState, plan: &WritePlan) -> Result<(), SqlError> {
@@ -118,9 +117,4 @@ pub(super) async fn identity_values(
 
     let values = sequence.next(&session.shared.shard, &session.at.sequences, count).await?;
     Ok(Arc::new(Int64Array::from(values)))
-}
-
-/// Fails if a new or changed table has an invalid constraint.
-pub(crate) fn check_declaration(shared: &EngineContext, table: &TableDefinition) -> Result<(), SqlError> {
-    shared.checks.of(table).map(drop)
 }

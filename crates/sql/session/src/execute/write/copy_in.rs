@@ -5,17 +5,19 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use datafusion::arrow::array::ArrayRef;
+use daybook_query::SqlError;
+use daybook_statement::CopyFormat;
+use daybook_statement::write::Write;
 use daybook_table::write::{RowError, in_background};
+use daybook_value::CopyLines;
 
 use super::begin::begin_write;
 use super::commit::commit_implicit;
 use super::rows::{insert_rows, start_run, with_defaults};
-use crate::answer::done;
-use crate::copy_in::{CopyIn, Prepared};
+use crate::execute::answer::{Answer, done};
+use crate::execute::copy_in::{CopyIn, Prepared};
+use crate::execute::session_state::SessionState;
 use crate::execute::transaction::lifecycle::refuse_serializable;
-use crate::session_state::SessionState;
-use crate::statement::write::Write;
-use crate::{Answer, CopyFormat, CopyLines, SqlError};
 
 const BATCHES_IN_FLIGHT_MAX: usize = 3;
 

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::{Topic, topic_config};
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal};
+use daybook_query::SqlError;
 use daybook_sql_catalog::stored_text;
+use daybook_statement::write::{InsertSource, OnConflict, Write, WriteAction};
+use daybook_statement::{NewTable, TableForm, TableOfQuery};
 use daybook_table::write::{ROW_BYTES_MAX, assign, type_name};
 use daybook_table::{CreateTable, OwnTopic, TableDefinition};
 use daybook_text::{is_temporary, sqlstate};
@@ -22,25 +25,22 @@ use super::rows::{default_values, insert_result, start_run};
 use super::run::Run;
 use super::target::require_on_topic;
 use super::unique_index::{add_index, index_of_constraint};
-use crate::answer::done;
-use crate::define_error::refusal;
-use crate::execute::authorize::inputs::authorize_inputs;
+use crate::authorize::privileges::readable::Readable;
+use crate::authorize::privileges::{INSUFFICIENT_PRIVILEGE, OWN_TOPIC_KEY, Privileges};
+use crate::context::define_error::refusal;
+use crate::context::temporary::temporary_topic;
+use crate::execute::answer::{Answer, RowsTag, done};
 use crate::execute::create_and_drop::{
     create_definition, notice_of_kept_rows, row_option_changes, skipped, with_schemas,
 };
+use crate::execute::definition_inputs::authorize_inputs;
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::current_draft;
 use crate::execute::pending::{change_definition, extend_last_change};
 use crate::execute::reserved_names::refuse_relation_name;
+use crate::execute::session_state::SessionState;
 use crate::execute::temporary::create_temporary_rows;
-use crate::privileges::readable::Readable;
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, OWN_TOPIC_KEY, Privileges};
-use crate::search_path::resolve::resolved_table;
-use crate::session_state::SessionState;
-use crate::statement::write::{InsertSource, OnConflict, Write, WriteAction};
-use crate::statement::{NewTable, TableForm, TableOfQuery};
-use crate::temporary::temporary_topic;
-use crate::transaction::definition_change::Change;
-use crate::{Answer, RowsTag, SqlError};
+use crate::resolve::resolved_table;
 
 const TAG: &str = "CREATE TABLE";
 
@@ -64,7 +64,7 @@ pub(super) async fn create_table_and_topic(
             _ => (CreateTable::parse(text)?, Vec::new(), Vec::new()),
         };
         let (statement, unique) = statement.split_unique()?;
-        let statement = resolved_table(session, &statement, name)?;
+        let statement = resolved_table(&session.resolver(), &statement, name)?;
         define_with_topic(session, &statement).await?;
 
         let can_have_indexes = statement.definition.is_keyed() && !is_temporary(name);
@@ -81,7 +81,7 @@ pub(super) async fn create_table_and_topic(
     };
     let query = Query::new(query.clone());
     let statement = CreateTable::of_result(head, &columns_of(session, &query, names)?, clauses)?;
-    let statement = resolved_table(session, &statement, name)?;
+    let statement = resolved_table(&session.resolver(), &statement, name)?;
 
     // The query begins first, because the new table can hide one of its inputs in the search path.
     let result = if *has_data { Some(query_part(session, &query, &[]).await?) } else { None };

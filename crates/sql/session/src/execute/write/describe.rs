@@ -4,20 +4,21 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use daybook_auth::{Operation, Resource};
+use daybook_query::SqlError;
+use daybook_statement::write::{ConflictAction, Write};
 use daybook_value::NUMERIC;
 
 use super::plan::{Query, WritePlan, plain, without_position};
 use super::policies::is_restricted_in;
 use super::target::target_table;
 use super::unique_claims::{UniqueIndex, unique_indexes};
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::Readable;
+use crate::context::written_rows::Scope;
+use crate::execute::answer::Described;
 use crate::execute::query::plan_query;
+use crate::execute::session_state::SessionState;
 use crate::plan::Planned;
-use crate::privileges::Privileges;
-use crate::privileges::readable::Readable;
-use crate::session_state::SessionState;
-use crate::statement::write::{ConflictAction, Write};
-use crate::written_rows::Scope;
-use crate::{Described, SqlError};
 
 /// The `writes` are those of one statement.
 pub(crate) fn describe_writes(

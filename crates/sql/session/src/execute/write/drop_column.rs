@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::LogicalPlan;
 use daybook_command::{AlterDefinition, DefinitionChange, DefinitionKind, DropDefinition};
-use daybook_query::{StoredQuery, to_sql_error};
+use daybook_query::{SqlError, StoredQuery, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, Commented, IndexPart, SqlCatalog, UNCOMMITTED};
 use daybook_table::{CreateTable, TableDefinition};
 use daybook_text::{sqlstate, words_of};
@@ -16,15 +16,14 @@ use futures::TryStreamExt;
 use super::existing_rows::rows_of_table;
 use super::table_change::{apply_change, store_table};
 use super::unique_index::validate_unique_again;
-use crate::SqlError;
-use crate::check_constraints::columns_of;
-use crate::define_error::refusal;
-use crate::engine_context::EngineContext;
-use crate::internal_relations::is_internal;
-use crate::privileges::Privileges;
-use crate::sequences::Sequence;
-use crate::session_state::SessionState;
-use crate::transaction::definition_change::Change;
+use crate::authorize::privileges::Privileges;
+use crate::context::check_constraints::columns_of;
+use crate::context::define_error::refusal;
+use crate::context::engine_context::EngineContext;
+use crate::context::internal_relations::is_internal;
+use crate::context::sequences::Sequence;
+use crate::execute::open_transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 /// `at` is the index of the column. As in PostgreSQL, the constraints and indexes that use it are dropped with it.
 pub(super) async fn drop_column(

@@ -1,15 +1,15 @@
 //! `CREATE TABLE name (LIKE other)`: the columns of another relation become part of the new statement.
 
 use daybook_command::DefinitionChange;
+use daybook_query::SqlError;
 use daybook_sql_catalog::{Commented, IndexDefinition};
+use daybook_statement::{Like, TableElement, TableLike};
 use daybook_table::{ColumnIdentity, CreateTable, Generation};
 use daybook_text::{quote_identifier, stored_name};
 
-use crate::SqlError;
-use crate::catalog::pg::{pg_type, type_name};
-use crate::catalog::{RelationInfo, RelationKind, default_of, relation};
-use crate::session_state::SessionState;
-use crate::statement::{Like, TableElement, TableLike};
+use crate::execute::session_state::SessionState;
+use crate::plan::catalog::pg::{pg_type, type_name};
+use crate::plan::catalog::{RelationInfo, RelationKind, default_of, relation};
 
 /// The statement for the table `name`, the changes that give its columns their comments, and its indexes.
 pub(super) fn table_like(

@@ -3,14 +3,14 @@
 //! The queries of all clauses begin before the first write, so each clause sees the table as it was before the statement.
 
 use datafusion::scalar::ScalarValue;
+use daybook_query::SqlError;
+use daybook_statement::write::Write;
 
 use super::reads::end_reads;
 use super::rows::{query_source, start_run, write_source};
 use super::run::MergedRows;
-use crate::answer::done;
-use crate::session_state::SessionState;
-use crate::statement::write::Write;
-use crate::{Answer, SqlError};
+use crate::execute::answer::{Answer, done};
+use crate::execute::session_state::SessionState;
 
 pub(super) async fn execute_merge(
     session: &mut SessionState,

@@ -4,16 +4,15 @@ use std::collections::{BTreeSet, HashSet};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::sql::sqlparser::ast::{Expr, Ident, SelectItem, SetExpr};
-use daybook_query::{parse_expression, select_from_rows, visit_expressions};
+use daybook_query::{SqlError, parse_expression, select_from_rows, visit_expressions};
 use daybook_sql_catalog::IndexPart;
+use daybook_statement::write::{ConflictAction, OnConflict};
 use daybook_table::write::{Encoded, Found, KeySet, RowError, Table};
 use daybook_text::sqlstate;
 use daybook_view::IndexKey;
 
 use super::run::Run;
 use super::unique_claims::{Claims, UniqueIndex};
-use crate::SqlError;
-use crate::statement::write::{ConflictAction, OnConflict};
 
 /// The violations that `ON CONFLICT` handles. All others are errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

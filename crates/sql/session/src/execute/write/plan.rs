@@ -8,7 +8,11 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
 use daybook_auth::Privilege;
-use daybook_query::{apply_scope, build, parse_expression};
+use daybook_query::{SqlError, apply_scope, build, parse_expression};
+use daybook_statement::write::{
+    ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Value, Write, WriteAction,
+};
+use daybook_statement::{Kind, QueryStatement};
 use daybook_table::write::Table;
 use daybook_table::{Column, Generation};
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
@@ -18,11 +22,7 @@ use super::append_only::check_removable;
 use super::on_conflict::Arbiter;
 use super::policy_plan::{PolicyChecks, changeable_rows};
 use super::unique_claims::UniqueIndex;
-use crate::statement::write::{
-    ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Value, Write, WriteAction,
-};
-use crate::statement::{Kind, QueryStatement};
-use crate::{RowsTag, SqlError};
+use crate::execute::answer::RowsTag;
 
 /// Of `VALUES`. The time to plan a query grows faster than its number of columns.
 const EXPRESSIONS_PER_QUERY: usize = 100;

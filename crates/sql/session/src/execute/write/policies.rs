@@ -1,7 +1,7 @@
 //! The row policies of a write. As in PostgreSQL, stored rows that fail them are skipped, and new rows are an error.
 
 use datafusion::arrow::array::RecordBatch;
-use daybook_query::to_sql_error;
+use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_table::write::Table;
 use daybook_text::sqlstate;
@@ -10,11 +10,10 @@ use futures::TryStreamExt;
 use super::plan::{Query, without_position};
 use super::policy_plan::{CheckedRows, PolicyChecks};
 use super::run::Run;
-use crate::SqlError;
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::is_restricted;
 use crate::execute::query::planned_rows;
-use crate::privileges::Privileges;
-use crate::privileges::readable::is_restricted;
-use crate::session_state::SessionState;
+use crate::execute::session_state::SessionState;
 
 /// Whether policies restrict the rows that the user reads and writes in `table`.
 pub(super) fn is_restricted_in(privileges: &Privileges, definitions: &SqlCatalog, table: &Table) -> bool {

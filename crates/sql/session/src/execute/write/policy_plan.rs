@@ -1,14 +1,13 @@
 //! The conditions that row policies add to the plan of a write.
 
 use datafusion::sql::sqlparser::ast::{Expr, TableWithJoins, Value};
-use daybook_query::{PolicyCommand, build};
+use daybook_query::{PolicyCommand, SqlError, build};
+use daybook_statement::QueryStatement;
+use daybook_statement::write::{ConflictAction, Form, Modification, Write, WriteAction};
 use daybook_text::sqlstate;
 
 use super::plan::{Query, WRITTEN};
-use crate::SqlError;
-use crate::row_security::{AccessedRows, RowAccess};
-use crate::statement::QueryStatement;
-use crate::statement::write::{ConflictAction, Form, Modification, Write, WriteAction};
+use crate::authorize::row_security::{AccessedRows, RowAccess};
 
 /// The rows of a write that must all pass its policies.
 #[derive(Clone, Copy)]

@@ -3,6 +3,8 @@
 use daybook_auth::Operation;
 use daybook_command::Derivation;
 use daybook_handle::DefinitionKind;
+use daybook_query::SqlError;
+use daybook_statement::write::ConflictAction;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::ViewHandle;
@@ -10,15 +12,13 @@ use daybook_view::ViewHandle;
 use super::buffer::change_writes;
 use super::plan::Source;
 use super::run::Run;
-use crate::SqlError;
-use crate::engine_context::EngineContext;
-use crate::plan_inputs::Uses;
-use crate::privileges::Privileges;
-use crate::privileges::readable::Readable;
-use crate::read_at::ReadAt;
-use crate::statement::write::ConflictAction;
-use crate::transaction::Transaction;
-use crate::transaction::reads::{StatementReads, ViewReads};
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::Readable;
+use crate::context::engine_context::EngineContext;
+use crate::context::read_at::ReadAt;
+use crate::context::statement_reads::{StatementReads, ViewReads};
+use crate::execute::open_transaction::Transaction;
+use crate::plan::inputs::Uses;
 
 /// Call it before a write reads anything.
 pub(super) fn begin_reads(shared: &EngineContext, transaction: &mut Transaction) {

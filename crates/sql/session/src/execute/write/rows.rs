@@ -5,7 +5,8 @@ use std::sync::Arc;
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray, StringBuilder};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
-use daybook_query::to_sql_error;
+use daybook_query::{SqlError, check_interruption, to_sql_error};
+use daybook_statement::write::{ConflictAction, Write};
 use daybook_table::RecordEncoder;
 use daybook_table::write::{Encoded, KeySet, RowError, assign, assigned_text};
 use daybook_text::is_temporary;
@@ -27,16 +28,13 @@ use super::reads::{end_reads, trace_temporary_rows};
 use super::run::{Run, first_occurrences, selected};
 use super::target::require_on_table;
 use super::unique::{claims_of_replacements, note_claims, unique_claims};
-use crate::SqlError;
-use crate::engine_context::EngineContext;
+use crate::authorize::privileges::Privileges;
+use crate::context::engine_context::EngineContext;
+use crate::context::output::Rows;
+use crate::context::written_rows::Scope;
 use crate::execute::placement::refuse_absent_table;
+use crate::execute::session_state::SessionState;
 use crate::execute::temporary::prepare_temporary_write;
-use crate::interruption::check_interruption;
-use crate::output::Rows;
-use crate::privileges::Privileges;
-use crate::session_state::SessionState;
-use crate::statement::write::{ConflictAction, Write};
-use crate::written_rows::Scope;
 
 pub(super) async fn write_rows(
     session: &mut SessionState,

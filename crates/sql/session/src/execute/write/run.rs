@@ -7,7 +7,7 @@ use datafusion::arrow::compute::{cast, filter_record_batch};
 use datafusion::arrow::datatypes::{DataType, Int64Type, SchemaRef};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
-use daybook_query::to_sql_error;
+use daybook_query::{SqlError, to_sql_error};
 use daybook_table::RecordEncoder;
 use daybook_table::write::{KeyHash, KeySet};
 use daybook_text::sqlstate;
@@ -15,9 +15,8 @@ use daybook_value::Zone;
 use daybook_view::TableHandle;
 
 use super::plan::{Changes, WritePlan};
-use crate::answer::done;
-use crate::written_rows::Scope;
-use crate::{Answer, SqlError};
+use crate::context::written_rows::Scope;
+use crate::execute::answer::{Answer, done};
 
 /// One execution of a statement.
 pub(crate) struct Run {

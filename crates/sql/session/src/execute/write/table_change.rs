@@ -1,13 +1,13 @@
 //! Adds the change of a table's definition to the open transaction.
 
+use daybook_query::SqlError;
 use daybook_table::CreateTable;
 
-use super::constraints::check_declaration;
-use crate::SqlError;
-use crate::define_error::refusal;
+use crate::context::define_error::refusal;
+use crate::context::engine_context::check_declaration;
+use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::change_definition;
-use crate::session_state::SessionState;
-use crate::transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 pub(super) async fn store_table(
     session: &mut SessionState,

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Privilege, Resource};
 use daybook_handle::DefinitionKind;
+use daybook_query::SqlError;
+use daybook_statement::write::TableName;
 use daybook_table::write::Table;
 use daybook_text::sqlstate;
 
-use crate::SqlError;
-use crate::privileges::Privileges;
-use crate::session_state::SessionState;
-use crate::statement::write::TableName;
-use crate::transaction::Transaction;
+use crate::authorize::privileges::Privileges;
+use crate::execute::open_transaction::Transaction;
+use crate::execute::session_state::SessionState;
 
 /// The table with this name, if the user may see it. Returns `known` if that is still its definition.
 pub(super) fn target_table(

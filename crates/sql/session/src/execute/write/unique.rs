@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use datafusion::physical_plan::execute_stream;
-use daybook_query::{Named, to_sql_error};
+use daybook_query::{Named, SqlError, to_sql_error};
 use daybook_table::write::{Encoded, KeyHash, KeySet, RowError, UniqueKey, in_background};
 use daybook_view::{IndexKey, KeyRange, SnapshotError};
 use futures::TryStreamExt;
@@ -20,11 +20,10 @@ use super::buffer::with_writes;
 use super::existing_rows::find_rows;
 use super::run::{Run, selected};
 use super::unique_claims::{Claims, UniqueIndex};
-use crate::SqlError;
-use crate::engine_context::EngineContext;
-use crate::interruptible_plan::interruptible;
-use crate::read_at::ReadAt;
-use crate::session_state::SessionState;
+use crate::context::engine_context::EngineContext;
+use crate::context::read_at::ReadAt;
+use crate::execute::session_state::SessionState;
+use crate::read::interruptible_plan::interruptible;
 
 /// A lookup holds the lock of the table.
 const LOOKUP_VALUES_MAX: usize = 1024;

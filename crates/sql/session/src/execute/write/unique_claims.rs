@@ -4,12 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
+use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, indexes_of};
 use daybook_table::write::{KeyHash, RowError, Table};
 use daybook_text::sqlstate;
 use daybook_view::IndexKey;
-
-use crate::SqlError;
 
 #[derive(Debug)]
 pub(crate) struct UniqueIndex {

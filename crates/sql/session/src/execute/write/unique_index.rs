@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
-use daybook_query::to_sql_error;
+use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind};
 use daybook_table::UniqueConstraint;
 use daybook_table::write::{ExistingValues, Table, UniqueKey};
@@ -18,10 +18,9 @@ use super::begin::write_snapshot;
 use super::buffer::with_writes;
 use super::existing_rows::rows_of_table;
 use super::table_change::apply_change;
-use crate::SqlError;
 use crate::execute::index::check::name_of_new_index;
-use crate::session_state::SessionState;
-use crate::transaction::definition_change::Change;
+use crate::execute::open_transaction::definition_change::Change;
+use crate::execute::session_state::SessionState;
 
 /// A new index of a table, with the name that was written for it.
 pub(super) type NewIndex = (Option<String>, IndexDefinition);

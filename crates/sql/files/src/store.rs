@@ -1,0 +1,102 @@
+//! What a local directory and a bucket have in common. Paths are relative, and have `/` between their names.
+
+use std::io::{self, Read};
+use std::ops::Range;
+
+use daybook_bucket::PART_BYTES;
+use daybook_query::SqlError;
+use daybook_text::sqlstate;
+use daybook_value::files::TEXT_BUFFER_BYTES;
+
+use super::failure::running;
+use super::wildcards::Pattern;
+
+/// The files of one call.
+const FILES_MAX: usize = 100_000;
+
+pub(super) trait Store: Send + Sync {
+    /// Looks up one file. Returns `None` if `path` does not exist, or is a directory.
+    fn find(&self, path: &str) -> io::Result<Option<Found>>;
+
+    /// The matching files, in any order.
+    fn list(&self, pattern: &Pattern) -> io::Result<Vec<Found>>;
+
+    /// Opens a file for reading. If the file was changed after it was found, either this or a later read fails.
+    fn open(&self, file: &Found) -> io::Result<Box<dyn OpenFile>>;
+
+    fn create(&self, path: &str) -> io::Result<Box<dyn NewFile>>;
+}
+
+pub(super) trait OpenFile: Send {
+    /// Appends exactly the bytes of `range`, which is not empty and has at most [`PART_BYTES`].
+    fn append(&self, range: Range<u64>, out: &mut Vec<u8>) -> io::Result<()>;
+}
+
+/// Readers see nothing of it until it is published. Dropping it before that removes its bytes.
+pub(super) trait NewFile: Send {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
+
+    /// Makes the file durable, and atomically replaces an earlier file with its path.
+    fn publish(&mut self) -> io::Result<()>;
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Found {
+    pub path: String,
+    pub bytes: u64,
+    /// It changes with the contents.
+    pub version: Option<String>,
+}
+
+/// Reads a file from its start to its end.
+pub(super) struct Sequential {
+    file: Box<dyn OpenFile>,
+    unread: Range<u64>,
+    part: io::Cursor<Vec<u8>>,
+}
+
+impl Sequential {
+    pub fn new(file: Box<dyn OpenFile>, bytes: u64) -> Self {
+        Self { file, unread: 0..bytes, part: io::Cursor::default() }
+    }
+}
+
+impl Read for Sequential {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        running()?;
+        if self.part.position() == self.part.get_ref().len() as u64 && !self.unread.is_empty() {
+            // The parts grow, because a sample needs only the first ones.
+            let length = self.unread.start.clamp(TEXT_BUFFER_BYTES as u64, PART_BYTES);
+            let end = self.unread.end.min(self.unread.start + length);
+
+            self.part = io::Cursor::new(read_range(&*self.file, self.unread.start..end)?);
+            self.unread.start = end;
+        }
+        self.part.read(out)
+    }
+}
+
+/// The caller limits the size of `range`.
+pub(super) fn read_range(file: &dyn OpenFile, range: Range<u64>) -> io::Result<Vec<u8>> {
+    running()?;
+    let mut bytes = Vec::with_capacity(range.end.saturating_sub(range.start) as usize);
+    for start in range.clone().step_by(PART_BYTES as usize) {
+        running()?;
+        file.append(start..range.end.min(start + PART_BYTES), &mut bytes)?;
+    }
+    Ok(bytes)
+}
+
+pub(super) fn add_found(files: &mut Vec<Found>, file: Found) -> io::Result<()> {
+    if files.len() == FILES_MAX {
+        let error = SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("more than {FILES_MAX} files match"));
+        return Err(io::Error::other(error.with_hint("name fewer directories in the path")));
+    }
+    files.push(file);
+    Ok(())
+}
+
+pub(super) fn changed() -> io::Error {
+    let error = SqlError::new(sqlstate::IO_ERROR, "it was changed or removed while the statement ran");
+    io::Error::other(error.with_hint("run the statement again"))
+}

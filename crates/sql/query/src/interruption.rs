@@ -1,0 +1,31 @@
+//! The errors of a statement that was cancelled, or has exceeded its time or its memory.
+
+use daybook_account::Interruption;
+use daybook_text::sqlstate;
+
+use crate::SqlError;
+
+/// Fails if the work of this thread was interrupted. For loops that do not return to the runtime.
+pub fn check_interruption() -> Result<(), SqlError> {
+    daybook_account::current_interruption().map_or(Ok(()), |reason| Err(interrupted(reason)))
+}
+
+/// The error that a client receives.
+pub fn interrupted(reason: Interruption) -> SqlError {
+    let out_of_memory = |detail: &str| {
+        SqlError::new(sqlstate::OUT_OF_MEMORY, "the query exceeds its memory limit")
+            .with_detail(detail)
+            .with_hint("read fewer or smaller rows, or ask an administrator to raise the limit")
+    };
+    match reason {
+        Interruption::Cancelled | Interruption::Ended => {
+            SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement due to user request")
+        }
+        Interruption::Terminated => {
+            SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
+        }
+        Interruption::Timeout => SqlError::statement_timeout(),
+        Interruption::StatementMemory => out_of_memory("it needs more memory than sql.memory_bytes_max allows"),
+        Interruption::ProcessMemory => out_of_memory("all queries and views are close to sql.process_memory_bytes_max"),
+    }
+}

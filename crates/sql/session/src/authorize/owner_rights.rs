@@ -1,0 +1,221 @@
+//! Whether the owner of a definition may still run it (decision 170).
+//!
+//! The owner needs the rights for what the definition itself names. A definition also stops if one of its inputs has stopped.
+//! A stopped materialized view is still maintained, so the check belongs wherever rows leave a definition.
+//!
+//! Invariant: a caller asks after it has chosen the position of its rows. The answer then includes every revocation before them.
+
+mod missing;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use daybook_auth::{Access, Identity, Operation, Resource};
+use daybook_handle::{Definition, DefinitionId, DefinitionKind, Definitions};
+use daybook_query::SqlError;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_view::{OwnerCheck, OwnerVerdict};
+use parking_lot::Mutex;
+
+use crate::authorize::privileges::{Basis, INSUFFICIENT_PRIVILEGE, Privileges};
+use crate::context::engine_context::EngineContext;
+use crate::context::owner_cache::{Answers, Loss, OwnerRights};
+
+const REMEDY: &str = "grant that right, or choose another owner with ALTER … OWNER TO";
+
+/// Makes the check of owners' rights for the process that runs the sources. The returned function gives the reason and
+/// the remedy if a source must stop.
+pub fn source_loss(access: Access) -> impl Fn(&Definition, &Definitions) -> Option<(String, String)> + Send + Sync {
+    move |source, definitions| {
+        let right = missing::for_connector(&access.owner_of(source), source, definitions)?;
+        Some((lacking(source, &right), REMEDY.to_owned()))
+    }
+}
+
+impl OwnerRights {
+    fn answers(&self, shared: &EngineContext) -> Arc<Answers> {
+        let definitions = shared.definitions();
+        let access = shared.access.state();
+        let topics = shared.shard.catalog();
+        let is_current = |known: &&Arc<Answers>| {
+            Arc::ptr_eq(&known.definitions, &definitions)
+                && Arc::ptr_eq(&known.access, &access)
+                && Arc::ptr_eq(&known.topics, &topics)
+        };
+
+        let mut known = self.known.lock();
+        if let Some(current) = known.as_ref().filter(is_current) {
+            return Arc::clone(current);
+        }
+        Arc::clone(known.insert(Arc::new(Answers { definitions, access, topics, by_id: Mutex::default() })))
+    }
+}
+
+impl OwnerCheck for OwnerRights {
+    fn verdict(&self, id: DefinitionId) -> OwnerVerdict {
+        let Some(shared) = self.shared.upgrade() else { return OwnerVerdict::Unknown };
+        let answers = self.answers(&shared);
+        let Some(definition) = answers.by_id(id) else { return OwnerVerdict::Unknown };
+
+        match answers.loss(&shared, definition) {
+            Some(loss) => OwnerVerdict::Stopped(format!("{}; {REMEDY}", loss.reason(definition, false))),
+            None => OwnerVerdict::Allowed,
+        }
+    }
+
+    fn may_configure_topic(&self, id: DefinitionId) -> bool {
+        let Some(shared) = self.shared.upgrade() else { return false };
+        let answers = self.answers(&shared);
+        let Some(item) = answers.by_id(id) else { return false };
+        let Ok(table) = item.table() else { return false };
+
+        // A source chooses the configs of its topics, as CREATE TABLE does for the topic that it creates.
+        item.captured().is_some()
+            || shared.has_own_topic(item)
+            || shared.access.owner_of(item).allows(Operation::AlterConfigs, Resource::topic(&table.topic))
+    }
+}
+
+impl Answers {
+    /// Views can be nested deeply, so this does not recurse. No lock is held while a definition is examined.
+    fn loss(&self, shared: &Arc<EngineContext>, definition: &Arc<CatalogItem>) -> Option<Arc<Loss>> {
+        let known = |each: &CatalogItem| self.by_id.lock().get(&each.id).cloned();
+        if let Some(answer) = known(definition) {
+            return answer;
+        }
+
+        let mut ahead = vec![(definition, false)];
+        while let Some((each, has_inputs)) = ahead.pop() {
+            if known(each).is_some() {
+                continue;
+            }
+
+            let mut inputs = self.definitions.inputs_of(each);
+            if has_inputs {
+                let loss = own_loss(shared, each, &self.definitions).or_else(|| inputs.find_map(|input| known(input)?));
+                self.by_id.lock().insert(each.id, loss);
+            } else {
+                ahead.push((each, true));
+                ahead.extend(inputs.map(|input| (input, false)));
+            }
+        }
+        known(definition).expect("the definition is the last to be examined")
+    }
+
+    /// For a definition as the session of `reader` has it. It can be temporary, or newer or older than the one in the log.
+    fn loss_in(&self, reader: &Privileges, definition: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Option<Arc<Loss>> {
+        let shared = &reader.shared;
+        if Arc::ptr_eq(all, &self.definitions) {
+            return self.loss(shared, definition);
+        }
+
+        let mut ahead = vec![definition];
+        let mut seen = BTreeSet::from([&definition.name]);
+        while let Some(each) = ahead.pop() {
+            // An unchanged materialized view is read by its name, and so can have the rows of a later definition.
+            let is_read_by_name = each.kind == DefinitionKind::MaterializedView && each.altered != UNCOMMITTED;
+            let by_name = self.definitions.get(&each.name).filter(|_| is_read_by_name);
+            let same = self.by_id(each.id).filter(|found| found.altered == each.altered);
+            if let Some(loss) = same.into_iter().chain(by_name).find_map(|found| self.loss(shared, found)) {
+                return Some(loss);
+            }
+            if same.is_some() {
+                continue;
+            }
+
+            // The grants in `all` can have been revoked since. The basis of the session knows that.
+            let owner = (!daybook_text::is_temporary(&each.name)).then(|| reader.of(shared.access.owner_of(each)));
+            if let Some(right) = owner.and_then(|owner| missing::for_definition(&owner, each, all)) {
+                return Some(Arc::new(Loss { definition: Arc::clone(each), right }));
+            }
+            ahead.extend(all.inputs_of(each).filter(|input| seen.insert(&input.name)));
+        }
+        None
+    }
+
+    fn by_id(&self, id: DefinitionId) -> Option<&Arc<CatalogItem>> {
+        self.definitions.get(&self.definitions.by_id(id)?.name)
+    }
+}
+
+/// What the owner of `definition` lacks, whether or not its inputs have stopped.
+pub(crate) fn own_loss(
+    shared: &Arc<EngineContext>,
+    definition: &Arc<CatalogItem>,
+    all: &Arc<SqlCatalog>,
+) -> Option<Arc<Loss>> {
+    // A temporary object runs only in its session, with the rights of each statement.
+    if daybook_text::is_temporary(&definition.name) {
+        return None;
+    }
+    let right = missing_right(shared, shared.access.owner_of(definition), definition, all)?;
+    Some(Arc::new(Loss { definition: Arc::clone(definition), right }))
+}
+
+/// A right that `identity` would lack as the owner of `definition`.
+pub(crate) fn missing_right(
+    shared: &Arc<EngineContext>,
+    identity: Identity,
+    definition: &CatalogItem,
+    all: &Arc<SqlCatalog>,
+) -> Option<String> {
+    let owner = Privileges::new(identity, Arc::clone(shared)).with_basis(Basis::Stored(Arc::clone(all)));
+    missing::for_definition(&owner, definition, all)
+}
+
+impl Loss {
+    /// Why `stopped` has stopped. If the cause is in one of its inputs, the reader may not be allowed to see that.
+    pub fn reason(&self, stopped: &Definition, shows_input: bool) -> String {
+        let cause = &self.definition;
+        let reason = lacking(&self.definition, &self.right);
+        if cause.name == stopped.name {
+            reason
+        } else if shows_input {
+            format!("it depends on {}, which has stopped: {reason}", described(cause))
+        } else {
+            "the owner of one of its inputs has lost a right, which a query of that input names".to_owned()
+        }
+    }
+}
+
+impl Privileges {
+    /// If `definition` has stopped, the reason and the remedy for this user.
+    pub fn stop_reason(&self, definition: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Option<String> {
+        let loss = self.shared.owner_rights.answers(&self.shared).loss_in(self, definition, all)?;
+        Some(format!("{}; {REMEDY}", loss.reason(definition, self.sees(&loss.definition))))
+    }
+
+    /// Fails if one of the definitions has stopped. Each view must come before its inputs, so that the error names only
+    /// what the statement names.
+    pub fn refuse_stopped(&self, names: &[String], all: &Arc<SqlCatalog>) -> Result<(), SqlError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        let answers = self.shared.owner_rights.answers(&self.shared);
+        for definition in names.iter().filter_map(|name| all.get(name)) {
+            if let Some(loss) = answers.loss_in(self, definition, all) {
+                let reason = loss.reason(definition, self.sees(&loss.definition));
+                let message = if definition.kind == DefinitionKind::Policy && !self.sees(definition) {
+                    "permission denied: a row policy within a view has stopped, because an owner has lost a right"
+                        .to_owned()
+                } else {
+                    format!("permission denied: {} has stopped: {reason}", described(definition))
+                };
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint(REMEDY));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The kind and the name, for a message.
+pub(crate) fn described(definition: &Definition) -> String {
+    format!("{} \"{}\"", definition.kind, definition.shown_name())
+}
+
+fn lacking(definition: &Definition, right: &str) -> String {
+    let unnamed = if definition.kind == DefinitionKind::Policy { "the owner of its relation" } else { "it" };
+    let owner = definition.owner.as_ref().map_or_else(|| unnamed.to_owned(), |owner| format!("its owner \"{owner}\""));
+    format!("{owner} does not have {right}")
+}

@@ -1,0 +1,32 @@
+//! The state that all stages use. Nothing here plans or runs a client's statement.
+//!
+//! - Of a node: `engine_context`, `options`, `members` (the connections for forwarded queries), `commit_turns`, and the caches
+//!   `owner_cache`, `check_constraints` and `stale_source_notices`.
+//! - Of a session: `client_connection`, `backend`, `settings`, `temporary`, `sequences`, `transaction_state`.
+//! - Of a statement: `running_statement`, `statement_timeout`, `requested_position`, `read_at` (the position that its scans
+//!   share), `written_rows`, `statement_reads`.
+//! - For the client: `notices`, `output`, `define_error`.
+
+pub(crate) mod backend;
+pub(crate) mod check_constraints;
+pub(crate) mod client_connection;
+pub(crate) mod commit_turns;
+pub(crate) mod define_error;
+pub(crate) mod engine_context;
+pub(crate) mod internal_relations;
+pub(crate) mod members;
+pub(crate) mod notices;
+pub(crate) mod options;
+pub(crate) mod output;
+pub(crate) mod owner_cache;
+pub(crate) mod read_at;
+pub(crate) mod requested_position;
+pub(crate) mod running_statement;
+pub(crate) mod sequences;
+pub(crate) mod settings;
+pub(crate) mod stale_source_notices;
+pub(crate) mod statement_reads;
+pub(crate) mod statement_timeout;
+pub(crate) mod temporary;
+pub(crate) mod transaction_state;
+pub(crate) mod written_rows;

@@ -1,0 +1,57 @@
+//! The configuration of the engine.
+
+use std::time::Duration;
+
+use daybook_connector_statements::sink::ConnectionKind;
+use daybook_connector_statements::source::SourceKind;
+use daybook_files::FileOptions;
+
+/// The configuration of the engine.
+#[derive(Clone, Debug)]
+pub struct SqlOptions {
+    /// Memory that all queries together may use for sorting, grouping and joining.
+    pub memory_bytes_max: usize,
+    /// A user who is not an administrator may use this share of the memory that other users leave.
+    pub user_share_percent: usize,
+    /// The maximum size of the query text in one message.
+    pub statement_bytes_max: usize,
+    /// How long a statement waits for its token before it fails, unless the session says otherwise.
+    pub wait_max: Duration,
+    /// Threads that one query may use.
+    pub query_threads: usize,
+    /// The running statements and open cursors of one user who is not an administrator.
+    pub statements_per_user_max: usize,
+    /// The subscriptions of such a user. They do not count as statements.
+    pub subscriptions_per_user_max: usize,
+    /// The records in the temporary tables of such a user.
+    pub temporary_bytes_per_user_max: usize,
+    /// Where large transactions keep their records until they commit, and large queries their rows.
+    pub temporary_directory: std::path::PathBuf,
+    /// What `CREATE SOURCE … FROM` can name.
+    pub source_kinds: Vec<SourceKind>,
+    /// What `CREATE CONNECTION … TO` can name. A system can have one entry for sinks and one for sources.
+    pub connection_kinds: Vec<ConnectionKind>,
+    /// Whether only administrators may give the address of a sink.
+    pub sinks_require_connection: bool,
+    pub files: FileOptions,
+}
+
+impl Default for SqlOptions {
+    fn default() -> Self {
+        Self {
+            memory_bytes_max: 1 << 30,
+            user_share_percent: 75,
+            statement_bytes_max: 1 << 20,
+            wait_max: Duration::from_secs(10),
+            query_threads: std::thread::available_parallelism().map_or(1, usize::from).min(8),
+            statements_per_user_max: 100,
+            subscriptions_per_user_max: 500,
+            temporary_bytes_per_user_max: 1 << 30,
+            temporary_directory: std::env::temp_dir(),
+            source_kinds: Vec::new(),
+            connection_kinds: Vec::new(),
+            sinks_require_connection: true,
+            files: FileOptions::default(),
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! The answers that `authorize/owner_rights.rs` has found, which all sessions of a node share.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use daybook_auth::AccessState;
+use daybook_catalog::Catalog;
+use daybook_handle::DefinitionId;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use parking_lot::Mutex;
+
+use crate::context::engine_context::EngineContext;
+
+/// The engine's answers so far. They are discarded when a right, a definition or a topic changes.
+pub(crate) struct OwnerRights {
+    pub shared: std::sync::Weak<EngineContext>,
+    pub known: Mutex<Option<Arc<Answers>>>,
+}
+
+pub(crate) struct Answers {
+    pub definitions: Arc<SqlCatalog>,
+    pub access: Arc<AccessState>,
+    pub topics: Arc<Catalog>,
+    pub by_id: Mutex<HashMap<DefinitionId, Option<Arc<Loss>>>>,
+}
+
+/// A definition whose owner lacks a right.
+#[derive(Debug)]
+pub(crate) struct Loss {
+    pub definition: Arc<CatalogItem>,
+    /// Completes "it does not have".
+    pub right: String,
+}

@@ -1,0 +1,153 @@
+//! The one position in the log at which all scans of a statement read, and what the scans report.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use daybook_handle::{Cut, ShardClient};
+use daybook_query::SqlError;
+use daybook_sql_catalog::SqlCatalog;
+use daybook_table::write::Writes;
+use daybook_table::{Relation, ScanReport, TableDefinition};
+use daybook_text::is_temporary;
+use daybook_types::{Lsn, TimestampMs};
+use daybook_view::{IndexKey, ViewHandle};
+use parking_lot::Mutex;
+
+use crate::context::engine_context::EngineContext;
+use crate::context::notices::Notices;
+use crate::context::temporary::Temporary;
+use crate::context::written_rows::WrittenRows;
+
+/// Set before a statement's scans are planned; a session runs one statement at a time.
+#[derive(Debug, Default)]
+pub(crate) struct ReadAt {
+    cut: Mutex<Option<Cut>>,
+    reports: Mutex<Reports>,
+    /// The relations whose scans were planned since the position was set.
+    pub scanned: Mutex<Vec<Arc<Relation>>>,
+    pub notices: Notices,
+    /// For EXPLAIN: the keys and indexes that those scans have used.
+    pub indexes: Mutex<Vec<String>>,
+    /// The rows that the open transaction has written.
+    pub writes: Mutex<Option<Writes>>,
+    pub temporary: Arc<Temporary>,
+    pub sequences: Mutex<crate::context::sequences::SessionSequences>,
+    /// Set during a statement that writes.
+    pub written: Mutex<Option<WrittenRows>>,
+    /// Whether the query has AS OF, and so does not see `writes`.
+    pub is_as_of: AtomicBool,
+    /// Whether the query or its transaction has AS OF.
+    pub is_past: AtomicBool,
+    /// Whether the statement tries a later position if a table can no longer be read at this one.
+    pub may_choose_again: AtomicBool,
+    /// Whether functions must have no effect outside the session. It is never reset.
+    pub only_reads: AtomicBool,
+    /// All definitions, if the open transaction has changed any.
+    pub uncommitted: Mutex<Option<Arc<SqlCatalog>>>,
+    /// Set during a query that may call `set_config`, which adds to it.
+    pub setting_changes: Mutex<Option<Vec<SettingChange>>>,
+    pub cursors: Mutex<Vec<Arc<Declaration>>>,
+    pub files: daybook_files::StatementFiles,
+}
+
+/// A row of `pg_cursors`.
+#[derive(Debug)]
+pub(crate) struct Declaration {
+    pub name: String,
+    pub text: String,
+    pub hold: bool,
+    pub created_ms: i64,
+}
+
+/// The arguments of one call.
+#[derive(Debug)]
+pub(crate) struct SettingChange {
+    pub name: String,
+    /// `None` restores the initial value.
+    pub value: Option<String>,
+    pub is_local: bool,
+}
+
+impl ReadAt {
+    pub fn definitions(&self, shared: &EngineContext) -> Arc<SqlCatalog> {
+        self.uncommitted.lock().clone().unwrap_or_else(|| self.temporary.add_to(shared.definitions()))
+    }
+
+    pub fn set(&self, cut: Cut) {
+        *self.cut.lock() = Some(cut);
+        self.reports.lock().clear();
+        self.scanned.lock().clear();
+        self.indexes.lock().clear();
+    }
+
+    /// Records for EXPLAIN which index a scan has used. Without `index`, the scan has used the whole key of the
+    /// relation.
+    pub fn note_index(&self, relation: &ViewHandle, index: Option<&IndexKey>) {
+        let schema = relation.schema();
+        let key = relation.key().unwrap_or_default();
+        let note = match index.filter(|index| !index.has_columns(&key)) {
+            Some(index) => format!("Index scan on {} ({})", relation.name(), index.list()),
+            None => {
+                let names = Vec::from_iter(key.iter().map(|column| schema.field(*column).name().as_str()));
+                format!("Key scan on {} ({})", relation.name(), names.join(", "))
+            }
+        };
+
+        let mut notes = self.indexes.lock();
+        if !notes.contains(&note) {
+            notes.push(note);
+        }
+    }
+
+    /// The report that the statement's scans of `relation` share.
+    pub fn report(&self, relation: &Arc<Relation>) -> Arc<ScanReport> {
+        self.scanned.lock().push(Arc::clone(relation));
+        self.stored_report(relation)
+    }
+
+    /// The same for a scan of stored rows, which does not need the records of the log.
+    pub fn stored_report(&self, relation: &Relation) -> Arc<ScanReport> {
+        Arc::clone(self.reports.lock().entry(relation.to_string()).or_default())
+    }
+
+    /// The reports of the scans that were planned since the position was set.
+    pub fn take_reports(&self) -> Reports {
+        std::mem::take(&mut self.reports.lock())
+    }
+
+    /// The cut at which the statement reads tables.
+    pub fn cut(&self) -> Cut {
+        self.cut.lock().clone().unwrap_or_else(Cut::empty)
+    }
+
+    pub fn lsn(&self) -> Lsn {
+        self.cut.lock().as_ref().map_or(Lsn(0), |cut| cut.lsn)
+    }
+}
+
+impl ReadAt {
+    /// Reads the records of `table` that are not in the log.
+    pub fn read_writes<T>(
+        &self,
+        shard: &ShardClient,
+        table: &TableDefinition,
+        read: impl FnOnce(&Writes) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        if is_temporary(&table.name) {
+            return read(self.temporary.rows.lock().get(&table.topic, &shard.erasures())?);
+        }
+        match &*self.writes.lock() {
+            Some(writes) => read(writes),
+            None => read(&Writes::new(Default::default())),
+        }
+    }
+}
+
+/// Whether `cut` has only an LSN, so that no records can be read at it.
+pub(crate) fn lacks_offsets(cut: &Cut) -> bool {
+    cut.lsn > Lsn(0) && cut.time == TimestampMs::NONE && cut.partitions().next().is_none()
+}
+
+/// The reports of a statement's scans, by the name of the relation in messages.
+pub(crate) type Reports = BTreeMap<String, Arc<ScanReport>>;

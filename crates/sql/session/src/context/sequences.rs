@@ -1,0 +1,226 @@
+//! The values of identity and serial columns (decision 173).
+//!
+//! Invariant: a value is used only after its counter has passed it. The counter is in the log, and nothing is reserved in
+//! advance. Only while other sessions cannot use a counter, the session has it: for a temporary table, and until the
+//! commit of the transaction that has created the table or restarted the counter.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use daybook_command::{DefinitionChange, DefinitionId, ReserveValues, SequenceRefusal, SequenceValue};
+use daybook_handle::{DefinitionKind, ShardClient};
+use daybook_query::SqlError;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_table::ColumnIdentity;
+use daybook_text::{is_temporary, sqlstate};
+use parking_lot::Mutex;
+
+use crate::context::define_error::{propose, refusal};
+
+/// The counter of one column.
+#[derive(Clone, Debug)]
+pub(crate) struct Sequence {
+    pub table: Arc<CatalogItem>,
+    pub column: String,
+    pub identity: ColumnIdentity,
+}
+
+/// What one session knows about counters.
+#[derive(Debug, Default)]
+pub(crate) struct SessionSequences {
+    /// Each with the number of earlier changes in the transaction. Of several for one column, the last one counts.
+    uncommitted: Vec<(usize, Counter)>,
+    /// Those of the committed temporary tables.
+    temporary: Vec<Counter>,
+    /// For `currval`. The key is the topic and the column, because the id of a new table changes at its commit.
+    current: BTreeMap<(String, String), i64>,
+    /// For `lastval`.
+    pub last: Option<i64>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Counter {
+    key: CounterKey,
+    /// `None` before the first value.
+    value: Option<SequenceValue>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct CounterKey {
+    /// `None` for a temporary table, whose id is not unique.
+    id: Option<DefinitionId>,
+    topic: String,
+    column: String,
+}
+
+impl Sequence {
+    /// The sequences of the identity and serial columns of `table`. Empty if it is not a table.
+    pub fn all_of(table: &Arc<CatalogItem>) -> Vec<Self> {
+        let Some(Ok(definition)) = (table.kind == DefinitionKind::Table).then(|| table.table()) else {
+            return Vec::new();
+        };
+        let sequences = definition.columns.iter().filter_map(|column| {
+            Some(Self { identity: column.identity?, table: Arc::clone(table), column: column.name.clone() })
+        });
+        sequences.collect()
+    }
+
+    pub fn of(table: &Arc<CatalogItem>, column: &str) -> Option<Self> {
+        Self::all_of(table).into_iter().find(|sequence| sequence.column == column)
+    }
+
+    /// The stored name that PostgreSQL would give it.
+    pub fn name(&self) -> String {
+        format!("{}_{}_seq", self.table.name, self.column)
+    }
+
+    /// Takes the next `count` values.
+    pub async fn next(
+        &self,
+        shard: &ShardClient,
+        session: &Mutex<SessionSequences>,
+        count: usize,
+    ) -> Result<Vec<i64>, SqlError> {
+        let ColumnIdentity { start, increment, min, max, .. } = self.identity;
+        let key = self.key();
+        let limit = if increment > 0 { max } else { min };
+
+        // Near the limit, a reservation has fewer values. The next one is then refused.
+        let mut values = Vec::with_capacity(count);
+        while values.len() < count {
+            let count = u32::try_from(count - values.len()).unwrap_or(u32::MAX);
+            let reserve = ReserveValues {
+                definition: self.table.id,
+                column: self.column.clone(),
+                start,
+                increment,
+                limit,
+                count,
+            };
+
+            let of_session = session.lock().counter(&key).map(|counter| {
+                let (reserved, last) = reserve.after(counter.value)?;
+                counter.value = Some(last);
+                Ok(reserved)
+            });
+            let reserved = match of_session {
+                Some(reserved) => reserved,
+                None => shard.propose(reserve).await.map_err(|error| propose(&error))?.answer,
+            };
+
+            let reserved = reserved.map_err(|cause| self.refused(&cause))?;
+            let all = std::iter::successors(Some(reserved.first), |value| value.checked_add(increment));
+            values.extend(all.take(reserved.count as usize));
+        }
+
+        if let Some(last) = values.last() {
+            let mut session = session.lock();
+            session.current.insert((key.topic, key.column), *last);
+            session.last = Some(*last);
+        }
+        Ok(values)
+    }
+
+    /// The value that the session has taken or set last.
+    pub fn current(&self, session: &SessionSequences) -> Option<i64> {
+        let CounterKey { topic, column, .. } = self.key();
+        session.current.get(&(topic, column)).copied()
+    }
+
+    /// Sets the counter if the session has it. Otherwise returns false, and the caller must change the log.
+    pub fn set_in(&self, session: &mut SessionSequences, value: SequenceValue) -> bool {
+        let key = self.key();
+        if value.is_called {
+            session.current.insert((key.topic.clone(), key.column.clone()), value.value);
+        }
+        session.counter(&key).map(|counter| counter.value = Some(value)).is_some()
+    }
+
+    /// Fails unless the counter can have `value`.
+    pub fn check_range(&self, value: i64) -> Result<(), SqlError> {
+        let ColumnIdentity { min, max, .. } = self.identity;
+        if (min..=max).contains(&value) {
+            return Ok(());
+        }
+        let message = format!("value {value} is out of bounds for sequence \"{}\" ({min}..{max})", self.name());
+        Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message))
+    }
+
+    /// The change that sets the counter of this sequence to `value`. `None` restarts it.
+    pub fn change(&self, value: Option<SequenceValue>) -> DefinitionChange {
+        DefinitionChange::SetSequence { name: self.table.name.clone(), column: self.column.clone(), value }
+    }
+
+    fn key(&self) -> CounterKey {
+        CounterKey {
+            id: (!is_temporary(&self.table.name)).then_some(self.table.id),
+            topic: self.table.table().map(|table| table.topic.clone()).unwrap_or_default(),
+            column: self.column.clone(),
+        }
+    }
+
+    fn refused(&self, cause: &SequenceRefusal) -> SqlError {
+        match cause {
+            SequenceRefusal::Exhausted { limit } => {
+                let end = if self.identity.increment > 0 { "maximum" } else { "minimum" };
+                let message = format!("nextval: reached {end} value of sequence \"{}\" ({limit})", self.name());
+                SqlError::new(sqlstate::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message)
+            }
+            SequenceRefusal::UnknownDefinition => SqlError::unknown_relation(&self.table.name),
+            SequenceRefusal::Definition(cause) => refusal(cause),
+            SequenceRefusal::Zero => SqlError::internal(cause.to_string()),
+        }
+    }
+}
+
+impl SessionSequences {
+    /// Begins the counters of a table that the transaction has created after `earlier` other changes.
+    pub fn begin_table(&mut self, table: &Arc<CatalogItem>, earlier: usize) {
+        for key in Sequence::all_of(table).iter().map(Sequence::key) {
+            self.current.remove(&(key.topic.clone(), key.column.clone()));
+            self.uncommitted.push((earlier, Counter { key, value: None }));
+        }
+    }
+
+    /// Takes over a counter if `change` restarts it.
+    pub fn follow(&mut self, change: &DefinitionChange, definitions: &SqlCatalog, earlier: usize) {
+        if let DefinitionChange::SetSequence { name, column, value } = change
+            && let Some(sequence) = definitions.get(name).and_then(|table| Sequence::of(table, column))
+        {
+            self.uncommitted.push((earlier, Counter { key: sequence.key(), value: *value }));
+        }
+    }
+
+    /// Forgets the counters that did not exist after the first `kept` changes of the transaction.
+    pub fn roll_back(&mut self, kept: usize) {
+        self.uncommitted.retain(|(earlier, _)| *earlier < kept);
+    }
+
+    /// For a transaction that ends with `definitions`: the changes for the log, and all counters of temporary tables.
+    pub fn at_commit(&mut self, definitions: &SqlCatalog) -> Option<(Vec<DefinitionChange>, Vec<Counter>)> {
+        if self.uncommitted.is_empty() {
+            return None;
+        }
+
+        let mut changes = Vec::new();
+        let mut temporary = Vec::new();
+        for sequence in definitions.all().flat_map(Sequence::all_of) {
+            match self.counter(&sequence.key()) {
+                Some(counter) if counter.key.id.is_none() => temporary.push(counter.clone()),
+                Some(Counter { value: Some(value), .. }) => changes.push(sequence.change(Some(*value))),
+                _ => {}
+            }
+        }
+        Some((changes, temporary))
+    }
+
+    /// Keeps the counters of temporary tables for later transactions. Call it after the commit has succeeded.
+    pub fn keep_temporary(&mut self, counters: Vec<Counter>) {
+        self.temporary = counters;
+    }
+
+    fn counter(&mut self, key: &CounterKey) -> Option<&mut Counter> {
+        let uncommitted = self.uncommitted.iter_mut().rev().map(|(_, counter)| counter);
+        uncommitted.chain(&mut self.temporary).find(|counter| counter.key == *key)
+    }
+}

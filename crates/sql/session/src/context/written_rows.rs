@@ -1,0 +1,112 @@
+//! The relations through which `RETURNING`, `ON CONFLICT` and `DEFAULT` read the rows that are being written.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use datafusion::arrow::array::{BooleanArray, RecordBatch};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{Result, internal_datafusion_err};
+use datafusion::datasource::TableType;
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::logical_expr::Expr;
+use datafusion::physical_plan::ExecutionPlan;
+use daybook_table::write::Table;
+
+use crate::context::read_at::ReadAt;
+
+/// `existing`, `proposed` and `defaults` are relations in the schema `pg_write`.
+#[derive(Debug)]
+pub(crate) struct WrittenRows {
+    pub table: Arc<Table>,
+    pub existing: RecordBatch,
+    pub proposed: RecordBatch,
+    /// The number of rows that need a default.
+    pub defaults: usize,
+    /// Whether the user may not read the table, and the statement shows and tests none of its values.
+    pub is_blind: bool,
+}
+
+/// The relations exist until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Scope(Arc<ReadAt>);
+
+#[derive(Debug)]
+struct WrittenScan {
+    name: String,
+    schema: SchemaRef,
+    at: Arc<ReadAt>,
+}
+
+pub(crate) fn written_relation(at: &Arc<ReadAt>, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
+    schema.filter(|schema| *schema == "pg_write")?;
+    Some(Arc::new(WrittenScan { name: name.to_owned(), schema: rows(at, name)?.schema(), at: Arc::clone(at) }))
+}
+
+/// Whether the running write finds the rows of the table `name` without the right to read them.
+pub(crate) fn is_blind_target(at: &ReadAt, name: &str) -> bool {
+    at.written.lock().as_ref().is_some_and(|written| written.is_blind && written.table.definition.name == name)
+}
+
+fn rows(at: &ReadAt, name: &str) -> Option<RecordBatch> {
+    let written = at.written.lock();
+    let written = written.as_ref()?;
+    match name {
+        "existing" => Some(written.existing.clone()),
+        "proposed" => Some(written.proposed.clone()),
+        "defaults" => {
+            let column = BooleanArray::from(BooleanBuffer::new_unset(written.defaults));
+            RecordBatch::try_from_iter([("pg_row", Arc::new(column) as _)]).ok()
+        }
+        _ => None,
+    }
+}
+
+impl Scope {
+    pub fn open(at: &Arc<ReadAt>, table: &Arc<Table>) -> Self {
+        let empty = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
+        *at.written.lock() = Some(WrittenRows {
+            table: Arc::clone(table),
+            existing: empty.clone(),
+            proposed: empty,
+            defaults: 0,
+            is_blind: false,
+        });
+        Self(Arc::clone(at))
+    }
+
+    pub fn set(&self, change: impl FnOnce(&mut WrittenRows)) {
+        if let Some(written) = &mut *self.0.written.lock() {
+            change(written);
+        }
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        *self.0.written.lock() = None;
+    }
+}
+
+#[async_trait]
+impl TableProvider for WrittenScan {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Temporary
+    }
+
+    async fn scan(
+        &self,
+        _state: &dyn Session,
+        projection: Option<&[usize]>,
+        _filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let rows = rows(&self.at, &self.name).ok_or_else(|| internal_datafusion_err!("the write has ended"))?;
+        Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.map(<[usize]>::to_vec))?)
+    }
+}

@@ -1,0 +1,163 @@
+//! `SHOW DUMP`: the statements that recreate all definitions and rights on an empty server (decision 172).
+//!
+//! Invariants:
+//! - Each statement follows those that it needs. So a script can stop at an error, and continue there.
+//! - Sources fill tables while the script runs. So row security and denials precede everything that allows reading.
+//! - The output depends on neither ids nor LSNs, so a restored server has the same dump.
+
+mod definitions;
+mod rights;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use daybook_auth::{AccessState, Resource};
+use daybook_handle::DefinitionKind;
+use daybook_query::SqlError;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_text::sqlstate;
+
+use crate::context::define_error::{permission_denied, propose};
+use crate::context::engine_context::EngineContext;
+use crate::context::internal_relations::is_internal;
+use crate::execute::session_state::SessionState;
+
+/// How often the definitions and the users are read again, because one of them has changed meanwhile.
+const READS_MAX: usize = 100;
+
+const HEADER: &str = "\
+-- The definitions, users and rights of a Daybook server, without its data. To recreate them on an empty server, use
+-- `daybook sql -f FILE` or `psql -v ON_ERROR_STOP=1 -f FILE`. If there are users below, give that server an administrator
+-- first, for example with the setting security.admin_password, and sign in as that user.";
+
+const WITHOUT_SECRETS: &str = "\
+-- Secrets are omitted. Users have no password, and options with a secret name a file that you must provide.";
+const WITH_SECRETS: &str = "-- This file has secrets and password verifiers. Protect it like a backup.";
+
+/// A script that is being written.
+struct Dump<'a> {
+    session: &'a SessionState,
+    definitions: &'a SqlCatalog,
+    access: &'a AccessState,
+    with_secrets: bool,
+    /// Statements with their semicolons, and comments.
+    lines: Vec<String>,
+}
+
+/// Returns the statements and comments in order. Changes of an open transaction are not included.
+pub(crate) async fn dump(session: &mut SessionState, with_secrets: bool) -> Result<Vec<String>, SqlError> {
+    session.privileges.identity.authorize_administrator("a dump").map_err(|denied| permission_denied(&denied))?;
+    session.shared.shard.catch_up_for_read().await.map_err(|error| propose(&error))?;
+    let action = if with_secrets { "dump_with_secrets" } else { "dump" };
+    session.privileges.identity.audit_change(action, Resource::CLUSTER, None);
+
+    let (definitions, access) = definitions_and_access(&session.shared)?;
+    let lines = Vec::from([HEADER, if with_secrets { WITH_SECRETS } else { WITHOUT_SECRETS }].map(str::to_owned));
+    let mut dump = Dump { session, definitions: &definitions, access: &access, with_secrets, lines };
+    dump.write()?;
+    Ok(dump.lines)
+}
+
+/// Both at the same moment.
+fn definitions_and_access(shared: &EngineContext) -> Result<(Arc<SqlCatalog>, Arc<AccessState>), SqlError> {
+    for _ in 0..READS_MAX {
+        let definitions = shared.definitions();
+        let access = shared.access.state();
+        if Arc::ptr_eq(definitions.stored(), shared.definitions().stored()) {
+            return Ok((definitions, access));
+        }
+    }
+    Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, "the definitions are changing").with_hint("try again"))
+}
+
+impl Dump<'_> {
+    fn write(&mut self) -> Result<(), SqlError> {
+        self.statement("SET search_path = public");
+        self.statement("SET TIME ZONE 'UTC'");
+        self.users_and_roles();
+
+        let all = ordered(self.definitions);
+        let of_ranks = |ranks: RangeInclusive<Rank>| {
+            all.iter().filter(move |(rank, _)| ranks.contains(rank)).map(|(_, item)| item)
+        };
+        let mut created = vec![self.definitions.item_of(self.definitions.public_schema())];
+        for item in of_ranks(Rank::Schema..=Rank::Source) {
+            created.extend(self.create(item)?.then(|| Arc::clone(item)));
+        }
+        self.topics();
+        for item in of_ranks(Rank::Table..=Rank::Query) {
+            created.extend(self.create(item)?.then(|| Arc::clone(item)));
+        }
+        created.iter().try_for_each(|item| self.details(item))?;
+        for policy in of_ranks(Rank::Policy..=Rank::Policy) {
+            if self.create(policy)? {
+                self.details(policy)?;
+            }
+        }
+
+        self.rules();
+        created.iter().for_each(|item| self.grants(item));
+        // The objects above must not get these.
+        self.default_privileges();
+        // An owner needs its grants, or its views would stop.
+        created.iter().for_each(|item| self.owner(item));
+
+        of_ranks(Rank::Sink..=Rank::Sink).try_for_each(|sink| self.sink(sink))
+    }
+
+    fn statement(&mut self, text: &str) {
+        self.lines.push(format!("{text};"));
+    }
+
+    /// A name with a line break must not end the comment.
+    fn comment(&mut self, text: &str) {
+        self.lines.push(format!("-- {}", text.replace(char::is_control, " ")));
+    }
+}
+
+/// The order of creation. Within one rank, a definition follows its inputs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Schema,
+    Connection,
+    /// A table can call it in a default or a constraint.
+    PlainFunction,
+    Source,
+    Table,
+    Query,
+    Policy,
+    /// These need other systems, and nothing needs them.
+    Sink,
+}
+
+/// The definitions that users have created, in the order of the dump.
+fn ordered(definitions: &SqlCatalog) -> Vec<(Rank, Arc<CatalogItem>)> {
+    // For each name, its rank and the length of its longest chain of inputs.
+    let mut sort_keys: BTreeMap<String, (Rank, usize)> = BTreeMap::new();
+    for item in definitions.inputs_first() {
+        let inputs = Vec::from_iter(item.uses.iter().filter_map(|used| sort_keys.get(used).copied()));
+        let rank = match item.kind {
+            DefinitionKind::Schema => Rank::Schema,
+            DefinitionKind::Connection => Rank::Connection,
+            DefinitionKind::Function if inputs.iter().all(|(rank, _)| *rank <= Rank::PlainFunction) => {
+                Rank::PlainFunction
+            }
+            DefinitionKind::Source => Rank::Source,
+            DefinitionKind::Table => Rank::Table,
+            DefinitionKind::Function | DefinitionKind::View | DefinitionKind::MaterializedView => Rank::Query,
+            DefinitionKind::Policy => Rank::Policy,
+            DefinitionKind::Sink => Rank::Sink,
+        };
+        let depth = inputs.iter().filter(|(own, _)| *own == rank).map(|(_, depth)| depth + 1).max().unwrap_or(0);
+        sort_keys.insert(item.name.clone(), (rank, depth));
+    }
+
+    let mut all = Vec::from_iter(definitions.all().filter(|item| !is_internal(item)));
+    all.sort_by_key(|item| sort_keys[&item.name]);
+    all.into_iter().map(|item| (sort_keys[&item.name].0, Arc::clone(item))).collect()
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

@@ -1,0 +1,209 @@
+//! The statements of a dump that create definitions, and the topics that these read.
+
+use std::collections::BTreeSet;
+
+use daybook_connector_statements::sink::{
+    ConnectionDefinition, SinkDefinition, SinkInput, secret_names, secrets_in_files,
+};
+use daybook_connector_statements::source::{CapturedTable, DatabaseSource, Promotion, SourceDefinition};
+use daybook_handle::DefinitionKind;
+use daybook_query::SqlError;
+use daybook_sql_catalog::{
+    CatalogItem, Commented, IndexKind, IndexPart, has_forced_row_security, has_row_security, retain_of,
+};
+use daybook_text::{PUBLIC, quote_identifier, written_name};
+
+use super::{Dump, literal};
+
+impl Dump<'_> {
+    /// Returns false if the definition is omitted.
+    pub(super) fn create(&mut self, item: &CatalogItem) -> Result<bool, SqlError> {
+        let kinds = &self.session.shared.options.source_kinds;
+        let text = match item.kind {
+            DefinitionKind::Connection => {
+                let connection = item.connection()?;
+                let options = self.options(item, &connection.options);
+                ConnectionDefinition { options, ..connection.clone() }.text()
+            }
+            DefinitionKind::Source => {
+                let source = item.source(kinds)?;
+                if source.promotion == Promotion::Done {
+                    self.comment(&format!("The source {} is omitted, because it is promoted.", item.name));
+                    return Ok(false);
+                }
+                let options = self.options(item, source.options().values());
+                source.with_all_options(options.into_iter().collect())?.text()
+            }
+            DefinitionKind::Table => match item.captured() {
+                Some(captured) => self.captured_table(item, captured),
+                // The registry of another server has other ids.
+                None => item.create_table()?.spelled()?.without_schema_ids()?.text().to_owned(),
+            },
+            // Without roles, the statement would mean all users.
+            DefinitionKind::Policy if item.grants.is_empty() => {
+                self.comment(&format!("{} is omitted, because its roles were dropped.", item.name));
+                return Ok(false);
+            }
+            _ => item.shown(kinds),
+        };
+        self.statement(&text);
+        Ok(true)
+    }
+
+    /// A sink with an owner starts only when it has the rights of that owner.
+    pub(super) fn sink(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
+        let sink = item.sink()?.spelled();
+        let waits = item.owner.is_some() && !sink.paused;
+        let options = self.options(item, &sink.options);
+
+        self.statement(&SinkDefinition { options, paused: sink.paused || waits, ..sink }.statement());
+        self.details(item)?;
+        self.owner(item);
+        if waits {
+            self.statement(&format!("ALTER {} RESUME", self.object(item)));
+        }
+        Ok(())
+    }
+
+    /// The topics that definitions read, unless a table, a mirror or the server creates them.
+    pub(super) fn topics(&mut self) {
+        let all = self.definitions;
+        let mut read = BTreeSet::new();
+        let mut own = BTreeSet::new();
+        for item in all.all() {
+            own.extend(item.own_topic());
+            read.extend(item.binding().into_iter().flat_map(|binding| binding.topics.named.keys()).map(String::as_str));
+            own.extend(
+                item.captured().filter(|table| self.source_of(table).is_some()).map(|table| table.topic.as_str()),
+            );
+        }
+        read.extend(all.tables().map(|table| table.topic.as_str()));
+        read.extend(all.sinks().filter_map(|sink| match &sink.input {
+            SinkInput::Topic(topic) => Some(topic.as_str()),
+            _ => None,
+        }));
+
+        let catalog = self.session.shared.shard.catalog();
+        for topic in read.difference(&own).filter_map(|name| catalog.topic(name)) {
+            if topic.settings.mirror_of.is_none() && !catalog.is_reserved(topic.name.as_str()) {
+                let configs = topic.configs.iter();
+                let configs = configs.map(|(name, value)| format!(", {} = {}", quote_identifier(name), literal(value)));
+                self.statement(&format!(
+                    "CREATE TOPIC IF NOT EXISTS {} WITH (partitions = {}{})",
+                    literal(topic.name.as_str()),
+                    topic.partitions,
+                    configs.collect::<String>()
+                ));
+            }
+        }
+    }
+
+    /// The indexes, the options of a table, the positions of sequences, the switches of row security and the comments.
+    pub(super) fn details(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
+        let all = self.definitions;
+        let name = self.name_of(item);
+        let indexes = item.indexes();
+        for (index, definition) in &indexes {
+            let index = quote_identifier(all.split_name(index).1);
+            let parts = Vec::from_iter(definition.parts.iter().map(IndexPart::sql)).join(", ");
+            self.statement(&match definition.kind {
+                IndexKind::Plain => format!("CREATE INDEX {index} ON {name} ({parts}){}", definition.options_clause()),
+                IndexKind::Unique => format!("CREATE UNIQUE INDEX {index} ON {name} ({parts})"),
+                IndexKind::Constraint => format!("ALTER TABLE {name} ADD CONSTRAINT {index} UNIQUE ({parts})"),
+            });
+        }
+
+        if let Some(retain) = retain_of(item) {
+            self.statement(&format!("ALTER TABLE {name} SET (retain = {})", literal(retain)));
+        }
+
+        if item.kind == DefinitionKind::Table {
+            if let Some(label) = item.label() {
+                self.statement(&format!("ALTER TABLE {name} SET (members = {})", literal(label)));
+            }
+
+            let sequences = self.session.shared.shard.sequences(item.id);
+            for column in &item.table()?.columns {
+                if let Some(position) = sequences.get(&column.name) {
+                    let sequence = format!("pg_get_serial_sequence({}, {})", literal(&name), literal(&column.name));
+                    self.statement(&format!("SELECT setval({sequence}, {}, {})", position.value, position.is_called));
+                }
+            }
+        }
+
+        for (is_set, keyword) in [(has_row_security(item), "ENABLE"), (has_forced_row_security(item), "FORCE")] {
+            if is_set {
+                self.statement(&format!("ALTER {} {keyword} ROW LEVEL SECURITY", self.object(item)));
+            }
+        }
+
+        // The comment of a column or an index can have outlived it.
+        let mut relation = None;
+        for (part, text) in Commented::all(item) {
+            let target = match part {
+                Commented::Definition => Some(self.object(item)),
+                Commented::Column(column) => {
+                    let find = || crate::plan::catalog::relation(&self.session.names(), Some(PUBLIC), &item.name).ok();
+                    let found = relation.get_or_insert_with(find);
+                    let exists = found.as_ref().is_none_or(|found| found.columns.index_of(column).is_ok());
+                    exists.then(|| format!("COLUMN {name}.{}", quote_identifier(column)))
+                }
+                Commented::Index(index) => {
+                    let exists = indexes.keys().any(|stored| all.split_name(stored).1 == index);
+                    exists.then(|| format!("INDEX {}", written_name((all.split_name(&item.name).0, index))))
+                }
+            };
+            if let Some(target) = target {
+                self.statement(&format!("COMMENT ON {target} IS {}", literal(text)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The kind and the name, as `ALTER` and `COMMENT ON` have them.
+    pub(super) fn object(&self, item: &CatalogItem) -> String {
+        format!("{} {}", item.kind.to_string().to_uppercase(), self.name_of(item))
+    }
+
+    pub(super) fn name_of(&self, item: &CatalogItem) -> String {
+        let qualified = |name: &str| written_name(self.definitions.split_name(name));
+        match (item.kind, item.as_policy()) {
+            (_, Some((relation, policy))) => format!("{} ON {}", quote_identifier(policy), qualified(relation)),
+            (DefinitionKind::Function, _) => qualified(item.name.strip_suffix("()").unwrap_or(&item.name)),
+            (kind, _) if kind.is_relation() => qualified(&item.name),
+            _ => quote_identifier(item.shown_name()),
+        }
+    }
+
+    /// A table that no source fills any more becomes an ordinary table over its topic.
+    fn captured_table(&self, item: &CatalogItem, table: &CapturedTable) -> String {
+        let Some(source) = self.source_of(table) else { return table.statement(&item.name) };
+
+        let types = table.declared_types().map(|(column, sql_type)| format!("{} {sql_type}", quote_identifier(column)));
+        let types = Vec::from_iter(types).join(", ");
+        let types = if types.is_empty() { types } else { format!(" ({types})") };
+        let source = quote_identifier(&source.name);
+        format!("CREATE TABLE {}{types} FROM SOURCE {source} TABLE {}", self.name_of(item), table.upstream)
+    }
+
+    fn source_of(&self, table: &CapturedTable) -> Option<&SourceDefinition> {
+        let kinds = &self.session.shared.options.source_kinds;
+        let mut sources = self.definitions.of_kind(DefinitionKind::Source).filter_map(|item| item.source(kinds).ok());
+        let source = sources.find(|source| source.first_name() == table.source && !table.is_missing)?;
+        DatabaseSource::of(source).ok()?.takes(&table.upstream).then_some(source)
+    }
+
+    /// The options of a connection, a source or a sink as the dump has them. Notes the secrets that they name.
+    fn options(&mut self, item: &CatalogItem, options: &Options) -> Options {
+        let prefix = format!("{}.{}.", item.kind, item.shown_name());
+        let options = if self.with_secrets { options.clone() } else { secrets_in_files(options, &prefix) };
+
+        let secrets = secret_names(&options);
+        if !secrets.is_empty() {
+            self.comment(&format!("The next statement needs these secrets on the server: {}", secrets.join(", ")));
+        }
+        options
+    }
+}
+
+type Options = std::collections::BTreeMap<String, String>;

@@ -1,0 +1,128 @@
+//! The state of an open transaction. The statements that begin and end one are in `execute/transaction.rs`.
+
+pub(crate) mod access_change;
+pub(crate) mod definition_change;
+pub(crate) mod written_table;
+
+use std::collections::BTreeMap;
+
+use daybook_auth::{Operation, Privilege};
+use daybook_connector_statements::source::CaughtUp;
+use daybook_handle::Cut;
+use daybook_query::SqlError;
+use daybook_statement::Modes;
+use daybook_text::sqlstate;
+
+use self::access_change::AccessChange;
+use self::definition_change::Pending;
+use crate::authorize::privileges::readable::Readable;
+use crate::context::settings::Settings;
+use crate::context::statement_reads::StatementReads;
+use crate::context::transaction_state::TransactionState;
+
+/// An open transaction.
+#[derive(Debug)]
+pub(crate) struct Transaction {
+    pub state: TransactionState,
+    /// The cut that all statements read, fixed by the first read.
+    pub snapshot: Option<Cut>,
+    /// Whether AS OF chose the snapshot.
+    pub reads_history: bool,
+    /// The sources for which it has waited before the snapshot, by name.
+    pub sources: BTreeMap<String, CaughtUp>,
+    pub savepoints: Vec<Savepoint>,
+    pub modes: Modes,
+    /// Whether a write or a request with several statements began it, instead of BEGIN.
+    pub is_implicit: bool,
+    /// If so, it can no longer leave the mode READ ONLY.
+    pub has_run_query: bool,
+    /// Whether an implicit transaction has had a statement with the effect `Adds`, or `Changes`.
+    pub has_added: bool,
+    pub has_changed: bool,
+    /// The changes of rules, users and roles in an implicit transaction, which run after its commit.
+    pub grants: Vec<AccessChange>,
+    /// The value of `now()` from the first write on.
+    pub now_ms: Option<i64>,
+    /// The rights on topics that its writes need, which COMMIT checks again.
+    pub rights: Vec<(Operation, String)>,
+    /// The same for the privileges on tables.
+    pub table_rights: Vec<(Privilege, String)>,
+    /// The tables of the log that it has written, as they were when their constraints were checked.
+    pub written_tables: Vec<self::written_table::WrittenTable>,
+    pub pending: Vec<Pending>,
+    /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
+    pub inputs: Vec<Readable>,
+    pub reads: StatementReads,
+}
+
+/// How much of each part of a transaction a rollback keeps.
+#[derive(Debug)]
+pub(crate) struct Savepoint {
+    pub name: String,
+    pub pending: usize,
+    pub inputs: usize,
+    pub writes: daybook_table::write::Savepoint,
+    pub temporary: daybook_table::write::TemporarySavepoint,
+    /// `None` if the transaction had not changed any setting.
+    pub settings: Option<(Settings, Box<SettingsAtEnd>)>,
+}
+
+/// The settings that a session has after its open transaction.
+#[derive(Clone, Debug)]
+pub(crate) struct SettingsAtEnd {
+    pub after_commit: Settings,
+    pub after_rollback: Settings,
+}
+
+impl Transaction {
+    pub fn idle() -> Self {
+        Self {
+            state: TransactionState::Idle,
+            snapshot: None,
+            reads_history: false,
+            sources: BTreeMap::new(),
+            savepoints: vec![],
+            modes: Modes::default(),
+            is_implicit: false,
+            has_run_query: false,
+            has_added: false,
+            has_changed: false,
+            grants: vec![],
+            now_ms: None,
+            rights: vec![],
+            table_rights: vec![],
+            written_tables: vec![],
+            pending: vec![],
+            inputs: vec![],
+            reads: Default::default(),
+        }
+    }
+
+    pub fn refuse_in_transaction(&self, what: &str) -> Result<(), SqlError> {
+        if self.state == TransactionState::Idle {
+            return Ok(());
+        }
+        Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, format!("{what} cannot run inside a transaction block"))
+            .with_detail("it uses another database, where ROLLBACK would have no effect")
+            .with_hint("COMMIT first"))
+    }
+
+    pub fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
+        let found = self.savepoints.iter().rposition(|savepoint| savepoint.name == name);
+        found.ok_or_else(|| {
+            SqlError::new(sqlstate::INVALID_SAVEPOINT_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
+        })
+    }
+
+    /// Whether BEGIN has opened a transaction that has not ended.
+    pub fn is_in_block(&self) -> bool {
+        self.state != TransactionState::Idle && !self.is_implicit
+    }
+
+    /// Whether a read fixes the position of the later statements. Until an implicit transaction writes or names its
+    /// isolation level, each of its queries reads the latest state, as with PostgreSQL's default level.
+    pub fn keeps_snapshot(&self) -> bool {
+        let Self { state, is_implicit, now_ms, modes, .. } = self;
+        *state == TransactionState::Open && (!is_implicit || now_ms.is_some() || modes.is_serializable.is_some())
+    }
+}

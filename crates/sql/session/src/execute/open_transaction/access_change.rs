@@ -1,0 +1,43 @@
+//! The changes of rules, users and roles that run after the commit of a transaction.
+
+use daybook_auth::{Acl, PutUser, Resource};
+use daybook_statement::Rules;
+
+/// A change of rules, users or roles. Each is an entry of its own in the log, so none can be part of a transaction block.
+#[derive(Debug)]
+pub(crate) enum AccessChange {
+    Rules(RuleChange),
+    Acls {
+        remove: Vec<Acl>,
+        create: Vec<Acl>,
+    },
+    Members {
+        role: String,
+        remove: Vec<String>,
+        add: Vec<String>,
+    },
+    User(PutUser),
+    /// Of a user or a role.
+    Delete(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct RuleChange {
+    pub revokes: bool,
+    pub rules: Rules,
+    /// `*` is PUBLIC.
+    pub users: Vec<String>,
+}
+
+impl RuleChange {
+    pub fn granted_rules(&self) -> Vec<Acl> {
+        let Rules { operations, resource_type, pattern, names } = &self.rules;
+        let mut acls = Vec::new();
+        for resource in names.iter().map(|name| Resource { resource_type: *resource_type, name }) {
+            for user in &self.users {
+                acls.extend(operations.iter().map(|each| Acl { pattern: *pattern, ..resource.allow(user, *each) }));
+            }
+        }
+        acls
+    }
+}

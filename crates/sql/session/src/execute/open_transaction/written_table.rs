@@ -1,0 +1,38 @@
+//! A table that a transaction has written, as it was when its constraints were checked.
+
+use std::sync::Arc;
+
+use daybook_command::DefinitionId;
+use daybook_query::SqlError;
+use daybook_sql_catalog::{CatalogItem, IndexPart};
+use daybook_table::write::Table;
+
+use crate::execute::write::unique_claims::unique_indexes;
+
+/// What the rows of a transaction were checked against.
+#[derive(Debug)]
+pub(crate) struct WrittenTable {
+    pub id: DefinitionId,
+    /// `None` if the rows were written through another table over its topic.
+    pub table: Option<Arc<Table>>,
+    /// The parts of each unique index.
+    pub unique: Vec<Vec<IndexPart>>,
+    /// Whether rows were removed. Without a key, all columns identify them.
+    pub removes_rows: bool,
+}
+
+impl WrittenTable {
+    /// Whether `later`, a later version of the table, can refuse one of the rows.
+    pub fn is_less_strict_than(&self, later: &CatalogItem) -> Result<bool, SqlError> {
+        let old = self.table.as_ref();
+        let new = later.table()?;
+        Ok(old.is_some_and(|old| old.definition.is_less_strict_than(new))
+            || old.is_some_and(|old| self.removes_rows && !old.definition.decodes_like(new))
+            || unique_indexes(later).any(|(_, index)| !self.unique.contains(&index.parts)))
+    }
+
+    pub fn is_same(&self, other: &Self) -> bool {
+        let [own, of_other] = [self, other].map(|written| written.table.as_ref().map(|table| &table.definition));
+        self.id == other.id && own == of_other && self.unique == other.unique && self.removes_rows == other.removes_rows
+    }
+}

@@ -1,0 +1,176 @@
+//! What the statements of one session share: its rights, settings, transaction, plans and cursors.
+//!
+//! This type runs no statement. A handler in `execute/` borrows the parts that it needs, or all of them if it plans a query or
+//! changes a definition.
+
+use std::sync::{Arc, Weak};
+
+use daybook_auth::Identity;
+use daybook_handle::Cut;
+use daybook_query::{Extras, QueryContext};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_types::Lsn;
+
+use crate::authorize::privileges::Privileges;
+use crate::context::client_connection::ClientConnection;
+use crate::context::engine_context::EngineContext;
+use crate::context::internal_relations::named_definition;
+use crate::context::read_at::ReadAt;
+use crate::context::requested_position::RequestedPosition;
+use crate::context::settings::Settings;
+use crate::execute::cursor::Cursors;
+use crate::execute::open_transaction::{SettingsAtEnd, Transaction};
+use crate::plan::Plans;
+use crate::plan::names::SessionNames;
+use crate::resolve::Resolver;
+use crate::resolve::search_path::SearchPath;
+
+/// The parts of a session that statements read and change.
+pub(crate) struct SessionState {
+    pub shared: Arc<EngineContext>,
+    pub client: ClientConnection,
+    pub privileges: Privileges,
+    pub settings: Settings,
+    /// Set if the open transaction has changed a setting.
+    pub settings_at_end: Option<Box<SettingsAtEnd>>,
+    pub transaction: Transaction,
+    pub request: RequestState,
+    pub at: Arc<ReadAt>,
+    pub plans: Plans,
+    pub cursors: Cursors,
+    /// The LSN of the last result.
+    pub last_lsn: Option<Lsn>,
+}
+
+/// How the running request was sent, and how far it has got.
+#[derive(Default)]
+pub(crate) struct RequestState {
+    /// The definitions when the running statement began.
+    pub resolved_with: Weak<SqlCatalog>,
+    /// Set if another member has forwarded the statement, and has chosen this position for it.
+    pub forwarded_position: Option<RequestedPosition>,
+    /// Whether more statements of the request can follow the running one.
+    pub is_pipelined: bool,
+    /// Remains set if a statement is interrupted while it commits rows.
+    pub is_committing: bool,
+    /// Whether the request has had effects that its failure does not undo.
+    pub is_partly_committed: bool,
+}
+
+impl SessionState {
+    pub fn new(shared: Arc<EngineContext>, identity: Identity, user: &str, database: &str, application: &str) -> Self {
+        let settings = Settings::new(user, application, shared.options.wait_max).with_claims(identity.claims());
+        let client = ClientConnection::open(&shared, identity.clone(), user, database);
+        client.backend.set_application(application);
+
+        Self {
+            privileges: Privileges::new(identity, Arc::clone(&shared)),
+            shared,
+            client,
+            settings,
+            settings_at_end: None,
+            transaction: Transaction::idle(),
+            request: RequestState::default(),
+            at: Arc::default(),
+            plans: Plans::default(),
+            cursors: Cursors::default(),
+            last_lsn: None,
+        }
+    }
+
+    /// Makes the write at `lsn` visible to later statements.
+    pub async fn saw(&mut self, lsn: Lsn) {
+        let _ = tokio::time::timeout(self.settings.wait(), self.shared.shard.wait_applied(lsn)).await;
+        self.last_lsn = Some(lsn);
+    }
+
+    /// The planning context with the timeout of a statement, and the time of its transaction.
+    pub fn statement_context(&mut self) -> QueryContext {
+        let context = self.context().with_timeout(self.settings.statement_timeout());
+        self.transaction.now_ms.map(|now_ms| context.with_now(now_ms)).unwrap_or(context)
+    }
+
+    /// Gives the session the rights of its setting `role`, which a rollback can also change.
+    fn follow_role(&mut self) {
+        let acting = self.settings.role().and_then(|role| self.client.roles.get(role));
+        self.privileges.identity = acting.unwrap_or(&self.client.backend.identity).clone();
+    }
+
+    /// The settings as SHOW and queries see them.
+    pub fn shown_settings(&self) -> Settings {
+        self.settings.showing_read_only(self.is_read_only() || self.settings.is_standby())
+    }
+
+    /// Whether the next statement would run in a read-only transaction.
+    pub fn is_read_only(&self) -> bool {
+        self.transaction.reads_history || self.transaction.modes.is_read_only.unwrap_or(self.settings.is_read_only())
+    }
+
+    /// The definition that a statement means by this stored name.
+    pub fn named_definition(&self, name: &str) -> Option<Arc<CatalogItem>> {
+        named_definition(&self.definitions(), name)
+    }
+
+    pub fn search_path(&self) -> SearchPath {
+        self.resolver().search_path()
+    }
+
+    pub fn resolver(&self) -> Resolver<'_> {
+        Resolver { shared: &self.shared, settings: &self.settings, at: &self.at }
+    }
+
+    /// The planning context for the current settings.
+    pub fn context(&mut self) -> QueryContext {
+        let is_read_only = self.is_read_only();
+        if let Some((context, _)) =
+            self.plans.context.as_ref().filter(|(_, was_read_only)| *was_read_only == is_read_only)
+        {
+            return context.clone();
+        }
+        let mut settings = self.settings.query(self.settings.current_user(), &self.client.database);
+        settings.partitions = self.shared.options.query_threads;
+        let names = Arc::new(self.names());
+        let extras =
+            Extras { functions: crate::plan::functions::of_session(self.client.backend.pid, &names), types: None };
+        let runtime = self.shared.runtime_of(&self.privileges.identity);
+        let context = QueryContext::with_settings(names, settings, runtime, extras);
+        self.plans.context.insert((context, is_read_only)).0.clone()
+    }
+
+    /// The definitions, including those of the open transaction.
+    pub fn definitions(&self) -> Arc<SqlCatalog> {
+        self.at.definitions(&self.shared)
+    }
+
+    /// Creates the name resolver for one plan.
+    pub fn names(&self) -> SessionNames {
+        let definitions = self.definitions();
+        *self.at.cursors.lock() = self.cursors.declarations();
+        let settings = Arc::new(self.shown_settings());
+        let mut names = SessionNames::new(self.privileges.clone(), definitions, Arc::clone(&self.at), settings);
+        names.is_implicit = self.transaction.is_implicit;
+        names
+    }
+
+    /// Applies changed settings to the rights, the plans and `pg_stat_activity`.
+    pub fn settings_changed(&mut self) {
+        self.follow_role();
+        self.plans.context = None;
+        self.plans.clear();
+        self.client.backend.set_application(self.settings.get("application_name").unwrap_or_default());
+    }
+
+    /// Records the position of a result. The first read of a transaction fixes its snapshot.
+    pub fn has_read(&mut self, cut: &Cut, is_as_of: bool) {
+        self.last_lsn = Some(cut.lsn);
+        // In a request without BEGIN, AS OF concerns only its own statement.
+        if self.transaction.keeps_snapshot()
+            && self.transaction.snapshot.is_none()
+            && (self.transaction.is_in_block() || !is_as_of)
+        {
+            // The cut of a statement that reads no topic has no offsets, but later statements can need them.
+            self.transaction.snapshot = self.shared.shard.cut_at(cut.lsn).or_else(|| Some(cut.clone()));
+            self.transaction.reads_history = is_as_of;
+        }
+    }
+}

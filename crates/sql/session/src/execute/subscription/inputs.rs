@@ -1,0 +1,169 @@
+//! Reads the selected changes of all scans of a subscription, one LSN at a time.
+//!
+//! Invariant: after each step, the returned changes of a scan add up to its selected rows at the LSN of that step.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use daybook_dataflow::ZBatch;
+use daybook_query::{SqlError, check_interruption, to_sql_error};
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use daybook_view::{Change, SelectedRows, Subscription, SubscriptionError, SubscriptionEvent, ViewHandle};
+use futures::future::select_all;
+
+use super::computation::{Computation, check_memory};
+use super::keys::Keys;
+use crate::scan::scan_error::snapshot_error;
+
+/// What a query needs of one scan.
+pub(super) struct InputPlan {
+    pub scan: usize,
+    pub view: ViewHandle,
+    /// `None` if it needs all rows.
+    pub keys: Option<Keys>,
+}
+
+/// The open inputs, in the order of their plans.
+#[derive(Default)]
+pub(super) struct Inputs {
+    all: Vec<Input>,
+    /// The LSN of the last step.
+    pub at: Lsn,
+}
+
+struct Input {
+    subscription: Subscription,
+    /// The changes that wait until the other inputs have reached them.
+    pending: VecDeque<Arc<Change>>,
+    /// There are no other changes up to here. `None` until the subscription has confirmed its position.
+    reached: Option<Lsn>,
+}
+
+impl Inputs {
+    /// Subscribes to the changes after `at`. A subscription that cannot be reset passes its computation as `continued`,
+    /// and then also follows large transactions and added columns.
+    pub fn open(plans: &[InputPlan], at: Lsn, continued: Option<&Computation>) -> Self {
+        let open = |plan: &InputPlan| {
+            let mut subscription = plan.view.subscribe_to(at, plan.keys.as_ref().map(|keys| keys.constant.clone()));
+            if let Some(computation) = continued {
+                subscription = subscription.continuing(computation.change_filter());
+            }
+            Input { subscription, pending: VecDeque::new(), reached: None }
+        };
+        Self { all: plans.iter().map(open).collect(), at }
+    }
+
+    pub fn views(&self) -> impl Iterator<Item = ViewHandle> {
+        self.all.iter().map(|input| input.subscription.view())
+    }
+
+    /// The selected rows of the only scan, before the first step.
+    pub fn rows(&self) -> Result<SelectedRows, SqlError> {
+        assert_eq!(self.all.len(), 1, "a query without state has one scan");
+        self.all[0].subscription.rows(self.at).map_err(|error| snapshot_error(&error))
+    }
+
+    /// The selected rows of each scan, before the first step.
+    pub fn load(&mut self, plans: &[InputPlan]) -> Result<Vec<Vec<ZBatch>>, SqlError> {
+        let mut changes = vec![Vec::new(); plans.len()];
+        let mut bytes = 0;
+        for (plan, input) in plans.iter().zip(&self.all) {
+            for rows in input.subscription.rows(self.at).map_err(|error| snapshot_error(&error))? {
+                let rows = rows.map_err(|error| snapshot_error(&error))?;
+                bytes += rows.get_array_memory_size();
+                check_interruption().and(check_memory(bytes))?;
+                changes[plan.scan].push(ZBatch::inserts(rows));
+            }
+        }
+        self.follow_joined_keys(plans, changes)
+    }
+
+    /// Fails if the rows that were read may no longer be sent, for example after an erasure.
+    pub fn check_history(&self) -> Result<(), SqlError> {
+        self.all.iter().try_for_each(|input| input.subscription.check_history()).map_err(|error| ended(&error))
+    }
+
+    /// Advances to the next LSN with a selected change, or to `wanted` if that comes first. Returns the changes of each
+    /// scan. Cancel safe.
+    pub async fn step(&mut self, plans: &[InputPlan], wanted: Option<Lsn>) -> Result<Vec<Vec<ZBatch>>, SqlError> {
+        let goal = loop {
+            let goal = self.goal(wanted);
+            let behind = self.all.iter_mut().filter(|input| goal.is_none() || input.reached < goal);
+            let waits = Vec::from_iter(behind.map(|input| Box::pin(input.receive(goal))));
+            match goal {
+                _ if !waits.is_empty() => select_all(waits).await.0?,
+                Some(goal) => break goal,
+                None => std::future::pending().await,
+            }
+        };
+        assert!(goal >= self.at, "a subscription never goes back");
+        self.at = goal;
+
+        let mut changes = vec![Vec::new(); plans.len()];
+        for (plan, input) in plans.iter().zip(&mut self.all) {
+            let due = input.pending.partition_point(|change| change.lsn <= goal);
+            changes[plan.scan].extend(input.pending.drain(..due).map(|change| change.batch.clone()));
+        }
+        self.follow_joined_keys(plans, changes)
+    }
+
+    /// The LSN of the next step, as far as it is known. A relation that was behind can have skipped LSNs, and a step
+    /// must not end at one of those.
+    fn goal(&self, wanted: Option<Lsn>) -> Option<Lsn> {
+        let changes = self.all.iter().filter_map(|input| Some(input.pending.front()?.lsn));
+        let mut goal = changes.chain(wanted.map(|wanted| wanted.max(self.at))).min()?;
+        while let Some(later) = self.all.iter().map(|input| input.end_of_step(goal)).find(|end| *end > goal) {
+            goal = later;
+        }
+        Some(goal)
+    }
+
+    /// Updates the keys that scans take from other scans, and adds the rows that enter or leave to `changes`.
+    fn follow_joined_keys(
+        &mut self,
+        plans: &[InputPlan],
+        mut changes: Vec<Vec<ZBatch>>,
+    ) -> Result<Vec<Vec<ZBatch>>, SqlError> {
+        for (plan, input) in plans.iter().zip(&mut self.all) {
+            let Some(keys) = &plan.keys else { continue };
+            let keys = keys.changed_by(&changes, &plan.view.schema()).map_err(to_sql_error)?;
+            if let Some(rows) = input.subscription.select(self.at, &keys).map_err(|error| snapshot_error(&error))? {
+                changes[plan.scan].extend(rows);
+                input.pending.clear();
+                input.reached = None;
+            }
+        }
+        Ok(changes)
+    }
+}
+
+impl Input {
+    async fn receive(&mut self, goal: Option<Lsn>) -> Result<(), SqlError> {
+        match self.subscription.next_until(goal).await.map_err(|error| ended(&error))? {
+            SubscriptionEvent::Change(change) => {
+                self.reached = Some(change.lsn);
+                self.pending.push_back(change);
+            }
+            SubscriptionEvent::Progress(lsn) => self.reached = Some(lsn),
+        }
+        Ok(())
+    }
+
+    fn end_of_step(&self, lsn: Lsn) -> Lsn {
+        match self.pending.get(self.pending.partition_point(|change| change.lsn < lsn)) {
+            Some(change) if change.lsn == lsn || (change.skips_lsns && change.after < lsn) => change.lsn,
+            _ => self.subscription.end_of_step(lsn),
+        }
+    }
+}
+
+fn ended(error: &SubscriptionError) -> SqlError {
+    match error {
+        SubscriptionError::FellBehind { .. } | SubscriptionError::TooLarge { .. } => {
+            SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, error.to_string())
+                .with_hint("SUBSCRIBE … WITH (RESUME) sends the current rows instead of this error")
+        }
+        SubscriptionError::View(error) => snapshot_error(error),
+    }
+}

@@ -1,0 +1,189 @@
+//! Checks that the rights, policies and definitions with which a subscription was planned still apply.
+//!
+//! Invariant: rows are checked after they were read, so the check includes every revocation before them.
+
+use std::sync::{Arc, Weak};
+
+use daybook_auth::AccessState;
+use daybook_catalog::Catalog;
+use daybook_handle::DefinitionKind;
+use daybook_query::SqlError;
+use daybook_sql_catalog::SqlCatalog;
+use daybook_table::TableDefinition;
+use daybook_text::sqlstate;
+
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::Readable;
+use crate::plan::applied_policies::AppliedPolicies;
+use crate::plan::names::SessionNames;
+
+pub(super) struct Guard {
+    pub privileges: Privileges,
+    policies: AppliedPolicies,
+    /// The committed definitions at the start, to which all names refer.
+    committed: Arc<SqlCatalog>,
+    /// Those of the session, whose transaction can have changed some.
+    of_session: Arc<SqlCatalog>,
+    names: Vec<String>,
+    reads: Vec<Readable>,
+    view_inputs: Vec<Readable>,
+    /// If so, any changed definition fails the check, because the subscription can start again with the new one.
+    is_resumable: bool,
+    /// The state that has passed the last check.
+    checked: (Weak<SqlCatalog>, Weak<AccessState>, Weak<Catalog>),
+}
+
+impl Guard {
+    /// Records the definitions, rights and policies on which the query that was planned with `names` depends.
+    pub fn new(
+        names: &SessionNames,
+        policies: AppliedPolicies,
+        of_session: Arc<SqlCatalog>,
+        is_resumable: bool,
+    ) -> Self {
+        let uses = names.uses();
+        Self {
+            privileges: names.privileges.clone(),
+            policies,
+            committed: Arc::clone(&names.definitions),
+            of_session,
+            names: uses.definitions,
+            reads: uses.reads,
+            view_inputs: uses.view_inputs,
+            is_resumable,
+            checked: Default::default(),
+        }
+    }
+
+    /// Fails if the subscription must not send any more rows. It is cheap while nothing has changed.
+    pub fn check(&mut self) -> Result<(), SqlError> {
+        self.privileges.admit()?;
+        if self.is_checked() {
+            return Ok(());
+        }
+
+        let shared = &self.privileges.shared;
+        let current = shared.definitions();
+        let access = shared.access.state();
+        let topics = shared.shard.catalog();
+
+        self.check_reads(&current)?;
+        if !self.policies.are_current(&self.privileges.identity, &current) {
+            return Err(outdated("the row policies for this subscription have changed".to_owned()));
+        }
+        if let Some(name) = self.names.iter().find(|name| self.has_changed_columns(name, &current)) {
+            return Err(outdated(format!("a column of table \"{name}\" was dropped or altered")));
+        }
+        if !self.names.iter().all(|name| self.is_still_defined(name, &current)) {
+            return Err(no_longer_defined());
+        }
+        if let Some(name) = self.names.iter().find(|name| self.may_be_truncated(name, &current, &topics)) {
+            return Err(outdated(format!("table \"{name}\" was truncated or altered")));
+        }
+        self.privileges.refuse_stopped(&self.names, &self.committed)?;
+
+        self.checked = (Arc::downgrade(&current), Arc::downgrade(&access), Arc::downgrade(&topics));
+        Ok(())
+    }
+
+    /// Waits until a check can have another result than the last one. Cancel safe.
+    pub async fn changed(&self) {
+        self.privileges.identity.lost(|_| self.is_checked()).await;
+    }
+
+    /// Whether the user may read everything that the query reads, including the inputs of views and hidden rows.
+    pub fn sees_inputs(&self) -> bool {
+        self.privileges.first_denied(&self.view_inputs).is_none()
+    }
+
+    /// An error of the query, as the user may see it.
+    pub fn redact(&self, error: SqlError) -> SqlError {
+        self.privileges.redact(error, &self.renamed(&self.view_inputs, &self.privileges.shared.definitions()))
+    }
+
+    fn is_checked(&self) -> bool {
+        let shared = &self.privileges.shared;
+        let (definitions, access, topics) = &self.checked;
+        definitions.as_ptr() == Arc::as_ptr(&shared.definitions())
+            && access.as_ptr() == Arc::as_ptr(&shared.access.state())
+            && topics.as_ptr() == Arc::as_ptr(&shared.shard.catalog())
+    }
+
+    fn check_reads(&self, current: &SqlCatalog) -> Result<(), SqlError> {
+        let reads = self.renamed(&self.reads, current);
+        match self.privileges.first_denied(&reads) {
+            None => Ok(()),
+            // The privileges on an object end with it.
+            Some(Readable::Table { name, .. } | Readable::View(name)) if self.privileges.definition(name).is_none() => {
+                Err(no_longer_defined())
+            }
+            Some(denied) => Err(self.privileges.deny_read(denied)),
+        }
+    }
+
+    fn renamed(&self, reads: &[Readable], current: &SqlCatalog) -> Vec<Readable> {
+        reads.iter().map(|readable| readable.renamed(&self.committed, current)).collect()
+    }
+
+    /// The right to read a name must not continue to apply to a query that was dropped or replaced. A rename matters only if
+    /// another definition takes the name, because the client then probably means that one.
+    fn is_still_defined(&self, name: &str, current: &SqlCatalog) -> bool {
+        let may_keep_plan = !self.is_resumable && self.privileges.identity.is_administrator();
+        let Some(old) = self.of_session.get(name) else { return may_keep_plan };
+        let Some(new) = current.by_id(old.id) else { return may_keep_plan };
+        let is_taken = current.get(name).is_some_and(|holder| holder.id != old.id);
+
+        // The subscription follows a materialized view through its replacements.
+        let has_same_rows = old.kind == DefinitionKind::MaterializedView || old.text == new.text;
+        let tables = old.table().ok().zip(current.get(&new.name).and_then(|new| new.table().ok()));
+        let is_extended = tables.is_some_and(|(old, new)| self.ignores_added_columns(old, new));
+        !is_taken && (has_same_rows || is_extended || may_keep_plan)
+    }
+
+    /// Whether `name` is an append-only table that can have been truncated since the start. No record describes that
+    /// removal, so the subscription would keep the rows.
+    fn may_be_truncated(&self, name: &str, current: &SqlCatalog, topics: &Catalog) -> bool {
+        let Some(old) = self.committed.get(name).filter(|old| old.kind == DefinitionKind::Table) else { return false };
+        let Some(new) = current.by_id(old.id).filter(|new| new.altered != old.altered) else { return false };
+        let Some(table) = old.table().ok().filter(|table| !table.is_keyed()) else { return false };
+
+        // TRUNCATE stores the definition again and trims the topic. After a further change, only the trim shows it.
+        let is_stored_again = old.name == new.name && old.text == new.text;
+        let shard = &self.privileges.shared.shard;
+        let own_topic = topics.topic(&table.topic).filter(|_| table.own_topic.is_some());
+        is_stored_again || own_topic.is_some_and(|topic| shard.topic_history(topic.id).trimmed > old.altered)
+    }
+
+    /// Whether `new` has further columns after those of `old`, and the subscription continues without them.
+    fn ignores_added_columns(&self, old: &TableDefinition, new: &TableDefinition) -> bool {
+        !self.is_resumable
+            && old.topic == new.topic
+            && old.columns.len() < new.columns.len()
+            && new.schema().fields().starts_with(old.schema().fields())
+    }
+
+    /// A subscription decodes a table as it was planned. After `DROP COLUMN` or a change of `NOT NULL`, it would take its
+    /// rows from other records than the table. Its plan can also contain the order of the labels of a captured enum.
+    fn has_changed_columns(&self, name: &str, current: &SqlCatalog) -> bool {
+        let old = self.committed.get(name).filter(|old| old.kind == DefinitionKind::Table);
+        let is_captured = old.is_some_and(|old| old.captured().is_some());
+        let new =
+            old.and_then(|old| current.get(&current.by_id(old.id).filter(|new| new.altered != old.altered)?.name));
+        let (Some(Ok(old)), Some(Ok(new))) = (old.map(|old| old.table()), new.map(|new| new.table())) else {
+            return false;
+        };
+        if is_captured {
+            let has_same_columns = old.schema() == new.schema();
+            return !has_same_columns && !self.ignores_added_columns(old, new);
+        }
+        !old.columns.iter().all(|column| new.columns.contains(column))
+    }
+}
+
+fn no_longer_defined() -> SqlError {
+    outdated("a table or view of this subscription was dropped, replaced or not committed".to_owned())
+}
+
+fn outdated(message: String) -> SqlError {
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("subscribe again")
+}

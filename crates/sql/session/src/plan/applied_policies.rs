@@ -1,0 +1,69 @@
+//! The policies that a plan has applied, and whether they are still current.
+
+use std::sync::Arc;
+
+use daybook_auth::{AccessState, Identity};
+use daybook_handle::DefinitionKind;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_row_security};
+
+use crate::authorize::row_security::{owner_of, policies_for};
+use crate::plan::names::SessionNames;
+
+/// The policies that apply to the relations of one query: for its user, and for the owners of its views.
+#[derive(Clone, Debug)]
+pub(crate) struct AppliedPolicies {
+    /// The relations and views of the query, as they were when it was planned.
+    used: Vec<Arc<CatalogItem>>,
+    /// By the name of a user and that of a relation.
+    applied: Vec<(String, String, Vec<Arc<CatalogItem>>)>,
+    /// Whether roles can have changed during the planning, so that the plan can have other policies than `applied`.
+    is_uncertain: bool,
+}
+
+impl AppliedPolicies {
+    /// Records which policies apply to the query that was planned with `names`. `roles` is the state from before the
+    /// planning.
+    pub fn of(names: &SessionNames, roles: &Arc<AccessState>) -> Self {
+        let user = &names.privileges.identity;
+        let definitions = &names.definitions;
+        let used: Vec<_> = names.uses().definitions.iter().filter_map(|name| definitions.get(name)).cloned().collect();
+        let applied = applied(user, definitions, &used);
+
+        let is_uncertain =
+            !Arc::ptr_eq(roles, &user.access().state()) && used.iter().any(|each| has_row_security(each));
+        Self { used, applied, is_uncertain }
+    }
+
+    /// Whether the same policies apply with the current roles of `user`, and with these `definitions`.
+    pub fn are_current(&self, user: &Identity, definitions: &SqlCatalog) -> bool {
+        !self.is_uncertain && applied(user, definitions, &self.used) == self.applied
+    }
+}
+
+fn applied(
+    user: &Identity,
+    definitions: &SqlCatalog,
+    used: &[Arc<CatalogItem>],
+) -> Vec<(String, String, Vec<Arc<CatalogItem>>)> {
+    // After a rename, a query can continue with the definition or with the next holder of its name.
+    let current = || {
+        used.iter().flat_map(|old| {
+            let named = definitions.get(&old.name).map(|named| named.stored());
+            let moved = definitions.by_id(old.id).map(|same| &**same).filter(|same| same.name != old.name);
+            named.into_iter().chain(moved)
+        })
+    };
+    if !current().any(has_row_security) {
+        return Vec::new();
+    }
+
+    let owners = current().filter(|view| view.kind == DefinitionKind::View).filter_map(|view| owner_of(view, user));
+    let mut applied = Vec::new();
+    for owner in owners.map(Some).chain([None]) {
+        let name = owner.as_ref().unwrap_or(user).current_user();
+        applied.extend(current().filter_map(|relation| {
+            Some((name.to_owned(), relation.name.clone(), policies_for(user, owner.as_ref(), definitions, relation)?))
+        }));
+    }
+    applied
+}

@@ -1,0 +1,110 @@
+//! System catalogs: `daybook.*`, `information_schema.*` and `pg_catalog.*`. They show only what the user may describe.
+
+mod acls;
+mod connections;
+mod definitions;
+mod dependencies;
+mod distances;
+mod erasures;
+mod grants;
+mod information_schema;
+pub(crate) mod pg;
+mod placements;
+pub(crate) mod relations;
+pub(crate) mod sinks;
+pub(crate) mod sources;
+mod streams;
+pub(crate) mod system_table;
+mod tables;
+mod topics;
+mod views;
+mod watermarks;
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::TableProvider;
+use daybook_query::{Named, SqlError};
+
+use crate::plan::names::SessionNames;
+
+pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, relations, schemas};
+
+/// The relations of the schema `daybook`.
+pub(crate) const DAYBOOK: [&str; 26] = [
+    "acls",
+    "connections",
+    "consumer_groups",
+    "contracts",
+    "definitions",
+    "dependencies",
+    "erasures",
+    "errors",
+    "frequent_keys",
+    "grants",
+    "indexes",
+    "parked_rows",
+    "partitions",
+    "placements",
+    "reader_partitions",
+    "readers",
+    "sinks",
+    "source_tables",
+    "sources",
+    "streams",
+    "stuck",
+    "table_errors",
+    "tables",
+    "topics",
+    "views",
+    "watermarks",
+];
+
+/// Looks up a relation in a system schema.
+pub(crate) fn table(names: &SessionNames, schema: &str, name: &str) -> Result<Option<Named>, SqlError> {
+    let found = match schema {
+        "daybook" => daybook_table(names, name)?,
+        "information_schema" => information_schema::table(names, name)?,
+        "pg_catalog" => pg::table(names, name)?,
+        _ => None,
+    };
+    Ok(found.map(Named::Table))
+}
+
+fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn TableProvider>>, SqlError> {
+    let privileges = &names.privileges;
+    Ok(Some(match name {
+        "acls" => Arc::new(acls::acls(privileges)),
+        "grants" => Arc::new(grants::grants(names)),
+        "topics" => Arc::new(topics::topics(privileges)),
+        "partitions" => Arc::new(topics::partitions(privileges)),
+        "streams" => Arc::new(streams::Streams::new(privileges)),
+        "consumer_groups" => Arc::new(distances::consumer_groups(privileges)),
+        "readers" => Arc::new(distances::readers(privileges)),
+        "reader_partitions" => Arc::new(distances::reader_partitions(privileges)),
+        "contracts" => Arc::new(distances::contracts(privileges)),
+        "stuck" => Arc::new(distances::stuck(privileges)),
+        "frequent_keys" => Arc::new(distances::frequent_keys(privileges)),
+        "tables" => Arc::new(tables::tables(names)),
+        "table_errors" => Arc::new(tables::errors(names)),
+        "dependencies" => Arc::new(dependencies::dependencies(names)),
+        "views" => Arc::new(views::views(names)),
+        "placements" => Arc::new(placements::placements(names)),
+        "indexes" => Arc::new(views::indexes(names)),
+        "watermarks" => Arc::new(watermarks::watermarks(privileges)),
+        "erasures" => Arc::new(erasures::erasures(names)),
+        "errors" => Arc::new(views::errors(names)),
+        "connections" => Arc::new(connections::connections(names)),
+        "sinks" => Arc::new(sinks::sinks(names)),
+        "parked_rows" => Arc::new(sinks::parked_rows(names)),
+        "sources" => Arc::new(sources::sources(privileges)),
+        "source_tables" => Arc::new(sources::tables(privileges)),
+        "definitions" => Arc::new(definitions::definitions(names)),
+        _ => return Ok(None),
+    }))
+}
+
+/// The columns of a relation of the schema `daybook`.
+pub(crate) fn daybook_schema(names: &SessionNames, name: &str) -> Result<Option<SchemaRef>, SqlError> {
+    Ok(daybook_table(names, name)?.map(|table| table.schema()))
+}

@@ -1,0 +1,39 @@
+//! `daybook.erasures`: one row for each location of each erasure. Only administrators see any.
+
+use std::sync::Arc;
+
+use datafusion::scalar::ScalarValue;
+
+use super::system_table::{SystemTable, bigint, moment, number, text, texts, time};
+use crate::plan::names::SessionNames;
+
+pub(super) fn erasures(names: &SessionNames) -> SystemTable {
+    let mut fields = vec![bigint("lsn"), time("requested_at"), text("requested_by"), text("topic"), text("fields")];
+    fields.extend([bigint("node"), text("place"), text("state"), text("reason")]);
+
+    let shared = Arc::clone(&names.shared);
+    let identity = names.privileges.identity.clone();
+    SystemTable::new(fields, move || {
+        let erasures = shared.shard.erasures();
+        let mut rows = Vec::new();
+        let optional = |value: String| ScalarValue::Utf8((!value.is_empty()).then_some(value));
+
+        for erasure in erasures.iter().filter(|erasure| erasure.parent.is_none() && identity.is_administrator()) {
+            let rule = erasure.rules.first();
+            rows.extend(shared.shard.erasure_locations(erasure.lsn).into_iter().map(|location| {
+                vec![
+                    number(erasure.lsn.0),
+                    moment(erasure.time.0),
+                    texts(&erasure.user),
+                    ScalarValue::Utf8(rule.map(|rule| rule.topic_name.clone())),
+                    optional(rule.map(|rule| rule.field_paths().join(", ")).unwrap_or_default()),
+                    location.node.map_or(ScalarValue::Int64(None), |node| number(node.0)),
+                    texts(location.place),
+                    texts(location.state.name()),
+                    optional(location.reason),
+                ]
+            }));
+        }
+        Ok(rows)
+    })
+}

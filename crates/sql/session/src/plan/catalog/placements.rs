@@ -1,0 +1,38 @@
+//! `daybook.placements`: one row for each table, materialized view, index and sink on each of its members.
+
+use datafusion::scalar::ScalarValue;
+use daybook_view::PlacedCopy;
+
+use super::distances::{count, rounded};
+use super::system_table::{SystemTable, bigint, float, number, text, texts};
+use crate::authorize::privileges::readable::is_restricted;
+use crate::plan::names::SessionNames;
+
+pub(super) fn placements(names: &SessionNames) -> SystemTable {
+    let mut fields = vec![text("name"), text("kind"), text("members"), bigint("node"), text("role"), text("region")];
+    fields.extend([text("reason"), text("state"), bigint("lag_records"), float("lag_seconds")]);
+
+    let names = names.unchecked();
+    SystemTable::new(fields, move || {
+        let definitions = names.shared.definitions();
+        let roles = names.shared.shard.member_roles();
+
+        let row = |copy: PlacedCopy| {
+            let item = definitions.get(&copy.definition).filter(|item| names.privileges.sees(item))?;
+            Some(vec![
+                texts(copy.name),
+                texts(copy.kind),
+                ScalarValue::Utf8(copy.label),
+                number(copy.node.0),
+                texts(roles.role(copy.node).to_string()),
+                ScalarValue::Utf8(roles.profile(copy.node).map(|profile| profile.region.clone())),
+                ScalarValue::Utf8(copy.reason),
+                texts(copy.state),
+                // It would count the records that a policy hides.
+                count(copy.lag_records.filter(|_| !is_restricted(&names.privileges.identity, item))),
+                rounded(copy.lag_ms.map(|lag_ms| lag_ms as f64 / 1000.0)),
+            ])
+        };
+        Ok(names.shared.views.copies().into_iter().filter_map(row).collect())
+    })
+}

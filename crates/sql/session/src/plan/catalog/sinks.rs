@@ -1,0 +1,133 @@
+//! `daybook.sinks` and `daybook.parked_rows`.
+//!
+//! Errors and parked rows contain values of the input, so they need READ on the sink.
+
+use std::sync::Arc;
+
+use datafusion::scalar::ScalarValue;
+use daybook_auth::{Operation, Resource};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkState, SinkStatus};
+use daybook_handle::DefinitionKind;
+use daybook_query::StoredQuery;
+use daybook_sql_catalog::{CatalogItem, query_of_sink};
+use daybook_view::Views;
+
+use super::system_table::{Row, SystemTable, bigint, moment, number, text, texts, time};
+use crate::plan::names::SessionNames;
+
+pub(super) fn sinks(names: &SessionNames) -> SystemTable {
+    let mut fields = Vec::from(["name", "input", "target", "state"].map(text));
+    fields.extend(["lsn", "lag_ms", "rows_written", "parked_rows"].map(bigint));
+    fields.extend(["last_error", "owner"].map(text));
+    fields.extend([bigint("member"), text("paused_by")]);
+
+    let names = names.unchecked();
+    SystemTable::new(fields, move || {
+        let statuses = names.shared.sinks.as_ref().map(|control| control.statuses()).transpose()?;
+        let definitions = names.shared.definitions();
+        let visible = definitions.of_kind(DefinitionKind::Sink).filter(|sink| names.privileges.sees(sink));
+
+        let with_owner = |stored: &Arc<CatalogItem>| {
+            let stop_reason = names.privileges.stop_reason(stored, &definitions);
+            let mut row = row_of(&names, stored.sink()?, statuses.as_deref(), stop_reason);
+            row.push(ScalarValue::Utf8(stored.owner.clone()));
+            let status = statuses.iter().flatten().find(|status| status.name == stored.name);
+            row.push(ScalarValue::Int64(status.and_then(|status| status.member).map(|node| node.0.into())));
+            row.push(paused_by(stored, stored.sink()?.paused));
+            Ok(row)
+        };
+        visible.map(with_owner).collect()
+    })
+}
+
+/// Why a source or a sink is paused. `daybook cluster resume` resumes those for which this is `promotion`.
+pub(super) fn paused_by(stored: &CatalogItem, is_paused_by_user: bool) -> ScalarValue {
+    let cause = if is_paused_by_user { Some("user") } else { stored.is_paused_by_promotion().then_some("promotion") };
+    ScalarValue::Utf8(cause.map(str::to_owned))
+}
+
+pub(super) fn parked_rows(names: &SessionNames) -> SystemTable {
+    let fields = vec![
+        text("sink"),
+        bigint("id"),
+        bigint("lsn"),
+        time("parked_at"),
+        text("operation"),
+        text("data"),
+        text("reason"),
+        text("table_name"),
+    ];
+
+    let names = names.unchecked();
+    SystemTable::new(fields, move || {
+        let Some(control) = &names.shared.sinks else { return Ok(vec![]) };
+        let definitions = names.shared.definitions();
+
+        let mut rows = Vec::new();
+        for sink in definitions.of_kind(DefinitionKind::Sink) {
+            if !sees_values(&names, sink.sink()?) {
+                continue;
+            }
+
+            rows.extend(control.parked(&sink.name)?.into_iter().map(|parked| {
+                vec![
+                    texts(&sink.name),
+                    number(parked.id),
+                    number(parked.lsn.0),
+                    moment(parked.parked_at.0),
+                    texts(if parked.is_delete { "delete" } else { "write" }),
+                    texts(parked.row),
+                    texts(parked.reason),
+                    ScalarValue::Utf8(parked.table),
+                ]
+            }));
+        }
+        Ok(rows)
+    })
+}
+
+pub(crate) fn shown_error(names: &SessionNames, sink: &SinkDefinition, error: String) -> String {
+    if sees_values(names, sink) { error } else { "<needs READ on the sink and its input>".to_owned() }
+}
+
+/// `statuses` is `None` on a node that runs no sinks.
+fn row_of(
+    names: &SessionNames,
+    sink: &SinkDefinition,
+    statuses: Option<&[SinkStatus]>,
+    stop_reason: Option<String>,
+) -> Row {
+    let status = statuses.into_iter().flatten().find(|status| status.name == sink.name).cloned().unwrap_or_default();
+    let state = if stop_reason.is_some() && !sink.paused { SinkState::Failed } else { status.state };
+    let error = status.last_error.or_else(|| names.shared.omitted_tables(sink));
+    let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
+    let input = match sink.spelled().input {
+        SinkInput::Relation(name) => name,
+        other => other.to_string(),
+    };
+
+    vec![
+        texts(&sink.name),
+        texts(input),
+        texts(&sink.kind),
+        texts(statuses.map_or("disabled", |_| state.name())),
+        optional(status.lsn.map(|lsn| lsn.0)),
+        optional(status.lag_ms),
+        number(status.rows_written),
+        number(status.parked_rows),
+        ScalarValue::Utf8(stop_reason.or_else(|| Some(shown_error(names, sink, error?)))),
+    ]
+}
+
+/// If the query of appends fails over a row, that row is parked with columns that a view may not show.
+fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
+    let privileges = names.privileges.committed();
+    let reads_inputs = |select: StoredQuery| {
+        names.unchecked().uses_of(&select).is_ok_and(|uses| privileges.first_denied(&uses.view_inputs).is_none())
+    };
+
+    privileges.identity.is_administrator()
+        || privileges.permits(Operation::Read, Resource::sink(&sink.name))
+            && (!Views::reads_records(sink, &names.shared.definitions())
+                || query_of_sink(sink).is_none_or(reads_inputs))
+}

@@ -1,0 +1,30 @@
+//! `daybook.watermarks`: the current watermark of each table that declares one. It reveals an event time, so it needs `Read`.
+
+use datafusion::scalar::ScalarValue;
+use daybook_auth::Operation;
+use daybook_handle::DefinitionKind;
+
+use super::system_table::{SystemTable, text, texts, time};
+use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::is_restricted;
+
+pub(super) fn watermarks(privileges: &Privileges) -> SystemTable {
+    let privileges = privileges.committed();
+    SystemTable::new(vec![text("name"), time("watermark")], move || {
+        let shard = &privileges.shared.shard;
+        let definitions = privileges.shared.definitions();
+        let catalog = shard.catalog();
+        let tables = definitions
+            .of_kind(DefinitionKind::Table)
+            .filter(|table| privileges.allows(Operation::Read, &privileges.readable(table)))
+            .filter(|table| !is_restricted(&privileges.identity, table));
+
+        let rows = tables.filter_map(|definition| {
+            let table = definition.table().ok()?;
+            let (time_us, _) =
+                shard.watermark_at(table.watermark_id(catalog.topic(&table.topic)?.id)?, shard.applied());
+            Some(vec![texts(definition.name.clone()), ScalarValue::TimestampMicrosecond(time_us, Some("UTC".into()))])
+        });
+        Ok(rows.collect())
+    })
+}

@@ -1,0 +1,79 @@
+//! Applies the policies of a session to the temporary view of its subscription, whose own resolver does not know the user.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::FieldRef;
+use datafusion::catalog::TableProvider;
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast::{Expr, Function};
+use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
+use daybook_text::stored_name;
+
+use crate::authorize::row_security::RowAccess;
+use crate::plan::names::SessionNames;
+
+/// Relations come from `view`, and their policies from `session`. It does not check privileges.
+#[derive(Debug)]
+pub(crate) struct MaintainedNames {
+    pub view: Arc<dyn Names>,
+    pub session: SessionNames,
+}
+
+impl MaintainedNames {
+    fn with(&self, session: SessionNames) -> Arc<dyn Names> {
+        Arc::new(Self { view: Arc::clone(&self.view), session })
+    }
+}
+
+impl Names for MaintainedNames {
+    fn relation(&self, schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
+        let Some(rows) = self.view.relation(schema, name)? else { return Ok(None) };
+        let Some(relation) = self.session.definitions.get(&stored_name(schema, name)) else { return Ok(None) };
+        self.session.note(|uses| uses.add_definition(&relation.name));
+        self.session.with_policies(rows, relation, RowAccess::READ, &|session| self.with(session)).map(Some)
+    }
+
+    fn inside_relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn Names>> {
+        Some(self.with(self.session.inside(self.session.definitions.get(&stored_name(schema, name))?)))
+    }
+
+    fn constant(&self, call: &Function) -> Result<Option<Expr>, SqlError> {
+        self.session.session_constant(call)
+    }
+
+    fn parameters(&self) -> &[(FieldRef, ScalarValue)] {
+        self.session.parameters()
+    }
+
+    fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
+        self.view.events(topic)
+    }
+
+    fn records(&self, topic: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
+        self.view.records(topic)
+    }
+
+    fn versions(&self, table: &dyn TableProvider) -> Option<Versions> {
+        self.view.versions(table)
+    }
+
+    fn function(&self, schema: Option<&str>, name: &str) -> Result<Option<Arc<CreateFunction>>, SqlError> {
+        self.view.function(schema, name)
+    }
+
+    fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
+        self.view.late_rows(table)
+    }
+
+    fn row_versions(&self, name: &str, table: &dyn TableProvider) -> Result<Arc<dyn TableProvider>, SqlError> {
+        self.view.row_versions(name, table)
+    }
+
+    fn finality(&self, table: &dyn TableProvider) -> Option<Finality> {
+        self.view.finality(table)
+    }
+
+    fn known(&self) -> Vec<String> {
+        self.session.known()
+    }
+}

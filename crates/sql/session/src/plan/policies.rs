@@ -1,0 +1,197 @@
+//! Adds the conditions of policies to the relations that a query resolves.
+//!
+//! In a policy, the user and the settings become constants. So a condition on them can use a lookup, and a subscription can
+//! maintain it.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast::{
+    DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectNamePart, Value,
+};
+use daybook_auth::Identity;
+use daybook_handle::DefinitionKind;
+use daybook_query::{Named, Names, PolicyCommand, RowFilter, SqlError, build};
+use daybook_sql_catalog::{CatalogItem, has_row_security};
+use daybook_text::sqlstate;
+
+use crate::authorize::privileges::readable::Readable;
+use crate::authorize::row_security::{AccessedRows, RowAccess, owner_of, policies_for};
+use crate::plan::names::SessionNames;
+
+/// The functions whose values are those of the position that a query reads, besides those that end in `timestamp`.
+const CLOCK_FUNCTIONS: [&str; 6] = ["now", "age", "today", "current_date", "current_time", "localtime"];
+
+/// Where in a query a resolver is, as far as policies depend on that.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PolicyContext {
+    /// Whose policies apply, if not those of the session's user.
+    owner: Option<Identity>,
+    /// In a materialized view, its owner. It is the invoker of the views with `security_invoker`.
+    invoker: Option<Identity>,
+    /// The policies that are being planned, outermost first: their relation, their user and their command.
+    enclosing: Vec<(String, String, PolicyCommand)>,
+    /// Whether the plan never runs. Policies are then only recorded.
+    pub is_inspected: bool,
+    /// Whether even a view with `security_invoker` needs no rights on its inputs.
+    pub is_unchecked: bool,
+}
+
+impl SessionNames {
+    /// The `rows` of `relation` that its policies allow. `resolver` makes the one for their conditions.
+    pub(crate) fn with_policies(
+        &self,
+        rows: Named,
+        relation: &CatalogItem,
+        access: RowAccess,
+        resolver: &dyn Fn(Self) -> Arc<dyn Names>,
+    ) -> Result<Named, SqlError> {
+        self.note_past_input();
+        if !has_row_security(relation) {
+            return Ok(rows);
+        }
+
+        let context = &self.policy_context;
+        let user = &self.privileges.identity;
+        let name = &relation.name;
+        let policies = policies_for(user, context.owner.as_ref(), &self.definitions, relation);
+        self.note_all_rows(name, context.owner.is_none());
+        let Some(policies) = policies else { return Ok(rows) };
+
+        self.note(|uses| uses.restricted.push(name.clone()));
+        if context.is_inspected {
+            return Ok(rows);
+        }
+        if self.settings.get("row_security")? == "off" {
+            let message = format!("query would be affected by row-level security policy for table \"{name}\"");
+            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint("SET row_security = on"));
+        }
+
+        let entered = (name.clone(), context.owner.as_ref().unwrap_or(user).current_user().to_owned(), access.command);
+        if context.enclosing.contains(&entered) {
+            let message = format!("infinite recursion detected in policy for relation \"{name}\"");
+            return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message)
+                .with_hint("let the subquery read a view whose owner gets all rows"));
+        }
+        // Within a view, the reader needs no rights for the conditions. So they must stop like the view itself.
+        if self.is_inside_view {
+            self.note(|uses| policies.iter().for_each(|policy| uses.add_definition(&policy.name)));
+        }
+
+        let mut inside = self.qualified();
+        inside.policy_context.enclosing.push(entered);
+
+        let alias = self.definitions.split_name(name).1.to_owned();
+        let condition = access.condition(&policies)?;
+        Ok(Named::Filtered(Box::new(RowFilter { rows, alias, condition, names: resolver(inside) })))
+    }
+
+    /// The relation in the schema `pg_write` that has the rows of the written table that pass its policies.
+    pub(crate) fn written_with_policies(&self, name: &str) -> Result<Option<Named>, SqlError> {
+        let table = self.at.written.lock().as_ref().map(|written| written.table.definition.name.clone());
+        let table = table.and_then(|table| self.definitions.get(&table));
+        let Some((access, table)) = RowAccess::of_relation(name).zip(table) else { return Ok(None) };
+
+        let written =
+            |name| crate::context::written_rows::written_relation(&self.at, Some("pg_write"), name).map(Named::Table);
+        let rows = match access.rows {
+            AccessedRows::Stored => Some(self.defined(table)?),
+            AccessedRows::Existing => written("existing"),
+            AccessedRows::Proposed => written("proposed"),
+        };
+        self.note(|uses| uses.add_definition(&table.name));
+        rows.map(|rows| self.with_policies(rows, table, access, &|names| Arc::new(names))).transpose()
+    }
+
+    /// The resolver for the query of `view`.
+    pub(crate) fn inside(&self, view: &CatalogItem) -> Self {
+        let outer = &self.policy_context;
+        // Nothing stops a temporary view when its user loses an input, so each query checks the rights.
+        if view.view().is_ok_and(|view| view.has_invoker_rights) || daybook_text::is_temporary(&view.name) {
+            let mut inside = self.with_view_rights(outer.is_unchecked);
+            inside.policy_context.owner.clone_from(&outer.invoker);
+            return inside;
+        }
+
+        let mut inside = self.with_view_rights(true);
+        let context = &mut inside.policy_context;
+        context.owner = owner_of(view, &self.privileges.identity);
+        if view.kind == DefinitionKind::MaterializedView {
+            context.invoker.clone_from(&context.owner);
+            context.is_unchecked = true;
+        }
+        inside
+    }
+
+    /// In a policy or a subscription, the value of a call that depends only on the session.
+    pub(crate) fn session_constant(&self, call: &Function) -> Result<Option<Expr>, SqlError> {
+        let is_in_policy = !self.policy_context.enclosing.is_empty();
+        if !is_in_policy && self.bound_parameters.is_none() {
+            return Ok(None);
+        }
+        let parts = call.name.0.iter().filter_map(ObjectNamePart::as_ident);
+        let parts = Vec::from_iter(parts.map(|part| part.value.to_lowercase()));
+        let name = match &parts[..] {
+            [name] => name.as_str(),
+            [schema, name] if schema == "pg_catalog" => name.as_str(),
+            _ => return Ok(None),
+        };
+        if CLOCK_FUNCTIONS.contains(&name) || (name.ends_with("timestamp") && name != "to_timestamp") {
+            self.note_past_input();
+        }
+
+        let user = &self.privileges.identity;
+        let value = match (name, constant_arguments(call).as_deref()) {
+            ("current_user" | "current_role" | "user", Some([])) if is_in_policy => Some(user.current_user()),
+            ("session_user", Some([])) if is_in_policy => Some(user.name()),
+            // As in a query. On a server without users, this is the name that the client has given.
+            ("current_user" | "current_role" | "user", Some([])) => Some(self.settings.current_user()),
+            ("session_user", Some([])) => Some(self.settings.session_user()),
+            ("current_setting", Some([Value::SingleQuotedString(name), Value::Boolean(true)])) => {
+                crate::context::settings::refuse_show_only(name)?;
+                self.settings.get(name).ok()
+            }
+            (
+                "current_setting",
+                Some([Value::SingleQuotedString(name)] | [Value::SingleQuotedString(name), Value::Boolean(false)]),
+            ) => {
+                crate::context::settings::refuse_show_only(name)?;
+                Some(self.settings.get(name)?)
+            }
+            _ => return Ok(None),
+        };
+        let value = value.map_or(Value::Null, |value| Value::SingleQuotedString(value.to_owned()));
+        Ok(Some(build::cast(Expr::value(value), DataType::Text)))
+    }
+
+    /// With AS OF, a policy that reads a relation or the clock would allow what it allowed then.
+    pub(crate) fn note_past_input(&self) {
+        if let Some((relation, ..)) = self.policy_context.enclosing.first() {
+            self.note_all_rows(relation, false);
+        }
+    }
+
+    fn note_all_rows(&self, name: &str, allows_history: bool) {
+        let input = Readable::AllRows { name: name.to_owned(), allows_history };
+        self.note(|uses| {
+            if !uses.view_inputs.contains(&input) {
+                uses.view_inputs.push(input);
+            }
+        });
+    }
+}
+
+/// `None` unless all arguments are constants.
+fn constant_arguments(call: &Function) -> Option<Vec<Value>> {
+    let arguments: &[FunctionArg] = match &call.args {
+        FunctionArguments::None => &[],
+        FunctionArguments::List(list) => &list.args,
+        FunctionArguments::Subquery(_) => return None,
+    };
+    let constant = |argument: &FunctionArg| {
+        let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = argument else { return None };
+        // `pg_dump` writes a cast to text.
+        let value = if let Expr::Cast { expr, data_type: DataType::Text, .. } = value { &**expr } else { value };
+        if let Expr::Value(value) = value { Some(value.value.clone()) } else { None }
+    };
+    arguments.iter().map(constant).collect()
+}

@@ -1,0 +1,273 @@
+//! Table providers for tables over topics, events and materialized views. They store no position; each scan uses the
+//! session's.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::datasource::TableType;
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown};
+use datafusion::physical_plan::ExecutionPlan;
+use daybook_handle::ShardClient;
+use daybook_query::{SqlError, forward_scan};
+use daybook_table::{ColumnOrigin, Relation, RelationTable, Uncommitted};
+use daybook_text::{is_temporary, sqlstate};
+use daybook_types::Lsn;
+use daybook_view::{LogChunks, SnapshotError, TableHandle, ViewHandle};
+
+use crate::context::read_at::ReadAt;
+use crate::scan::index_scan::read_range;
+use crate::scan::row_steps::RowSteps;
+use crate::scan::scan_error::snapshot_error;
+use crate::scan::stored_scan::StoredScan;
+use crate::scan::table_lookup::TableLookup;
+
+/// A scan of fewer records takes about as long as a lookup, and is not reported.
+const REPORTED_SCAN_RECORDS_MIN: u64 = 1000;
+
+/// A table over a topic, or events.
+#[derive(Clone, Debug)]
+pub(crate) struct TopicScan {
+    pub relation: Arc<Relation>,
+    /// Whether the user may learn the number of records.
+    pub reports_size: bool,
+    pub lookup: Option<TableLookup>,
+    /// For a table with keys.
+    pub stored: Option<TableHandle>,
+    /// Set if the query needs only the first rows in an order.
+    pub limit: Option<Arc<RowSteps>>,
+    /// Whether the query depends on the order of the log.
+    pub is_in_order: bool,
+    pub chunks: LogChunks,
+    pub shard: ShardClient,
+    pub at: Arc<ReadAt>,
+}
+
+impl TopicScan {
+    /// Whether a client that compares this column with a value can expect a lookup. If a table declares no key, any of
+    /// its columns can be the key.
+    fn is_key(&self, name: &str) -> bool {
+        let Relation::Table { definition, .. } = &*self.relation else {
+            return matches!(name, "stream" | "id" | "position");
+        };
+        let columns = definition.columns.iter().enumerate();
+        let mut keys = columns.filter(|(index, column)| {
+            definition.primary_key.contains(index) || matches!(column.origin, ColumnOrigin::Key(_))
+        });
+        keys.clone().next().is_none() || keys.any(|(_, column)| column.name == name)
+    }
+
+    /// The key column that a filter compares with a constant or a parameter.
+    fn compared_key<'f>(&self, filter: &'f Expr) -> Option<&'f str> {
+        let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
+        match (without_cast(left), without_cast(right)) {
+            (Expr::Column(column), Expr::Literal(..) | Expr::Placeholder(_))
+            | (Expr::Literal(..) | Expr::Placeholder(_), Expr::Column(column)) => {
+                self.is_key(&column.name).then_some(column.name.as_str())
+            }
+            _ => None,
+        }
+    }
+
+    /// `FOR SYSTEM_TIME AS OF` takes the versions of a table from its topic.
+    fn report_compacted_versions(&self) {
+        if let Relation::Table { definition, .. } = &*self.relation
+            && definition.versions.is_some()
+            && let Some(topic) = self.shard.catalog().topic(&definition.topic)
+            && self.shard.topic_history(topic.id).compacted > Lsn(0)
+        {
+            let message = format!("compaction can have removed earlier versions of table \"{}\"", definition.name);
+            let hint = "join with row_versions of the table, or set cleanup.policy=delete on its topic";
+            self.at.notices.push(SqlError::new(sqlstate::WARNING, message).with_hint(hint));
+        }
+    }
+
+    fn report_scan(&self, column: &str, records: u64) {
+        let relation = &*self.relation;
+        let message =
+            format!("{relation} has no usable index on \"{column}\", so the query scans up to {records} records");
+        let hint = match relation {
+            Relation::Table { .. } => {
+                "a table is indexed by its PRIMARY KEY, and a materialized view by its GROUP BY columns or with CREATE INDEX"
+            }
+            Relation::Events { .. } => "WHERE stream = '…' uses the stream index, once that is built",
+        };
+        self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message).with_hint(hint));
+    }
+}
+
+fn without_cast(expr: &Expr) -> &Expr {
+    if let Expr::Cast(cast) = expr { &cast.expr } else { expr }
+}
+
+impl TableProvider for TopicScan {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(self.relation.schema())
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+
+    forward_scan!(TopicScan);
+}
+
+impl TopicScan {
+    async fn plan_scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let mut uncommitted = None;
+        if let Relation::Table { definition, .. } = &*self.relation
+            && !self.at.is_as_of.load(Ordering::Relaxed)
+        {
+            let read = self.at.read_writes(&self.shard, definition, |writes| Ok(writes.uncommitted(&definition.topic)));
+            uncommitted = read.map_err(|error| DataFusionError::External(Box::new(error)))?;
+        } else if matches!(&*self.relation, Relation::Table { definition, .. } if is_temporary(&definition.name)) {
+            let error = SqlError::unsupported(format!("{} is temporary, and so has no history", self.relation));
+            return Err(DataFusionError::External(Box::new(error.with_hint("read it in a query without AS OF"))));
+        }
+
+        if let Some(plan) = self.scan_with_removals(state, uncommitted.as_ref(), (projection, filters)).await? {
+            return Ok(plan);
+        }
+        self.scan_rows(state, uncommitted, projection, filters, limit).await
+    }
+
+    /// The rows of the relation as it is defined, with the `uncommitted` records of the transaction.
+    pub(crate) async fn scan_rows(
+        &self,
+        state: &dyn Session,
+        uncommitted: Option<Arc<dyn Uncommitted>>,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        if let Relation::Table { definition, .. } = &*self.relation
+            && definition.is_keyed()
+            && let Some(plan) = self.scan_table(state, definition, uncommitted.as_ref(), (projection, filters)).await?
+        {
+            return Ok(plan);
+        }
+
+        self.report_compacted_versions();
+        let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
+            .with_uncommitted(uncommitted)
+            .with_order(self.is_in_order)
+            .with_counts(self.reports_size)
+            .with_report(self.at.report(&self.relation));
+        let stream = filters.iter().find_map(|filter| table.of_stream(fixed(filter, "stream")?.try_as_str()??));
+        if stream.is_none()
+            && self.reports_size
+            && let Some(column) = filters.iter().find_map(|filter| self.compared_key(filter))
+            && let records @ REPORTED_SCAN_RECORDS_MIN.. = table.offsets(state, filters)
+        {
+            self.report_scan(column, records);
+        }
+
+        // A table can be created before its topic.
+        let table = stream.unwrap_or_else(|| table.with_chunks(self.chunks.of(&self.relation, &self.at.cut())));
+        table.scan(state, projection, filters, limit).await.map_err(|error| {
+            let Err(missing) = self.relation.topics(&self.shard.catalog()) else { return error };
+            DataFusionError::External(Box::new(SqlError::new(sqlstate::UNDEFINED_TABLE, missing.to_string())))
+        })
+    }
+}
+
+/// A materialized view's rows.
+#[derive(Clone, Debug)]
+pub(crate) struct ViewScan {
+    pub view: ViewHandle,
+    /// Whether the user may learn the number of rows.
+    pub reports_size: bool,
+    /// Set if the query needs only the first rows in an order.
+    pub limit: Option<Arc<RowSteps>>,
+    pub at: Arc<ReadAt>,
+}
+
+impl ViewScan {
+    /// Looks up the rows if the filters specify the key.
+    fn lookup(&self, filters: &[Expr]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
+        let Some(values) = self.view.key().and_then(|key| self.values(&key, filters)) else { return Ok(None) };
+
+        let rows = self.view.lookup(self.at.lsn(), &values)?;
+        Ok(rows.inspect(|_| self.at.note_index(&self.view, None)))
+    }
+
+    /// The values of the columns, if the filters specify all of them.
+    fn values(&self, columns: &[usize], filters: &[Expr]) -> Option<Vec<ScalarValue>> {
+        let schema = self.view.schema();
+        let value = |column: &usize| {
+            let field = schema.field(*column);
+            let found = filters.iter().find_map(|filter| fixed(filter, field.name()))?;
+            found.cast_to(field.data_type()).ok().filter(|value| !value.is_null())
+        };
+        (!columns.is_empty()).then(|| columns.iter().map(value).collect()).flatten()
+    }
+}
+
+/// The value that the filter requires the column to equal.
+fn fixed(filter: &Expr, name: &str) -> Option<ScalarValue> {
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
+    match (&**left, &**right) {
+        (Expr::Column(column), Expr::Literal(value, _)) | (Expr::Literal(value, _), Expr::Column(column)) => {
+            (column.name == name).then(|| value.clone())
+        }
+        _ => None,
+    }
+}
+
+impl TableProvider for ViewScan {
+    fn schema(&self) -> SchemaRef {
+        self.view.schema()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::View
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        // A key's filter shortens the scan; the plan filters again.
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+
+    forward_scan!(ViewScan);
+}
+
+impl ViewScan {
+    async fn plan_scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let at = self.at.lsn();
+        let failed = |error: SnapshotError| DataFusionError::External(Box::new(snapshot_error(&error)));
+        let schema = self.view.schema();
+        let range = || read_range(state, (&self.view, &self.at), at, (filters, self.limit.as_deref()));
+        let found = match self.lookup(filters).map_err(failed)? {
+            None => range().map_err(failed)?.map(|rows| vec![rows]),
+            found => found,
+        };
+        if let Some(rows) = found {
+            return Ok(MemorySourceConfig::try_new_exec(&[rows], schema, projection.map(<[usize]>::to_vec))?);
+        }
+
+        let parts = self.view.scan_parts(at, state.config().target_partitions()).map_err(failed)?;
+        let explain = |_: &str, error: SnapshotError| snapshot_error(&error);
+        let scan = StoredScan { relation: &self.view, schema, reports_size: self.reports_size, explain };
+        scan.plan(state, parts, projection, filters)
+    }
+}

@@ -1,0 +1,197 @@
+//! `row_versions(table)`: the rows of a table with the earlier versions that it retains (decision 184).
+//!
+//! The name is resolved like the table itself, so it needs the same rights and gets the same row policies.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, RecordBatch};
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{DataFusionError, Result};
+use datafusion::datasource::TableType;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use daybook_query::{SqlError, forward_scan};
+use daybook_sql_catalog::SqlCatalog;
+use daybook_table::Relation;
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use daybook_view::{RowVersions, Shortened, ShortenedBy, SnapshotError, TableHandle, VERSION_COLUMNS};
+use parking_lot::Mutex;
+
+use crate::context::read_at::ReadAt;
+use crate::scan::relations::TopicScan;
+use crate::scan::scan_error::{PASSED, table_error};
+use crate::scan::table_lookup::key_values;
+
+#[derive(Debug)]
+pub(crate) struct VersionScan {
+    relation: Arc<Relation>,
+    table: TableHandle,
+    schema: SchemaRef,
+    at: Arc<ReadAt>,
+    is_captured: bool,
+}
+
+struct VersionRows {
+    schema: SchemaRef,
+    table: TableHandle,
+    at: Lsn,
+    keys: Option<Vec<ArrayRef>>,
+    /// Opened during planning, so that an unavailable position is detected then.
+    first: Mutex<Option<RowVersions>>,
+}
+
+impl VersionScan {
+    /// Prepares `row_versions(name)`. `rows` is what the name `name` refers to. Fails unless that is a table with
+    /// stored rows.
+    pub fn of(name: &str, rows: &dyn TableProvider, definitions: &SqlCatalog) -> Result<Self, SqlError> {
+        let Some(scan) = rows.downcast_ref::<TopicScan>().filter(|scan| scan.relation.is_keyed()) else {
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("\"{name}\" is not a table with stored rows"),
+            )
+            .with_hint("only a table with the envelope UPSERT or DEBEZIUM has versions; read a view with AS OF"));
+        };
+        let Some(table) = scan.stored.clone().filter(|table| table.has_same_rows) else {
+            let message = format!("the versions of table \"{name}\" are not available");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_detail("the table is temporary or suspended, or this transaction has created or altered it")
+                .with_hint("COMMIT first, or see its state in daybook.tables"));
+        };
+
+        let columns = scan.relation.schema();
+        if let Some(column) = VERSION_COLUMNS.into_iter().find(|column| columns.index_of(column).is_ok()) {
+            let message = format!("row_versions adds the column \"{column}\", which table \"{name}\" already has");
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).with_hint("read the table with AS OF"));
+        }
+
+        let schema = RowVersions::schema_of(columns);
+        let is_captured = definitions.get(&table.rows.name()).is_some_and(|item| item.captured().is_some());
+        Ok(Self { relation: Arc::clone(&scan.relation), table, schema, at: Arc::clone(&scan.at), is_captured })
+    }
+
+    async fn plan_scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let keys = match &*self.relation {
+            Relation::Table { definition, .. } => key_values(state, definition, filters),
+            Relation::Events { .. } => None,
+        };
+        let at = self.at.lsn();
+        let name = self.table.rows.name();
+        let versions = self.open(at, keys.as_deref()).await.map_err(|error| unreadable(&name, error))?;
+
+        if let Some((before, after)) = versions.skipped {
+            let message = format!("table \"{name}\" lacks the versions between LSN {before} and LSN {after}");
+            self.at.notices.push(
+                SqlError::new(sqlstate::WARNING, message)
+                    .with_detail("it was behind, and has applied these changes in one step")
+                    .with_hint("with the option retain, a table applies every LSN separately"),
+            );
+        }
+
+        if let Some(shortened) = self.table.shortened() {
+            self.at.notices.push(notice_of_start(&name, shortened));
+        }
+        if self.is_captured {
+            let message = format!("table \"{name}\" can lack versions that were replaced soon after their commit");
+            self.at.notices.push(
+                SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message)
+                    .with_detail("its source stores transactions that arrive together at one LSN")
+                    .with_hint("for every change, keep all records of its topic and read records('topic')"),
+            );
+        }
+
+        let schema = Arc::clone(&self.schema);
+        let table = self.table.clone();
+        let rows = Arc::new(VersionRows { schema, table, at, keys, first: Mutex::new(Some(versions)) });
+        Ok(Arc::new(StreamingTableExec::try_new(self.schema(), vec![rows], projection, [], false, None)?))
+    }
+
+    async fn open(&self, at: Lsn, keys: Option<&[ArrayRef]>) -> Result<RowVersions, SnapshotError> {
+        loop {
+            self.table.reach(at).await?;
+            match self.table.versions(at, keys, Arc::clone(&self.schema)) {
+                // The table has begun a large step since it was readable.
+                Err(SnapshotError::NotYet { .. }) => {}
+                versions => return versions,
+            }
+        }
+    }
+}
+
+impl TableProvider for VersionScan {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+
+    forward_scan!(VersionScan);
+}
+
+impl PartitionStream for VersionRows {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let open_again = || self.table.versions(self.at, self.keys.as_deref(), Arc::clone(&self.schema));
+        let opened = self.first.lock().take().map_or_else(open_again, Ok);
+        let rows: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send> = match opened {
+            Ok(rows) => Box::new(rows),
+            Err(error) => Box::new(std::iter::once(Err(error))),
+        };
+
+        let name = self.table.rows.name();
+        let rows = rows.map(move |rows| rows.map_err(|error| external(table_error(&name, error))));
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), futures::stream::iter(rows)))
+    }
+}
+
+impl std::fmt::Debug for VersionRows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("VersionRows").field("table", &self.table).field("at", &self.at).finish_non_exhaustive()
+    }
+}
+
+fn notice_of_start(table: &str, Shortened { time, cause }: Shortened) -> SqlError {
+    let time = timestamp_ms_to_datetime(time.0).map_or_else(|| time.to_string(), |time| format!("{time}+00"));
+    let cause = match cause {
+        ShortenedBy::Limits => "it has reached the size or the number of changes that retain allows",
+        ShortenedBy::LargeStep => "one step changed too many rows",
+        ShortenedBy::Erasure => "records of its topic were erased",
+        ShortenedBy::Columns => "its earlier versions do not fit its new columns",
+    };
+    let message = format!("the history of table \"{table}\" begins at {time}, because {cause}");
+    SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message)
+}
+
+fn unreadable(table: &str, error: SnapshotError) -> DataFusionError {
+    external(match error {
+        SnapshotError::TooOld { wanted, .. } | SnapshotError::Skipped { wanted, .. } => {
+            SqlError::new(PASSED, format!("table \"{table}\" does not retain its versions at LSN {wanted}"))
+                .with_hint("read a later position; ALTER TABLE … SET (retain = '…') keeps more")
+        }
+        error => table_error(table, error),
+    })
+}
+
+fn external(error: SqlError) -> DataFusionError {
+    DataFusionError::External(Box::new(error))
+}

@@ -1,0 +1,254 @@
+//! Reads a table with keys from its stored rows, with the writes of the transaction (decision 175).
+//!
+//! The topic is replayed only if those rows do not reach back to the position, or have other columns than the statement.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use datafusion::arrow::compute::filter_record_batch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{DataFusionError, Result};
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::Expr;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use daybook_handle::Cut;
+use daybook_query::SqlError;
+use daybook_table::write::{KeySet, Table};
+use daybook_table::{RelationTable, TableDefinition, Uncommitted};
+use daybook_text::sqlstate;
+use daybook_view::{ScanParts, SnapshotError, TableHandle};
+use futures::{StreamExt, TryStreamExt};
+
+use crate::context::read_at::lacks_offsets;
+use crate::scan::as_of_removed_records::last_loss;
+use crate::scan::index_scan::read_range;
+use crate::scan::relations::TopicScan;
+use crate::scan::scan_error::{PASSED, table_error};
+use crate::scan::stored_scan::StoredScan;
+use crate::scan::table_lookup::key_values;
+
+/// The stored rows that a scan returns.
+enum StoredRows {
+    Found(Vec<RecordBatch>),
+    All(ScanParts),
+}
+
+/// What the transaction has written to the table.
+struct OwnRows {
+    table: Arc<Table>,
+    keys: KeySet,
+    rows: Arc<dyn ExecutionPlan>,
+}
+
+/// One partition of the stored rows, without those that the transaction has replaced. The first one also has its rows.
+struct WithOwnRows {
+    schema: SchemaRef,
+    stored: Arc<dyn ExecutionPlan>,
+    partition: usize,
+    own: Arc<OwnRows>,
+}
+
+impl TopicScan {
+    /// The scan of a table with keys. `None` if the caller has to replay its topic.
+    pub(crate) async fn scan_table(
+        &self,
+        state: &dyn Session,
+        definition: &TableDefinition,
+        uncommitted: Option<&Arc<dyn Uncommitted>>,
+        (projection, filters): (Option<&[usize]>, &[Expr]),
+    ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let keys = key_values(state, definition, filters);
+        let is_as_of = self.at.is_as_of.load(Ordering::Relaxed);
+        if let Some((lookup, keys)) = self.lookup.as_ref().filter(|_| !is_as_of).zip(keys.as_deref())
+            && let Some(rows) = lookup.rows(keys).await
+        {
+            self.stored.iter().for_each(|table| self.at.note_index(&table.rows, None));
+            let plan =
+                MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.map(<[usize]>::to_vec))?;
+            return Ok(Some(plan));
+        }
+
+        let has_topic = self.shard.catalog().topic(&definition.topic).is_some();
+        if !has_topic || uncommitted.is_some_and(|uncommitted| uncommitted.hides_log()) {
+            return Ok(None);
+        }
+        let Some(table) = &self.stored else {
+            return self.replay(definition, "its stored rows are suspended");
+        };
+        if !table.has_same_rows {
+            return self.replay(definition, "the transaction has changed its columns; COMMIT that first");
+        }
+
+        let own = match (uncommitted, &self.lookup) {
+            (None, _) => None,
+            (Some(uncommitted), Some(lookup)) => Some(self.own_rows(state, &lookup.table, uncommitted).await?),
+            (Some(_), None) => {
+                return self.replay(definition, "the transaction has written to its topic; COMMIT that first");
+            }
+        };
+
+        let stored = match self.stored_rows(state, table, (keys.as_deref(), filters), own.is_some()).await {
+            Ok(stored) => stored,
+            Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
+                if self.at.may_choose_again.load(Ordering::Relaxed) {
+                    return Err(external(SqlError::new(PASSED, error.to_string())));
+                }
+                return self.replay(definition, "its changes since then are no longer retained; use a new transaction");
+            }
+            Err(SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. }) => {
+                return self.replay(definition, &cause);
+            }
+            Err(_) => return self.replay(definition, "it was dropped"),
+        };
+        self.report_omitted(table);
+
+        // The rows that the transaction has replaced are recognized by other columns than the query may need.
+        let stored = self.plan_stored(state, table, stored, (projection.filter(|_| own.is_none()), filters))?;
+        let Some(own) = own.map(Arc::new) else { return Ok(Some(stored)) };
+
+        let partitions = (0..stored.properties().partitioning.partition_count()).map(|partition| {
+            let rows =
+                WithOwnRows { schema: self.schema(), stored: Arc::clone(&stored), partition, own: Arc::clone(&own) };
+            Arc::new(rows) as Arc<dyn PartitionStream>
+        });
+        let plan = StreamingTableExec::try_new(self.schema(), partitions.collect(), projection, [], false, None)?;
+        Ok(Some(Arc::new(plan)))
+    }
+
+    fn plan_stored(
+        &self,
+        state: &dyn Session,
+        table: &TableHandle,
+        stored: StoredRows,
+        (projection, filters): (Option<&[usize]>, &[Expr]),
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let schema = self.schema();
+        match stored {
+            StoredRows::All(parts) => {
+                let scan =
+                    StoredScan { relation: &table.rows, schema, reports_size: self.reports_size, explain: table_error };
+                scan.plan(state, parts, projection, filters)
+            }
+            StoredRows::Found(batches) => {
+                // The stored rows can have an earlier version of the metadata, such as the labels of an enum.
+                let current = |rows: &RecordBatch| RecordBatch::try_new(Arc::clone(&schema), rows.columns().to_vec());
+                let batches = batches.iter().map(current).collect::<Result<Vec<_>, _>>()?;
+                Ok(MemorySourceConfig::try_new_exec(&[batches], schema, projection.map(<[usize]>::to_vec))?)
+            }
+        }
+    }
+
+    /// The transaction can hide any number of stored rows, so with `has_own_rows` their first rows are not enough.
+    async fn stored_rows(
+        &self,
+        state: &dyn Session,
+        table: &TableHandle,
+        (keys, filters): (Option<&[ArrayRef]>, &[Expr]),
+        has_own_rows: bool,
+    ) -> Result<StoredRows, SnapshotError> {
+        let at = self.at.lsn();
+        let limit = self.limit.as_deref().filter(|_| !has_own_rows);
+        let read = || {
+            if let Some(keys) = keys {
+                let rows = table.lookup(at, keys)?;
+                self.at.note_index(&table.rows, None);
+                return Ok(StoredRows::Found(rows));
+            }
+            match read_range(state, (&table.rows, &self.at), at, (filters, limit))? {
+                Some(rows) => Ok(StoredRows::Found(vec![rows])),
+                None => Ok(StoredRows::All(table.rows.scan_parts(at, state.config().target_partitions())?)),
+            }
+        };
+
+        loop {
+            table.reach(at).await?;
+            match read() {
+                // The table has begun a large step since it was readable.
+                Err(SnapshotError::NotYet { .. }) => {}
+                rows => return rows,
+            }
+        }
+    }
+
+    /// Allows a replay, unless the table has rows whose records are gone. `cause` says why those rows cannot be read.
+    fn replay<T>(&self, table: &TableDefinition, cause: &str) -> Result<Option<T>> {
+        let topic = self.shard.catalog().topic(&table.topic).map(|topic| topic.id);
+        let has_lost_records =
+            topic.is_some_and(|topic| last_loss(table, &self.shard.topic_history(topic)) > table.stored_since());
+        // A read of the past has its own check, which the session can turn off.
+        if (!has_lost_records || self.at.is_past.load(Ordering::Relaxed)) && !lacks_offsets(&self.at.cut()) {
+            return Ok(None);
+        }
+
+        let message = format!("cannot read table \"{}\" at LSN {}: {cause}", table.name, self.at.lsn());
+        let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+        Err(external(error.with_detail("its topic no longer has the records of all its rows")))
+    }
+
+    async fn own_rows(
+        &self,
+        state: &dyn Session,
+        table: &Arc<Table>,
+        uncommitted: &Arc<dyn Uncommitted>,
+    ) -> Result<OwnRows> {
+        let definition = &table.definition;
+        let keys = self.at.read_writes(&self.shard, definition, |writes| Ok(writes.written_keys(&definition.topic)));
+
+        let replay = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), Cut::empty());
+        let replay = replay.with_uncommitted(Some(Arc::clone(uncommitted)));
+        let rows = replay.scan(state, None, &[], None).await?;
+        Ok(OwnRows { table: Arc::clone(table), keys: keys.map_err(external)?, rows })
+    }
+
+    fn report_omitted(&self, table: &TableHandle) {
+        let (mut records, superseded) = table.counts();
+        if records.rejected == 0 && superseded == 0 {
+            return;
+        }
+
+        let cut = self.at.cut();
+        records
+            .first_rejected
+            .take_if(|first| cut.partition(first.partition).is_none_or(|cut| first.offset >= cut.end));
+        self.at.stored_report(&self.relation).set_table(records, superseded);
+    }
+}
+
+impl PartitionStream for WithOwnRows {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let own = Arc::clone(&self.own);
+        let stored = futures::stream::iter([self.stored.execute(self.partition, Arc::clone(&context))]).try_flatten();
+        let stored = stored.map(move |rows| own.without_written(&rows?));
+
+        let own = (self.partition == 0).then(|| self.own.rows.execute(0, context));
+        let rows = stored.chain(futures::stream::iter(own).try_flatten());
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), rows))
+    }
+}
+
+impl OwnRows {
+    fn without_written(&self, rows: &RecordBatch) -> Result<RecordBatch> {
+        let keys = self.table.deletions(rows).map_err(external)?.hashes;
+        let is_kept = BooleanArray::from(Vec::from_iter(keys.iter().map(|key| !self.keys.contains(key))));
+        Ok(filter_record_batch(rows, &is_kept)?)
+    }
+}
+
+impl std::fmt::Debug for WithOwnRows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WithOwnRows").field("stored", &self.stored).finish_non_exhaustive()
+    }
+}
+
+fn external(error: SqlError) -> DataFusionError {
+    DataFusionError::External(Box::new(error))
+}

@@ -1,0 +1,81 @@
+//! A node's SQL engine, which opens sessions.
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use async_trait::async_trait;
+use datafusion::common::runtime::set_join_set_tracer;
+use daybook_auth::{Access, Identity};
+use daybook_connector_statements::sink::SinkDefinition;
+use daybook_distance::Distances;
+use daybook_types::NodeId;
+use tokio::net::UnixStream;
+
+use crate::context::engine_context::{EngineContext, SqlParts};
+use crate::context::members::ConnectMember;
+use crate::context::running_statement::InheritAccount;
+use crate::execute::session_state::SessionState;
+use crate::session::Session;
+
+/// The SQL engine. Cheap to clone.
+#[derive(Clone)]
+pub struct Sql {
+    pub(crate) shared: Arc<EngineContext>,
+}
+
+/// Connects an engine to itself.
+struct OwnConnector(Weak<EngineContext>);
+
+impl Sql {
+    pub fn new(parts: SqlParts) -> Self {
+        // It fails only if another engine of this process has set it.
+        let _ = set_join_set_tracer(&InheritAccount);
+
+        let shared = EngineContext::new(parts);
+        let owner_rights = Arc::downgrade(&shared.owner_rights);
+        shared.views.set_owner_check(owner_rights);
+        shared.members.own_connector.get_or_init(|| Arc::new(OwnConnector(Arc::downgrade(&shared))));
+        Self { shared }
+    }
+
+    /// Sets where the catalog gets the distances of readers. Until then, the tables of distances are empty.
+    pub fn set_distances(&self, distances: Arc<dyn Distances>) {
+        self.shared.distances.get_or_init(|| distances);
+    }
+
+    /// Sets how queries are forwarded to other members. Until then, a query fails if it needs a relation that only
+    /// other members have.
+    pub fn set_members(&self, connector: Arc<dyn ConnectMember>) {
+        self.shared.members.connector.get_or_init(|| connector);
+    }
+
+    pub fn access(&self) -> &Access {
+        &self.shared.access
+    }
+
+    /// A session with the permissions of `identity`. `user` is only the value of `current_user`.
+    pub fn session(&self, identity: Identity, user: &str, database: &str, application: &str) -> Session {
+        Session::new(SessionState::new(Arc::clone(&self.shared), identity, user, database, application))
+    }
+
+    /// Whether the source of `sink` captures tables that the sink cannot send, because they have no SQL table.
+    pub fn omits_tables(&self, sink: &SinkDefinition) -> bool {
+        self.shared.omitted_tables(sink).is_some()
+    }
+}
+
+impl std::fmt::Debug for Sql {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sql").field("options", &self.shared.options).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl ConnectMember for OwnConnector {
+    async fn connect(&self, _node: NodeId) -> io::Result<UnixStream> {
+        let shared = self.0.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        let (near, far) = UnixStream::pair()?;
+        tokio::spawn(Sql { shared }.answer_forwarded(far));
+        Ok(near)
+    }
+}

@@ -1,0 +1,145 @@
+//! Checks records for a topic with the config `daybook.constraint.validation` (decision 173).
+//!
+//! Any reader of a topic can define a table over it. Such a table must not be able to stop the producers, so only some
+//! tables count: see [`EngineContext::validating_tables`].
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use daybook_account::{Account, Owner};
+use daybook_auth::{Operation, Resource};
+use daybook_catalog::Topic;
+use daybook_handle::DefinitionKind;
+use daybook_query::SqlError;
+use daybook_record::Record;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_table::{Relation, TableDefinition, UNCOMMITTED_OFFSET};
+use daybook_text::sqlstate;
+use daybook_types::{Offset, PartitionId, PartitionIndex};
+
+use crate::context::check_constraints::Checks;
+use crate::context::engine_context::EngineContext;
+use crate::context::running_statement::RunningStatement;
+use crate::session::engine::Sql;
+
+/// The records that are decoded at once.
+const CHUNK_RECORDS: usize = 1024;
+/// Less than the default request timeout of producers.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The index of an invalid record, and what is wrong with it.
+pub(crate) type Invalid = (usize, SqlError);
+
+impl Sql {
+    /// The first record of a producer's batch that a table of `topic` refuses: its index, and the reason.
+    ///
+    /// # Errors
+    /// If the check cannot be made now.
+    pub async fn check_batch(&self, topic: &str, batch: &Bytes) -> Result<Option<(usize, SqlError)>, SqlError> {
+        let account = Account::open(Owner::Statement { pid: 0, user: "(producers)".into(), socket: None });
+        account.set_timeout(Some(TIMEOUT));
+        RunningStatement { account, text: Arc::default() }.run(pin!(self.shared.check_batch(topic, batch))).await
+    }
+}
+
+impl EngineContext {
+    /// The table that was created with `topic`. Without one, the tables whose owners may alter the configs of the topic.
+    pub fn validating_tables(&self, definitions: &SqlCatalog, topic: &str) -> Vec<Arc<CatalogItem>> {
+        let reads_topic = |item: &&Arc<CatalogItem>| item.table().is_ok_and(|table| table.topic == topic);
+        let mut tables = Vec::from_iter(definitions.of_kind(DefinitionKind::Table).filter(reads_topic).cloned());
+
+        if tables.iter().any(|table| self.has_own_topic(table)) {
+            tables.retain(|table| self.has_own_topic(table));
+        } else {
+            tables.retain(|table| self.access.owner_of(table).allows(Operation::AlterConfigs, Resource::topic(topic)));
+        }
+        tables
+    }
+
+    /// The first of `records` that one of `tables` refuses.
+    pub async fn first_invalid(
+        &self,
+        topic: &Topic,
+        tables: &[Arc<CatalogItem>],
+        mut records: Vec<Record>,
+    ) -> Result<Option<Invalid>, SqlError> {
+        let number = |offset: Offset| (offset.0 - UNCOMMITTED_OFFSET.0) as usize;
+        for (at, record) in records.iter_mut().enumerate() {
+            record.offset = Offset(UNCOMMITTED_OFFSET.0 + at as i64);
+        }
+
+        let mut invalid = Vec::new();
+        for table in tables {
+            // A late record is valid.
+            let table = TableDefinition { watermark: None, ..table.table()?.clone() };
+            let name = table.name.clone();
+            let checks = self.checks.of(&table)?;
+            let partition = PartitionId { topic: topic.id, index: PartitionIndex(0) };
+            let decoded =
+                Relation::table(table).decoder(&self.shard).and_then(|mut decoder| decoder.decode(&records, partition));
+            let decoded = decoded.map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))?;
+
+            if let Some(rejected) = decoded.rejected.iter().find(|rejected| rejected.null_columns.is_empty()) {
+                let message =
+                    format!("it violates a type or a not-null constraint of relation \"{name}\": {}", rejected.reason);
+                invalid.push((number(rejected.offset), SqlError::new(sqlstate::DATA_EXCEPTION, message)));
+            }
+            if let Some(checks) = checks
+                && let Some((row, error)) = first_failure(&checks, &decoded.rows, &name).await?
+            {
+                invalid.push((number(decoded.offsets[row]), error));
+            }
+        }
+        Ok(invalid.into_iter().min_by_key(|(record, _)| *record))
+    }
+
+    async fn check_batch(&self, topic: &str, batch: &Bytes) -> Result<Option<Invalid>, SqlError> {
+        let tables = self.validating_tables(&self.definitions(), topic);
+        let Some(topic) = self.shard.catalog().topic(topic).filter(|_| !tables.is_empty()).cloned() else {
+            let message = format!("topic \"{topic}\" does not have a table whose owner may alter its configs");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("create one, or remove the config daybook.constraint.validation"));
+        };
+
+        let unreadable = |error: daybook_record::BatchError| SqlError::internal(error.to_string());
+        let mut records = daybook_record::records(batch).map_err(unreadable)?;
+        let mut checked = 0;
+        loop {
+            let chunk = records.by_ref().take(CHUNK_RECORDS).collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
+            if chunk.is_empty() {
+                return Ok(None);
+            }
+
+            let count = chunk.len();
+            if let Some((record, error)) = self.first_invalid(&topic, &tables, chunk).await? {
+                return Ok(Some((checked + record, error)));
+            }
+            checked += count;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// The first row that violates a constraint, or whose values make one fail, as in a division by zero.
+async fn first_failure(checks: &Checks, rows: &RecordBatch, table: &str) -> Result<Option<Invalid>, SqlError> {
+    // The rows before `start` are valid. An error does not name its row, so the part that has it is halved.
+    let mut start = 0;
+    let mut length = rows.num_rows();
+    while start < rows.num_rows() {
+        length = length.min(rows.num_rows() - start);
+        match checks.first_violation(&rows.slice(start, length)).await {
+            Ok(Some((row, constraint))) => return Ok(Some((start + row, checks.violated(constraint)))),
+            Ok(None) => start += length,
+            Err(error) if !error.sqlstate.starts_with("22") && !error.sqlstate.starts_with("54") => return Err(error),
+            Err(error) if length == 1 => {
+                let message = format!("a check constraint of relation \"{table}\" has failed: {}", error.message);
+                return Ok(Some((start, SqlError::new(error.sqlstate, message))));
+            }
+            Err(_) => length /= 2,
+        }
+    }
+    Ok(None)
+}

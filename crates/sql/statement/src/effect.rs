@@ -1,0 +1,107 @@
+//! What each kind of statement does. Read-only transactions and the transaction of a request both depend only on this.
+
+use std::collections::BTreeMap;
+
+use daybook_command::DefinitionKind;
+use daybook_connector_statements::sink::SinkAction;
+use daybook_connector_statements::source::InquiryAction;
+
+use super::{Alter, AlterAction, CursorStatement, Kind, RoleStatement, SettingStatement, Statement};
+
+/// What a statement can do, whether or not it finds anything to change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Concerns only the session and its transaction.
+    Session,
+    Reads,
+    /// Changes nothing in the log, but cannot work with uncommitted changes. An example is waiting for a sink.
+    NeedsCommit,
+    /// Creates something new, and leaves all that exists as it is.
+    Adds,
+    /// Writes rows, or changes or removes something that exists.
+    Changes,
+    /// Changes a source, a sink, a connection or a topic. That involves another system, so no rollback can undo it.
+    ChangesConnector,
+}
+
+impl Effect {
+    /// Whether a read-only transaction refuses the statement.
+    pub fn writes(self) -> bool {
+        match self {
+            Self::Session | Self::Reads | Self::NeedsCommit => false,
+            Self::Adds | Self::Changes | Self::ChangesConnector => true,
+        }
+    }
+}
+
+impl Statement {
+    /// Classifies the statement. The match has no wildcard, so that a new kind of statement needs a decision here.
+    pub fn effect(&self, prepared: &BTreeMap<String, Statement>) -> Effect {
+        let adds_unless = |changes: bool| if changes { Effect::Changes } else { Effect::Adds };
+        match &*self.kind {
+            Kind::Setting(SettingStatement::DiscardAll) | Kind::Subscribe(_) => Effect::NeedsCommit,
+            Kind::Empty
+            | Kind::Nothing { .. }
+            | Kind::Setting(_)
+            | Kind::DiscardTemporary
+            | Kind::SetSessionUser(_)
+            | Kind::Transaction(_)
+            | Kind::Prepare { .. } => Effect::Session,
+
+            Kind::Cursor(CursorStatement::Declare { statement, .. }) => statement.effect(prepared),
+            // A name that is not prepared fails when it is executed.
+            Kind::Execute { name, .. } => prepared.get(name).map_or(Effect::Reads, |found| found.effect(prepared)),
+            // EXPLAIN ANALYZE runs only queries.
+            Kind::Query(_)
+            | Kind::Copy(_)
+            | Kind::Explain { .. }
+            | Kind::ExplainView(_)
+            | Kind::Show(_)
+            | Kind::Cursor(CursorStatement::Fetch { .. } | CursorStatement::Close(_)) => Effect::Reads,
+
+            // REFRESH does nothing, but PostgreSQL refuses it in a read-only transaction.
+            Kind::CreateTable(_)
+            | Kind::CreateSchema { .. }
+            | Kind::Alter(Alter { action: AlterAction::CreateIndex { .. }, .. })
+            | Kind::Refresh(_) => Effect::Adds,
+            Kind::CreateView(view) => adds_unless(view.or_replace),
+            Kind::CreateFunction(function) => adds_unless(function.or_replace),
+            Kind::Role(role) => adds_unless(!matches!(role, RoleStatement::Create { .. })),
+            Kind::Acl(acl) => adds_unless(acl.drops),
+            Kind::Grant(grant) => adds_unless(grant.revokes),
+            Kind::Write(_)
+            | Kind::Merge(_)
+            | Kind::CopyIn(..)
+            | Kind::Truncate(_)
+            | Kind::Comment(_)
+            | Kind::Drop(_)
+            | Kind::Owner(_)
+            | Kind::Alter(_)
+            | Kind::Policy(_)
+            | Kind::PlaceIndex { .. }
+            | Kind::DropIndex { .. } => Effect::Changes,
+
+            Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) | Kind::CreateTopic(_) => {
+                Effect::ChangesConnector
+            }
+            Kind::Rename(rename) => match rename.kind {
+                DefinitionKind::Sink | DefinitionKind::Source => Effect::ChangesConnector,
+                _ => Effect::Changes,
+            },
+            Kind::SourceInquiry(inquiry) => match inquiry.action {
+                InquiryAction::Wait { .. } | InquiryAction::Verify { repairs: false, .. } => Effect::NeedsCommit,
+                InquiryAction::Verify { repairs: true, .. } => Effect::ChangesConnector,
+            },
+            Kind::Sink(sink) => match sink.action {
+                SinkAction::Wait { .. } | SinkAction::Verify { repair: false } => Effect::NeedsCommit,
+                SinkAction::Create { .. }
+                | SinkAction::Alter(_)
+                | SinkAction::Drop { .. }
+                | SinkAction::Retry(_)
+                | SinkAction::Skip(_)
+                | SinkAction::Finish { .. }
+                | SinkAction::Verify { repair: true } => Effect::ChangesConnector,
+            },
+        }
+    }
+}
