@@ -180,6 +180,10 @@ impl Slot {
         self.bytes.load(Relaxed).max(0) as usize
     }
 
+    pub fn has_limit(&self) -> bool {
+        self.has_limit.load(Relaxed)
+    }
+
     /// By how much a request exceeds the limit of a statement. Any excess interrupts the statement.
     fn note_excess(&self, requested_bytes: usize) -> usize {
         let Some(limits) = LIMITS.get().filter(|_| self.has_limit.load(Relaxed)) else { return 0 };

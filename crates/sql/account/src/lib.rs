@@ -10,6 +10,7 @@
 //! - `allocator`, `counters`: how memory is counted.
 //! - `threads`: which account each thread works for.
 //! - `monitor`: the thread that notices timeouts, disconnects and a shortage of memory.
+//! - `step_memory`: how a step of a view fails before the memory of the process is exhausted.
 //! - `fatal`: ending the process with a log line that names the cause.
 //! - `temporary_files`: files for rows that do not fit in memory.
 //! - `system`: the calls of the C library.
@@ -19,6 +20,7 @@ mod allocator;
 mod counters;
 mod fatal;
 mod monitor;
+mod step_memory;
 mod system;
 mod temporary_files;
 #[cfg(test)]
@@ -32,6 +34,7 @@ use std::time::Duration;
 
 pub use account::{Account, Interruption, Owner, holds_too_much, inherit};
 pub use allocator::CountingAllocator;
+pub use step_memory::{reserve_for_step, run_step};
 pub use temporary_files::{TemporaryFile, TemporaryFiles};
 pub use threads::current_interruption;
 

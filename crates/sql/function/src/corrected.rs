@@ -19,7 +19,9 @@ use datafusion::logical_expr::{
 use daybook_text::sqlstate;
 
 use crate::text::texts_of;
-use crate::work_limit::{Argument, PRODUCT_MAX, check_growth, check_interruption, in_pieces, total_product};
+use crate::work_limit::{
+    Argument, PRODUCT_MAX, check_growth, check_interruption, check_memory, in_pieces, total_product,
+};
 use crate::{external, failure};
 
 /// Characters per line of base64 (RFC 2045).
@@ -53,6 +55,7 @@ fn correction(name: &str) -> Option<Correction> {
         "strpos" => position,
         "replace" => replace,
         "array_to_string" | "array_repeat" | "array_resize" => repeating,
+        "generate_series" | "range" => series,
         "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => in_domain,
         _ => return None,
     })
@@ -194,6 +197,24 @@ fn repeating(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     original(inner, args)
 }
 
+/// A series whose bounds come from a row is computed as one array.
+fn series(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let arrays = args.args.iter().map(|value| value.to_array(args.number_rows)).collect::<Result<Vec<_>>>()?;
+    let number = |at: usize, row: usize| {
+        let numbers = arrays.get(at)?.as_primitive_opt::<Int64Type>()?;
+        numbers.is_valid(row).then(|| i128::from(numbers.value(row)))
+    };
+    let length = |row: usize| {
+        let distance = if arrays.len() == 1 { number(0, row)? } else { number(1, row)? - number(0, row)? };
+        let step = if arrays.len() == 3 { number(2, row)? } else { 1 };
+        usize::try_from(distance.checked_div(step)?).ok()
+    };
+
+    let elements = (0..args.number_rows).filter_map(length).fold(0, usize::saturating_add);
+    check_memory(inner.name(), elements.saturating_mul(size_of::<i64>())).map_err(external)?;
+    original(inner, args)
+}
+
 fn doubles(array: &ArrayRef) -> Result<Vec<Option<f64>>> {
     Ok(cast(array, &DataType::Float64)?.as_primitive::<Float64Type>().iter().collect())
 }
@@ -278,12 +299,15 @@ fn not_negative(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<Array
     for value in args.args.iter_mut().skip(1).filter(|value| value.data_type() == DataType::Int64) {
         let numbers =
             value.to_array(args.number_rows)?.as_primitive::<Int64Type>().unary::<_, Int64Type>(|number| number.max(0));
-        if inner.name().ends_with("pad") && numbers.iter().flatten().fold(0, i64::saturating_add) > PADDED_BYTES_MAX {
+        let is_padding = inner.name().ends_with("pad");
+        let padded_bytes = if is_padding { numbers.iter().flatten().fold(0, i64::saturating_add) } else { 0 };
+        if padded_bytes > PADDED_BYTES_MAX {
             return Err(failure(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 format!("requested length too large: {} returns at most {PADDED_BYTES_MAX} bytes", inner.name()),
             ));
         }
+        check_memory(inner.name(), padded_bytes as usize).map_err(external)?;
         *value = ColumnarValue::Array(Arc::new(numbers));
     }
     original(inner, args)

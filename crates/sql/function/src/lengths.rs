@@ -8,9 +8,10 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
-use crate::Function;
 use crate::builder::Returns;
 use crate::text::{text_field, texts_of};
+use crate::work_limit::check_memory;
+use crate::{Function, external};
 
 /// The field metadata key that holds the length of a `char(n)`.
 pub const PADDED_KEY: &str = "padded_length";
@@ -56,6 +57,7 @@ fn repeat(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
             return exec_err!("requested length too large: repeat returns at most {REPEATED_BYTES_MAX} bytes");
         };
         left = rest;
+        check_memory("repeat", REPEATED_BYTES_MAX - left).map_err(external)?;
         repeated.append_value(text.repeat(count));
     }
     Ok(ColumnarValue::Array(Arc::new(repeated.finish())))

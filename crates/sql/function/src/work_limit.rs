@@ -46,11 +46,21 @@ pub(crate) fn check_product(what: &str, left: usize, right: usize) -> Result<()>
 
 /// Fails with SQLSTATE 54000 if `name` would add too much to its input. `bytes` has the addition in each row.
 pub(crate) fn check_growth(name: &str, bytes: impl IntoIterator<Item = usize>) -> Result<(), SqlError> {
-    if bytes.into_iter().fold(0, usize::saturating_add) <= GROWTH_BYTES_MAX {
-        return Ok(());
+    let bytes = bytes.into_iter().fold(0, usize::saturating_add);
+    if bytes <= GROWTH_BYTES_MAX {
+        return check_memory(name, bytes);
     }
     let message = format!("requested length too large: {name} adds at most {GROWTH_BYTES_MAX} bytes");
     Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message))
+}
+
+/// Fails with SQLSTATE 53200 if a step of a view calls `name`, and lacks the memory for a result of this size.
+pub(crate) fn check_memory(name: &str, bytes: usize) -> Result<(), SqlError> {
+    // A buffer grows by doubling, and its values are usually copied once.
+    if daybook_account::reserve_for_step(bytes.saturating_mul(3)) {
+        return Ok(());
+    }
+    Err(SqlError::new(sqlstate::OUT_OF_MEMORY, format!("the result of {name} needs more memory than is available")))
 }
 
 /// Runs `call`, whose work in each row is at most the product of the lengths of the first two arguments.
