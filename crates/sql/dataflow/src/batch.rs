@@ -64,6 +64,15 @@ impl ZBatch {
         }
     }
 
+    /// The indexes of the rows, in an order in which no count is ever negative.
+    pub(crate) fn insertions_first(&self) -> Vec<usize> {
+        let mut order = Vec::from_iter(0..self.len());
+        if self.weights.iter().any(|weight| *weight < 0) {
+            order.sort_by_key(|index| self.weights[*index] < 0);
+        }
+        order
+    }
+
     /// The rows at `indices`, with the weights given.
     pub(crate) fn take(&self, indices: Vec<u32>, weights: Vec<i64>) -> Result<Self, ArrowError> {
         let rows = take_rows(&self.rows, indices)?;
@@ -100,6 +109,11 @@ impl ZBatch {
         let (indices, weights): (Vec<_>, _) = kept.into_iter().unzip();
         Ok((self.take(indices.clone(), weights)?, Some(indices)))
     }
+}
+
+/// The size of the values, without the unused parts of their buffers.
+pub(crate) fn value_bytes(values: &ArrayRef) -> usize {
+    values.to_data().get_slice_memory_size().unwrap_or_else(|_| values.get_array_memory_size())
 }
 
 pub(crate) fn take_rows(rows: &RecordBatch, indices: Vec<u32>) -> Result<RecordBatch, ArrowError> {

@@ -273,7 +273,8 @@ impl Compiler<'_> {
         let lineage = self.lineage(words, Vec::new(), &[input], &output);
 
         let columns = unnest.exec_columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let flat_map = FlatMap { plan, input: input_schema, output: Arc::clone(&output) };
+        let lists = unnest.list_type_columns.iter().map(|(at, _)| *at).collect();
+        let flat_map = FlatMap { plan, lists, input: input_schema, output: Arc::clone(&output) };
 
         Ok(self.add(flat_map, vec![input], output, None, lineage, NodeDescription::new("Unnest", columns)))
     }
@@ -292,6 +293,7 @@ impl Compiler<'_> {
         let computed = self.nodes[input].lineage.expressions(keys.iter().chain(&node.expressions()), input_schema)?;
         let lineage = self.lineage(format!("recompute {}", keys.len()), computed, &[input], &output);
 
+        let collected = self.expressions(&window::collected_values(node, keys), input_schema)?;
         let keys = self.expressions(keys, input_schema)?;
         let input_arrow = Arc::clone(input_schema.inner());
         let recompute = recompute::Recompute {
@@ -299,6 +301,7 @@ impl Compiler<'_> {
             key_codec: self.codec_of(&keys, &input_arrow)?,
             is_global: keys.is_empty() && matches!(node, LogicalPlan::Aggregate(_)),
             keys,
+            collected,
             arguments: self.expressions(&crate::row_expressions(node), input_schema)?,
             failures: Default::default(),
             input_codec: codec(&input_arrow)?,

@@ -16,11 +16,14 @@ use hashbrown::HashMap;
 use crate::codec::RowCodec;
 use crate::compile::unique_keys::unique_keys;
 use crate::compile::{CompiledOperators, Node, NodeOperator, compile_plan};
+use crate::deferred_input::{DeferredInput, OutputLimit, Piece, deferring_nodes};
 use crate::operator::StepContext;
 use crate::operator::source::SourceKind;
 use crate::state::{OperatorState, Size};
 use crate::state_layout::StateLayout;
-use crate::{CompileError, DataflowError, Failure, Growth, Input, Source, SourceId, StateTables, Times, ZBatch};
+use crate::{
+    CompileError, DataflowError, Failure, Growth, Input, Source, SourceId, StateTables, Times, ZBatch, step_memory,
+};
 
 /// The table and the key of the [`StateLayout`].
 const ABOUT: &str = "dataflow";
@@ -39,6 +42,8 @@ pub struct Dataflow {
     /// The present clock, with the watermarks of the last step that has left no backlog.
     completed_times: Times,
     has_backlog: bool,
+    deferred: DeferredInput,
+    output_bytes_max: usize,
     memory_bytes_max: usize,
     /// A step was done, in this process or before the state was committed.
     started: bool,
@@ -55,6 +60,9 @@ struct RunningNode {
     node: Node,
     /// An empty batch per input, used when that input is unchanged.
     nothing: Vec<ZBatch>,
+    may_defer: bool,
+    /// The deferred input that it processes in this step.
+    resumed: Option<Piece>,
     failed_rows: failing_rows::FailedRows,
     rows_in: u64,
     rows_out: u64,
@@ -96,6 +104,11 @@ pub fn compile(
         return Err(CompileError::StateOfAnotherPlan);
     }
 
+    let deferred = match &about {
+        Some(about) => DeferredInput::load(about, &nodes)?.ok_or(CompileError::StateOfAnotherPlan)?,
+        None => DeferredInput::default(),
+    };
+
     let schema = Arc::clone(plan.schema().inner());
     let codec = RowCodec::of_schema(&schema)
         .map_err(|_| CompileError::unsupported("the result", "rows of its types can't be compared"))?;
@@ -109,7 +122,9 @@ pub fn compile(
         layout,
         times: Times::default(),
         completed_times: Times::default(),
-        has_backlog: false,
+        has_backlog: !deferred.is_empty(),
+        deferred,
+        output_bytes_max: usize::MAX,
         memory_bytes_max: state.memory_bytes_max,
         started: stored.is_some(),
         layout_committed: stored.is_some(),
@@ -119,13 +134,14 @@ pub fn compile(
     })
 }
 
-fn running(nodes: Vec<Node>) -> Vec<RunningNode> {
+fn running(mut nodes: Vec<Node>) -> Vec<RunningNode> {
+    let may_defer = deferring_nodes(&mut nodes);
     let schemas = nodes.iter().map(|node| Arc::clone(&node.schema)).collect::<Vec<_>>();
-    let start = |node: Node| {
+    let start = |(node, may_defer): (Node, bool)| {
         let nothing = node.inputs.iter().map(|input| ZBatch::empty(Arc::clone(&schemas[*input]))).collect();
-        RunningNode { node, nothing, failed_rows: Vec::new(), rows_in: 0, rows_out: 0 }
+        RunningNode { node, nothing, may_defer, resumed: None, failed_rows: Vec::new(), rows_in: 0, rows_out: 0 }
     };
-    nodes.into_iter().map(start).collect()
+    nodes.into_iter().zip(may_defer).map(start).collect()
 }
 
 impl Dataflow {
@@ -165,9 +181,19 @@ impl Dataflow {
     }
 
     /// Whether the last step has done only a part of the work that is due at its times, in order to limit its memory.
-    /// The result is then incomplete. Take further steps, with or without input, until this is false.
+    /// The result is then incomplete. Take further steps until this is false.
     pub fn has_backlog(&self) -> bool {
         self.has_backlog
+    }
+
+    /// Makes each operator defer the rest of its input once its output in a step has about this size.
+    pub fn limit_output(&mut self, bytes_max: usize) {
+        self.output_bytes_max = bytes_max;
+    }
+
+    /// Whether the backlog includes input that an operator has deferred. The next step must then have no new input.
+    pub fn has_deferred_input(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
     /// Applies all `inputs` together and returns the change to the result. The change is consolidated: no row appears
@@ -206,7 +232,8 @@ impl Dataflow {
     fn run(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, DataflowError> {
         self.completed_times.clock_us = self.times.clock_us;
         self.has_backlog = false;
-        let mut context = StepContext { first: !self.started, is_iteration: false, times: &self.times };
+        let mut context =
+            StepContext { first: !self.started, is_iteration: false, times: &self.times, limit: OutputLimit::NONE };
         let mut given: HashMap<SourceId, Vec<Input>> = HashMap::new();
         for (source, input) in inputs {
             // A source named in the query text is absent from the plan if the result does not depend on it. Its input
@@ -215,8 +242,30 @@ impl Dataflow {
         }
         let mut changes: Vec<Option<ZBatch>> = Vec::with_capacity(self.nodes.len());
         self.failures.clear();
-        for at in 0..self.nodes.len() {
+        self.nodes.iter_mut().for_each(RunningNode::forget_records);
+
+        // The nodes before a resumed one do not run. So another step must follow, in which all nodes get the new times.
+        if let Some((at, piece)) = self.deferred.pop() {
+            assert!(given.is_empty(), "a step has new input before the deferred input is processed");
+            self.nodes[at].resumed = Some(piece);
+            changes.resize(at, None);
+            self.has_backlog = true;
+            context.times = &self.completed_times;
+        }
+
+        let first_node = changes.len();
+        for at in first_node..self.nodes.len() {
+            if self.nodes[at].may_defer {
+                context.limit.bytes_max = self.output_bytes_max;
+            }
             let mut change = self.nodes[at].step(&changes, &mut given, &mut context)?;
+            let deferred = std::mem::replace(&mut context.limit, OutputLimit::NONE).deferred;
+            if !deferred.is_empty() {
+                self.deferred.push(at, deferred);
+                self.has_backlog = true;
+                context.times = &self.completed_times;
+            }
+
             if change.is_some() {
                 change =
                     run_recursive_term::iterate(&mut self.nodes[..=at], &changes, &mut context, &mut self.failures)?
@@ -239,6 +288,7 @@ impl Dataflow {
         }
 
         self.failures.extend(failing_rows::collect(&mut self.nodes, &changes, &mut context)?);
+        self.nodes[first_node].resumed = None;
         if !self.has_backlog && self.completed_times != self.times {
             self.completed_times = self.times.clone();
         }
@@ -312,6 +362,9 @@ impl Dataflow {
         for state in self.nodes.iter_mut().flat_map(RunningNode::states_mut) {
             state.commit_into(batch)?;
         }
+        if let Some(about) = &self.about {
+            self.deferred.commit_into(about, &Vec::from_iter(self.nodes.iter().map(|running| &running.node)), batch)?;
+        }
         if let Some(about) = &self.about
             && self.started
             && !self.layout_committed
@@ -326,6 +379,14 @@ impl Dataflow {
 }
 
 impl RunningNode {
+    /// Forgets what a source has noted about the records of the previous step.
+    fn forget_records(&mut self) {
+        if let NodeOperator::Source(source) = &mut self.node.operator {
+            source.outranked.clear();
+            source.origins.clear();
+        }
+    }
+
     /// None: nothing changed.
     fn step(
         &mut self,
@@ -335,8 +396,6 @@ impl RunningNode {
     ) -> Result<Option<ZBatch>, DataflowError> {
         let change = match &mut self.node.operator {
             NodeOperator::Source(source) => {
-                source.outranked.clear();
-                source.origins.clear();
                 let Some(inputs) = given.remove(&source.id) else { return Ok(None) };
                 let parts = inputs.into_iter().map(|input| source.take_in(input)).collect::<Result<_, _>>()?;
                 source.confirm_outranked()?;
@@ -344,15 +403,29 @@ impl RunningNode {
             }
             NodeOperator::Other(operator) => {
                 let inputs = &self.node.inputs;
-                if !context.first && !operator.follows_time() && inputs.iter().all(|input| changes[*input].is_none()) {
+                let has_input = self.resumed.is_some() || inputs.iter().any(|input| changes[*input].is_some());
+                if !context.first && !operator.follows_time() && !has_input {
                     return Ok(None);
                 }
                 let inputs = inputs.iter().zip(&self.nothing);
                 let inputs = inputs.map(|(input, nothing)| changes[*input].as_ref().unwrap_or(nothing));
-                let inputs = inputs.collect::<Vec<_>>();
+                let mut inputs = inputs.collect::<Vec<_>>();
                 self.rows_in += inputs.iter().map(|input| input.len() as u64).sum::<u64>();
+                if let Some(piece) = &self.resumed {
+                    inputs[piece.input] = &piece.rows;
+                }
+
+                if let [input] = inputs[..] {
+                    let added_bytes = operator.added_bytes(input)?;
+                    if context.limit.divide(input, added_bytes)? {
+                        return Ok(None);
+                    }
+                    step_memory::reserve(added_bytes)?;
+                }
+
                 let (change, failed_rows) = failing_rows::step(&mut **operator, &inputs, context)?;
                 self.failed_rows = failed_rows;
+                step_memory::reserve_copies([&change])?;
                 for state in operator.states_mut() {
                     if state.has_negative_count()? {
                         return Err(DataflowError::NegativeCount { operator: self.node.name });

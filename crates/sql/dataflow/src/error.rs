@@ -57,6 +57,13 @@ pub enum DataflowError {
     Poisoned,
 }
 
+impl DataflowError {
+    /// Whether `daybook_account::reserve_for_step` has refused the memory for an operator or a function.
+    pub fn is_out_of_memory(&self) -> bool {
+        matches!(self, Self::Compute(error) if crate::step_memory::is_exhausted(error))
+    }
+}
+
 impl From<datafusion::arrow::error::ArrowError> for DataflowError {
     fn from(error: datafusion::arrow::error::ArrowError) -> Self {
         Self::Compute(error.into())

@@ -17,7 +17,7 @@ use daybook_value::{JsonRows, JsonStyle};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::{RowCodec, batch_of};
-use crate::{DataflowError, SourceId, ZBatch};
+use crate::{DataflowError, SourceId, ZBatch, step_memory};
 
 /// Limits a message and the text of a row.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -100,6 +100,8 @@ pub fn evaluate_rows(
     let count = rows.num_rows();
     let error = match expression.evaluate(rows).and_then(|values| values.into_array(count)) {
         Ok(values) => return Ok((values, Vec::new())),
+        // The large values can be intermediate ones, as in `length(repeat(…))`. Fewer rows then need less memory.
+        Err(error) if count > 1 && step_memory::is_exhausted(&error) => to_sql_error(error),
         Err(error) => of_a_row(error)?,
     };
     if count <= 1 {
@@ -109,6 +111,7 @@ pub fn evaluate_rows(
 
     let half = count / 2;
     let (first, mut failed) = evaluate_rows(expression, &rows.slice(0, half))?;
+    step_memory::reserve(first.get_array_memory_size())?;
     let (second, later) = evaluate_rows(expression, &rows.slice(half, count - half))?;
     failed.extend(later.into_iter().map(|(index, error)| (half + index, error)));
     Ok((concat(&[&first, &second])?, failed))

@@ -11,6 +11,7 @@
 //!
 //! - From a plan to operators: `optimize`, then `compile`. `compile/unique_keys` finds the keys of a result.
 //! - Running a step: `dataflow`, with its `input`, `batch` and `time`.
+//! - A step with too much output: `deferred_input` divides it, and `step_memory` fails it if that is not possible.
 //! - The operators: `operator`, one file each. Interval joins are in `operator/join/sorted`, user-defined aggregates in
 //!   `operator/aggregate/fold`, and conditions on `now()` in `operator/time_filter`.
 //! - Recursive views: `compile/recursive`, `operator/recursive_result_and_limits`, `dataflow/run_recursive_term` and `recursion_limit_option`.
@@ -27,6 +28,7 @@ mod closed_windows;
 mod codec;
 mod compile;
 mod dataflow;
+mod deferred_input;
 mod error;
 mod exact_sum;
 mod failure;
@@ -41,6 +43,7 @@ mod recursion_limit_option;
 mod state;
 mod state_layout;
 mod state_tables;
+mod step_memory;
 mod time;
 mod varint;
 

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use datafusion::physical_expr::PhysicalExpr;
 
+use crate::deferred_input::OutputLimit;
 use crate::failure::Failures;
 use crate::state::OperatorState;
 use crate::{DataflowError, Growth, Times, ZBatch};
@@ -32,11 +33,18 @@ pub(crate) struct StepContext<'a> {
     pub is_iteration: bool,
     /// The times at the end of the step. The inputs of this step can still have rows before its watermarks.
     pub times: &'a Times,
+    pub limit: OutputLimit,
 }
 
 pub(crate) trait Operator: Send {
     /// Returns the change to the output.
     fn step(&mut self, inputs: &[&ZBatch], context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError>;
+
+    /// For an operator without state and with one input, about how many bytes a step would add to that input. The dataflow
+    /// divides the input if they are too many. An operator with state uses [`StepContext::limit`] itself.
+    fn added_bytes(&self, _input: &ZBatch) -> Result<usize, DataflowError> {
+        Ok(0)
+    }
 
     /// Whether the operator also needs the steps in which only the times change.
     fn follows_time(&self) -> bool {

@@ -60,6 +60,13 @@ pub(crate) trait Entry: Default {
 pub(crate) enum StateError {
     Tables(TablesError),
     Malformed,
+    /// The step has loaded more state than fits in memory.
+    OutOfMemory,
+}
+
+/// Call it before more state is loaded. Nothing is evicted during a step.
+fn check_memory() -> Result<(), StateError> {
+    if daybook_account::reserve_for_step(0) { Ok(()) } else { Err(StateError::OutOfMemory) }
 }
 
 impl From<TablesError> for StateError {
@@ -73,6 +80,7 @@ impl From<StateError> for DataflowError {
         match error {
             StateError::Tables(error) => Self::State(error),
             StateError::Malformed => Self::Malformed,
+            StateError::OutOfMemory => Self::Compute(crate::step_memory::exhausted()),
         }
     }
 }
@@ -261,7 +269,7 @@ impl<E: Entry> Cache<E> {
             }
             RawEntryMut::Vacant(vacant) => {
                 let entry = match &self.table {
-                    Some(table) if !self.complete => E::load(table, key)?,
+                    Some(table) if !self.complete => check_memory().and_then(|()| E::load(table, key))?,
                     _ => E::default(),
                 };
                 self.size.rows += entry.rows();

@@ -11,7 +11,6 @@ pub struct StateTables {
     pub(crate) memory_bytes_max: usize,
     pub(crate) due_rows_max: usize,
     pub(crate) recursion_limit: RecursionLimit,
-    pub(crate) has_spare_memory: fn() -> bool,
 }
 
 impl StateTables {
@@ -27,18 +26,12 @@ impl StateTables {
             memory_bytes_max: usize::MAX,
             due_rows_max: usize::MAX,
             recursion_limit: RecursionLimit::default(),
-            has_spare_memory: || true,
         }
     }
 
     /// Limits the state of each recursive query. Stored state can only be used with the limit that it was built with.
     pub fn with_recursion_limit(self, recursion_limit: RecursionLimit) -> Self {
         Self { recursion_limit, ..self }
-    }
-
-    /// Makes a large step of a recursive query fail as soon as `has_spare_memory` returns false.
-    pub fn with_memory_check(self, has_spare_memory: fn() -> bool) -> Self {
-        Self { has_spare_memory, ..self }
     }
 
     /// Limits the rows that one operator outputs in a step because their time has come. See `Dataflow::has_backlog`.

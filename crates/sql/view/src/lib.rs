@@ -27,6 +27,7 @@
 //! | **One running relation** | `runner.rs`, `run_context.rs`; its input, state and output in `live/` |
 //! | How it advances, skips ahead or stalls | `live/pass.rs`, `live/advance.rs`, `run_error.rs` |
 //! | When it wakes; its threads and memory | `wake_ups.rs`, `pool.rs`, `memory_budget.rs`; for `now()`, `live/input/clock.rs` |
+//! | When it stops because it fills the disk | `disk_budget.rs` |
 //! | How it reads another view or a stored table | `upstream/` |
 //! | When its state is rebuilt, kept or copied | `rebuild.rs`, `removed_input.rs`, `other_members.rs` |
 //! | **Reading** | `handle.rs`, `snapshot.rs`, `status.rs`; what readers share with the runner is in `shared.rs` |
@@ -48,6 +49,7 @@ mod columns;
 mod compiled;
 mod definition;
 mod difference;
+mod disk_budget;
 mod draft;
 mod error;
 mod failing_rows;

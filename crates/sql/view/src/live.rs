@@ -24,6 +24,7 @@ use daybook_types::{Lsn, TopicId};
 use self::input::LiveInput;
 use self::output::LiveOutput;
 use self::state::LiveState;
+use crate::disk_budget::DiskBudget;
 use crate::phase::Phase;
 use crate::run_context::RunContext;
 use crate::run_error::RunError;
@@ -36,6 +37,7 @@ pub(crate) struct Live<'a> {
     input: LiveInput<'a>,
     state: LiveState<'a>,
     output: LiveOutput<'a>,
+    disk: DiskBudget,
     ticked: Instant,
 }
 

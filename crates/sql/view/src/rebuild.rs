@@ -52,6 +52,11 @@ impl RunContext {
     /// Removes the stored state, so that the view is built from the log.
     pub fn discard_state(&self, reason: &str) -> Result<(), RunError> {
         tracing::warn!(view = %self.shared.name(), %reason, "building the view again");
+        self.remove_stored_state()
+    }
+
+    /// Like [`Self::discard_state`], for a caller that has logged its reason.
+    pub fn remove_stored_state(&self) -> Result<(), RunError> {
         *self.shared.kept.write() = None;
 
         let is_first_build = self.is_first_build();

@@ -46,6 +46,9 @@ pub(crate) enum RunError {
     /// Like `Blocked`, but a later change of the data can be the fix, so the retry skips to the latest position.
     #[error("{0}")]
     OutOfMemory(String),
+    /// The view grows, and must not take more of the disk. It continues when `awaited_bytes` are free.
+    #[error("{reason}")]
+    DiskShortage { reason: String, awaited_bytes: u64, discards_state: bool },
     /// A stop was requested.
     #[error("stopped")]
     Stopped,
@@ -57,6 +60,12 @@ pub(crate) fn step_failed(error: DataflowError) -> RunError {
         DataflowError::RecursionMemory { .. } => RunError::OutOfMemory(format!(
             "{error}; if the data has a cycle, remove it, or else raise sql.process_memory_bytes_max"
         )),
+        error if error.is_out_of_memory() => RunError::OutOfMemory(
+            "a step of the view needs more memory than is available, for example because a row has very many partners in \
+             a join, or because a group or a value is very large. Correct the data, replace the view, or raise \
+             sql.process_memory_bytes_max"
+                .to_owned(),
+        ),
         DataflowError::Malformed => RunError::Rebuild(error.to_string()),
         DataflowError::NegativeCount { .. } | DataflowError::RetractedFinalRow { .. } => broken_invariant(error),
         error => RunError::InvalidRow(format!("{error}; restart the server, or replace the view with another query")),

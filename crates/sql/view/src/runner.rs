@@ -118,6 +118,13 @@ impl Runner {
                     self.rest_blocked(&reason)?;
                     *self.context.readable_from.lock() = self.context.shard.applied();
                 }
+                Err(RunError::DiskShortage { reason, awaited_bytes, discards_state }) => {
+                    if discards_state {
+                        self.context.remove_stored_state()?;
+                        self.context.shared.about.lock().state_bytes = 0;
+                    }
+                    self.wait_for_disk(&reason, awaited_bytes)?;
+                }
                 Err(RunError::Rebuild(reason) | RunError::RestartBackfill(reason)) => {
                     return Err(RunError::Stalled(format!(
                         "{reason}; this interrupted all {STARTS_MAX} attempts to rebuild the view. Restart the \
@@ -157,6 +164,18 @@ impl Runner {
         let is_stopped =
             self.context.rest(ViewState::Stalled { reason }, self.context.options.retry_pause * BLOCKED_PAUSE_FACTOR);
         if is_stopped { Err(RunError::Stopped) } else { Ok(()) }
+    }
+
+    /// Another attempt would write to the disk again, so the view only measures it until `awaited_bytes` are free.
+    fn wait_for_disk(&self, reason: &str, awaited_bytes: u64) -> Result<(), RunError> {
+        tracing::error!(view = %self.context.shared.name(), %reason, "view stalled");
+        while !self.context.rest(ViewState::Stalled { reason: reason.to_owned() }, self.context.options.retry_pause) {
+            if self.context.make_disk_room(awaited_bytes) {
+                self.context.shared.set_state(ViewState::Opening);
+                return Ok(());
+            }
+        }
+        Err(RunError::Stopped)
     }
 
     /// Each iteration is one turn in the pool.

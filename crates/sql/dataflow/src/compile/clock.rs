@@ -65,6 +65,7 @@ impl Compiler<'_> {
         filter.map_err(|error| match error {
             StateError::Tables(error) => error.into(),
             StateError::Malformed => CompileError::StateOfAnotherPlan,
+            StateError::OutOfMemory => crate::step_memory::exhausted().into(),
         })
     }
 

@@ -53,7 +53,6 @@ impl Compiler<'_> {
             name: query.name.clone(),
             is_distinct: query.is_distinct,
             limit,
-            has_spare_memory: self.state.has_spare_memory,
             work_table: Arc::clone(&self.nodes[path[0]].schema),
             path,
             output: Arc::clone(&output),

@@ -33,6 +33,20 @@ impl Compiler<'_> {
     }
 }
 
+/// The arguments of the window calls of `node` that give each row a list of the values of its partition by `keys`.
+pub(super) fn collected_values(node: &LogicalPlan, keys: &[Expr]) -> Vec<Expr> {
+    let LogicalPlan::Window(window) = node else { return Vec::new() };
+    let collects = |call: &&WindowFunction| {
+        let frame = &call.params.window_frame;
+        matches!(call.fun.name(), "array_agg" | "string_agg")
+            && (frame.start_bound.is_unbounded() || frame.end_bound.is_unbounded())
+            && call.params.partition_by.len() == keys.len()
+            && call.params.filter.is_none()
+            && !call.params.distinct
+    };
+    window.window_expr.iter().filter_map(call).filter(collects).flat_map(|call| call.params.args.clone()).collect()
+}
+
 pub(super) fn call(expression: &Expr) -> Option<&WindowFunction> {
     match expression {
         Expr::WindowFunction(call) => Some(call),

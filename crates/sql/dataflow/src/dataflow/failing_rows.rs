@@ -23,6 +23,8 @@ pub(super) fn step(
 ) -> Result<(ZBatch, FailedRows), DataflowError> {
     let error = match operator.evaluates_first().then(|| operator.step(inputs, context)) {
         Some(Ok(change)) => return Ok((change, Vec::new())),
+        // This can happen after the state has changed, so the step must not be repeated.
+        Some(Err(error)) if error.is_out_of_memory() => return Err(error),
         attempt => attempt.and_then(Result::err),
     };
 
@@ -59,7 +61,9 @@ pub(super) fn collect(
 
         for (number, failed) in std::mem::take(&mut nodes[at].failed_rows).into_iter().enumerate() {
             let input = nodes[at].node.inputs[number];
-            let Some(change) = changes[input].as_ref().filter(|_| !failed.is_empty()) else { continue };
+            let resumed = nodes[at].resumed.clone().map(|piece| piece.rows);
+            let change = resumed.as_ref().or(changes[input].as_ref());
+            let Some(change) = change.filter(|_| !failed.is_empty()) else { continue };
             let origins = origins(nodes, input, changes, context)?;
             let is_permanent = nodes[input].node.finality.is_append_only();
 
@@ -96,7 +100,7 @@ fn origins(
         let origin = |index| source.origins.get(index).copied().unwrap_or(Origin::Row(index));
         return Ok((0..change.len()).map(|index| Some((source.id, origin(index)))).collect());
     }
-    if !nodes[at].states().is_empty() {
+    if !nodes[at].states().is_empty() || nodes[at].resumed.is_some() {
         return Ok(Vec::new());
     }
 

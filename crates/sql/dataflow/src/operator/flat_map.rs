@@ -3,17 +3,21 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array};
+use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array, ListArray};
 use datafusion::arrow::datatypes::{ArrowPrimitiveType, Field, Int64Type, Schema, SchemaRef};
 
 use super::{Operator, StepContext};
+use crate::batch::value_bytes;
 use crate::batch_plan::SlotPlan;
 use crate::codec::batch_of;
+use crate::step_memory::ROW_BYTES;
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct FlatMap {
     /// Over rows of `input`, giving the output with the weight last.
     pub plan: SlotPlan,
+    /// The columns of the input whose elements become rows.
+    pub lists: Vec<usize>,
     /// With the weight.
     pub input: SchemaRef,
     /// Without the weight.
@@ -41,5 +45,28 @@ impl Operator for FlatMap {
         };
         let parts = self.plan.run(vec![rows])?.into_iter().map(part).collect::<Result<_, DataflowError>>()?;
         Ok(ZBatch::concat(&self.output, parts)?)
+    }
+
+    /// Each element gets a copy of the other columns of its row.
+    fn added_bytes(&self, input: &ZBatch) -> Result<usize, DataflowError> {
+        let mut lists: Vec<&ListArray> = Vec::new();
+        let mut texts = Vec::new();
+        let mut other_bytes = ROW_BYTES;
+        for (at, column) in input.rows.columns().iter().enumerate() {
+            if self.lists.contains(&at) {
+                lists.extend(column.as_list_opt::<i32>());
+            } else if let Some(column) = column.as_string_opt::<i32>() {
+                texts.push(column);
+            } else {
+                other_bytes += value_bytes(column) / input.len().max(1);
+            }
+        }
+
+        let of_row = |row: usize| {
+            let elements = lists.iter().map(|list| list.value_length(row) as usize).max().unwrap_or(0);
+            let text_bytes: usize = texts.iter().map(|text| text.value_length(row) as usize).sum();
+            elements.saturating_mul(other_bytes + text_bytes)
+        };
+        Ok((0..input.len()).map(of_row).fold(0, usize::saturating_add))
     }
 }

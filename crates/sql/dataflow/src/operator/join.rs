@@ -20,13 +20,11 @@ use super::{Operator, StepContext};
 use crate::arena::Arena;
 use crate::batch::take_rows;
 use crate::codec::{Encoded, RowCodec, batch_of};
+use crate::deferred_input::OutputLimit;
 use crate::failure::Failures;
-use crate::state::{Cache, Group, OperatorState};
+use crate::state::{Cache, Entry, Group, OperatorState};
 use crate::{DataflowError, ZBatch};
 use output::Output;
-
-/// The number of pairs processed per batch.
-const PAIRS_MAX: usize = 16 * 1024;
 
 pub(crate) struct Join {
     pub left: Side,
@@ -75,10 +73,10 @@ pub(super) enum Which {
 }
 
 impl Operator for Join {
-    fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, inputs: &[&ZBatch], context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         let mut parts = Vec::new();
-        self.change(Which::Left, inputs[0], &mut parts)?;
-        self.change(Which::Right, inputs[1], &mut parts)?;
+        self.change(Which::Left, inputs[0], &mut context.limit, &mut parts)?;
+        self.change(Which::Right, inputs[1], &mut context.limit, &mut parts)?;
         Ok(ZBatch::concat(&self.output, parts)?)
     }
 
@@ -101,7 +99,13 @@ impl Operator for Join {
 
 impl Join {
     /// Applies the changes of one side while the other side stays fixed.
-    fn change(&mut self, which: Which, input: &ZBatch, parts: &mut Vec<ZBatch>) -> Result<(), DataflowError> {
+    fn change(
+        &mut self,
+        which: Which,
+        input: &ZBatch,
+        limit: &mut OutputLimit,
+        parts: &mut Vec<ZBatch>,
+    ) -> Result<(), DataflowError> {
         if input.is_empty() {
             return Ok(());
         }
@@ -110,7 +114,8 @@ impl Join {
             Which::Right => (&mut self.right, &mut self.left),
         };
         let change = Change::new(input, mine, self.null_equals_null)?;
-        let mut output = Output::new(which, input, Arc::clone(&theirs.codec), &self.output, mine.keep, theirs.keep);
+        let mut output =
+            Output::new(which, input, Arc::clone(&theirs.codec), &self.output, mine.keep, theirs.keep, limit);
         match &mut self.residual {
             None => by_key(&change, mine, theirs, self.pairs, &mut output)?,
             Some(residual) => by_pair(&change, mine, theirs, self.pairs, residual, &mut output)?,
@@ -141,10 +146,7 @@ impl<'a> Change<'a> {
             }
         }
         let rows = if side.counted_only { None } else { Some(side.codec.encode(input.rows.columns())?) };
-        let mut order = (0..input.len()).collect::<Vec<_>>();
-        if input.weights.iter().any(|weight| *weight < 0) {
-            order.sort_by_key(|index| input.weights[*index] < 0);
-        }
+        let order = input.insertions_first();
         Ok(Self { input, keys: side.key_codec.encode(&keys)?, rows, unequal, order })
     }
 
@@ -165,7 +167,11 @@ fn by_key(
     pairs: bool,
     output: &mut Output<'_>,
 ) -> Result<(), DataflowError> {
-    for &index in &change.order {
+    for (done, &index) in change.order.iter().enumerate() {
+        if output.is_full() {
+            return output.defer(&change.order[done..]);
+        }
+
         let weight = change.input.weights[index];
         if !change.can_match(index) {
             output.mine(index, weight, false);
@@ -175,10 +181,13 @@ fn by_key(
         let others = theirs.rows.get(key)?;
         output.mine(index, weight, others.is_some_and(|others| others.weight() > 0));
         if pairs && let Some(others) = others {
+            let ends_batch = output.count_pairs(change.row(index), others.rows(), others.bytes())?;
             for (other, tally) in others.iter() {
                 output.pair(index, other, weight * tally.weight);
             }
-            output.flush_full()?;
+            if ends_batch {
+                output.flush()?;
+            }
         }
         let (before, after) = mine.rows.update(key, |group| {
             let before = group.weight();
@@ -205,20 +214,28 @@ fn by_pair(
 ) -> Result<(), DataflowError> {
     let mut matches = vec![0i64; change.input.len()];
     let mut candidates = Candidates::default();
-    for &index in &change.order {
+    let mut done = 0;
+    while done < change.order.len() && !output.is_full() {
+        let index = change.order[done];
+        done += 1;
         if !change.can_match(index) {
             continue;
         }
-        for (other, tally) in theirs.rows.get(change.keys.row(index))?.into_iter().flat_map(Group::iter) {
+
+        let Some(others) = theirs.rows.get(change.keys.row(index))? else { continue };
+        let ends_batch = output.count_pairs(change.row(index), others.rows(), others.bytes())?;
+        for (other, tally) in others.iter() {
             candidates.push(index, other, tally.weight);
         }
         // A group is never split; the other side's group has to fit in memory anyway.
-        if candidates.indices.len() >= PAIRS_MAX {
+        if ends_batch {
             candidates.settle(change, theirs, pairs, residual, &mut matches, output)?;
         }
     }
     candidates.settle(change, theirs, pairs, residual, &mut matches, output)?;
-    for &index in &change.order {
+    output.defer(&change.order[done..])?;
+
+    for &index in &change.order[..done] {
         let weight = change.input.weights[index];
         output.mine(index, weight, matches[index] > 0);
         if change.can_match(index) {

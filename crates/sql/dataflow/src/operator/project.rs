@@ -6,10 +6,16 @@ use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::error::DataFusionError;
 use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::expressions::Column;
 
 use super::{Operator, StepContext};
+use crate::batch::{take_rows, value_bytes};
 use crate::codec::batch_of;
 use crate::{DataflowError, ZBatch, evaluate_rows};
+
+/// To estimate the size of computed values, one in this many rows is evaluated first, up to a maximum.
+const ROWS_PER_SAMPLE: usize = 32;
+const SAMPLES_MAX: usize = 8;
 
 pub(crate) struct Project {
     pub expressions: Vec<Arc<dyn PhysicalExpr>>,
@@ -21,6 +27,25 @@ impl Operator for Project {
         let input = inputs[0];
         let rows = batch_of(&self.schema, evaluate(&self.expressions, input)?, input.len())?;
         Ok(ZBatch { rows, weights: input.weights.clone() })
+    }
+
+    fn added_bytes(&self, input: &ZBatch) -> Result<usize, DataflowError> {
+        let samples = (input.len() / ROWS_PER_SAMPLE).min(SAMPLES_MAX);
+        let columns = self.expressions.iter().zip(self.schema.fields());
+        let mut computed = columns
+            .filter(|(value, field)| !field.data_type().is_primitive() && value.downcast_ref::<Column>().is_none())
+            .peekable();
+        if samples == 0 || computed.peek().is_none() {
+            return Ok(0);
+        }
+
+        let distance = input.len() / samples;
+        let sample = take_rows(&input.rows, (0..samples).map(|at| (at * distance + distance / 2) as u32).collect())?;
+        let mut bytes = 0;
+        for (expression, _) in computed {
+            bytes += value_bytes(&evaluate_rows(expression, &sample)?.0);
+        }
+        Ok(bytes.saturating_mul(distance))
     }
 
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {

@@ -10,18 +10,20 @@ use hashbrown::HashMap;
 
 use super::project::evaluate;
 use super::{Operator, StepContext};
-use crate::batch::expand;
+use crate::batch::{expand, value_bytes};
 use crate::batch_plan::SlotPlan;
 use crate::codec::RowCodec;
 use crate::failure::Failures;
-use crate::state::{Cache, Group, OperatorState};
-use crate::{DataflowError, ZBatch};
+use crate::state::{Cache, Entry, Group, OperatorState};
+use crate::{DataflowError, ZBatch, step_memory};
 
 pub(crate) struct Recompute {
     pub plan: SlotPlan,
     pub keys: Vec<Arc<dyn PhysicalExpr>>,
     /// What the operator evaluates over each row, other than the keys.
     pub arguments: Vec<Arc<dyn PhysicalExpr>>,
+    /// The values that each row of the output collects from all rows of its key, as in `array_agg(x) OVER ()`.
+    pub collected: Vec<Arc<dyn PhysicalExpr>>,
     pub key_codec: RowCodec,
     pub input_codec: RowCodec,
     pub input: SchemaRef,
@@ -37,6 +39,7 @@ impl Recompute {
     /// Runs the operator on the current rows of `keys`. A key for which it fails has no output.
     fn run(&mut self, keys: &[&[u8]], sign: i64) -> Result<ZBatch, DataflowError> {
         let parts = match (self.run_together(keys, sign), keys) {
+            (Err(error), _) if error.is_out_of_memory() => return Err(error),
             (Err(error), [key]) => {
                 self.failures.push_group(error, self.key_codec.decode([*key])?, sign)?;
                 Vec::new()
@@ -50,11 +53,41 @@ impl Recompute {
         Ok(ZBatch::concat(&self.output, parts)?)
     }
 
+    /// How many of `keys` one step can compute within `bytes_max`, but at least one. `added_bytes` is the size of a new row.
+    fn keys_within(
+        &mut self,
+        keys: &[&[u8]],
+        changed: &HashMap<&[u8], Vec<usize>>,
+        added_bytes: usize,
+        bytes_max: usize,
+    ) -> Result<usize, DataflowError> {
+        let mut total = 0_usize;
+        for (count, key) in keys.iter().enumerate() {
+            if total > bytes_max {
+                return Ok(count);
+            }
+
+            let (rows, bytes) = self.rows.get(key)?.map_or((0, 0), |group| (group.rows(), group.bytes()));
+            let added = changed.get(*key).map_or(0, Vec::len);
+            let copies = if self.collected.is_empty() { 1 } else { rows + added };
+            total = total.saturating_add((bytes + added * added_bytes).saturating_mul(copies));
+        }
+        Ok(keys.len())
+    }
+
     fn run_together(&mut self, keys: &[&[u8]], sign: i64) -> Result<ZBatch, DataflowError> {
         let mut rows = Vec::new();
         let mut weights = Vec::new();
+        let mut bytes = 0_usize;
+        let mut pairs = 0_usize;
         for key in keys {
-            for (row, tally) in self.rows.get(key)?.into_iter().flat_map(Group::iter) {
+            let Some(group) = self.rows.get(key)? else { continue };
+            let sizes = group.iter().map(|(row, tally)| step_memory::expanded_bytes(row.len(), tally.weight));
+            bytes = sizes.fold(bytes, usize::saturating_add);
+            pairs = pairs.saturating_add((group.weight().unsigned_abs() as usize).saturating_pow(2));
+            step_memory::reserve(bytes)?;
+
+            for (row, tally) in group.iter() {
                 rows.push(Box::<[u8]>::from(row));
                 weights.push(tally.weight);
             }
@@ -64,6 +97,12 @@ impl Recompute {
         }
         let columns = self.input_codec.decode(rows.iter().map(|row| &**row))?;
         let rows = expand(&columns, &weights, &self.input)?;
+        for values in &self.collected {
+            let values = crate::evaluate_rows(values, &rows)?.0;
+            bytes = bytes.saturating_add(pairs.saturating_mul(value_bytes(&values) / rows.num_rows().max(1)));
+            step_memory::reserve(bytes)?;
+        }
+
         let part = |rows: RecordBatch| ZBatch { weights: vec![sign; rows.num_rows()], rows };
         let parts = self.plan.run(vec![rows])?.into_iter().map(part).collect();
         Ok(ZBatch::concat(&self.output, parts)?)
@@ -85,6 +124,12 @@ impl Operator for Recompute {
         }
         let mut keys = changed.keys().copied().collect::<Vec<_>>();
         keys.sort_unstable();
+
+        let row_bytes = input.rows.get_array_memory_size() / input.len().max(1);
+        let count = self.keys_within(&keys, &changed, row_bytes, context.limit.bytes_max)?;
+        let deferred = Vec::from_iter(keys.drain(count..).filter_map(|key| changed.remove(key)).flatten());
+        context.limit.defer(0, input, &deferred, usize::MAX)?;
+
         let before = if first { ZBatch::empty(Arc::clone(&self.output)) } else { self.run(&keys, -1)? };
         for (key, indices) in &changed {
             self.rows.update(key, |group| {

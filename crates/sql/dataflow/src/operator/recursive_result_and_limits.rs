@@ -46,7 +46,6 @@ pub(crate) struct Recursive {
     pub name: String,
     pub is_distinct: bool,
     pub limit: RecursionLimit,
-    pub has_spare_memory: fn() -> bool,
     /// The nodes from the work table to the end of the recursive term. Each reads the one before it.
     pub path: Vec<usize>,
     pub output: SchemaRef,
@@ -204,7 +203,7 @@ impl Recursive {
             let row = encoded.row(index);
             let iteration = iteration_of(index);
             bytes += row.len() + ROW_OVERHEAD_BYTES;
-            if self.current.recorded_bytes + bytes >= CHECKED_STEP_BYTES_MIN && !(self.has_spare_memory)() {
+            if self.current.recorded_bytes + bytes >= CHECKED_STEP_BYTES_MIN && !daybook_account::has_spare_memory() {
                 return Err(DataflowError::RecursionMemory { name: self.name.clone() });
             }
 

@@ -23,7 +23,7 @@ use super::{Growth, Operator, StepContext};
 use crate::codec::{Encoded, RowCodec, batch_of};
 use crate::failure::{Failure, Failures};
 use crate::state::{OperatorState, Sorted, Timers, time_prefix};
-use crate::{Arena, DataflowError, Times, ZBatch, ordered_row, varint};
+use crate::{Arena, DataflowError, Times, ZBatch, ordered_row, step_memory, varint};
 pub(crate) use call::{Call, FrameEnd, Method};
 pub(crate) use reach::{Extent, Reach};
 use results::Errors;
@@ -143,6 +143,9 @@ impl Window {
         self.set_timers(&keys, &order)?;
 
         let changes = (0..input.len()).map(|index| (keys.row(index), rows.get(index), input.weights[index]));
+        let sizes = changes.clone().map(|(_, row, weight)| step_memory::expanded_bytes(row.len(), weight));
+        step_memory::reserve(sizes.fold(0, usize::saturating_add))?;
+
         let mut pending = self.store_rows(changes.collect(), output)?;
         let mut lookahead = 0;
         while !pending.is_empty() {
@@ -199,6 +202,8 @@ impl Window {
             return Ok(Vec::new());
         }
 
+        // Each row can be retracted and inserted again.
+        step_memory::reserve((0..runs.len()).map(|at| step_memory::expanded_bytes(runs.row(at).len(), 2)).sum())?;
         let results = self.compute(&runs)?;
         let is_running = self.calls.iter().any(|call| !matches!(call.method, Method::Frame(_)));
         let is_too_short = |run: &Run| {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use daybook_kv::{Table, TablesBatch};
 
-use super::{Entry, StateError, key_layout};
+use super::{Entry, StateError, check_memory, key_layout};
 use crate::varint;
 
 /// Up to this many rows, a sorted array is faster and smaller than a tree.
@@ -174,6 +174,7 @@ impl Entry for Group {
         let mut group = Self::default();
         let mut rows: Vec<(Box<[u8]>, RowCounts)> = Vec::new();
         for pair in table.scan(&prefix) {
+            check_memory()?;
             let (entry, value) = pair?;
             let (_, row, mut value) = key_layout::split(&entry, &value).ok_or(StateError::Malformed)?;
             let weight = varint::take_i64(&mut value).ok_or(StateError::Malformed)?;

@@ -6,8 +6,8 @@ use datafusion::arrow::datatypes::Metadata;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-use super::harness::{APPEND_ONLY, EVENT_TIME, Harness, row, schema, watermark_key};
-use crate::{Growth, SourceId};
+use super::harness::{APPEND_ONLY, EVENT_TIME, Harness, batch, row, schema, watermark_key};
+use crate::{Growth, Input, SourceId, ZBatch};
 
 /// The window `total` has no ties between different rows.
 const WINDOW_CALLS: [&str; 14] = [
@@ -84,6 +84,7 @@ fn changes_anywhere_in_a_partition_give_the_batch_result() {
     {
         let mut harness = stored(&sql, false);
         for round in 0..48 {
+            harness.defers = round % 4 == 1;
             for _ in 0..if round == 0 { 200 } else { 1 + random(10) } {
                 let table = random(2) as usize;
                 let rows = &harness.tables[table].rows;
@@ -138,6 +139,7 @@ fn append_only_input_with_watermarks_needs_limited_state() {
         assert_eq!(growth(&Harness::new(&sql)), Growth::WithRows, "{sql}");
 
         for second in 0..120 {
+            harness.defers = second % 4 == 1;
             for table in [0, 0, 1] {
                 harness.insert(table, row(random(30), Some(random(2) as i32), None, Some(second + random(4))));
                 harness.dataflow_mut().times_mut().watermarks_us.insert(watermark_key(table), (second + 1) * 1_000_000);
@@ -186,4 +188,29 @@ fn the_groups_of_a_large_window_are_deleted_in_several_steps() {
     harness.check();
     assert!(!harness.dataflow().has_backlog());
     assert_eq!(state_rows(&harness), 1);
+}
+
+#[test]
+fn a_step_ends_when_its_output_reaches_the_limit() {
+    let queries = [
+        ("SELECT x.id, y.n FROM a x CROSS JOIN a y", 10_000),
+        ("SELECT x.id, y.n FROM a x JOIN a y ON x.k = y.k AND x.id <> y.id", 9900),
+        ("SELECT id, unnest(range(n, n + 100)) FROM a", 10_000),
+        ("SELECT repeat(g, 10000) FROM a", 100),
+    ];
+    let rows = Vec::from_iter((0..100).map(|id| row(id, Some(1), Some("x"), Some(id))));
+
+    for (sql, expected) in queries {
+        let mut harness = Harness::new(sql);
+        let dataflow = harness.dataflow_mut();
+        dataflow.limit_output(20_000);
+
+        let input = Input::Changes(ZBatch::inserts(batch(&schema(true), &rows)));
+        let mut counts = vec![dataflow.step(vec![(SourceId(0), input)]).unwrap().len()];
+        while dataflow.has_backlog() {
+            counts.push(dataflow.step(Vec::new()).unwrap().len());
+        }
+        assert_eq!(counts.iter().sum::<usize>(), expected, "{sql}");
+        assert!(counts.iter().all(|count| *count < expected / 10), "{sql}: {counts:?}");
+    }
 }

@@ -80,6 +80,8 @@ pub(super) struct Harness {
     result: BTreeMap<Vec<u8>, (i64, RecordBatch)>,
     waiting: [Vec<Change>; 2],
     runtime: tokio::runtime::Runtime,
+    /// Whether operators defer as much input as they can.
+    pub defers: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -110,7 +112,19 @@ impl Harness {
         let dataflow = make(sql, &schemas, keyed, open.clone(), memory)?;
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         let (tables, result, waiting) = Default::default();
-        Ok(Self { sql: sql.to_owned(), schemas, keyed, tables, dataflow, stored, open, result, waiting, runtime })
+        Ok(Self {
+            sql: sql.to_owned(),
+            schemas,
+            keyed,
+            tables,
+            dataflow,
+            stored,
+            open,
+            result,
+            waiting,
+            runtime,
+            defers: false,
+        })
     }
 
     pub fn insert(&mut self, table: usize, row: Row) -> &mut Self {
@@ -155,6 +169,31 @@ impl Harness {
                 inputs.push((SourceId(table), self.input(table, changes)));
             }
         }
+
+        let mut parts = vec![self.step_once(inputs)];
+        while self.defers && self.dataflow.has_backlog() {
+            if matches!(parts.len(), 1 | 4) {
+                self.compile_again();
+            }
+            parts.push(self.step_once(Vec::new()));
+        }
+        ZBatch::concat(&self.dataflow.schema(), parts).expect("one schema")
+    }
+
+    /// Commits, and continues from the stored state with the same times. Unlike [`Self::reopen`], it keeps the files open.
+    fn compile_again(&mut self) {
+        self.commit();
+        let Some((_, memory)) = &self.stored else { return };
+        if self.dataflow.has_deferred_input() {
+            let times = self.dataflow.times_mut().clone();
+            self.dataflow =
+                make(&self.sql, &self.schemas, self.keyed, self.open.clone(), Some(*memory)).expect("compiles");
+            *self.dataflow.times_mut() = times;
+        }
+    }
+
+    fn step_once(&mut self, inputs: Vec<(SourceId, Input)>) -> ZBatch {
+        self.dataflow.limit_output(if self.defers { 0 } else { usize::MAX });
         let change = self.dataflow.step(inputs).expect("a step");
         assert_eq!(change.rows.num_rows(), change.weights.len());
         assert!(change.weights.iter().all(|weight| *weight != 0), "a weight of zero");
@@ -165,6 +204,7 @@ impl Harness {
             entry.or_insert_with(|| (0, change.rows.slice(index, 1))).0 += weight;
         }
         self.result.retain(|_, (weight, _)| *weight != 0);
+        assert!(self.result.values().all(|(weight, _)| *weight > 0), "a negative count in {}", self.sql);
         change
     }
 

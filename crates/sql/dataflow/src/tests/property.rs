@@ -40,6 +40,7 @@ struct Case {
     keyed: [bool; 2],
     /// If set, state is stored, with at most this many bytes in memory.
     memory: Option<usize>,
+    defers: bool,
     actions: Vec<Action>,
 }
 
@@ -126,15 +127,18 @@ fn case() -> impl Strategy<Value = Case> {
     let nullable = prop::array::uniform2(prop::bool::weighted(0.8));
     let keyed = prop::array::uniform2(prop::bool::weighted(0.4));
     let memory = prop::option::weighted(0.5, prop::sample::select(vec![0usize, 2048, usize::MAX]));
-    (query::query(), nullable, keyed, memory).prop_flat_map(|(query, nullable, keyed, memory)| {
-        prop::collection::vec(action(nullable, keyed), 1..40).prop_map(move |actions| Case {
-            query: query.clone(),
-            nullable,
-            keyed,
-            memory,
-            actions,
-        })
-    })
+    (query::query(), nullable, keyed, memory, any::<bool>()).prop_flat_map(
+        |(query, nullable, keyed, memory, defers)| {
+            prop::collection::vec(action(nullable, keyed), 1..40).prop_map(move |actions| Case {
+                query: query.clone(),
+                nullable,
+                keyed,
+                memory,
+                defers,
+                actions,
+            })
+        },
+    )
 }
 
 fn run(case: &Case) -> Result<(), TestCaseError> {
@@ -145,6 +149,7 @@ fn run(case: &Case) -> Result<(), TestCaseError> {
         Err(CompileError::Plan(_)) => return Err(TestCaseError::reject("the query can't be planned")),
         Err(error) => return Err(TestCaseError::fail(format!("{}: {error}", case.query))),
     };
+    harness.defers = case.defers;
     let mut once: [Vec<Row>; 2] = Default::default();
     let mut offset = 0;
     for action in case.actions.iter().chain([&Action::Step, &Action::Reopen, &Action::Step]) {

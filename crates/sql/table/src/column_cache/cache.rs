@@ -171,6 +171,14 @@ impl ColumnCache {
         self.0.iter().for_each(|inner| inner.remove_dropped());
     }
 
+    /// Deletes chunks of `bytes` in total, for a view that needs the disk. If the cache is smaller, it keeps all chunks and
+    /// returns false. Blocks.
+    pub fn release_disk(&self, bytes: u64) -> bool {
+        let Some(inner) = &self.0 else { return false };
+        let Some(kept_bytes) = inner.files.total().disk_bytes.checked_sub(bytes) else { return false };
+        inner.evict(|_| true, || inner.files.total().disk_bytes <= kept_bytes)
+    }
+
     /// Ends all requested work, and releases what it and [`Self::keep_only`] refer to. Blocks.
     pub fn stop_work(&self) {
         if let Some(inner) = &self.0 {

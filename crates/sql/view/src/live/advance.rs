@@ -21,6 +21,9 @@ use crate::unavailable_input::next_available;
 use crate::upstream::Feed;
 use crate::wake_ups::TICK;
 
+/// The approximate memory of a changed row in addition to its values, once it is applied to the result.
+const APPLIED_ROW_BYTES: usize = 64;
+
 impl Live<'_> {
     /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
     pub(super) fn advance(&mut self, goal: Goal<'_>, feeds: Vec<Feed>) -> Result<(), RunError> {
@@ -33,6 +36,7 @@ impl Live<'_> {
         }
 
         self.state.set_clock(goal.cut.time);
+        self.finish_stored_chunk(goal, &mut step)?;
         for (number, feed) in feeds.into_iter().enumerate() {
             self.read_upstream(goal, number, feed, &mut step)?;
         }
@@ -80,7 +84,7 @@ impl Live<'_> {
     /// At midnight, or when many windows close, that can be the whole state. Each run takes a part, which limits the memory.
     fn finish_backlog(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         while self.state.dataflow().has_backlog() {
-            self.publish_if_large(goal, step)?;
+            self.finish_chunk(goal, step)?;
             if self.context.is_stopping() && !self.phase.is_exact() {
                 return Err(self.stop_in_between());
             }
@@ -89,6 +93,44 @@ impl Live<'_> {
             self.step_dataflow(goal, step)?;
         }
         Ok(())
+    }
+
+    /// Runs the dataflow until no operator has deferred input, and publishes the changes whenever they are large. The
+    /// dataflow must have received exactly the input up to the position.
+    fn finish_chunk(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        self.publish_if_large(goal, step)?;
+        while self.state.dataflow().has_deferred_input() {
+            if self.context.is_stopping() {
+                return Err(self.stop_in_between());
+            }
+
+            let earlier = step.changes.len();
+            self.state.note(Unstored::Changes);
+            self.step_dataflow(goal, step)?;
+            // The input does not limit the number of these rows, and millions of narrow ones have few bytes.
+            step.changes_bytes += step.changes[earlier..].iter().map(ZBatch::len).sum::<usize>() * APPLIED_ROW_BYTES;
+            self.publish_if_large(goal, step)?;
+            self.fit_memory_share()?;
+        }
+        Ok(())
+    }
+
+    /// Processes the deferred input of the checkpoint from which the view has opened.
+    ///
+    /// If that input needs too much memory, no later correction of the data can reach it. Only a new build helps then.
+    fn finish_stored_chunk(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        if !self.state.dataflow().has_deferred_input() {
+            return Ok(());
+        }
+        match self.finish_chunk(goal, step) {
+            Err(RunError::OutOfMemory(reason)) if self.reads_only_stored_rows() => Err(RunError::Reload(reason)),
+            finished => finished,
+        }
+    }
+
+    /// Whether a new build loses nothing.
+    fn reads_only_stored_rows(&self) -> bool {
+        self.context.compiled.reads_stored_tables && self.context.compiled.inputs.is_empty()
     }
 
     /// Passes the input of one upstream relation to the dataflow.
@@ -130,7 +172,7 @@ impl Live<'_> {
         step.inputs.push((self.input.source_of_upstream(number), Input::Changes(change)));
         if self.is_chunk_full(step) {
             self.step_dataflow(goal, step)?;
-            self.publish_if_large(goal, step)?;
+            self.finish_chunk(goal, step)?;
         }
         Ok(())
     }
@@ -209,7 +251,7 @@ impl Live<'_> {
 
         self.step_dataflow(goal, step)?;
         self.input.read_up_to(new, next);
-        self.publish_if_large(goal, step)?;
+        self.finish_chunk(goal, step)?;
         if self.context.is_stopping() { Err(self.stop_in_between()) } else { Ok(()) }
     }
 
@@ -234,7 +276,7 @@ impl Live<'_> {
 
             if batch.is_in_truncation() {
                 self.step_dataflow(goal, step)?;
-                self.publish_if_large(goal, step)?;
+                self.finish_chunk(goal, step)?;
             }
         }
     }
@@ -246,7 +288,7 @@ impl Live<'_> {
     }
 
     fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
-        let is_partial = self.is_chunk_full(step);
+        let is_partial = self.is_chunk_full(step) || self.state.dataflow().has_deferred_input();
         step.records = 0;
         step.input_bytes = 0;
         let changes = self.state.step(std::mem::take(&mut step.inputs)).map_err(|error| match error {
@@ -273,14 +315,12 @@ impl Live<'_> {
     /// If the input `is_partial`, the correction can be in a later chunk. If the view has failing rows, its state can have
     /// more rows of an endless recursion than one step can retract.
     fn needs_new_state(&self, is_partial: bool) -> bool {
-        let compiled = &self.context.compiled;
-        let loses_nothing = compiled.reads_stored_tables && compiled.inputs.is_empty();
         let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.context.readable_from.lock();
         let has_failing_rows = self.context.shared.kept.read().as_ref().is_some_and(|kept| kept.failing.count() > 0);
-        loses_nothing && is_retry && (is_partial || has_failing_rows)
+        self.reads_only_stored_rows() && is_retry && (is_partial || has_failing_rows)
     }
 
-    /// Limits the memory of a step. The dataflow must have processed exactly the input up to the position.
+    /// Limits the memory of a step. The dataflow must have received exactly the input up to the position.
     fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         step.reservation.get_or_insert_with(|| self.context.memory.begin_large_step());
         let bytes_max = self.context.memory.step_bytes_max() / 2;

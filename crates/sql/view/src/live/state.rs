@@ -52,9 +52,7 @@ impl<'a> LiveState<'a> {
         records: Option<Arc<Mutex<LastRecords>>>,
         has_stepped: bool,
     ) -> Result<Self, RunError> {
-        let state = StateTables::stored(tables.clone())
-            .with_due_rows_max(context.options.chunk_records)
-            .with_memory_check(daybook_account::has_spare_memory);
+        let state = StateTables::stored(tables.clone()).with_due_rows_max(context.options.chunk_records);
         let dataflow = context.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
             CompileError::State(error) => RunError::Rebuild(error.to_string()),
@@ -98,7 +96,14 @@ impl<'a> LiveState<'a> {
 
     /// Runs the operators, and returns the changes of the result.
     pub fn step(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, RunError> {
-        let changes = self.dataflow.step(inputs).map_err(step_failed)?;
+        // The output of a table is no larger than its input, so a table is never the cause of a shortage.
+        let changes = if self.context.shared.is_table {
+            self.dataflow.step(inputs)
+        } else {
+            self.dataflow.limit_output(self.context.memory.step_bytes_max() / 4);
+            daybook_account::run_step(|| self.dataflow.step(inputs))
+        };
+        let changes = changes.map_err(step_failed)?;
         self.has_stepped = true;
         Ok(changes)
     }
@@ -180,6 +185,10 @@ impl<'a> LiveState<'a> {
 
     pub fn is_stored(&self) -> bool {
         self.unstored == Unstored::Nothing
+    }
+
+    pub fn has_only_copy(&self) -> bool {
+        self.unstored == Unstored::OnlyCopy
     }
 
     /// Whether a checkpoint is due, however little has changed.

@@ -14,6 +14,7 @@ use crate::checkpoint::{
     DEFINITION, LoadedCheckpoint, META, PROGRESS, Progress, TOPICS, check_definition, encode_topics, open_tables,
     read_meta,
 };
+use crate::disk_budget::DiskBudget;
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, state_failed};
 use crate::state_dir::{has_checkpoint, mark_checkpointed};
@@ -89,11 +90,15 @@ impl<'a> Live<'a> {
             context.shared.lsn.send_replace(lsn);
             context.shared.hold.set(lsn);
         }
-        Ok(Self { context, phase, input, state, output, ticked: Instant::now() })
+        let disk = DiskBudget::new(tables.disk_bytes(), phase);
+        Ok(Self { context, phase, input, state, output, disk, ticked: Instant::now() })
     }
 
     /// Makes everything up to the position durable.
     pub fn checkpoint(&mut self) -> Result<(), RunError> {
+        let has_deferred_input = self.state.dataflow().has_deferred_input();
+        assert!(!(self.phase.is_exact() && has_deferred_input), "a readable view has not processed all of its input");
+
         for partition in self.input.keyed_partitions(self.phase) {
             self.state.forget_deleted_keys(&partition)?;
         }
@@ -112,6 +117,7 @@ impl<'a> Live<'a> {
         batch.put(&meta, DEFINITION, self.context.compiled.definition_hash.to_be_bytes()).map_err(state_failed)?;
         batch.put(&meta, TOPICS, encode_topics(&shared.about.lock().names)).map_err(state_failed)?;
 
+        self.check_disk(&batch)?;
         self.state.commit(batch)?;
         self.output.committed();
         self.input.committed();
@@ -128,6 +134,20 @@ impl<'a> Live<'a> {
         self.fit_memory_share()?;
         shared.checkpoints.send_modify(|made| *made += 1);
         Ok(())
+    }
+
+    /// Fails if the view grows, and `batch` would take disk space that others need.
+    fn check_disk(&mut self, batch: &TablesBatch) -> Result<(), RunError> {
+        // Clients may have read changes that the input cannot produce again.
+        let must_store = self.phase.is_exact() && self.state.has_only_copy();
+        if self.context.shared.is_table || must_store {
+            return Ok(());
+        }
+
+        // A build that stops while it loads stored rows begins again anyway.
+        let discards_state = !self.phase.was_exact() && !self.input.upstreams().can_continue();
+        let admitted = self.disk.admit(self.context, self.state.tables().disk_bytes(), batch.bytes() as u64);
+        admitted.map_err(|shortage| shortage.into_error(discards_state))
     }
 
     pub(super) fn checkpoint_if_due(&mut self) -> Result<(), RunError> {

@@ -118,7 +118,8 @@ impl RecordQuery {
     }
 
     fn map(&mut self, decoded: Decoded) -> Result<RecordRows, SqlError> {
-        let output = self.account.run(|| catching_panics(|| self.dataflow.map_rows(decoded.rows).map_err(failed)))?;
+        let step = || daybook_account::run_step(|| self.dataflow.map_rows(decoded.rows)).map_err(failed);
+        let output = self.account.run(|| catching_panics(step))?;
 
         let offset_of = |number: i64| decoded.offsets[number as usize - 1];
         let failures = self.dataflow.take_failures().into_iter();

@@ -4,12 +4,22 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, BooleanArray, new_null_array};
 use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::error::DataFusionError;
+use daybook_query::SqlError;
+use daybook_text::sqlstate;
 
-use super::{PAIRS_MAX, SideOutput, Which};
+use super::{SideOutput, Which};
 use crate::arena::Arena;
 use crate::batch::take_rows;
 use crate::codec::{RowCodec, batch_of};
+use crate::deferred_input::OutputLimit;
+use crate::step_memory::{self, ROW_BYTES};
 use crate::{DataflowError, ZBatch};
+
+/// Pairs are decoded and tested in batches of about this size.
+const BATCH_BYTES: usize = 2 * 1024 * 1024;
+/// A step encodes its whole piece of deferred input, even if it then processes only a few of the rows.
+const PIECE_ROWS: usize = 1024;
 
 pub(super) struct Output<'a> {
     which: Which,
@@ -24,6 +34,11 @@ pub(super) struct Output<'a> {
     /// Rows of the other side that are output on their own.
     theirs: (Arena, Vec<i64>, Vec<bool>),
     parts: Vec<ZBatch>,
+    limit: &'a mut OutputLimit,
+    /// The size of the output, including the pairs that a residual condition has rejected.
+    bytes: usize,
+    /// The size of the pairs of the current batch.
+    batch_bytes: usize,
 }
 
 #[derive(Default)]
@@ -41,9 +56,52 @@ impl<'a> Output<'a> {
         schema: &'a SchemaRef,
         keep: SideOutput,
         their_keep: SideOutput,
+        limit: &'a mut OutputLimit,
     ) -> Self {
         let (pairs, mine, theirs) = Default::default();
-        Self { which, input, their_codec, schema, keep, their_keep, pairs, mine, theirs, parts: Vec::new() }
+        Self {
+            which,
+            input,
+            their_codec,
+            schema,
+            keep,
+            their_keep,
+            pairs,
+            mine,
+            theirs,
+            parts: Vec::new(),
+            limit,
+            bytes: 0,
+            batch_bytes: 0,
+        }
+    }
+
+    /// Whether the remaining rows of the change must be deferred.
+    pub fn is_full(&self) -> bool {
+        self.bytes > self.limit.bytes_max
+    }
+
+    /// Leaves these rows of the change for later steps.
+    pub fn defer(&mut self, indices: &[usize]) -> Result<(), DataflowError> {
+        self.limit.defer(usize::from(self.which == Which::Right), self.input, indices, PIECE_ROWS)
+    }
+
+    /// Counts the pairs of a changed `row`, before they are decoded. Returns whether they complete a batch.
+    pub fn count_pairs(&mut self, row: &[u8], partners: usize, partner_bytes: usize) -> Result<bool, DataflowError> {
+        let bytes = partners * row.len() + partner_bytes;
+        self.bytes += bytes;
+        self.batch_bytes += bytes;
+        if self.batch_bytes < BATCH_BYTES {
+            return Ok(false);
+        }
+
+        // A join that may not defer its input can compare pairs for hours.
+        if daybook_account::current_interruption().is_some() {
+            let error = SqlError::new(sqlstate::QUERY_CANCELED, "the computation was canceled");
+            return Err(DataFusionError::External(Box::new(error)).into());
+        }
+        step_memory::reserve(std::mem::take(&mut self.batch_bytes))?;
+        Ok(true)
     }
 
     /// The left side's columns first.
@@ -60,12 +118,8 @@ impl<'a> Output<'a> {
         self.pairs.weights.push(weight);
     }
 
-    /// Converts the buffered pairs to rows if the buffer is full.
-    pub fn flush_full(&mut self) -> Result<(), DataflowError> {
-        if self.pairs.weights.len() < PAIRS_MAX { Ok(()) } else { self.flush() }
-    }
-
-    fn flush(&mut self) -> Result<(), DataflowError> {
+    /// Converts the buffered pairs to rows.
+    pub fn flush(&mut self) -> Result<(), DataflowError> {
         let Pairs { mine, theirs, weights } = std::mem::take(&mut self.pairs);
         if !weights.is_empty() {
             let mine = take_rows(&self.input.rows, mine)?.columns().to_vec();
@@ -98,6 +152,7 @@ impl<'a> Output<'a> {
 
     /// Adds a row of the other side whose match flag has changed.
     pub fn theirs(&mut self, row: &[u8], weight: i64, matched: bool) {
+        self.bytes += row.len() + ROW_BYTES;
         let mut give = |weight: i64, matched: bool| {
             self.theirs.0.push(row);
             self.theirs.1.push(weight);
@@ -129,7 +184,7 @@ impl<'a> Output<'a> {
             let which = if self.which == Which::Left { Which::Right } else { Which::Left };
             parts.push(self.alone(columns, weights, matched, which, self.their_keep)?);
         }
-        Ok(())
+        Ok(step_memory::reserve_copies(parts.iter())?)
     }
 
     /// Converts rows of one side to the output schema.

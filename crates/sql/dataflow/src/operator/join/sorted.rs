@@ -12,13 +12,15 @@ use datafusion::arrow::datatypes::{SchemaRef, TimestampMicrosecondType};
 use datafusion::physical_expr::PhysicalExpr;
 
 use super::output::Output;
-use super::{Candidates, Change, PAIRS_MAX, Residual, Side, SideOutput, Which};
+use super::{Candidates, Change, Residual, Side, SideOutput, Which};
 use crate::batch::take_rows;
 use crate::codec::batch_of;
+use crate::deferred_input::OutputLimit;
 use crate::failure::Failures;
 use crate::operator::filter::keep;
 use crate::operator::{Growth, Operator, StepContext};
 use crate::state::{OperatorState, Sorted, SortedRow, Timers, split_time, time_prefix};
+use crate::step_memory::ROW_BYTES;
 use crate::{DataflowError, Times, ZBatch, varint};
 
 /// The fields are those of [`super::Join`]. Only an inner join can lack a residual condition.
@@ -65,10 +67,13 @@ struct Probe<'a> {
 impl Operator for SortedJoin {
     fn step(&mut self, inputs: &[&ZBatch], context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         let mut parts = Vec::new();
-        self.change(Which::Left, inputs[0], &mut parts)?;
-        self.change(Which::Right, inputs[1], &mut parts)?;
+        self.change(Which::Left, inputs[0], &mut context.limit, &mut parts)?;
+        self.change(Which::Right, inputs[1], &mut context.limit, &mut parts)?;
 
-        self.sides.iter_mut().try_for_each(|side| side.rows.expire(context.times))?;
+        // Deferred rows can still match the rows that expire.
+        if context.limit.deferred.is_empty() {
+            self.sides.iter_mut().try_for_each(|side| side.rows.expire(context.times))?;
+        }
         Ok(ZBatch::concat(&self.output, parts)?)
     }
 
@@ -109,7 +114,13 @@ impl Operator for SortedJoin {
 
 impl SortedJoin {
     /// Applies the changes of one side while the other side stays fixed.
-    fn change(&mut self, which: Which, input: &ZBatch, parts: &mut Vec<ZBatch>) -> Result<(), DataflowError> {
+    fn change(
+        &mut self,
+        which: Which,
+        input: &ZBatch,
+        limit: &mut OutputLimit,
+        parts: &mut Vec<ZBatch>,
+    ) -> Result<(), DataflowError> {
         if input.is_empty() {
             return Ok(());
         }
@@ -119,45 +130,61 @@ impl SortedJoin {
         let change = Change::new(input, mine, self.null_equals_null)?;
         let rows = mine.rows.period.of_rows(&change);
 
-        let output = Output::new(which, input, Arc::clone(&theirs.codec), &self.output, mine.keep, theirs.keep);
+        let output = Output::new(which, input, Arc::clone(&theirs.codec), &self.output, mine.keep, theirs.keep, limit);
         let matches = vec![0; input.len()];
         let mut probe = Probe { change: &change, theirs, output, pairs: self.pairs, matches };
-        match &mut self.residual {
-            Some(residual) => probe.by_pair(&rows, residual)?,
-            None => probe.by_key(&rows)?,
-        }
+        let done = probe.find_pairs(&rows, self.residual.as_mut())?;
 
-        for (index, weight) in input.weights.iter().enumerate() {
-            probe.output.mine(index, *weight, probe.matches[index] > 0);
+        // The order also has the rows that cannot match.
+        let first_deferred = rows.get(done).and_then(|(next, _)| change.order.iter().position(|index| index == next));
+        let (processed, deferred) = change.order.split_at(first_deferred.unwrap_or(input.len()));
+        probe.output.defer(deferred)?;
+        for &index in processed {
+            probe.output.mine(index, input.weights[index], probe.matches[index] > 0);
         }
-        mine.rows.store(&change, &rows, (mine.keep != SideOutput::Nothing).then_some(&probe.matches[..]))?;
+        mine.rows.store(&change, &rows[..done], (mine.keep != SideOutput::Nothing).then_some(&probe.matches[..]))?;
         probe.output.finish(parts)
     }
 }
 
 impl Probe<'_> {
-    fn by_key(&mut self, rows: &[(usize, Period)]) -> Result<(), DataflowError> {
-        for &(index, period) in rows {
-            let key = self.change.keys.row(index);
-            let weight = self.change.input.weights[index];
-            self.theirs
-                .rows
-                .overlapping(key, period, |other| self.output.pair(index, other.row, weight * other.weight))?;
-            self.output.flush_full()?;
-        }
-        Ok(())
-    }
-
-    fn by_pair(&mut self, rows: &[(usize, Period)], residual: &mut Residual) -> Result<(), DataflowError> {
+    /// Processes `rows` until the output is full. Returns how many it has processed.
+    fn find_pairs(
+        &mut self,
+        rows: &[(usize, Period)],
+        mut residual: Option<&mut Residual>,
+    ) -> Result<usize, DataflowError> {
         let mut candidates = Candidates::default();
-        for &(index, period) in rows {
-            let key = self.change.keys.row(index);
-            self.theirs.rows.overlapping(key, period, |other| candidates.push(index, other.row, other.weight))?;
-            if candidates.indices.len() >= PAIRS_MAX {
-                self.settle(std::mem::take(&mut candidates), residual)?;
+        let mut done = 0;
+        while done < rows.len() && !self.output.is_full() {
+            let (index, period) = rows[done];
+            let weight = self.change.input.weights[index];
+            done += 1;
+
+            let mut partners = 0;
+            let mut partner_bytes = 0;
+            self.theirs.rows.overlapping(self.change.keys.row(index), period, |other| {
+                partners += 1;
+                partner_bytes += other.row.len() + ROW_BYTES;
+                if residual.is_some() {
+                    candidates.push(index, other.row, other.weight);
+                } else {
+                    self.output.pair(index, other.row, weight * other.weight);
+                }
+            })?;
+
+            if self.output.count_pairs(self.change.row(index), partners, partner_bytes)? {
+                match &mut residual {
+                    Some(residual) => self.settle(std::mem::take(&mut candidates), residual)?,
+                    None => self.output.flush()?,
+                }
             }
         }
-        self.settle(candidates, residual)
+
+        if let Some(residual) = residual {
+            self.settle(candidates, residual)?;
+        }
+        Ok(done)
     }
 
     /// Finds the matching pairs, and counts them on both sides.
