@@ -1,35 +1,12 @@
 """Five machines with fixed addresses and disks of limited size, and the cluster that runs on some of them."""
 
-import atexit
 import http.client
 import subprocess
 
 from harness import Cluster, Member
+from harness.disk import Disk
 
 MACHINES = 5
-
-
-class Disk:
-    """A tmpfs that outlasts the processes of its member.
-
-    It is mounted in a namespace of its own, which needs no privileges. A process keeps that namespace until its input is closed,
-    so the disk also disappears if the checker is killed.
-    """
-
-    def __init__(self, path, mebibytes):
-        path.mkdir(exist_ok=True)
-        script = f'mount -t tmpfs -o size={mebibytes}m tmpfs "$0" && echo mounted && exec cat'
-        self.holder = subprocess.Popen(["unshare", "-rm", "sh", "-c", script, path], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        atexit.register(self.destroy)
-        if not self.holder.stdout.readline():
-            raise RuntimeError("cannot mount a tmpfs under `unshare -rm`")
-
-        # These words run a program in that namespace.
-        self.launcher = ["nsenter", f"--target={self.holder.pid}", "--user", "--mount", "--preserve-credentials", "--wd=."]
-
-    def destroy(self):
-        if self.holder.returncode is None:
-            self.holder.communicate()
 
 
 class Machine(Member):
