@@ -75,14 +75,14 @@ impl Computation {
 
     /// The changes to the result, given those of each scan. With state, the first call must pass all selected rows.
     pub fn apply(&mut self, changes: Vec<Vec<ZBatch>>) -> Result<Vec<ZBatch>, SqlError> {
-        match self {
+        daybook_account::run_step(|| match self {
             Self::Rows(steps) => {
                 changes.into_iter().flatten().map(|change| apply_steps(steps, change).map_err(to_sql_error)).collect()
             }
             Self::Dataflow { dataflow, skips_errors, .. } => {
                 Ok(vec![step(dataflow.get_mut(), changes, *skips_errors)?])
             }
-        }
+        })
     }
 }
 
