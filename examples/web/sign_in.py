@@ -40,6 +40,7 @@ class SignIn(http.server.ThreadingHTTPServer):
             "security.jwt_issuer": self.origin,
             "security.jwt_audience": "daybook",
             "security.jwt_groups_claim": "roles",
+            "security.jwt_roles": "customers",
         }
 
     def token(self, name, seconds=None, **claims):

@@ -68,6 +68,7 @@ class Secure:
             "security.jwt_issuer": self.url,
             "security.jwt_audience": "daybook",
             "security.jwt_scope": "daybook",
+            "security.jwt_stored_users": "true",
         }
 
     def kafka_settings(self):

@@ -34,6 +34,7 @@ ROUTES = [
     ("GET", "/healthz", NOTHING),
     ("GET", "/readyz", NOTHING),
     *((method, "/session", SIGN_IN) for method in ["GET", "POST", "DELETE"]),
+    *((method, "/oidc", NOTHING) for method in ["GET", "POST", "PUT"]),
     ("GET", "/openapi.json", SIGN_IN),
     ("GET", "/metrics", MONITOR),
     *(("GET", f"/distances/{path}", SIGN_IN) for path in ["readers", "positions?kind=group&name=routes", "stuck", "topics", "graph", "contracts"]),

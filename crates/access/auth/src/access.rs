@@ -18,6 +18,7 @@ use crate::failure_limit::FailureLimit;
 use crate::identity::{Identity, Proof, SignedIn};
 use crate::jwt::{JwtOptions, JwtVerifier};
 use crate::password::PasswordChecks;
+use crate::token_users::{TokenUsers, is_qualified};
 
 /// The name of a client that has not signed in, as in Kafka.
 const ANONYMOUS: &str = "ANONYMOUS";
@@ -33,7 +34,7 @@ pub(crate) struct AccessInner {
     pub audit: AuditQueue,
     pub failures: FailureLimit,
     pub passwords: PasswordChecks,
-    pub jwt: Option<Arc<JwtVerifier>>,
+    pub issuers: Vec<Arc<JwtVerifier>>,
 }
 
 /// The settings in `[security]`. The default is a node on loopback without auditing.
@@ -50,7 +51,10 @@ pub struct AccessOptions {
     pub audit_statements: bool,
     /// Names of administrators in addition to those in the log.
     pub administrators: Vec<String>,
-    pub jwt: Option<JwtOptions>,
+    /// The issuers whose JWTs are accepted.
+    pub issuers: Vec<JwtOptions>,
+    /// The people who sign in to the console by OpenID Connect.
+    pub staff: Option<TokenUsers>,
     /// The time after which a Kafka client must sign in again.
     pub session_max: Option<Duration>,
     /// Wrong passwords per minute for one user name from one address.
@@ -69,7 +73,8 @@ pub struct Origin {
     pub address: IpAddr,
 }
 
-/// Why a client is not signed in. The messages can be sent to the client: they do not reveal whether a user exists.
+/// Why a client is not signed in. The messages can be sent to the client: without valid credentials, it does not
+/// learn whether a user exists.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum SignInError {
     #[error("this server requires clients to sign in; provide a user and password, a token or a client certificate")]
@@ -78,6 +83,15 @@ pub enum SignInError {
     Invalid,
     #[error("the name belongs to a role, which cannot sign in; sign in as one of its members")]
     Role,
+    #[error(
+        "the subject of the token is also the name of a user or a role of this server; use another subject, or set \
+         security.jwt_stored_users if the issuer may sign in as every user"
+    )]
+    NameTaken,
+    #[error("user {user:?} does not exist; ask an administrator to create it")]
+    NotStored { user: String },
+    #[error("user {user:?} has no role on this server; ask an administrator for a group that is listed in oidc.roles")]
+    NoRole { user: String },
     #[error("the token has expired; sign in with a new one")]
     Expired,
     #[error("the credentials of this connection were changed or revoked; sign in again")]
@@ -117,7 +131,7 @@ impl Access {
             audit,
             failures: FailureLimit::new(options.sign_in_failures_max, Instant::now()),
             passwords: PasswordChecks::new(),
-            jwt: options.jwt.clone().map(JwtVerifier::new),
+            issuers: options.issuers.iter().cloned().map(JwtVerifier::new).collect(),
             options,
         }))
     }
@@ -138,7 +152,7 @@ impl Access {
     }
 
     pub fn accepts_jwt(&self) -> bool {
-        self.0.jwt.is_some()
+        !self.0.issuers.is_empty()
     }
 
     pub fn session_max(&self) -> Option<Duration> {
@@ -189,7 +203,7 @@ impl Access {
 
     /// Signs a client in as `user`, the name in a certificate that the listener has verified. The user need not exist.
     pub fn sign_in_certificate(&self, from: Origin, user: &str) -> Result<Identity, SignInError> {
-        if !is_user_name(user) {
+        if !is_user_name(user) || is_qualified(user) {
             return Err(self.refuse(
                 from,
                 user,
@@ -204,17 +218,17 @@ impl Access {
     /// Signs a client in with an API token or a JWT. An open node ignores the token. Failed attempts are not limited,
     /// because tokens cannot be guessed.
     pub async fn sign_in_bearer(&self, from: Origin, token: &str) -> Result<Identity, SignInError> {
-        match &self.0.jwt {
-            Some(jwt) if !token.starts_with(crate::api_token::PREFIX) => match jwt.verify(token).await {
-                Ok((user, proof)) => {
-                    let identity = Identity::new(self, from, &user, proof);
-                    identity.admit().map(|()| self.accept(identity, "JWT"))
-                }
-                Err(fault) => Err(self.refuse(from, "", fault.for_client(), &fault)),
-            },
-            _ if self.is_open() => Ok(self.anonymous(from)),
-            _ => self.sign_in_api_token(from, token),
+        if self.is_open() {
+            return Ok(self.anonymous(from));
         }
+        if !self.accepts_jwt() || token.starts_with(crate::api_token::PREFIX) {
+            return self.sign_in_api_token(from, token);
+        }
+
+        let verified = crate::jwt::verify(&self.0.issuers, token).await;
+        let (user, proof) = verified.map_err(|fault| self.refuse(from, "", fault.for_client(), &fault))?;
+        let identity = Identity::new(self, from, &user, proof);
+        identity.admit().map(|()| self.accept(identity, "JWT"))
     }
 
     /// Records a sign-in whose message cannot be used, and returns its error.
@@ -227,7 +241,7 @@ impl Access {
     }
 
     fn has_identities_in(&self, state: &AccessState) -> bool {
-        state.has_users() || self.accepts_jwt() || !self.0.options.administrators.is_empty()
+        state.has_users() || self.accepts_jwt() || self.staff().is_some() || !self.0.options.administrators.is_empty()
     }
 
     pub(crate) fn names_administrator(&self, state: &AccessState, name: &str) -> bool {
@@ -278,7 +292,8 @@ impl Default for AccessOptions {
             audit_sign_ins: false,
             audit_statements: false,
             administrators: Vec::new(),
-            jwt: None,
+            issuers: Vec::new(),
+            staff: None,
             session_max: None,
             sign_in_failures_max: 30,
             clock: real_clock(),

@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use crate::access::{USER_NAME_BYTES_MAX, is_user_name, random};
 use crate::audit::{AuditEvent, AuditResult};
+use crate::token_users::is_qualified;
 use crate::{Denied, Identity, Resource, SCRAM_ITERATIONS};
 
 const SALT_BYTES_MAX: usize = 256;
@@ -75,6 +76,7 @@ impl Identity {
     /// Creates a role without members. Requires ALTER on the cluster, and fails if the name is invalid or reserved.
     pub async fn create_role(&self, name: &str) -> Result<(), ChangeError> {
         self.authorize_role_change().await?;
+        check_not_qualified(name)?;
         let is_reserved = ["public", "none"].iter().any(|word| name.eq_ignore_ascii_case(word));
         if is_reserved || !is_user_name(name) || self.access().0.options.administrators.iter().any(|each| each == name)
         {
@@ -196,7 +198,16 @@ impl Identity {
     }
 }
 
+fn check_not_qualified(name: &str) -> Result<(), AccessRefusal> {
+    if is_qualified(name) {
+        let reason = "names of the form ISSUER::SUBJECT belong to the holders of tokens; choose a name without ::";
+        return Err(AccessRefusal::Invalid { reason: reason.to_owned() });
+    }
+    Ok(())
+}
+
 fn validate(put: &PutUser) -> Result<(), AccessRefusal> {
+    check_not_qualified(&put.name)?;
     let is_usable = |verifier: &ScramVerifier| {
         SCRAM_ITERATIONS.contains(&verifier.iterations) && (1..=SALT_BYTES_MAX).contains(&verifier.salt.len())
     };

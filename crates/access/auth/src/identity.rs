@@ -19,6 +19,7 @@ use thiserror::Error;
 
 use crate::audit::{AuditEvent, AuditResult};
 use crate::roles::Roles;
+use crate::token_users::{Holder, short_name};
 use crate::topic_decisions::TopicDecisions;
 use crate::{Access, Origin, Resource, SignInError};
 
@@ -68,6 +69,7 @@ pub(crate) enum Proof {
         expires: TimestampMs,
     },
     Jwt {
+        holder: Holder,
         expires: TimestampMs,
         groups: Arc<[String]>,
         claims: Arc<str>,
@@ -143,7 +145,7 @@ impl Identity {
         SignedIn { origin: *origin, name: name.clone(), proof: proof.clone(), role: role.clone() }
     }
 
-    /// The user who has signed in.
+    /// The user who has signed in. For the holder of a JWT, this is normally `ISSUER::SUBJECT`.
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -178,6 +180,11 @@ impl Identity {
 
     pub fn is_anonymous(&self) -> bool {
         matches!(self.0.proof, Proof::Anonymous)
+    }
+
+    /// Whether the client is a customer of an application: it has a JWT, and is neither staff nor a stored user.
+    pub fn is_end_user(&self) -> bool {
+        matches!(self.0.proof, Proof::Jwt { holder: Holder::EndUser, .. })
     }
 
     /// Whether the client may do everything. True for every client of an open node.
@@ -437,7 +444,8 @@ impl Identity {
     /// Neither locks nor allocates for a user without roles.
     fn roles_in(&self, state: &Arc<AccessState>) -> Option<Arc<Roles>> {
         let groups: &[String] = if let Proof::Jwt { groups, .. } = &self.0.proof { groups } else { &[] };
-        if self.0.role.is_none() && groups.is_empty() && !state.is_member(self.name()) {
+        let has_one_name = self.0.role.is_none() && short_name(self.name()).is_none();
+        if has_one_name && groups.is_empty() && !state.is_member(self.name()) {
             return None;
         }
 
@@ -468,6 +476,7 @@ impl Identity {
             }
             Proof::ApiToken { id, .. } if state.token(id).is_none() => Err(SignInError::Revoked),
             Proof::Certificate | Proof::Jwt { .. } if state.is_role(self.name()) => Err(SignInError::Role),
+            Proof::Jwt { holder, .. } => access.check_holder(state, *holder, self.name()),
             _ => Ok(()),
         }
     }
@@ -484,7 +493,9 @@ impl Rights<'_> {
         for resource in resources {
             let query = self.query(operation, resource.resource_type);
             let decision = self.identity.0.decisions.lock().decide(self.state, query, resource.name);
-            let is_reserved = changes_audit_topic(operation, *resource) || is_uncommitted_topic(*resource);
+            let is_reserved = changes_audit_topic(operation, *resource)
+                || is_uncommitted_topic(*resource)
+                || (controls_cluster(operation, *resource) && self.identity.is_end_user());
             if is_reserved || decision == Some(Permission::Deny) {
                 return Some(Permission::Deny);
             }
@@ -551,6 +562,12 @@ fn can_cover_subjects(acl: &Acl, prefix: &str) -> bool {
 fn changes_audit_topic(operation: Operation, resource: Resource<'_>) -> bool {
     resource == Resource::topic(AUDIT_TOPIC)
         && !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs)
+}
+
+/// No end user may, whichever role its token names. Otherwise it could create users and rules that outlast the token.
+fn controls_cluster(operation: Operation, resource: Resource<'_>) -> bool {
+    resource.resource_type == ResourceType::Cluster
+        && matches!(operation, Operation::Alter | Operation::AlterConfigs | Operation::ClusterAction)
 }
 
 /// Only administrators may use such a topic, because the rules for its final name cannot apply to it yet.

@@ -1,4 +1,4 @@
-//! Verifies JSON Web Tokens (RFC 7519) with the public keys of one issuer (a JWKS, RFC 7517).
+//! Verifies JSON Web Tokens (RFC 7519) with the public keys of their issuer (a JWKS, RFC 7517).
 //!
 //! The keys are read again when they are old or a token names an unknown one. If that fails, the previous keys stay in use.
 
@@ -19,9 +19,8 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::SignInError;
-use crate::access::is_user_name;
 use crate::identity::Proof;
+use crate::{SignInError, TokenUsers};
 
 const TOKEN_BYTES_MAX: usize = 32 * 1024;
 const JWKS_BYTES_MAX: u64 = 1024 * 1024;
@@ -32,7 +31,7 @@ const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// How far the issuer's clock may be ahead. Expiry is exact.
 const CLOCK_SKEW_SECONDS: u64 = 30;
 
-/// Which tokens are accepted.
+/// Which tokens of one issuer are accepted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JwtOptions {
     /// A path, or a URL that starts with `https://` or `http://`.
@@ -41,10 +40,7 @@ pub struct JwtOptions {
     pub audience: String,
     /// Must be among the values of the claim `scope` or `scp`.
     pub scope: Option<String>,
-    /// The claim that contains the user name.
-    pub user_claim: String,
-    /// The claim that lists the user's groups. Periods separate the keys of nested objects.
-    pub groups_claim: Option<String>,
+    pub users: TokenUsers,
 }
 
 /// Why the keys could not be read.
@@ -63,9 +59,9 @@ pub enum JwksError {
 pub(crate) enum JwtFault {
     #[error("the token is not a signed JWT")]
     Malformed,
-    #[error("the keys in security.jwks could not be read")]
+    #[error("the keys of the issuer could not be read")]
     NoKeys,
-    #[error("the JWT is not signed with a key in security.jwks")]
+    #[error("the JWT is not signed with a key of its issuer")]
     Signature,
     #[error("the JWT has expired")]
     Expired,
@@ -83,6 +79,27 @@ pub(crate) struct JwtVerifier {
 struct PublicKey {
     id: Option<String>,
     key: DecodingKey,
+}
+
+/// Returns the user name, and what else the token proves. Only the keys of the issuer that the token names are used. One
+/// issuer can be configured several times, with different audiences.
+pub(crate) async fn verify(issuers: &[Arc<JwtVerifier>], token: &str) -> Result<(String, Proof), JwtFault> {
+    if token.len() > TOKEN_BYTES_MAX {
+        return Err(JwtFault::Malformed);
+    }
+    let unverified = jsonwebtoken::dangerous::insecure_decode::<Value>(token).map_err(|_| JwtFault::Malformed)?;
+
+    let mut wrong_claim = "iss";
+    for issuer in issuers {
+        if !has_value(&unverified.claims["iss"], &issuer.options.issuer) {
+            continue;
+        }
+        if has_value(&unverified.claims["aud"], &issuer.options.audience) {
+            return issuer.verify(token).await;
+        }
+        wrong_claim = "aud";
+    }
+    Err(JwtFault::Claim(wrong_claim.to_owned()))
 }
 
 impl JwtOptions {
@@ -114,11 +131,7 @@ impl JwtVerifier {
         Arc::new(Self { options, keys: RwLock::default(), read_at: Arc::default() })
     }
 
-    /// Returns the user name, and what else the token proves.
-    pub async fn verify(self: &Arc<Self>, token: &str) -> Result<(String, Proof), JwtFault> {
-        if token.len() > TOKEN_BYTES_MAX {
-            return Err(JwtFault::Malformed);
-        }
+    async fn verify(self: &Arc<Self>, token: &str) -> Result<(String, Proof), JwtFault> {
         let header = jsonwebtoken::decode_header(token).map_err(|_| JwtFault::Malformed)?;
         if self.keys_for(&header).is_empty() {
             self.reload(Arc::clone(&self.read_at).lock_owned().await, RELOAD_INTERVAL_MIN).await;
@@ -134,12 +147,9 @@ impl JwtVerifier {
         {
             return Err(JwtFault::Claim("scope".to_owned()));
         }
-        let user = claims[&options.user_claim].as_str().filter(|name| is_user_name(name));
-        let user = user.ok_or_else(|| JwtFault::Claim(options.user_claim.clone()))?;
 
         let expires = TimestampMs((claims["exp"].as_f64().unwrap_or(0.0) * 1000.0) as i64);
-        let groups = options.groups_claim.as_ref().map(|claim| groups_in(&claims, claim)).unwrap_or_default();
-        Ok((user.to_owned(), Proof::Jwt { expires, groups: groups.into(), claims: claims.to_string().into() }))
+        options.users.user_of(&claims, expires)
     }
 
     fn claims(&self, token: &str, header: &Header) -> Result<Value, JwtFault> {
@@ -180,7 +190,9 @@ impl JwtVerifier {
         let read = move || {
             match verifier.options.read_keys() {
                 Ok(keys) => *verifier.keys.write() = keys,
-                Err(error) => tracing::warn!(%error, "cannot read the keys in security.jwks"),
+                Err(error) => {
+                    tracing::warn!(%error, issuer = verifier.options.issuer, "cannot read the keys of an issuer")
+                }
             }
             *read_at = Some(Instant::now());
         };
@@ -218,13 +230,9 @@ fn public_key(json: &Value) -> Option<Arc<PublicKey>> {
     Some(Arc::new(PublicKey { key: DecodingKey::from_jwk(&jwk).ok()?, id: jwk.common.key_id }))
 }
 
-/// The name of a claim can itself contain periods, as a URL does.
-fn groups_in(claims: &Value, claim: &str) -> Vec<String> {
-    match claims.get(claim).unwrap_or_else(|| claim.split('.').fold(claims, |object, key| &object[key])) {
-        Value::String(group) => vec![group.clone()],
-        Value::Array(groups) => groups.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
-        _ => Vec::new(),
-    }
+/// A claim can be one value or a list.
+fn has_value(claim: &Value, value: &str) -> bool {
+    claim == value || claim.as_array().is_some_and(|values| values.iter().any(|each| each == value))
 }
 
 fn has_scope(claim: &Value, scope: &str) -> bool {

@@ -6,6 +6,7 @@
 //! Files:
 //! - `access.rs`: the options, and what all methods of signing in share.
 //! - `password.rs`, `scram.rs`, `api_token.rs`, `jwt.rs`: one method each.
+//! - `token_users.rs`: the name and the roles that the holder of a JWT gets.
 //! - `failure_limit.rs`: the limit on password guessing.
 //! - `identity.rs`, `resource.rs`, `roles.rs`, `rule_names.rs`, `topic_decisions.rs`: whether a request is allowed.
 //! - `change_users_and_rules.rs`: who may change users and rules.
@@ -23,6 +24,7 @@ mod resource;
 mod roles;
 mod rule_names;
 mod scram;
+mod token_users;
 mod topic_decisions;
 
 pub use access::{Access, AccessOptions, Origin, SignInError};
@@ -39,3 +41,4 @@ pub use jwt::{JwksError, JwtOptions};
 pub use password::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS, verifier_of_salted_password, verifiers_of_password};
 pub use resource::Resource;
 pub use scram::{ChannelBinding, ScramExchange};
+pub use token_users::{Holder, TokenUsers, name_in_sql};

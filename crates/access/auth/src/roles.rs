@@ -6,6 +6,8 @@ use std::sync::{Arc, Weak};
 use daybook_command::Acl;
 use daybook_state::access::AccessState;
 
+use crate::token_users::short_name;
+
 /// What the memberships mean for one identity in one state.
 #[derive(Debug)]
 pub(crate) struct Roles {
@@ -15,7 +17,8 @@ pub(crate) struct Roles {
     pub names: BTreeSet<String>,
     /// The same as principals.
     pub principals: Vec<String>,
-    /// While a user acts as a role, its own principal and those of its other roles. Their denials still apply.
+    /// While a user acts as a role, its own principal and those of its other roles. Their denials still apply. So do
+    /// those for the name that an end user has in SQL.
     pub restricted_as: Vec<String>,
     /// False if the user acts as a role, and is not or no longer allowed to.
     pub is_allowed: bool,
@@ -25,7 +28,9 @@ impl Roles {
     pub fn of_user(state: &Arc<AccessState>, user: &str, groups: &[String]) -> Self {
         let names = state.roles_of(user, groups);
         let principals = names.iter().map(|role| Acl::principal_of(role)).collect();
-        Self { made_in: Arc::downgrade(state), names, principals, restricted_as: Vec::new(), is_allowed: true }
+        let short_name = short_name(user).filter(|name| !names.contains(*name));
+        let restricted_as = short_name.into_iter().map(Acl::principal_of).collect();
+        Self { made_in: Arc::downgrade(state), names, principals, restricted_as, is_allowed: true }
     }
 
     /// The roles that apply while `user` acts as `role`. An administrator may act as any role or user.
@@ -37,7 +42,8 @@ impl Roles {
 
         let own = state.roles_of(user, groups);
         let others = own.iter().filter(|other| *other != role && !acted.names.contains(*other));
-        let restricted_as = others.map(String::as_str).chain([user]).map(Acl::principal_of).collect();
+        let restricted_as =
+            others.map(String::as_str).chain([user]).chain(short_name(user)).map(Acl::principal_of).collect();
         Self { restricted_as, is_allowed: own.contains(role), ..acted }
     }
 

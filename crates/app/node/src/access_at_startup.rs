@@ -4,11 +4,12 @@ use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use daybook_auth::{Access, AccessOptions, AccessRefusal, ChangeError, JwtOptions, PutUser, verifiers_of_password};
+use daybook_auth::{Access, AccessOptions, AccessRefusal, ChangeError, PutUser, verifiers_of_password};
 use daybook_command::ProposeError;
 use daybook_handle::ShardHandle;
 use daybook_settings::Settings;
 
+use crate::issuer_settings;
 use crate::member::Port;
 
 const ADMINISTRATOR_ATTEMPTS_MAX: u32 = 60;
@@ -18,6 +19,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn start(settings: &Settings, shard: &ShardHandle) -> anyhow::Result<Access> {
     let access = Access::new(shard.clone(), options(settings)?);
     create_first_administrator(settings, &access).await?;
+    if settings.security.jwt_groups_claim.is_some() && settings.security.jwt_roles.as_deref() == Some("*") {
+        tracing::warn!("the issuer of security.jwks may give every role; list its roles in security.jwt_roles");
+    }
     match exposed_listener(settings) {
         _ if access.has_identities() => {}
         Some(listener) if settings.security.allow_anonymous => {
@@ -38,20 +42,9 @@ pub(crate) async fn start(settings: &Settings, shard: &ShardHandle) -> anyhow::R
     Ok(access)
 }
 
-/// Fails if a JWKS file is unusable. A URL is not requested, so that the node can start while the issuer is down.
+/// Fails if a JWKS file is unusable.
 pub(crate) fn options(settings: &Settings) -> anyhow::Result<AccessOptions> {
     let security = &settings.security;
-    let jwt = security.jwks.clone().map(|jwks| JwtOptions {
-        jwks,
-        issuer: security.jwt_issuer.clone().unwrap_or_default(),
-        audience: security.jwt_audience.clone().unwrap_or_default(),
-        scope: security.jwt_scope.clone(),
-        user_claim: security.jwt_user_claim.clone(),
-        groups_claim: security.jwt_groups_claim.clone(),
-    });
-    if let Some(jwt) = jwt.as_ref().filter(|jwt| !jwt.is_remote()) {
-        jwt.check_keys().with_context(|| format!("can't use security.jwks = {}", jwt.jwks))?;
-    }
     let names = security.administrators.iter().flat_map(|names| names.split(';')).map(str::trim);
     let names = names.map(|name| name.strip_prefix("User:").unwrap_or(name)).filter(|name| !name.is_empty());
     let expects_users = security.admin_password.is_some() || security.admin_password_file.is_some();
@@ -62,7 +55,8 @@ pub(crate) fn options(settings: &Settings) -> anyhow::Result<AccessOptions> {
         audit_sign_ins: security.audit_sign_ins,
         audit_statements: security.audit_statements,
         administrators: names.map(str::to_owned).collect(),
-        jwt,
+        issuers: issuer_settings::issuers(settings)?,
+        staff: issuer_settings::staff(settings),
         session_max: (security.session_max_ms > 0).then(|| Duration::from_millis(security.session_max_ms)),
         sign_in_failures_max: security.sign_in_failures_max,
         ..AccessOptions::default()

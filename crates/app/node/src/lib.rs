@@ -3,7 +3,7 @@
 //!
 //! Files:
 //! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line.
-//! - Applying the settings: `engine_options`, `kafka_listeners`, `access_at_startup` (the first administrator),
+//! - Applying the settings: `engine_options`, `kafka_listeners`, `issuer_settings`, `access_at_startup` (the first administrator),
 //!   `connector_settings` (the list of the kinds of sources) and `declare_connectors` (sources and sinks of the
 //!   configuration file).
 //! - SQL in a child process: `sql_process`. Its `supervisor` restarts the child, and `child` is the child's main
@@ -30,6 +30,7 @@ mod event_routes;
 pub mod export;
 mod follow_bucket;
 pub mod inspect;
+mod issuer_settings;
 mod kafka_listeners;
 pub mod lost_writes;
 mod new_history;

@@ -295,6 +295,7 @@ async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<
         settings.http.allowed_origins.as_deref().unwrap_or_default().parse::<daybook_http_api::AllowedOrigins>();
     let options = PortOptions {
         host_names,
+        oidc: crate::issuer_settings::oidc_provider(settings)?,
         origins: origins.context("can't use http.allowed_origins")?,
         connections_max: settings.http.connections_max as usize,
         connections_per_user_max: settings.http.connections_per_user_max as usize,

@@ -23,6 +23,8 @@ pub enum SettingsError {
     NotText { variable: String },
     #[error("{key} = {value} ({from}) {problem}")]
     Conflict { key: &'static str, value: String, from: Source, problem: String },
+    #[error("the section [issuer.{name}] {problem}")]
+    Issuer { name: String, problem: String },
 }
 
 impl SettingsError {

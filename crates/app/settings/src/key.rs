@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::value::SettingValue;
+
 /// Prefix of all Daybook environment variables.
 pub const ENVIRONMENT_PREFIX: &str = "DAYBOOK_";
 
@@ -59,4 +61,39 @@ pub struct Entry {
     /// In its normal form, e.g. `64MiB`, with any secret hidden.
     pub value: String,
     pub source: Source,
+}
+
+/// A section with a name. `[source.NAME]` and `[sink.NAME]` have the same options as the `CREATE` statement.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConnectorSettings {
+    pub name: String,
+    pub options: Vec<ConnectorOption>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectorOption {
+    pub name: String,
+    pub value: String,
+    /// Its location.
+    pub source: Source,
+}
+
+/// Both ends included.
+type Range = Option<(u64, u64)>;
+
+pub(crate) fn read<T: SettingValue>(text: &str, range: Range) -> Option<T> {
+    let value = T::read(text)?;
+    match (range, value.magnitude()) {
+        (Some((min, max)), Some(number)) if number < min || number > max => None,
+        _ => Some(value),
+    }
+}
+
+pub(crate) fn accepted<T: SettingValue>(range: Range) -> String {
+    match range {
+        Some((min, max)) => {
+            format!("{}, from {} to {}", T::accepted(), T::print_magnitude(min), T::print_magnitude(max))
+        }
+        None => T::accepted(),
+    }
 }

@@ -12,7 +12,7 @@ use daybook_types::NodeRole;
 
 use crate::bucket::{BucketUrl, Encryption, Endpoint, SigningText};
 use crate::extra_listeners::ExtraListener;
-use crate::key::{Entry, KeyInfo, Source};
+use crate::key::{ConnectorSettings, Entry, KeyInfo, accepted, read};
 use crate::member::{Labels, RegionName};
 use crate::secret::{ClusterSecret, JoinToken, Password};
 use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};
@@ -36,6 +36,8 @@ macro_rules! settings {
             pub sources: Vec<ConnectorSettings>,
             /// The sinks defined in the file.
             pub defined_sinks: Vec<ConnectorSettings>,
+            /// The issuers of JSON Web Tokens, other than that of `security.jwks`.
+            pub issuers: Vec<$crate::IssuerSettings>,
             /// One for each key, in the order of the table.
             pub(crate) entries: Vec<Entry>,
         }
@@ -82,7 +84,7 @@ macro_rules! settings {
                 $( let $section = $section_type {
                     $( $key: <$type as SettingValue>::read(values.next()?)?, )+
                 }; )+
-                Some(Self { $( $root, )+ $( $section, )+ sources: Vec::new(), defined_sinks: Vec::new(), entries })
+                Some(Self { $( $root, )+ $( $section, )+ sources: Vec::new(), defined_sinks: Vec::new(), issuers: Vec::new(), entries })
             }
         }
     };
@@ -494,7 +496,8 @@ settings! {
         sign_in_failures_max: u32 = "30" in 1 ..= 1000000;
         /// Milliseconds after which a Kafka client must sign in again; 0 for no limit. Kafka's connections.max.reauth.ms.
         session_max_ms: u64 = "0" in 0 ..= 31536000000;
-        /// File or URL with the public keys (JWKS) that verify JSON Web Tokens. If empty, such tokens are not accepted.
+        /// File or URL with the public keys (JWKS) that verify JSON Web Tokens. Further issuers each have a section
+        /// `[issuer.NAME]`; see docs/reference/security/tokens.md.
         jwks: Option<String> = "";
         /// Required value of the claim iss.
         jwt_issuer: Option<String> = "";
@@ -507,6 +510,34 @@ settings! {
         /// Claim that lists the groups of the user, such as groups or realm_access.roles. For each group, the user gets the
         /// rights of the role with the same name. If empty, groups are ignored.
         jwt_groups_claim: Option<String> = "";
+        /// Roles that those groups can give, separated by commas. A name that ends with * is a prefix.
+        jwt_roles: Option<String> = "*";
+        /// Whether a token signs in as the user that it names, even an administrator. If not, its holder is an end user.
+        jwt_stored_users: bool = "false";
+    }
+
+    /// Signing in to the console by OpenID Connect; see docs/reference/security/single-sign-on.md.
+    oidc: OidcSettings {
+        /// URL of the provider, exactly as in the claim iss. If empty, the console does not offer single sign-on.
+        issuer: Option<String> = "";
+        /// Id with which Daybook is registered at the provider.
+        client_id: Option<String> = "";
+        /// Secret of that registration. Empty for a public client.
+        client_secret: Option<Password> = "";
+        /// Addresses at which people open the console, separated by commas. Register them as redirect URIs at the provider.
+        console_urls: Option<String> = "";
+        /// Scopes that are requested in addition to openid, separated by commas.
+        scopes: Option<String> = "profile,email";
+        /// Claim that identifies a person. People must not be able to choose its value.
+        user_claim: String = "sub";
+        /// Claim that lists the groups of a person, such as groups or realm_access.roles.
+        groups_claim: String = "groups";
+        /// Roles that groups of the same name give, separated by commas. A name that ends with * is a prefix.
+        roles: Option<String> = "";
+        /// Whether a person signs in as the stored user that oidc.user_claim names, even an administrator.
+        stored_users: bool = "false";
+        /// Milliseconds after which a person must sign in again. Changes at the provider apply only then.
+        session_ms: u32 = "28800000" in 1000 ..= 43200000;
     }
 
     /// Where sources and sinks may read secrets.
@@ -535,40 +566,5 @@ settings! {
     log: LogSettings for sql_process {
         /// Log filter: a level, or a list of target=level.
         level: LogFilter = "info";
-    }
-}
-
-/// A `[source.NAME]` or `[sink.NAME]` section of the file, with the same options as the `CREATE` statement.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConnectorSettings {
-    pub name: String,
-    pub options: Vec<ConnectorOption>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectorOption {
-    pub name: String,
-    pub value: String,
-    /// Its location.
-    pub source: Source,
-}
-
-/// Both ends included.
-type Range = Option<(u64, u64)>;
-
-fn read<T: SettingValue>(text: &str, range: Range) -> Option<T> {
-    let value = T::read(text)?;
-    match (range, value.magnitude()) {
-        (Some((min, max)), Some(number)) if number < min || number > max => None,
-        _ => Some(value),
-    }
-}
-
-fn accepted<T: SettingValue>(range: Range) -> String {
-    match range {
-        Some((min, max)) => {
-            format!("{}, from {} to {}", T::accepted(), T::print_magnitude(min), T::print_magnitude(max))
-        }
-        None => T::accepted(),
     }
 }

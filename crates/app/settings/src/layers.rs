@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use crate::error::SettingsError;
 use crate::file::{self, Form};
-use crate::key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
-use crate::keys::{ConnectorOption, ConnectorSettings, KEYS, Settings};
+use crate::issuers::IssuerSections;
+use crate::key::{ConnectorOption, ConnectorSettings, ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
+use crate::keys::{KEYS, Settings};
 use crate::kubernetes::is_service_link;
 use crate::secret::without_secret;
 
@@ -76,6 +77,7 @@ impl Layers {
         let mut entries: Vec<Entry> = KEYS.iter().map(default_entry).collect();
         let mut sources = BTreeMap::new();
         let mut sinks = BTreeMap::new();
+        let mut issuers = IssuerSections::default();
         if let Some((path, text)) = &self.file {
             for found in file::read(path, text)? {
                 let source = Source::File { path: path.clone(), line: found.line };
@@ -83,6 +85,10 @@ impl Layers {
                     let sections = if kind == "source" { &mut sources } else { &mut sinks };
                     let options: &mut Vec<_> = sections.entry(name.to_owned()).or_default();
                     options.push(ConnectorOption { name: option.to_owned(), value: found.value, source });
+                    continue;
+                }
+                if let Some(("issuer", name, option)) = connector_option(&found.key) {
+                    issuers.set(name, ConnectorOption { name: option.to_owned(), value: found.value, source });
                     continue;
                 }
                 set(&mut entries, &found.key, &found.value, found.form, source)?;
@@ -98,12 +104,18 @@ impl Layers {
             set(&mut entries, key.name, value, Form::Quoted, Source::Environment { variable: variable.clone() })?;
         }
         for Flag { key, value, flag } in &self.flags {
-            set(&mut entries, key, value, Form::Quoted, Source::Flag { flag: flag.clone() })?;
+            let source = Source::Flag { flag: flag.clone() };
+            if let Some(("issuer", name, option)) = connector_option(key) {
+                issuers.set(name, ConnectorOption { name: option.to_owned(), value: value.clone(), source });
+                continue;
+            }
+            set(&mut entries, key, value, Form::Quoted, source)?;
         }
         let mut settings =
             Settings::from_entries(entries).expect("every entry was accepted by its key when it was set");
         settings.sources = sources.into_iter().map(|(name, options)| ConnectorSettings { name, options }).collect();
         settings.defined_sinks = sinks.into_iter().map(|(name, options)| ConnectorSettings { name, options }).collect();
+        settings.issuers = issuers.finish()?;
         settings.entries.iter_mut().for_each(|entry| entry.value = without_secret(entry.key, &entry.value));
         check_together(&settings)?;
         Ok(settings)

@@ -10,12 +10,14 @@
 //! Files:
 //! - The keys: `keys` is the table, and `key` describes one row.
 //! - Reading: `layers`, `file`, `error`, and `kubernetes` for the variables that are not settings.
+//! - The sections `[issuer.NAME]`: `issuers`.
 //! - Types of values: `value`, `secret`, `bucket`, `member` and `extra_listeners`.
 
 mod bucket;
 mod error;
 mod extra_listeners;
 mod file;
+mod issuers;
 mod key;
 mod keys;
 mod kubernetes;
@@ -29,10 +31,11 @@ mod value;
 pub use bucket::{BucketUrl, Endpoint, SigningText};
 pub use error::SettingsError;
 pub use extra_listeners::ExtraListener;
-pub use key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
+pub use issuers::IssuerSettings;
+pub use key::{ConnectorOption, ConnectorSettings, ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 pub use keys::{
-    CheckpointSettings, ConnectorOption, ConnectorSettings, GroupSettings, HttpSettings, KafkaSettings, LogSettings,
-    NodeSettings, ScrubSettings, Settings, ShardSettings, SqlSettings, TierSettings, WalSettings,
+    CheckpointSettings, GroupSettings, HttpSettings, KafkaSettings, LogSettings, NodeSettings, ScrubSettings, Settings,
+    ShardSettings, SqlSettings, TierSettings, WalSettings,
 };
 pub use layers::Layers;
 pub use member::{Labels, RegionName};

@@ -37,6 +37,27 @@ fn sources_are_taken_from_the_file_as_they_are() {
 }
 
 #[test]
+fn the_section_of_an_issuer_is_checked_and_flags_override_it() {
+    let valid = "[issuer.shop]\njwks = 'keys'\nissuer = 'shop'\naudience = 'daybook'\nstored_users = true\n";
+    let mut layers = with_file(valid);
+    assert!(layers.resolve_settings().unwrap().issuers[0].stored_users);
+    layers.set_flag("issuer.shop.stored_users", "false", "--set");
+    assert!(!layers.resolve_settings().unwrap().issuers[0].stored_users);
+
+    for (text, expected) in [
+        (valid.replace("issuer.shop", "issuer.oidc"), "needs another name"),
+        (valid.replace("issuer.shop", "issuer.'a::b'"), "needs another name"),
+        (valid.replace("'daybook'", "''"), "lacks the key audience"),
+        (format!("{valid}role = 'a'"), "unknown key \"role\" (daybook.toml:6)"),
+        (format!("{valid}roles = ['a']"), "has a list in roles"),
+        (format!("{valid}groups_claim = 'groups'"), "needs both"),
+    ] {
+        let found = message(with_file(&text).resolve_settings());
+        assert!(found.contains(expected), "{found}");
+    }
+}
+
+#[test]
 fn every_default_is_accepted_by_its_own_key_in_its_normal_form() {
     for key in Settings::keys() {
         assert_eq!((key.normalise)(key.default).as_deref(), Some(key.default), "{}", key.name);

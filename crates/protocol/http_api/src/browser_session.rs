@@ -20,12 +20,16 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::oidc::OidcProvider;
+
 pub(crate) const PATH: &str = "/session";
 pub(crate) const CONSOLE_HEADER: &str = "daybook-console";
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// A further sign-in ends the user's oldest session.
 const USER_SESSIONS_MAX: usize = 32;
 const SESSIONS_MAX: usize = 10_000;
+/// Anyone may be able to become an end user. Their sessions must not keep the staff from signing in.
+const SESSIONS_FOR_END_USERS_MAX: usize = SESSIONS_MAX / 2;
 
 /// The addresses of the node's listeners.
 #[derive(Clone, Copy, Debug)]
@@ -47,10 +51,11 @@ struct Session {
     ends: Instant,
 }
 
-/// What the listener tells the handlers of [`PATH`] about a request.
+/// What the listener tells the handlers of [`PATH`] and of `/oidc` about a request.
 #[derive(Clone)]
 pub(crate) struct SessionRequest {
     pub sessions: Arc<Sessions>,
+    pub oidc: Option<Arc<OidcProvider>>,
     pub has_credentials: bool,
     pub is_encrypted: bool,
 }
@@ -80,7 +85,8 @@ struct ListenerAddresses {
     tls: bool,
 }
 
-type WithCookie<T> = ([(HeaderName, String); 1], Json<T>);
+type SetCookie = [(HeaderName, String); 1];
+pub(crate) type WithCookie<T> = (SetCookie, Json<T>);
 
 pub(crate) fn routes(addresses: Option<Addresses>) -> Routes {
     Routes::group("Access", addresses)
@@ -128,22 +134,34 @@ async fn sign_in(
         return Err(Problem::malformed("the header Authorization is missing; send a password or a token in it"));
     }
 
-    request.sessions.end(&headers);
-    let id = request.sessions.begin(&client)?;
-    Ok((request.cookie(&format!("{id:032x}"), &headers), show(addresses, client, headers).await))
+    Ok((request.begin(&client, &headers)?, show(addresses, client, headers).await))
 }
 
 async fn sign_out(Extension(request): Extension<SessionRequest>, headers: HeaderMap) -> WithCookie<Done> {
     request.sessions.end(&headers);
-    (request.cookie("; Max-Age=0", &headers), Json(Done {}))
+    (request.cookie(&request.sessions.cookie_name, "; Max-Age=0", &headers), Json(Done {}))
+}
+
+/// The values of the cookie `name` in a request of the console. There are several if consoles run below nested prefixes.
+pub(crate) fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = headers.get_all(header::COOKIE).iter().filter(move |_| headers.contains_key(CONSOLE_HEADER));
+    let all = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    all.filter_map(move |cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 impl SessionRequest {
+    /// Replaces the session of the browser with one for `identity`.
+    pub fn begin(&self, identity: &Identity, headers: &HeaderMap) -> Result<SetCookie, Problem> {
+        self.sessions.end(headers);
+        let id = self.sessions.begin(identity)?;
+        Ok(self.cookie(&self.sessions.cookie_name, &format!("{id:032x}"), headers))
+    }
+
     /// Without the attribute `Path`, a browser limits the cookie to the prefix below which it sees the console.
-    fn cookie(&self, value: &str, headers: &HeaderMap) -> [(HeaderName, String); 1] {
+    pub fn cookie(&self, name: &str, value: &str, headers: &HeaderMap) -> SetCookie {
         let has_tls_proxy = headers.get(header::ORIGIN).is_some_and(|page| page.as_bytes().starts_with(b"https:"));
         let secure = if self.is_encrypted || has_tls_proxy { "; Secure" } else { "" };
-        [(header::SET_COOKIE, format!("{}={value}; HttpOnly; SameSite=Strict{secure}", self.sessions.cookie_name))]
+        [(header::SET_COOKIE, format!("{name}={value}; HttpOnly; SameSite=Strict{secure}"))]
     }
 }
 
@@ -168,9 +186,10 @@ impl Sessions {
         {
             open.remove(&oldest);
         }
-        if open.len() >= SESSIONS_MAX {
+        let sessions_max = if identity.is_end_user() { SESSIONS_FOR_END_USERS_MAX } else { SESSIONS_MAX };
+        if open.len() >= sessions_max {
             return Err(Problem::too_many_requests(format!(
-                "this member has {SESSIONS_MAX} sessions; use another member"
+                "this member has {sessions_max} sessions; use another member"
             )));
         }
 
@@ -185,13 +204,8 @@ impl Sessions {
         }
     }
 
-    /// There are several if consoles run below nested prefixes.
     fn ids<'a>(&'a self, headers: &'a HeaderMap) -> impl Iterator<Item = u128> + 'a {
-        let lines = headers.get_all(header::COOKIE).iter().filter(|_| headers.contains_key(CONSOLE_HEADER));
-        lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';')).filter_map(|cookie| {
-            let (name, value) = str::from_utf8(cookie).ok()?.trim().split_once('=')?;
-            u128::from_str_radix(value, 16).ok().filter(|_| name == self.cookie_name)
-        })
+        cookies(headers, &self.cookie_name).filter_map(|value| u128::from_str_radix(value, 16).ok())
     }
 }
 

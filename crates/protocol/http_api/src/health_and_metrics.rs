@@ -11,7 +11,7 @@ use daybook_command::StatusWatch;
 use daybook_listen::route::{Permission, Route, Routes};
 
 use crate::browser_session::{self, Addresses};
-use crate::{metric_help, not_found};
+use crate::{metric_help, not_found, oidc};
 
 #[derive(Clone)]
 pub struct OperatorOptions {
@@ -50,6 +50,7 @@ pub fn routes(options: OperatorOptions) -> Routes {
         .add(metrics.returns::<String>(200, "text/plain"), render_metrics)
         .finish()
         .merge(sessions)
+        .merge(oidc::routes())
         .fallback(not_found::unknown_path)
 }
 

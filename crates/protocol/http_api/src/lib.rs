@@ -9,6 +9,7 @@
 //!
 //! - Connections: `listener.rs`, `paced_stream.rs`, `unread_body.rs`.
 //! - Signing in, and the permission of each route: `sign_in_and_authorize.rs`, `browser_session.rs`, `refusal.rs`.
+//! - Signing in to the console by OpenID Connect: `oidc.rs`, `oidc/provider.rs`.
 //! - Pages of other origins: `allowed_origins.rs`, `origin_and_host.rs`.
 //! - Users, roles, tokens and access rules: `access.rs`.
 //! - Health and metrics: `health_and_metrics.rs`, `metric_help.rs`.
@@ -32,6 +33,7 @@ mod listener;
 mod mcp;
 mod metric_help;
 mod not_found;
+mod oidc;
 mod origin_and_host;
 mod paced_stream;
 mod refusal;
@@ -43,6 +45,7 @@ pub use browser_session::Addresses;
 pub use health_and_metrics::{OperatorOptions, ShardView, routes};
 pub use listener::{HttpPort, PortOptions};
 pub use mcp::{McpOptions, with_mcp};
+pub use oidc::{InvalidOidcOptions, OidcOptions, OidcProvider};
 
 #[cfg(test)]
 mod tests;

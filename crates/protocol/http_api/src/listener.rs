@@ -22,6 +22,7 @@ use tracing::debug;
 use crate::allowed_origins::AllowedOrigins;
 use crate::browser_session::Sessions;
 use crate::not_found::{is_grpc, unknown_method};
+use crate::oidc::OidcProvider;
 use crate::origin_and_host::HostPolicy;
 use crate::paced_stream::PacedStream;
 use crate::sign_in_and_authorize::{Admission, Site};
@@ -61,6 +62,8 @@ pub struct PortOptions {
     /// Names, without ports, that anonymous clients may use in `Host` in addition to private names. `*` matches any name.
     pub host_names: Vec<String>,
     pub origins: AllowedOrigins,
+    /// The provider at which people can sign in to the console.
+    pub oidc: Option<Arc<OidcProvider>>,
     /// TLS, and the limits before sign-in.
     pub transport: Transport,
 }
@@ -74,6 +77,7 @@ impl Default for PortOptions {
             shutdown_grace: Duration::from_secs(3),
             host_names: Vec::new(),
             origins: AllowedOrigins::default(),
+            oidc: None,
             transport: Transport::default(),
         }
     }
@@ -114,6 +118,7 @@ impl HttpPort {
             access,
             hosts: HostPolicy(self.options.host_names.clone()),
             origins: self.options.origins.clone(),
+            oidc: self.options.oidc.clone(),
             user_connections: UserLimit::new(self.options.connections_per_user_max),
         });
 

@@ -28,6 +28,7 @@ use tower::{Layer, ServiceExt, service_fn};
 use crate::allowed_origins::AllowedOrigins;
 use crate::browser_session::{self, CONSOLE_HEADER, SessionRequest, Sessions};
 use crate::not_found::is_grpc;
+use crate::oidc::{self, OidcProvider};
 use crate::origin_and_host::{HostPolicy, check_origin};
 use crate::refusal::{ClientKind, HttpRefusal};
 
@@ -42,6 +43,7 @@ pub(crate) struct Site {
     pub routes: RouteTable,
     pub leader: Option<Arc<dyn Leader>>,
     pub sessions: Arc<Sessions>,
+    pub oidc: Option<Arc<OidcProvider>>,
     pub access: Access,
     pub hosts: HostPolicy,
     pub origins: AllowedOrigins,
@@ -133,21 +135,20 @@ impl Admission {
         if !is_from_application {
             check_origin(&request)?;
         }
+        if matches!(request.uri().path(), browser_session::PATH | oidc::PATH) {
+            let session_request = SessionRequest {
+                sessions: Arc::clone(&self.site.sessions),
+                oidc: self.site.oidc.clone().filter(|_| !is_from_application),
+                has_credentials: request.headers().contains_key(header::AUTHORIZATION),
+                is_encrypted: self.remote.is_encrypted,
+            };
+            request.extensions_mut().insert(session_request);
+        }
         if route.is_some_and(|route| route.permission == Permission::Public) {
             return self.serve_public(request).await;
         }
 
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
-        if request.uri().path() == browser_session::PATH {
-            let sessions = Arc::clone(&self.site.sessions);
-            let is_encrypted = self.remote.is_encrypted;
-            request.extensions_mut().insert(SessionRequest {
-                sessions,
-                has_credentials: authorization.is_some(),
-                is_encrypted,
-            });
-        }
-
         let caller = match is_from_application {
             true => self.sign_in_application(authorization).await?,
             false => self.sign_in(authorization, request.headers()).await?,

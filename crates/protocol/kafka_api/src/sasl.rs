@@ -124,7 +124,10 @@ impl Sasl {
             (Mechanism::OAuthBearer, _) => {
                 let (acts_as, token) = parse_bearer(message).ok_or_else(|| malformed(MALFORMED_BEARER))?;
                 let identity = access.sign_in_bearer(origin, token).await?;
-                if !acts_as.is_empty() && acts_as != identity.name() && !identity.is_anonymous() {
+                if !acts_as.is_empty()
+                    && acts_as != daybook_auth::name_in_sql(identity.name())
+                    && !identity.is_anonymous()
+                {
                     return Err(malformed(OTHER_USER).into());
                 }
                 (identity, String::new())

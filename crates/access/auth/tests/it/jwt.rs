@@ -5,7 +5,7 @@ use std::time::Duration;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use daybook_auth::{Access, AccessOptions, JwtOptions, SignInError};
+use daybook_auth::{Access, AccessOptions, Holder, JwtOptions, SignInError, TokenUsers};
 use daybook_test_shard::TestShard;
 use jsonwebtoken::{EncodingKey, Header, get_current_timestamp};
 use serde_json::{Value, json};
@@ -38,13 +38,18 @@ async fn the_signature_and_every_claim_are_checked_and_keys_can_be_replaced() {
         issuer: "issuer".to_owned(),
         audience: "daybook".to_owned(),
         scope: Some("log".to_owned()),
-        user_claim: "sub".to_owned(),
-        groups_claim: Some("realm.roles".to_owned()),
+        users: TokenUsers {
+            issuer_name: TokenUsers::DEFAULT_ISSUER.to_owned(),
+            holder: Holder::EndUser,
+            user_claim: "sub".to_owned(),
+            groups_claim: Some("realm.roles".to_owned()),
+            roles: vec!["*".to_owned()],
+        },
     };
-    let access = Access::new(shard.handle(), AccessOptions { jwt: Some(jwt), ..AccessOptions::default() });
+    let access = Access::new(shard.handle(), AccessOptions { issuers: vec![jwt], ..AccessOptions::default() });
     let valid = signed(&key, "old", &claims());
     let identity = access.sign_in_bearer(FROM, &valid).await.unwrap();
-    assert_eq!((identity.name(), identity.is_administrator()), ("billing", false));
+    assert_eq!((identity.name(), identity.is_administrator()), ("jwt::billing", false));
 
     access.internal().create_role("sales").await.unwrap();
     let mut grouped = claims();
@@ -53,7 +58,7 @@ async fn the_signature_and_every_claim_are_checked_and_keys_can_be_replaced() {
     assert_eq!(member.roles(), ["sales"]);
     assert_eq!(serde_json::from_str::<Value>(member.claims().unwrap()).unwrap(), grouped);
     grouped["sub"] = json!("sales");
-    assert_eq!(access.sign_in_bearer(FROM, &signed(&key, "old", &grouped)).await.unwrap_err(), SignInError::Role);
+    assert_eq!(access.sign_in_bearer(FROM, &signed(&key, "old", &grouped)).await.unwrap_err(), SignInError::NameTaken);
 
     let now = get_current_timestamp();
     let wrong = [
@@ -61,6 +66,7 @@ async fn the_signature_and_every_claim_are_checked_and_keys_can_be_replaced() {
         ("aud", json!("other")),
         ("scope", json!("login")),
         ("sub", json!("*")),
+        ("sub", json!("shop::ann")),
         ("exp", json!(now - 1)),
         ("nbf", json!(now + 1800)),
     ];

@@ -196,6 +196,7 @@ pub fn run(session: &Session, arguments: &ConfigArguments) -> anyhow::Result<()>
     });
     let sections = settings.sources.iter().map(|source| ("source", source));
     let sections = sections.chain(settings.defined_sinks.iter().map(|sink| ("sink", sink)));
+    let sections = sections.chain(settings.issuers.iter().map(|issuer| ("issuer", &issuer.section)));
     let options =
         sections.flat_map(|(kind, section)| section.options.iter().map(move |option| (kind, &section.name, option)));
     let rows = rows.chain(options.map(|(kind, name, option)| ValueRow {

@@ -575,8 +575,10 @@ async fn bind_member_port(
 }
 
 /// Whether the settings restrict clients. A node that joins receives all data, so it is then restricted too.
-fn is_secured(Settings { security, tls, .. }: &Settings) -> bool {
+fn is_secured(Settings { security, tls, issuers, oidc, .. }: &Settings) -> bool {
     security.jwks.is_some()
+        || !issuers.is_empty()
+        || oidc.issuer.is_some()
         || security.administrators.is_some()
         || security.admin_password.is_some()
         || security.admin_password_file.is_some()

@@ -197,7 +197,7 @@ fn notice_of_grantees(shared: &EngineContext, users: &[String]) -> Option<String
     }
     let is_unknown = |user: &&String| !matches!(user.as_str(), "*" | "ANONYMOUS") && !access.state().knows(user);
     users.iter().find(is_unknown).map(|user| {
-        format!("user \"{user}\" does not exist; this applies to a later user, role, certificate or JWT with that name")
+        format!("user \"{user}\" does not exist; this applies to a later user, role or certificate with that name, or to a JWT if the name is ISSUER::SUBJECT")
     })
 }
 

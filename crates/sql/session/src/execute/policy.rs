@@ -204,7 +204,7 @@ fn grants_of_policy(session: &SessionState, policy: &str, roles: Option<&[RoleNa
         let must_exist = grantee.name().is_some_and(|name| identity.access().state().knows(name));
         if let Some(name) = grantee.name().filter(|_| !must_exist) {
             let message = format!("user or role \"{name}\" does not exist");
-            let detail = "the policy applies to a client whose certificate or JWT has this name";
+            let detail = "the policy applies to a client with this name; the name of an end user is ISSUER::SUBJECT, such as jwt::ann";
             session.at.notices.push(SqlError::new(sqlstate::WARNING, message).with_detail(detail));
         }
         DefinitionChange::Grant { name: policy.to_owned(), grantee, privileges: vec![Privilege::Usage], must_exist }

@@ -59,7 +59,8 @@ pub(crate) struct RequestState {
 
 impl SessionState {
     pub fn new(shared: Arc<EngineContext>, identity: Identity, user: &str, database: &str, application: &str) -> Self {
-        let settings = Settings::new(user, application, shared.options.wait_max).with_claims(identity.claims());
+        let settings = Settings::new(daybook_auth::name_in_sql(user), application, shared.options.wait_max)
+            .with_claims(identity.claims());
         let client = ClientConnection::open(&shared, identity.clone(), user, database);
         client.backend.set_application(application);
 

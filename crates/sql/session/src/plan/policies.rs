@@ -141,8 +141,10 @@ impl SessionNames {
 
         let user = &self.privileges.identity;
         let value = match (name, constant_arguments(call).as_deref()) {
-            ("current_user" | "current_role" | "user", Some([])) if is_in_policy => Some(user.current_user()),
-            ("session_user", Some([])) if is_in_policy => Some(user.name()),
+            ("current_user" | "current_role" | "user", Some([])) if is_in_policy => {
+                Some(daybook_auth::name_in_sql(user.current_user()))
+            }
+            ("session_user", Some([])) if is_in_policy => Some(daybook_auth::name_in_sql(user.name())),
             // As in a query. On a server without users, this is the name that the client has given.
             ("current_user" | "current_role" | "user", Some([])) => Some(self.settings.current_user()),
             ("session_user", Some([])) => Some(self.settings.session_user()),

@@ -146,7 +146,7 @@ async fn policies_use_the_claims_of_a_token() {
     let signed_in = serde_json::json!({
         "origin": {"protocol": "sql", "address": "127.0.0.1"},
         "name": "web",
-        "proof": {"Jwt": {"expires": 4_000_000_000_000_i64, "groups": [], "claims": r#"{"customer": "bob", "x": "'"}"#}},
+        "proof": {"Jwt": {"holder": "EndUser", "expires": 4_000_000_000_000_i64, "groups": [], "claims": r#"{"customer": "bob", "x": "'"}"#}},
     });
     let identity = node.sql.access().import(serde_json::from_value(signed_in).unwrap());
     let mut web = Client { session: node.sql.session(identity, "web", "daybook", "tests") };

@@ -78,7 +78,9 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
         };
         match user {
             None => Ok(false),
-            Some(user) if user == caller.current_user() => Ok(has_any(caller)),
+            Some(user) if user == caller.current_user() || user == daybook_auth::name_in_sql(caller.current_user()) => {
+                Ok(has_any(caller))
+            }
             Some(user) => caller.ask_about(user, has_any).map_err(|denied| external(permission_denied(&denied))),
         }
     };

@@ -52,10 +52,10 @@ pub(super) fn pg_stat_activity(names: &SessionNames) -> SystemTable {
     })
 }
 
-/// Holders of JWTs can be the customers of an application, who must not learn who else is signed in.
+/// End users are the customers of an application, who must not learn who else is signed in.
 fn is_listed(backend: &Backend, caller: &Identity) -> bool {
-    let has_jwt = backend.identity.claims().is_some() || caller.claims().is_some();
-    !has_jwt || backend.is_visible_to(caller)
+    let has_end_user = backend.identity.is_end_user() || caller.is_end_user();
+    !has_end_user || backend.is_visible_to(caller)
 }
 
 fn row(backend: &Backend, caller: &Identity, columns: usize) -> Row {
@@ -71,7 +71,7 @@ fn row(backend: &Backend, caller: &Identity, columns: usize) -> Row {
         int(DATABASE),
         texts(&backend.database),
         int(backend.pid),
-        texts(&*backend.user),
+        texts(daybook_auth::name_in_sql(&backend.user)),
         texts(application),
         if_visible(&backend.identity.origin().address.to_string()),
         timestamp(is_visible.then_some(backend.started)),

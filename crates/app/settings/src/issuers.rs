@@ -1,0 +1,83 @@
+//! The sections `[issuer.NAME]`, each of which describes one issuer of JSON Web Tokens.
+
+use std::collections::BTreeMap;
+
+use crate::{ConnectorOption, ConnectorSettings, SettingValue, SettingsError};
+
+const OPTIONS: [&str; 8] =
+    ["jwks", "issuer", "audience", "scope", "user_claim", "groups_claim", "roles", "stored_users"];
+/// The names of the issuers in the sections `[security]` and `[oidc]`.
+const RESERVED_NAMES: [&str; 2] = ["jwt", "oidc"];
+
+/// The fields mean the same as `security.jwks` and the keys that begin with `security.jwt_`.
+#[derive(Clone, Debug)]
+pub struct IssuerSettings {
+    /// The name, and the options as they were written.
+    pub section: ConnectorSettings,
+    pub jwks: String,
+    pub issuer: String,
+    pub audience: String,
+    pub scope: Option<String>,
+    pub user_claim: String,
+    pub groups_claim: Option<String>,
+    pub roles: Option<String>,
+    pub stored_users: bool,
+}
+
+/// The options that were found so far, by the name of the issuer.
+#[derive(Default)]
+pub(crate) struct IssuerSections(BTreeMap<String, Vec<ConnectorOption>>);
+
+impl IssuerSections {
+    /// Replaces an earlier value of the option.
+    pub fn set(&mut self, issuer: &str, option: ConnectorOption) {
+        let options = self.0.entry(issuer.to_owned()).or_default();
+        options.retain(|earlier| earlier.name != option.name);
+        options.push(option);
+    }
+
+    pub fn finish(self) -> Result<Vec<IssuerSettings>, SettingsError> {
+        let sections = self.0.into_iter().map(|(name, options)| ConnectorSettings { name, options });
+        sections
+            .map(|section| read(&section).map_err(|problem| SettingsError::Issuer { name: section.name, problem }))
+            .collect()
+    }
+}
+
+fn read(section: &ConnectorSettings) -> Result<IssuerSettings, String> {
+    let name = section.name.as_str();
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+    if name.is_empty() || !name.bytes().all(is_allowed) || RESERVED_NAMES.contains(&name) {
+        return Err("needs another name; use lowercase letters, digits and _, and neither jwt nor oidc".to_owned());
+    }
+    for ConnectorOption { name, value, source } in &section.options {
+        if !OPTIONS.contains(&name.as_str()) {
+            return Err(format!("has the unknown key {name:?} ({source}); its keys are {}", OPTIONS.join(", ")));
+        }
+        if value.starts_with('[') {
+            return Err(format!("has a list in {name} ({source}); write one text, with commas between roles"));
+        }
+    }
+
+    let optional = |name: &str| {
+        let option = section.options.iter().find(|option| option.name == name && !option.value.is_empty());
+        option.map(|option| option.value.clone())
+    };
+    let required = |name: &str| optional(name).ok_or_else(|| format!("lacks the key {name}"));
+    if optional("groups_claim").is_some() != optional("roles").is_some() {
+        return Err("needs both groups_claim and roles, which lists the roles that this issuer may give".to_owned());
+    }
+    let stored_users = optional("stored_users").map_or(Some(false), |text| <bool as SettingValue>::read(&text));
+
+    Ok(IssuerSettings {
+        section: section.clone(),
+        jwks: required("jwks")?,
+        issuer: required("issuer")?,
+        audience: required("audience")?,
+        scope: optional("scope"),
+        user_claim: optional("user_claim").unwrap_or_else(|| "sub".to_owned()),
+        groups_claim: optional("groups_claim"),
+        roles: optional("roles"),
+        stored_users: stored_users.ok_or("needs true or false in stored_users")?,
+    })
+}
