@@ -19,6 +19,8 @@ export interface Paged<T> {
 }
 
 export type Session = Get<"/session">;
+export type OidcStatus = Get<"/oidc">;
+export type OidcRedirect = Post<"/oidc">;
 export type User = Get<"/users">[number];
 export type Role = Get<"/roles">[number];
 export type Grant = Get<"/grants">[number];

@@ -10,6 +10,7 @@ import { DialogButton } from "../ui/dialog";
 import { notify } from "../ui/states";
 import { GoTo } from "./go-to";
 import { SECTIONS } from "./sections";
+import { askAgainAtProvider } from "./single-sign-on";
 import { theme, toggleTheme } from "./theme";
 
 export function Sidebar({ user }: { user: Session }) {
@@ -77,6 +78,7 @@ async function signOut() {
   try {
     await request("DELETE", "session");
     sessionStorage.clear();
+    if (!session.value?.anonymous) askAgainAtProvider();
     session.value = null;
   } catch (error) {
     notify(`You are still signed in. ${(error as Error).message}`);

@@ -54,7 +54,7 @@ export function AddMember({ role }: { role: string }) {
         label="Member"
         name="member"
         suggestions={users?.map(({ name }) => name)}
-        hint="A user, another role, or the name in a certificate or a JWT."
+        hint="A user, another role, the name in a certificate, or ISSUER::SUBJECT for a JWT."
         required
       />
     </FormDialog>
