@@ -2,7 +2,7 @@
 //!
 //! Files:
 //! - `stream.rs`: a connection with or without TLS.
-//! - `tls.rs`, `pem.rs`: verifying servers, and reading certificates and keys.
+//! - `tls.rs`, `partial_verification.rs`, `pem.rs`: verifying servers, and reading certificates and keys.
 //! - `http.rs`, `blocking.rs`: the HTTP client, and its use from blocking code.
 //! - `ipc`: the table that declares requests between processes, and their transport on one machine.
 
@@ -10,6 +10,7 @@ pub mod ipc;
 
 pub mod blocking;
 pub mod http;
+mod partial_verification;
 mod pem;
 mod stream;
 mod tls;

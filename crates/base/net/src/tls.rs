@@ -1,11 +1,11 @@
-//! The client side of TLS 1.2 and 1.3. The server's certificate and name are always verified, and sessions are never resumed.
+//! The client side of TLS 1.2 and 1.3. The server's certificate and name are verified by default, and sessions are never resumed.
 
 use std::error::Error;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::{io, iter};
 
-use rustls::client::Resumption;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
@@ -14,6 +14,7 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::partial_verification::PartialVerification;
 use crate::{Pem, Stream, TLS_READ_BYTES, TLS_WRITE_BYTES};
 
 /// The trusted CAs and the certificate of a client. Clones are cheap.
@@ -73,6 +74,22 @@ impl ClientTls {
         };
         config.resumption = Resumption::disabled();
         Self(Arc::new(config))
+    }
+
+    /// Accepts any server. The connection is encrypted, but the other side can be anyone.
+    pub fn without_verification(self) -> Self {
+        self.verifying(PartialVerification::Nothing)
+    }
+
+    /// Accepts any certificate from `ca`, whichever host it names.
+    pub fn accepting_any_name(self, ca: &Pem) -> Result<Self, TlsError> {
+        let verifier = WebPkiServerVerifier::builder_with_provider(ca.roots()?, provider()).build();
+        Ok(self.verifying(PartialVerification::AllButName(verifier.map_err(|error| ca.invalid(error))?)))
+    }
+
+    fn verifying(mut self, verification: PartialVerification) -> Self {
+        Arc::make_mut(&mut self.0).dangerous().set_certificate_verifier(Arc::new(verification));
+        self
     }
 
     /// Asks the server for this application protocol (ALPN).

@@ -37,6 +37,7 @@ use futures::future::BoxFuture;
 use uuid::Uuid;
 
 pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
+pub use daybook_connector_statements::options::{TLS_OPTIONS, is_loopback};
 pub use daybook_connector_statements::sink::{ColumnDescription, SinkTableName, TableDescription};
 pub use daybook_net::http::{exchange, with_causes};
 pub use error::TargetError;
@@ -45,7 +46,6 @@ pub use options::TargetOptions;
 pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner};
 pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
 pub use separate::SeparateTargets;
-pub use tls::TLS_OPTIONS;
 
 /// The default of [`Target::load_commit_interval`].
 pub const LOAD_COMMIT_INTERVAL: Duration = Duration::from_secs(5);

@@ -1,14 +1,15 @@
 //! The options for TLS, SASL and the schema registry that sinks and sources have in common.
 
-use daybook_connector_api::sink::{TLS_OPTIONS, TargetError, TargetOptions};
+use daybook_connector_api::sink::{TLS_OPTIONS, TargetError, TargetOptions, is_loopback};
 use daybook_registry::RegistryClient;
 
 use crate::{SaslCredentials, SaslMechanism, WireOptions};
 
 impl WireOptions {
     pub fn of_connector(options: &TargetOptions) -> Result<Self, TargetError> {
-        let uses_tls =
-            options.parsed("tls")?.unwrap_or_else(|| TLS_OPTIONS.iter().any(|name| options.get(name).is_some()));
+        let has_tls_option = TLS_OPTIONS.iter().any(|name| options.get(name).is_some());
+        let is_local = are_on_loopback(options.get("brokers").unwrap_or_default());
+        let uses_tls = options.parsed("tls")?.unwrap_or(has_tls_option || !is_local);
         let tls = uses_tls.then(|| options.tls()).transpose()?;
 
         let mechanism = match options.choice("sasl_mechanism", &["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"])? {
@@ -34,4 +35,10 @@ pub fn registry_of_connector(options: &TargetOptions) -> Result<RegistryClient, 
     let registry = RegistryClient::new(options.http_client()?, options.required("registry_url")?);
     let registry = registry.ok_or_else(|| TargetError::invalid("registry_url must begin with http:// or https://"))?;
     Ok(registry.with_user(options.get("registry_user"), options.get("registry_password")))
+}
+
+/// `brokers` has the form `HOST:PORT, …`.
+fn are_on_loopback(brokers: &str) -> bool {
+    let mut addresses = brokers.split(',').map(str::trim).filter(|address| !address.is_empty());
+    addresses.all(|address| is_loopback(address.rsplit_once(':').map_or(address, |(host, _)| host)))
 }

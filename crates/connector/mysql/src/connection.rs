@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daybook_bucket::{RdsError, RdsSignIn};
 use daybook_connector_api::source::CaptureError;
-use daybook_connector_statements::options::ConnectorOptions;
+use daybook_connector_statements::options::{ConnectorOptions, asked_verification, is_loopback};
 use daybook_connector_statements::source::{ChosenServer, SourceDefinition, TableName};
 use mysql_async::prelude::Queryable;
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, Opts, OptsBuilder, Row, SslOpts, Value};
@@ -263,8 +263,7 @@ async fn connect(address: Opts, options: &ConnectorOptions, may_use_aws_role: bo
 
     let token =
         aws_token(&address, options, may_use_aws_role).await.map_err(|error| CaptureError::new(error.to_string()))?;
-    let needs_verification = token.is_some() || options.text("tls_ca").is_some();
-    let mode = options.text_or("tls", if needs_verification { "verify" } else { "prefer" });
+    let mode = tls_mode(address.ip_or_hostname(), options)?;
     if token.is_some() && mode != "verify" {
         return Err(CaptureError::new("auth = 'aws_iam' sends a token as plain text, so the server must be verified")
             .remedy("Set the option tls to verify, and give the CAs of RDS in tls_ca_file."));
@@ -279,7 +278,7 @@ async fn connect(address: Opts, options: &ConnectorOptions, may_use_aws_role: bo
         .stmt_cache_size(1)
         .tcp_keepalive(Some(KEEP_ALIVE))
         .max_allowed_packet(Some(PACKET_BYTES_MAX));
-    let preferred = plain.clone().ssl_opts(tls(&mode, options)?);
+    let preferred = plain.clone().ssl_opts(tls(mode, options)?);
 
     let attempts = async {
         match Conn::new(preferred).await {
@@ -299,6 +298,16 @@ async fn aws_token(
 ) -> Result<Option<String>, RdsError> {
     let Some(sign_in) = RdsSignIn::of_options(options.values(), may_use_aws_role)? else { return Ok(None) };
     sign_in.token(address.ip_or_hostname(), address.tcp_port(), address.user().unwrap_or_default()).await.map(Some)
+}
+
+/// The option `tls`, or what the other options and the host imply.
+fn tls_mode<'a>(host: &str, options: &'a ConnectorOptions) -> Result<&'a str, CaptureError> {
+    Ok(match (options.text("tls"), asked_verification(options.values())?) {
+        (Some(mode), _) if options.text("tls_verify").is_none() => mode,
+        (_, Some(false)) => "require",
+        (_, None) if is_loopback(host) => "prefer",
+        _ => "verify",
+    })
 }
 
 fn tls(mode: &str, options: &ConnectorOptions) -> Result<Option<SslOpts>, CaptureError> {

@@ -5,3 +5,4 @@
 
 pub mod sink;
 pub mod source;
+mod tls;

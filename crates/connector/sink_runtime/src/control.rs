@@ -338,5 +338,5 @@ async fn report_lags(supervisor: Weak<Supervisor<Environment>>) {
 
 fn redacted(fault: Fault, options: &SinkOptions) -> SqlError {
     let error = SqlError::from(fault);
-    SqlError { message: options.redact(&error.message), ..error }
+    SqlError { message: options.explain(&error.message), ..error }
 }

@@ -168,7 +168,7 @@ impl Runner {
                 }
             };
             let message = error.to_string();
-            let message = shortened(&options.map_or_else(|| message.clone(), |options| options.redact(&message)));
+            let message = shortened(&options.map_or_else(|| message.clone(), |options| options.explain(&message)));
             // A view shows only the failures of its changelog. Its other faults come from the log, and quote no rows.
             let can_quote_rows = has_claimed && (self.log.of_view.is_none() || state == SinkState::Failed);
             self.report(state, message, can_quote_rows).await;

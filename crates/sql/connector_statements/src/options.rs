@@ -6,6 +6,7 @@
 //! - Connections, and the targets that they allow: `connection`, `statement`
 //! - How addresses and secrets are shown, and when a secret is needed again: `address`, `hide_secrets`
 //! - What a node allows on its machine: `allowed_local_access`
+//! - When a connection uses TLS, and what it verifies: `tls_rule`
 //! - PostgreSQL's connection strings: `postgres`
 
 mod address;
@@ -15,6 +16,7 @@ mod hide_secrets;
 mod postgres;
 mod statement;
 mod syntax;
+mod tls_rule;
 mod values;
 
 pub use allowed_local_access::{ConnectorPolicy, SecretReference, secret_names};
@@ -25,6 +27,7 @@ pub use hide_secrets::{
 pub use postgres::PostgresConnection;
 pub use statement::{ConnectionAction, ConnectionStatement};
 pub use syntax::{read_connector_options, read_option_names, read_options, written_options};
+pub use tls_rule::{TLS_OPTIONS, asked_verification, is_loopback, tls_remedy};
 pub use values::ConnectorOptions;
 
 #[cfg(test)]

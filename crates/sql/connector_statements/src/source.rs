@@ -27,7 +27,8 @@ mod topic_names;
 mod verify_and_wait;
 
 pub use crate::options::{
-    ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, shown_option, unknown_connection,
+    ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, TLS_OPTIONS, shown_option,
+    unknown_connection,
 };
 pub use captured_table::{CapturedColumn, CapturedTable, TableUsage};
 pub use check_selection::{TableOutline, check_selection};
@@ -38,7 +39,7 @@ pub use control::{
 pub use database::{ChosenServer, DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
-pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
+pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind};
 pub use lineage::{ColumnFacts, Lineage, NameChange, TableFacts, Treatment};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};

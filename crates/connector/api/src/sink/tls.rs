@@ -2,25 +2,27 @@
 
 use std::time::Duration;
 
+use daybook_connector_statements::options::asked_verification;
 use daybook_net::http::client_builder;
 use daybook_net::{ClientTls, Pem};
 
 use crate::sink::{TargetError, TargetOptions};
 
-/// Options of every target, with values in PEM. `tls_key` is secret.
-pub const TLS_OPTIONS: &[&str] = &["tls_ca", "tls_certificate", "tls_key"];
-
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl TargetOptions {
-    /// Trusts `tls_ca`, or else the CAs of the operating system.
+    /// Trusts `tls_ca`, or else the CAs of the operating system. With `tls_verify = false`, trusts any server.
     pub fn tls(&self) -> Result<ClientTls, TargetError> {
-        let pem = |name| self.required(name).map(|value| Pem::of_option(name, value));
-        let own = match self.get("tls_certificate").or(self.get("tls_key")) {
-            Some(_) => Some((pem("tls_certificate")?, pem("tls_key")?)),
-            None => None,
+        let pem = |name| self.get(name).filter(|value| !value.is_empty()).map(|value| Pem::of_option(name, value));
+        let own = match (pem("tls_certificate"), pem("tls_key")) {
+            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (None, None) => None,
+            _ => return Err(TargetError::invalid("the options tls_certificate and tls_key must be given together")),
         };
-        ClientTls::new(pem("tls_ca").ok().as_ref(), own.as_ref()).map_err(TargetError::invalid)
+
+        let tls = ClientTls::new(pem("tls_ca").as_ref(), own.as_ref()).map_err(TargetError::invalid)?;
+        let asked = asked_verification(&self.0).map_err(|error| TargetError::Invalid(error.message))?;
+        Ok(if asked == Some(false) { tls.without_verification() } else { tls })
     }
 
     /// A client with [`Self::tls`] and timeouts.

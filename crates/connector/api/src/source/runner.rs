@@ -174,7 +174,7 @@ impl Runner {
         loop {
             let Err(error) = attempts.run(self.attempt(), CaptureError::new).await else { return Ok(()) };
 
-            let error = self.context.redact(error);
+            let error = self.context.explain(error);
             let reason = error.what.clone();
             let remedy = error.remedy.clone();
             let logged =

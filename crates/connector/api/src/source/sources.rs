@@ -168,7 +168,7 @@ impl Sources {
                     done = work(upstream, context.clone()) => done,
                     () = answer.closed() => return,
                 };
-                let _ = answer.send(done.map_err(|error| context.redact(error)));
+                let _ = answer.send(done.map_err(|error| context.explain(error)));
             });
         });
         Ok(answered.await.map_err(|_| SqlError::internal("the call to the upstream system was interrupted"))??)

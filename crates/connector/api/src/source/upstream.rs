@@ -7,6 +7,7 @@ use bytes::Bytes;
 use daybook_account::TemporaryFiles;
 use daybook_catalog::Topic;
 use daybook_command::{AdvanceSource, CreateTopic};
+use daybook_connector_statements::options::tls_remedy;
 use daybook_connector_statements::source::{
     DatabaseSource, Lineage, SourceDefinition, SourceKind, SourceStatus, UpstreamTable,
 };
@@ -112,10 +113,11 @@ impl SourceContext {
         counter!("daybook_source_events_total", "source" => self.source.name.clone()).increment(events);
     }
 
-    /// Hides the secrets of the source.
-    pub(crate) fn redact(&self, error: CaptureError) -> CaptureError {
+    /// Hides the secrets of the source, and says how to continue if TLS has failed.
+    pub(crate) fn explain(&self, error: CaptureError) -> CaptureError {
         let Ok(options) = self.source.resolve() else { return error };
-        CaptureError { what: options.redact(&error.what), ..error }
+        let remedy = tls_remedy(&error.what).map(str::to_owned).or(error.remedy);
+        CaptureError { what: options.redact(&error.what), remedy, ..error }
     }
 }
 

@@ -93,7 +93,7 @@ async fn verify(run: &SourceContext, request: &VerifyRequest) -> Result<Verified
         let stop = table.stop.take()?;
         Some((table, Err(CaptureError::new(format!("the table is stopped: {}", stop.reason)).remedy(stop.remedy))))
     });
-    let explained = |error| match run.redact(error) {
+    let explained = |error| match run.explain(error) {
         CaptureError { what, remedy: Some(remedy), .. } => format!("{what}. {remedy}"),
         CaptureError { what, .. } => what,
     };

@@ -29,7 +29,7 @@ impl Address {
                 ("tls", value) => has_tls = value.parse().map_err(|_| invalid("needs tls=true or tls=false"))?,
                 ("tlsverifycert", "false") | ("tlscafile" | "usercertfile" | "userkeyfile", _) => {
                     return Err(invalid("cannot name files or turn off verification")
-                        .remedy("Use the options tls_ca, tls_certificate and tls_key."));
+                        .remedy("Use the options tls_ca, tls_certificate, tls_key and tls_verify."));
                 }
                 // The others tune the clients of applications.
                 _ => {}

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::redis::aio::{ConnectionLike, MultiplexedConnection};
-use ::redis::io::tcp::TcpSettings;
 use ::redis::{
-    AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind, FromRedisValue,
-    IntoConnectionInfo, Pipeline, ProtocolVersion, RedisError, TlsCertificates, Value, cmd,
+    AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind, FromRedisValue, IntoConnectionInfo,
+    Pipeline, ProtocolVersion, RedisError, Value, cmd,
 };
 use daybook_connector_api::sink::{Epoch, TLS_OPTIONS, TargetError, TargetOptions};
+use daybook_net::Stream;
 use futures::future::try_join_all;
+use tokio::net::TcpStream;
+use tokio::task::AbortHandle;
 
 use super::slots::{SLOTS, Slot};
 
@@ -25,9 +27,21 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Nodes {
     pub is_cluster: bool,
     pub script_hash: String,
-    connections: Vec<MultiplexedConnection>,
+    connections: Vec<Node>,
     /// For each slot of a cluster, the index of its connection.
     owners: Vec<usize>,
+}
+
+/// Dropping it closes the socket, also during a request.
+struct Node {
+    connection: MultiplexedConnection,
+    driver: AbortHandle,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
 }
 
 impl Nodes {
@@ -71,17 +85,18 @@ impl Nodes {
         for command in commands {
             pipeline.add_command(command);
         }
-        self.connections[node].clone().req_packed_commands(&pipeline, 0, count).await.map_err(failure)
+        self.connections[node].connection.clone().req_packed_commands(&pipeline, 0, count).await.map_err(failure)
     }
 
     async fn discover(seed: ConnectionInfo, options: &TargetOptions) -> Result<Self, TargetError> {
         let mut first = open(seed.clone(), options).await?;
-        let hello: BTreeMap<String, Value> = cmd("HELLO").arg(2).query_async(&mut first).await.map_err(failure)?;
+        let hello: BTreeMap<String, Value> =
+            cmd("HELLO").arg(2).query_async(&mut first.connection).await.map_err(failure)?;
         let says = |name: &str, text: &str| hello.get(name) == Some(&Value::BulkString(text.into()));
 
         let mut nodes = Self { is_cluster: says("mode", "cluster"), ..Self::default() };
         if nodes.is_cluster {
-            let ranges = cmd("CLUSTER").arg("SLOTS").query_async(&mut first).await.map_err(failure)?;
+            let ranges = cmd("CLUSTER").arg("SLOTS").query_async(&mut first.connection).await.map_err(failure)?;
             for (host, port) in nodes.assign(ranges)? {
                 nodes.connections.push(open(at_address(&seed, host, port), options).await?);
             }
@@ -91,7 +106,7 @@ impl Nodes {
             return Err(TargetError::Unavailable(format!("Redis at {} is not a primary", seed.addr())));
         }
 
-        for connection in &mut nodes.connections {
+        for Node { connection, .. } in &mut nodes.connections {
             nodes.script_hash = cmd("SCRIPT").arg("LOAD").arg(SCRIPT).query_async(connection).await.map_err(failure)?;
         }
         Ok(nodes)
@@ -155,7 +170,7 @@ fn settings(url: &str, options: &TargetOptions) -> Result<ConnectionInfo, Target
     if let Some(password) = options.get("password") {
         sign_in = sign_in.set_password(password);
     }
-    Ok(info.set_redis_settings(sign_in).set_tcp_settings(TcpSettings::default().set_nodelay(true)))
+    Ok(info.set_redis_settings(sign_in))
 }
 
 /// A node that announces no host is on the host that was asked.
@@ -170,19 +185,27 @@ fn at_address(seed: &ConnectionInfo, announced_host: Option<String>, announced_p
     seed.clone().set_addr(address)
 }
 
-async fn open(info: ConnectionInfo, options: &TargetOptions) -> Result<MultiplexedConnection, TargetError> {
-    let client = if matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
-        // The library reads the PEM texts itself. This call reports mistakes in them as for other targets.
-        options.tls()?;
-        let pem = |name| options.get(name).map(Vec::from);
-        let identity = pem("tls_certificate").zip(pem("tls_key"));
-        let client_tls = identity.map(|(client_cert, client_key)| ClientTlsConfig { client_cert, client_key });
-        Client::build_with_tls(info, TlsCertificates { client_tls, root_cert: pem("tls_ca") })
-    } else {
-        Client::open(info)
+/// Opens the socket itself, so that TLS follows the same rule as for other targets.
+async fn open(info: ConnectionInfo, options: &TargetOptions) -> Result<Node, TargetError> {
+    let (host, port, tls) = match info.addr() {
+        ConnectionAddr::Tcp(host, port) => (host, *port, None),
+        ConnectionAddr::TcpTls { host, port, .. } => (host, *port, Some(options.tls()?)),
+        _ => return Err(TargetError::invalid("the option url needs a TCP host")),
     };
 
-    let config = AsyncConnectionConfig::new().set_connection_timeout(Some(CONNECT_TIMEOUT));
-    let config = config.set_response_timeout(Some(RESPONSE_TIMEOUT));
-    client.map_err(failure)?.get_multiplexed_async_connection_with_config(&config).await.map_err(failure)
+    let connecting = async {
+        let tcp = TcpStream::connect((host.as_str(), port)).await?;
+        tcp.set_nodelay(true)?;
+        let stream = match tls {
+            Some(tls) => tls.connect(&format!("{host}:{port}"), tcp).await?,
+            None => Stream::Plain(tcp),
+        };
+
+        let config = AsyncConnectionConfig::new().set_response_timeout(Some(RESPONSE_TIMEOUT));
+        let (connection, driver) =
+            MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
+        Ok::<_, RedisError>(Node { connection, driver: tokio::spawn(driver).abort_handle() })
+    };
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
+    connected.map_err(|_| TargetError::unavailable("Redis does not answer"))?.map_err(failure)
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use daybook_bucket::{RdsError, RdsSignIn};
 use daybook_connector_api::sink::{TargetError, TargetOptions, with_causes};
-use daybook_connector_statements::options::PostgresConnection;
+use daybook_connector_statements::options::{PostgresConnection, tls_remedy};
 use futures::future::join3;
 use tokio::task::AbortHandle;
-use tokio_postgres::config::SslMode;
 use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Config, Error, Row};
 use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::tls::client_tls;
 
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// TCP does not notice a frozen server or proxy, because its kernel still answers.
@@ -42,21 +43,15 @@ impl Connection {
     pub async fn open(options: &TargetOptions, may_use_aws_role: bool) -> Result<Self, TargetError> {
         let mut config = config(options)?;
         if let Some(token) = aws_token(options, may_use_aws_role).await? {
-            // The token is sent as plain text.
-            config.password(token).ssl_mode(SslMode::Require);
+            config.password(token);
         }
 
         let connecting =
-            tokio::time::timeout(SILENCE_MAX, config.connect(MakeRustlsConnect::new(options.tls()?.config())));
+            tokio::time::timeout(SILENCE_MAX, config.connect(MakeRustlsConnect::new(client_tls(options)?.config())));
         let connected = connecting.await.map_err(|_| TargetError::unavailable("PostgreSQL does not answer"))?;
 
         let (client, connection) = connected.map_err(|error| match failure(error) {
-            TargetError::Unavailable(text) if text.contains("invalid peer certificate") => {
-                TargetError::Invalid(format!(
-                    "{text}; the server needs a certificate that lists its host name, \
-                     from the CA in sslrootcert or tls_ca_file, or else from a CA of the operating system"
-                ))
-            }
+            TargetError::Unavailable(text) if tls_remedy(&text).is_some() => TargetError::Invalid(text),
             other => other,
         })?;
         Ok(Self { client, task: tokio::spawn(connection).abort_handle() })
@@ -199,7 +194,12 @@ fn config(options: &TargetOptions) -> Result<Config, TargetError> {
     connection.set_default("keepalives_interval", "10");
     connection.set("target_session_attrs", "read-write");
 
-    // The library leaves verification to the TLS settings, which always verify.
+    // The library needs a name for TLS.
+    if let Some(addresses) = connection.get("hostaddr").map(str::to_owned) {
+        connection.set_default("host", &addresses);
+    }
+
+    // The library leaves verification to the TLS settings.
     let mode = match connection.get("sslmode") {
         Some("disable") => "disable",
         Some("allow" | "prefer") => "prefer",

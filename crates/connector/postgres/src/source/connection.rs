@@ -156,7 +156,10 @@ fn connect(
     }
 
     let has_certificate = options.contains("tls_certificate") || options.contains("tls_key");
-    let mut relay = has_certificate.then(|| wait(Relay::start(options, &mut connection))).transpose()?;
+    // The library would compare the server's certificate with the address instead of the name.
+    let has_name_and_address = connection.get("host").is_some() && connection.get("hostaddr").is_some();
+    let needs_relay = has_certificate || (has_name_and_address && connection.get("sslmode") == Some("verify-full"));
+    let mut relay = needs_relay.then(|| wait(Relay::start(options, &mut connection))).transpose()?;
 
     // The library takes CAs only from a file. It must stay open until the connection is made.
     let verifies = matches!(connection.get("sslmode"), Some("verify-ca" | "verify-full"));
@@ -193,7 +196,7 @@ fn select_host(connection: &mut PostgresConnection, host: usize) {
     connection.set_default("port", "5432");
 }
 
-/// With `auth = 'aws_iam'`, makes a new token the password. It is sent as plain text, so the server must be verified.
+/// With `auth = 'aws_iam'`, makes a new token the password.
 fn use_aws_token(
     source: &DatabaseSource,
     options: &ConnectorOptions,
@@ -206,9 +209,6 @@ fn use_aws_token(
     let (host, port, user) = connection.only_endpoint()?;
     let token = wait(sign_in.token(host, port, user)).map_err(failed)?;
     connection.set("password", &token);
-    if connection.get("sslmode") != Some("verify-ca") {
-        connection.set("sslmode", "verify-full");
-    }
     Ok(())
 }
 
@@ -219,17 +219,9 @@ fn wait<T>(work: impl Future<Output = T>) -> T {
 
 /// Refuses what a sink accepts but the replication library cannot do.
 fn refuse_unsupported(connection: &PostgresConnection) -> Result<(), CaptureError> {
-    let refused = |what: &str, remedy: &str| {
-        Err(CaptureError::new(format!("a PostgreSQL source does not support {what}")).remedy(remedy))
-    };
-
     if connection.get("channel_binding") == Some("require") {
-        return refused("channel_binding=require", "Remove it, and use sslmode=verify-full.");
-    }
-    // The library would compare the certificate with the address instead of the name.
-    let has_name_and_address = connection.get("host").is_some() && connection.get("hostaddr").is_some();
-    if has_name_and_address && connection.get("sslmode") == Some("verify-full") {
-        return refused("both host and hostaddr when it verifies the server's name", "Remove hostaddr.");
+        return Err(CaptureError::new("a PostgreSQL source does not support channel_binding=require")
+            .remedy("Remove it, and use sslmode=verify-full."));
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ const OPTIONS: &[&str] =
 pub const KIND: UpstreamKind = UpstreamKind {
     source: SourceKind {
         names: &["postgres", "postgresql"],
-        address: ("connection", "postgresql://user@host:5432/database?sslmode=require"),
+        address: ("connection", "postgresql://user@host:5432/database"),
         options: &[DATABASE_OPTIONS, OPTIONS, TLS_OPTIONS],
         is_mirror: false,
         upstream_objects: Some("replication slot and publications"),

@@ -116,7 +116,7 @@ async fn connections_are_as_safe_as_they_are_asked_to_be() {
     let outside = look(&postgres, "sslrootcert=/etc/passwd").expect_err("the file is not a secret");
     assert!(outside.what.contains("does not allow the file"), "{outside:?}");
     let by_address = look(&postgres, &format!("{root} host=other.example hostaddr=127.0.0.1")).unwrap_err();
-    assert!(by_address.what.contains("both host and hostaddr"), "{by_address:?}");
+    assert!(by_address.what.contains("not valid for name"), "{by_address:?}");
     look(&bare, "sslmode=prefer").expect("it goes without");
     let refused = look(&bare, "sslmode=require").expect_err("it has none");
     assert!(refused.what.to_lowercase().contains("ssl") || refused.what.contains("TLS"), "{refused:?}");

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use daybook_text::SqlError;
 use percent_encoding::percent_decode_str;
 
+use crate::options::{asked_verification, is_loopback};
+
 const PARAMETERS: &[&str] = &[
     "host",
     "hostaddr",
@@ -136,22 +138,32 @@ impl PostgresConnection {
         Ok(Self(parameters))
     }
 
-    /// Decides the `sslmode`. A user who names a CA or a certificate always gets TLS with verification.
+    /// Decides the `sslmode`, which then has the same meaning as in libpq.
     fn secure(&mut self, options: &BTreeMap<String, String>) -> Result<(), SqlError> {
-        let asked = SSL_MODES.into_iter().find(|mode| *mode == self.get("sslmode").unwrap_or("prefer"));
+        let default = if self.is_on_loopback() { "prefer" } else { "verify-full" };
+        let asked = SSL_MODES.into_iter().find(|mode| *mode == self.get("sslmode").unwrap_or(default));
         let asked = asked.ok_or_else(|| invalid(&format!("sslmode must be one of: {}", SSL_MODES.join(", "))))?;
 
-        let has_tls_option = FILES.iter().any(|(_, option)| options.contains_key(*option));
-        let mode = match asked {
-            "verify-ca" if options.contains_key("tls_ca") => asked,
+        let has_certificate = options.contains_key("tls_certificate") || options.contains_key("tls_key");
+        let needs_verification = self.names_system_roots() || self.get("channel_binding") == Some("require");
+        let mode = match (asked, asked_verification(options)?) {
+            (_, Some(false)) if needs_verification => {
+                return Err(invalid("with tls_verify = false, remove sslrootcert and channel_binding=require"));
+            }
+            (_, Some(false)) => "require",
+            ("verify-ca", _) if options.contains_key("tls_ca") => asked,
             // Anyone can get a certificate from a public CA, so only the name identifies the server.
-            "verify-ca" => "verify-full",
-            _ if has_tls_option || self.names_system_roots() => "verify-full",
+            ("verify-ca", _) | (_, Some(true)) => "verify-full",
+            _ if has_certificate || needs_verification => "verify-full",
             _ => asked,
         };
         self.set("sslmode", mode);
         self.0.retain(|name, _| FILES.iter().all(|(parameter, _)| parameter != name));
         Ok(())
+    }
+
+    fn is_on_loopback(&self) -> bool {
+        self.get("hostaddr").or(self.get("host")).is_none_or(|hosts| hosts.split(',').all(is_loopback))
     }
 
     fn names_system_roots(&self) -> bool {

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use daybook_text::SqlError;
 
 use crate::options::hide_secrets::{HIDDEN, hidden_parts};
-use crate::options::{ConnectorPolicy, PostgresConnection, SecretReference};
+use crate::options::{ConnectorPolicy, PostgresConnection, SecretReference, tls_remedy};
 
 /// The options of a source or a sink. `Debug` shows only their names.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -57,6 +57,15 @@ impl ConnectorOptions {
     /// Hides the secrets that [`Self::resolve`] has found, and shortens the addresses.
     pub fn redact(&self, message: &str) -> String {
         self.secrets.iter().fold(message.to_owned(), |message, (secret, shown)| message.replace(secret, shown))
+    }
+
+    /// Like [`Self::redact`], and says how to continue if TLS has failed.
+    pub fn explain(&self, message: &str) -> String {
+        let redacted = self.redact(message);
+        match tls_remedy(message) {
+            Some(remedy) => format!("{redacted}. {remedy}"),
+            None => redacted,
+        }
     }
 
     pub fn values(&self) -> &BTreeMap<String, String> {

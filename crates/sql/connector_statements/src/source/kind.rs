@@ -39,7 +39,6 @@ pub const DATABASE_OPTIONS: &[&str] = &[
 ];
 /// The options of every mirror.
 pub const MIRROR_OPTIONS: &[&str] = &["paused", "promotion"];
-pub const TLS_OPTIONS: &[&str] = &["tls_ca", "tls_certificate", "tls_key"];
 
 /// Options whose names contain one of these can also be given as `X_env` or `X_file`.
 const SECRET_WORDS: &[&str] =
@@ -55,6 +54,7 @@ pub(crate) const ADDRESS_OPTIONS: &[&str] = &[
     "sasl_mechanism",
     "tls",
     "tls_ca",
+    "tls_verify",
     "user",
 ];
 /// Options that `ALTER SOURCE … SET` cannot change.

@@ -22,7 +22,7 @@ async fn sslrootcert_names_the_trusted_ca() {
     let row = connection.one("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()", &[]).await.unwrap();
     assert_eq!(field::<bool>(&row, 0), Ok(true));
 
-    for parameters in [verified, "sslmode=verify-full", "sslmode=require"] {
+    for parameters in [verified, "sslmode=verify-full", "sslmode=verify-ca sslrootcert=server.crt"] {
         let refused = open(&postgres, parameters, &other).await.err().unwrap();
         assert!(refused.to_string().contains("certificate"), "{parameters}: {refused}");
     }

@@ -1,4 +1,5 @@
-//! Presents a client certificate for the replication library, which cannot do that itself (decision 194).
+//! Presents a client certificate for the replication library, which cannot do that itself (decision 194). The same
+//! relay verifies the name of a server that is reached at a separate address.
 //!
 //! The library connects without TLS to a port on the loopback interface, and a task passes its bytes to the server.
 //!
@@ -11,14 +12,12 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_connector_api::sink::TargetOptions;
 use daybook_connector_statements::options::{ConnectorOptions, PostgresConnection};
-use daybook_net::{ClientTls, Pem, TLS_READ_BYTES, provider};
+use daybook_net::TLS_READ_BYTES;
 use daybook_world::platform;
 use rustix::net::sockopt;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -28,6 +27,7 @@ use tokio_rustls::client::TlsStream;
 use uuid::Uuid;
 
 use crate::source::CaptureError;
+use crate::tls::client_tls;
 
 /// Its length, and the code that asks for TLS.
 const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
@@ -41,14 +41,10 @@ const FAILURE_WAIT_MAX: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Relay(JoinSet<io::Result<()>>);
 
-/// For `sslmode=verify-ca`. The certificates of some hosted databases do not have the address of the server.
-#[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
-
 impl Relay {
     /// Connects to the one host of `connection`, and changes `connection` so that it leads to the relay.
     pub async fn start(options: &ConnectorOptions, connection: &mut PostgresConnection) -> Result<Self, CaptureError> {
-        let tls = connector(options, connection)?;
+        let tls = connector(options)?;
         let name = connection.get("host").or(connection.get("hostaddr")).unwrap_or_default().to_owned();
         let failed = |error: io::Error| CaptureError::new(format!("cannot connect to {name}: {error}"));
 
@@ -84,20 +80,10 @@ impl Relay {
     }
 }
 
-fn connector(options: &ConnectorOptions, connection: &PostgresConnection) -> Result<TlsConnector, CaptureError> {
-    let invalid = |error: daybook_net::TlsError| CaptureError::new(error.to_string());
-    let pem = |name: &str| options.text(name).map(|text| Pem::of_option(name, text));
-    let own = pem("tls_certificate").zip(pem("tls_key"));
-    let own = own.ok_or_else(|| CaptureError::new("the options tls_certificate and tls_key must be given together"))?;
-
-    let ca = pem("tls_ca");
-    let mut config = ClientTls::new(ca.as_ref(), Some(&own)).map_err(invalid)?.config();
-    if let Some(ca) = ca.filter(|_| connection.get("sslmode") == Some("verify-ca")) {
-        let verifier = WebPkiServerVerifier::builder_with_provider(ca.roots().map_err(invalid)?, provider()).build();
-        let verifier = verifier.map_err(|error| invalid(ca.invalid(error)))?;
-        config.dangerous().set_certificate_verifier(Arc::new(AnyName(verifier)));
-    }
-    Ok(TlsConnector::from(Arc::new(config)))
+fn connector(options: &ConnectorOptions) -> Result<TlsConnector, CaptureError> {
+    let options = TargetOptions(options.values().clone());
+    let tls = client_tls(&options).map_err(|error| CaptureError::new(error.to_string()))?;
+    Ok(TlsConnector::from(Arc::new(tls.config())))
 }
 
 async fn connect(tls: &TlsConnector, name: &str, connection: &PostgresConnection) -> io::Result<TlsStream<TcpStream>> {
@@ -107,7 +93,7 @@ async fn connect(tls: &TlsConnector, name: &str, connection: &PostgresConnection
 
     tcp.write_all(&TLS_REQUEST).await?;
     if tcp.read_u8().await? != b'S' {
-        return Err(io::Error::other("the server does not offer TLS, which a client certificate needs"));
+        return Err(io::Error::other("the server does not support TLS"));
     }
     tls.connect(ServerName::try_from(name.to_owned()).map_err(io::Error::other)?, tcp).await
 }
@@ -176,47 +162,6 @@ fn with_database(message: &[u8], secret: &str, database: &str) -> Option<Vec<u8>
     let body = [&message[..at], database.as_bytes(), &message[at + secret.len()..]].concat();
     let bytes = u32::try_from(body.len() + 4).ok()?.to_be_bytes();
     Some([&bytes[..], &body[..]].concat())
-}
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        // The name is checked last, so this error means that everything else is valid.
-        match self.0.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            other => other,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
 }
 
 #[cfg(test)]

@@ -47,10 +47,25 @@ fn a_known_parameter_that_is_not_supported_is_named() {
 }
 
 #[test]
+fn a_server_beyond_loopback_is_verified_unless_the_user_says_otherwise() {
+    let mode = |options: &[(&str, &str)]| of(options).unwrap().remove("sslmode").unwrap();
+
+    for local in ["dbname=d", "postgres://localhost,[::1],127.0.0.2/d", "host=db hostaddr=127.0.0.1"] {
+        assert_eq!(mode(&[("connection", local)]), "prefer", "{local}");
+    }
+    for remote in ["host=db", "host=localhost,db", "host=localhost hostaddr=10.0.0.1", "host=127.0.0.1.example"] {
+        assert_eq!(mode(&[("connection", remote)]), "verify-full", "{remote}");
+    }
+
+    assert_eq!(mode(&[("connection", "host=db"), ("tls_verify", "false")]), "require");
+    assert_eq!(mode(&[("connection", "sslmode=disable"), ("auth", "aws_iam")]), "verify-full");
+    assert!(of(&[("connection", "host=db"), ("tls_verify", "false"), ("tls_ca", "x")]).is_err());
+}
+
+#[test]
 fn a_named_ca_is_always_verified() {
     let mode = |options: &[(&str, &str)]| of(options).unwrap().remove("sslmode").unwrap();
 
-    assert_eq!(mode(&[("connection", "host=h")]), "prefer");
     assert_eq!(mode(&[("connection", "sslmode=require")]), "require");
     assert_eq!(mode(&[("connection", "sslmode=disable"), ("tls_ca", "x")]), "verify-full");
     assert_eq!(mode(&[("connection", "sslmode=verify-ca"), ("tls_ca", "x")]), "verify-ca");

@@ -1,0 +1,19 @@
+//! The TLS settings for the `sslmode` that [`PostgresConnection::of_options`] has decided, for the source and the sink.
+
+use daybook_connector_api::sink::{TargetError, TargetOptions};
+use daybook_connector_statements::options::PostgresConnection;
+use daybook_net::{ClientTls, Pem};
+
+pub(crate) fn client_tls(options: &TargetOptions) -> Result<ClientTls, TargetError> {
+    let connection = PostgresConnection::of_options(&options.0).map_err(|error| TargetError::Invalid(error.message))?;
+    let tls = options.tls()?;
+
+    match connection.get("sslmode") {
+        Some("disable" | "allow" | "prefer" | "require") => Ok(tls.without_verification()),
+        Some("verify-ca") => {
+            let ca = Pem::of_option("tls_ca", options.required("tls_ca")?);
+            tls.accepting_any_name(&ca).map_err(TargetError::invalid)
+        }
+        _ => Ok(tls),
+    }
+}
