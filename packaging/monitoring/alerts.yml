@@ -96,6 +96,14 @@ groups:
           summary: "A promotion has restored rights that had been revoked"
           description: "Run `daybook cluster lost-writes` on this member, repeat the revocations, and then use --delete."
 
+      - alert: DaybookSecretsUnreadable
+        expr: daybook_secrets_unreadable > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "This server lacks the key of stored secrets, so their sources and sinks cannot run on it"
+          description: "See `daybook cluster status`."
+
       - alert: DaybookStandbysBehind
         expr: daybook_cluster_standbys_behind > 0
         for: 5m

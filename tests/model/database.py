@@ -20,7 +20,8 @@ class Database:
         self.sql("CREATE SCHEMA model")
 
     def url(self, name):
-        return f"postgresql://{self.server.user}@127.0.0.1:{self.server.port}/{name}?sslmode=disable"
+        """PostgreSQL ignores the password. It makes the source and the sinks depend on the key of stored secrets."""
+        return f"postgresql://{self.server.user}:unused-secret@127.0.0.1:{self.server.port}/{name}?sslmode=disable"
 
     def connect(self):
         self.session = connect(self.url("shop"))

@@ -1,6 +1,7 @@
 """The Daybook under test: one node or three members, with a producer and SQL."""
 
 import json
+import shutil
 
 import confluent_kafka
 import psycopg
@@ -47,10 +48,12 @@ class Daybook:
     def command(self, *words, check=True, input=""):
         return self.member.run(*words, input=input, status=0 if check else None)
 
-    def restore(self, backup):
-        """Replaces the data of a single node."""
+    def restore(self, backup, origin=None):
+        """Replaces the data of a single node. `origin` is the Daybook of the backup, if that is another one."""
         self.member.kill()
+        key_file = (origin or self).member.data / "secrets.key"
         self.member.data = self.member.data.with_name(f"{self.member.data.name}-restored")
         self.command("restore", backup, "--data", self.member.data)
+        shutil.copy(key_file, self.member.data)
         self.cluster.settle()
         self.connect_producer()

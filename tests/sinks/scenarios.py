@@ -307,7 +307,7 @@ def other_clusters(test):
         other.sql(f"CREATE TABLE {table.view} (id bigint PRIMARY KEY, n int, note text)")
         test.each(create_in_other)
 
-        other.restore(backup)
+        other.restore(backup, test.daybook)
         test.each(lambda sink: other.sql(f"WAIT FOR SINK {sink.name} TIMEOUT 60000"))
         test.each(take_back)
     finally:

@@ -30,8 +30,10 @@ def restore(world):
         back_up(world)
     server = world.node.server
     world.node.kill()
+    saved_keys = shutil.copy(server.data / "secrets.key", world.directory)
     shutil.rmtree(server.data)
     server.run("restore", world.directory / "backup", "--data", server.data)
+    shutil.copy(saved_keys, server.data)
 
     for table in own_tables(world):
         world.in_model(f"DELETE FROM {table.name}")

@@ -27,6 +27,8 @@ const DIRECTORY_MODE: u32 = 0o750;
 pub const NODE_FILE: &str = "node.toml";
 /// What the server remembers about its cluster. The engine does not read it.
 pub const MEMBER_FILE: &str = "member.toml";
+/// The keys of stored secrets. Neither a backup nor the bucket has this file.
+pub const SECRET_KEYS_FILE: &str = "secrets.key";
 const LOCK_FILE: &str = "lock";
 /// How long a process may take to end.
 const PROCESS_EXIT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -216,7 +218,8 @@ impl DataDirLock {
             let name = entry?.file_name();
             // A fresh file system has `lost+found`; the other files remain from an interrupted first start.
             let is_known = name.to_str().is_some_and(|name| {
-                matches!(name, LOCK_FILE | "lost+found") || name.starts_with(NODE_FILE) || name.starts_with(MEMBER_FILE)
+                matches!(name, LOCK_FILE | "lost+found")
+                    || [NODE_FILE, MEMBER_FILE, SECRET_KEYS_FILE].iter().any(|known| name.starts_with(known))
             });
             if !is_known {
                 return Ok(true);

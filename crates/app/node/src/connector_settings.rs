@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
+use daybook::SECRET_KEYS_FILE;
 use daybook_connector_api::sink::TargetKind;
 use daybook_connector_api::source::UpstreamKind;
+use daybook_connector_statements::options::SecretKeys;
 use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy, SinkDefinition};
 use daybook_connector_statements::source::{SourceDefinition, SourceKind};
 use daybook_session::FileOptions;
@@ -49,11 +51,34 @@ pub(crate) fn connector_policy(settings: &Settings) -> ConnectorPolicy {
         secrets_directory: absolute(&settings.secrets.directory),
         directory: absolute(&settings.sinks.directory),
         may_use_aws_role: settings.sinks.use_aws_role,
+        keys: secret_keys(settings),
     }
 }
 
+pub(crate) fn secret_keys(settings: &Settings) -> SecretKeys {
+    SecretKeys {
+        configured_file: settings.secrets.key_file.clone(),
+        own_file: Some(settings.data.join(SECRET_KEYS_FILE)),
+    }
+}
+
+/// Like [`secret_keys`], but fails if the setting names a file without keys.
+pub(crate) fn checked_secret_keys(settings: &Settings) -> anyhow::Result<SecretKeys> {
+    let keys = secret_keys(settings);
+    keys.check_configured_file().with_context(|| {
+        let path = settings.secrets.key_file.clone().unwrap_or_default();
+        format!("can't use secrets.key_file = {} (`openssl rand -base64 32` prints a new key)", path.display())
+    })?;
+    Ok(keys)
+}
+
 pub(crate) fn file_options(settings: &Settings, own_bucket: Option<String>) -> FileOptions {
-    let own = [Some(&settings.data), settings.wal.dir.as_ref(), settings.secrets.directory.as_ref()];
+    let own = [
+        Some(&settings.data),
+        settings.wal.dir.as_ref(),
+        settings.secrets.directory.as_ref(),
+        settings.secrets.key_file.as_ref(),
+    ];
     FileOptions {
         policy: connector_policy(settings),
         own_directories: own.into_iter().flatten().cloned().collect(),

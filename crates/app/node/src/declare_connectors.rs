@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use daybook_connector_api::source::Sources;
+use daybook_connector_statements::options::SecretKeys;
 use daybook_connector_statements::sink::SinkDefinition;
 use daybook_connector_statements::source::SourceDefinition;
 use daybook_handle::{Services, ShardHandle};
@@ -21,15 +22,17 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Applies the sources in the background, because a member of a cluster can be without a leader.
-pub(crate) fn declare_sources(services: &mut Services, sources: Vec<SourceDefinition>) {
+pub(crate) fn declare_sources(services: &mut Services, sources: Vec<SourceDefinition>, keys: &SecretKeys) {
     for source in sources {
         services.add_local(|shard, stop| {
             let name = source.name.clone();
             let main = shard.clone();
+            let keys = keys.clone();
             let attempt = move |since| {
                 let shard = main.clone();
                 let source = source.clone();
-                async move { Sources::declare(&shard, vec![source], &source_kinds(), Some(since)).await }
+                let keys = keys.clone();
+                async move { Sources::declare(&shard, vec![source], &source_kinds(), &keys, Some(since)).await }
             };
             stop.cancel(apply_once(shard, name, attempt))
         });

@@ -228,6 +228,7 @@ impl Worker {
             time_ms,
             timeline: None,
             gaps: Vec::new(),
+            warning: None,
         }
     }
 

@@ -54,7 +54,7 @@ pub use follow_bucket::begin_following;
 pub use node::Node;
 pub use offline_user::put_user_offline;
 pub use recover::{Recovery, recover};
-pub use restore::{restore, restore_from_bucket};
+pub use restore::{Restored, restore, restore_from_bucket};
 pub use restored_erasures::{ExportedErasures, RepeatedErasures};
 pub use serve::{AfterServe, ServeOptions, serve, stop_requested};
 pub use sql_process::run_sql_process;

@@ -102,16 +102,16 @@ impl Node {
         let extra_kafka = kafka_listeners::bind_extra(&mut kafka, settings).await?;
         let http = bind_http(settings, &member).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
+        let policy = connector_policy(settings);
         let sinks = defined_sinks(settings)?;
         let defined = defined_sources(settings)?;
         if store.shard().members().len() == 1 {
-            Sources::declare(shards.of_metadata(), defined, &source_kinds(), None).await?;
+            Sources::declare(shards.of_metadata(), defined, &source_kinds(), &policy.keys, None).await?;
         } else {
-            declare_sources(&mut services, defined);
+            declare_sources(&mut services, defined, &policy.keys);
         }
         let temporary_files = daybook_account::TemporaryFiles::new(settings.data.clone());
         let parts = NodeParts { subscriptions: subscriptions.clone(), temporary_files };
-        let policy = connector_policy(settings);
         let owner_loss = Box::new(daybook_session::source_loss(access.clone()));
         let sources =
             Sources::start(store.clone(), settings.node.run_sources, policy, UPSTREAM_KINDS, parts, owner_loss)
@@ -259,6 +259,7 @@ pub(crate) async fn catch_up(
 ) -> anyhow::Result<()> {
     let mut prepared = Box::pin(async {
         member.catch_up().await?;
+        member.local().obtain_secret_keys().await;
         apply_pending(&settings.data, member.engine().store().shard()).await
     });
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use daybook::{DataDir, NODE_FILE, SHARD, create_private};
+use daybook_cluster_api::UnreadableSecrets;
 use daybook_shard::Storage;
 use daybook_shard::snapshot::{Backup, Origin};
 use daybook_state::apply::{Mismatch, ShardState};
@@ -26,6 +27,13 @@ use crate::stopped_shard::{SHARD_PREFIX, StoppedShard};
 
 const STAGING_DIR: &str = "restoring";
 
+/// The result of a restore.
+pub struct Restored<T> {
+    pub outcome: T,
+    /// The new directory has no key, so these are all stored secrets.
+    pub secrets: UnreadableSecrets,
+}
+
 /// Restores `backup` to `path`, which must be missing or empty. The node gets a new cluster id and is its only member.
 /// `progress` receives byte counts. After an error, the call can be repeated. The first start applies `erasures`.
 ///
@@ -36,7 +44,7 @@ pub fn restore(
     node_id: u32,
     erasures: RepeatedErasures,
     mut progress: impl FnMut(u64),
-) -> anyhow::Result<Vec<Mismatch>> {
+) -> anyhow::Result<Restored<Vec<Mismatch>>> {
     restore_with(path, node_id, erasures, |data, views_dir| {
         let mut copy = |id, part: &Backup| {
             let kv = Arc::new(part.restore(&data.path.join(Storage::shard_dir(id)), &mut progress)?);
@@ -78,7 +86,7 @@ pub fn restore_from_bucket(
     node_id: u32,
     erasures: RepeatedErasures,
     progress: &mut dyn FnMut(u64),
-) -> anyhow::Result<(Origin, Option<ShardId>)> {
+) -> anyhow::Result<Restored<(Origin, Option<ShardId>)>> {
     restore_with(path, node_id, erasures, |data, views_dir| {
         let RestoredShard { disk, kv, origin, limited_by } =
             bucket.restore(&tier_directory(data, SHARD), Some(views_dir), target, keep_in_bucket, progress)?;
@@ -104,7 +112,7 @@ fn restore_with<T>(
     node_id: u32,
     erasures: RepeatedErasures,
     fill: impl FnOnce(&DataDir, &Path) -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
+) -> anyhow::Result<Restored<T>> {
     let cannot_write = || format!("can't write to {}", path.display());
     create_private(path).with_context(cannot_write)?;
     let directory = File::open(path).with_context(cannot_write)?;
@@ -124,11 +132,8 @@ fn restore_with<T>(
         fs::remove_dir_all(&staging).with_context(cannot_write)?;
     }
     let data = DataDir::open(&staging, node_id)?;
-    let result = fill(&data, &staging.join(Storage::shard_dir(SHARD)).join(VIEWS_DIR))?;
-    if erasures.needs_check() {
-        let main = StoppedShard::on(Arc::new(RealDisk::open(&data.path)?), &data, SHARD)?;
-        erasures.check_tables(&ShardState::restore(&main.kv)?.derived())?;
-    }
+    let outcome = fill(&data, &staging.join(Storage::shard_dir(SHARD)).join(VIEWS_DIR))?;
+    let secrets = examine_definitions(&data, &erasures)?;
 
     let pending = ExportedErasures { cluster_id: data.cluster_id.clone(), erasures: erasures.erasures };
     pending.write_pending(&staging).with_context(cannot_write)?;
@@ -137,7 +142,17 @@ fn restore_with<T>(
     move_shards(&staging, path).and_then(|()| directory.sync_all()).with_context(cannot_write)?;
     fs::rename(staged_node, node).and_then(|()| directory.sync_all()).with_context(cannot_write)?;
     fs::remove_dir_all(&staging).with_context(cannot_write)?;
-    Ok(result)
+    Ok(Restored { outcome, secrets })
+}
+
+/// Checks the restored tables against `erasures`, and finds the stored secrets.
+fn examine_definitions(data: &DataDir, erasures: &RepeatedErasures) -> anyhow::Result<UnreadableSecrets> {
+    let main = StoppedShard::on(Arc::new(RealDisk::open(&data.path)?), data, SHARD)?;
+    let restored = ShardState::restore(&main.kv)?.derived();
+    if erasures.needs_check() {
+        erasures.check_tables(&restored)?;
+    }
+    Ok(UnreadableSecrets::find(&restored.definitions().borrow(), &[]))
 }
 
 /// Leaves those that `to` already has.

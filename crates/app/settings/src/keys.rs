@@ -540,13 +540,16 @@ settings! {
         session_ms: u32 = "28800000" in 1000 ..= 43200000;
     }
 
-    /// Where sources and sinks may read secrets.
+    /// Where sources and sinks may read secrets, and how stored secrets are encrypted.
     secrets: SecretSettings for sql_process {
         /// Directory of the files that options such as password_file can name. Empty: no file is allowed.
         directory: Option<PathBuf> = "";
         /// Environment variables that options such as password_env can name, separated by commas. A name that ends
         /// with * is a prefix.
         environment: Option<String> = "";
+        /// File with the key that encrypts the secrets in definitions, as `openssl rand -base64 32` prints it. Keys on
+        /// further lines only decrypt. Empty: the server creates secrets.key in its data directory.
+        key_file: Option<PathBuf> = "";
     }
 
     /// All sinks. A section [sink.NAME] defines one.

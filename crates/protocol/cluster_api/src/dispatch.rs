@@ -61,6 +61,10 @@ impl Asked<'_> {
             Received::Source(request, mut stream) => stream.send(&local.answer_source(request).await?).await,
             Received::Promotion(question, mut stream) => stream.send(&local.answer_promotion(question).await).await,
             Received::Http(message, mut stream) => stream.send(&self.http(message).await?).await,
+            Received::SecretKeys(Empty {}, mut stream) => {
+                let keys = local.export_secret_keys().filter(|_| self.has_secret).ok_or(PeerError::WrongSecret)?;
+                stream.send(&keys).await
+            }
             Received::Reads(Empty {}, stream) => local.answer_reads(stream).await,
             Received::Queries(Empty {}, stream) => self.queries(stream).await,
             Received::View(name, stream) => local.send_view(stream, &name).await,

@@ -10,6 +10,7 @@
 //! - Forming a cluster, joining it, and finding it at new addresses: `bootstrap.rs`, `join.rs`, `without_leader.rs`.
 //! - Changes of the members: `cluster.rs`, `change.rs`, `can_stop.rs`.
 //! - What members report to each other: `reports.rs`, `node_report.rs`, `replica_reports.rs`, `report_encoding.rs`.
+//! - The keys of stored secrets: `secret_keys.rs`.
 //! - Members with a full disk: `full_disks.rs`.
 //! - Copying state: `snapshot.rs`, `view_copies.rs`, `send_rate.rs`.
 //! - Finding and repairing damage: `digests.rs`, `repair.rs`, `recover_shard.rs`.
@@ -46,6 +47,7 @@ mod report_encoding;
 mod reports;
 mod requests;
 mod routes;
+mod secret_keys;
 mod send_rate;
 mod shard_pin;
 mod shard_status;
@@ -73,6 +75,7 @@ pub use promotion::{Later, PromoteRequest, PromotionReport, PromotionState, find
 pub use remote_reads::RemoteReader;
 pub use repair::Repairs;
 pub use routes::{routes, starting};
+pub use secret_keys::UnreadableSecrets;
 pub use send_rate::SendRate;
 pub use shard_pin::ShardPin;
 pub use shard_status::ShardRow;

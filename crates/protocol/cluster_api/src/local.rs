@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use daybook_command::MemberInfo;
+use daybook_connector_statements::options::SecretKeys;
 use daybook_event_store::EventStore;
 use daybook_membership::{MemberFile, Readiness};
 use daybook_types::{NodeId, ShardId};
@@ -28,6 +29,7 @@ pub struct Local {
     pub replicas: Mutex<BTreeMap<ShardId, StoredReplica>>,
     pub info: watch::Sender<MemberInfo>,
     pub file: Arc<MemberFile>,
+    pub secret_keys: SecretKeys,
     pub readiness: Readiness,
     pub store: EventStore,
     /// Set when the views have started.

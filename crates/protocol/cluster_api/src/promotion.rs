@@ -26,6 +26,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 impl Local {
     /// Makes the region of this member the primary one. If it already is, reports the promotion that has made it so.
     pub(crate) async fn promote(&self, request: &PromoteRequest) -> Result<PromotionReport, ChangeError> {
+        let report = self.plan_or_promote(request).await?;
+        Ok(PromotionReport { warning: self.unreadable_secrets().warning(), ..report })
+    }
+
+    async fn plan_or_promote(&self, request: &PromoteRequest) -> Result<PromotionReport, ChangeError> {
         // The checkpoint alone can have older users and roles than this member has known.
         let replays_to = self.main.shard.status().borrow().replays_to;
         if self.main.shard.applied() < replays_to && self.info().listeners.is_none() {

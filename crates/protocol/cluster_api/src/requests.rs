@@ -7,8 +7,8 @@ use daybook_net::ipc::{Call, Once};
 
 use crate::peer::wire::request::Kind;
 use crate::peer::wire::{
-    BatchRange, Change, ChangeAnswer, Description, Empty, HttpMessage, RemainingReplica, Report, Reports, ShardRead,
-    SinkVerified, SnapshotPart, SourceAnswer, VerifySink,
+    BatchRange, Change, ChangeAnswer, Description, Empty, ExportedKeys, HttpMessage, RemainingReplica, Report, Reports,
+    ShardRead, SinkVerified, SnapshotPart, SourceAnswer, VerifySink,
 };
 use crate::peer::{MemberStream, PeerStream};
 
@@ -52,6 +52,7 @@ member_requests! {
     Source fn source(String) -> SourceAnswer;
     Promotion fn promotion(Bytes) -> SnapshotPart;
     Http fn http(HttpMessage) -> HttpMessage;
+    SecretKeys fn secret_keys(Empty) -> ExportedKeys;
     Reads fn reads(Empty) -> SnapshotPart, receiving ShardRead;
     Queries fn queries(Empty) -> (), receiving ();
     View fn view(String) -> SnapshotPart, receiving ();

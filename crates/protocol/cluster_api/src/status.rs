@@ -16,6 +16,7 @@ use crate::local_shard::LocalShard;
 use crate::peer::wire::{Description, Empty};
 use crate::placement_status::PlacementRow;
 use crate::requests::ToMember;
+use crate::secret_keys::missing_key_hint;
 use crate::shard_status::ShardRow;
 use crate::status_hints::hints;
 
@@ -52,7 +53,7 @@ pub struct ClusterStatus {
     pub switching_shards: Vec<u32>,
     /// What has the option `members`, as far as the client may see it. `None` if the SQL process does not answer.
     pub placements: Option<Vec<PlacementRow>>,
-    /// Why data is not divided evenly among the members, and what to do about it.
+    /// Why data is not divided evenly among the members, which members lack the key of a secret, and what to do about it.
     pub hints: Vec<String>,
 }
 
@@ -116,6 +117,11 @@ impl Local {
         let last = members.iter().filter_map(|member| member.lsn).max().unwrap_or(0);
         members.iter_mut().for_each(|member| member.lag = member.lsn.map(|lsn| last - lsn));
 
+        let mut hints = hints(&self.main.shard);
+        for (node, described) in &descriptions {
+            hints.extend(described.as_ref().ok().and_then(|answer| missing_key_hint(node.0, &answer.missing_keys)));
+        }
+
         let draining = self.main.shard.shard_map().borrow().draining.iter().map(|node| node.0).collect();
         ClusterStatus {
             cluster_id: self.main.network.credentials().cluster_id.clone(),
@@ -133,7 +139,7 @@ impl Local {
             jobs: job_rows(&self.main.shard),
             switching_shards: switching_shards(&self.main.shard).iter().map(|shard| shard.0).collect(),
             placements: None,
-            hints: hints(&self.main.shard),
+            hints,
         }
     }
 
@@ -153,6 +159,7 @@ impl Local {
             is_unsynced: self.file.get().unsynced_boot.is_some(),
             replicas: self.describe_replicas(),
             waiting_for: self.awaited().or_else(|| self.awaited_for_promotion()),
+            missing_keys: Vec::from_iter(self.unreadable_secrets().key_ids),
             ..self.main.describe()
         }
     }

@@ -11,7 +11,7 @@ const SHARDS_PER_MEMBER: usize = 2;
 /// One sentence for each cause, with the command that ends it. Empty without a leader, because nothing can be
 /// changed then.
 pub(crate) fn hints(main: &ShardHandle) -> Vec<String> {
-    if main.leader().is_none() {
+    if main.leader().is_none() || main.follows_bucket() {
         return Vec::new();
     }
 

@@ -146,7 +146,8 @@ pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()>
 
 fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
     if let Some(following) = &status.following {
-        return print_line(&following.to_string());
+        print_line(&following.to_string())?;
+        return status.hints.iter().try_for_each(|hint| print_line(hint));
     }
 
     let mut table = Table::new(&[

@@ -10,7 +10,7 @@ use daybook_client::output::{Column, Table, counted, print_json, time_text};
 use daybook_client::session::Session;
 use daybook_client::values;
 use daybook_node::member::tier_options;
-use daybook_node::{ExportedErasures, FollowFile, RepeatedErasures};
+use daybook_node::{ExportedErasures, FollowFile, RepeatedErasures, Restored};
 use daybook_settings::{BucketUrl, SettingValue};
 use daybook_shard::snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget};
@@ -87,8 +87,10 @@ pub fn run(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()
     let node_id = arguments.node_id;
     let count = erasures.len();
     let erasures = RepeatedErasures { erasures, allows_rejected_rows: arguments.allow_rejected_rows };
-    let mismatches = with_progress(|progress| daybook_node::restore(&backup, data, node_id, erasures, progress))?;
+    let Restored { outcome: mismatches, secrets } =
+        with_progress(|progress| daybook_node::restore(&backup, data, node_id, erasures, progress))?;
     warnings.extend(mismatches.iter().map(ToString::to_string));
+    warnings.extend(secrets.warning().map(|warning| format!("warning: {warning}")));
     report(session, arguments, backup.origin(), "", count, &warnings)
 }
 
@@ -158,13 +160,14 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
     let node_id = arguments.node_id;
     let count = erasures.len();
     let erasures = RepeatedErasures { erasures, allows_rejected_rows: arguments.allow_rejected_rows };
-    let (origin, limited_by) = with_progress(|progress| {
+    let Restored { outcome: (origin, limited_by), secrets } = with_progress(|progress| {
         daybook_node::restore_from_bucket(cluster, target, flags.keep_in_bucket, data, node_id, erasures, progress)
     })?;
 
     let limit = limited_by
         .map(|shard| format!("later writes are omitted, because the bucket lacks those of data shard {shard}"));
     warnings.extend(limit);
+    warnings.extend(secrets.warning().map(|warning| format!("warning: {warning}")));
     let tier = format!(" and tier.url = {}", settings.url.as_ref().unwrap_or(url));
     report(session, arguments, &origin, if flags.keep_in_bucket { &tier } else { "" }, count, &warnings)
 }

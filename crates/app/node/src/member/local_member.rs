@@ -34,6 +34,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 
+use crate::connector_settings::checked_secret_keys;
 use crate::member::copied_directory::{distrust_copy, remember_directory};
 use crate::member::own_info::{check_may_found, check_profile, own_info};
 use crate::member::ports::Port;
@@ -77,6 +78,7 @@ impl LocalMember {
     pub async fn open(settings: &Settings, options: daybook::Options, expects_members: bool) -> anyhow::Result<Self> {
         let mut tasks = JoinSet::new();
         let Transports { clients: transport, members } = Transports::load(settings, &mut tasks)?;
+        let secret_keys = checked_secret_keys(settings)?;
         let (data, file, port) = open_directory(settings, &members, expects_members).await?;
         repair_text_files(&data.path);
         distrust_copy(&data.path, &file)?;
@@ -142,6 +144,7 @@ impl LocalMember {
             replicas: Default::default(),
             info: watch::Sender::new(own_info(settings, id)),
             file: Arc::new(file),
+            secret_keys,
             readiness: Default::default(),
             store: engine.store().clone(),
             views: Default::default(),
@@ -434,7 +437,8 @@ fn require_fsync(settings: &Settings, has_data_shards: bool) -> anyhow::Result<(
 
 async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Ending>>) {
     if cluster.local.main.shard.follows_bucket() {
-        return scavenge_when_requested(&cluster.local).await;
+        tokio::join!(scavenge_when_requested(&cluster.local), cluster.local.maintain_secret_keys());
+        return;
     }
 
     ending.send_replace(tokio::select! {
@@ -446,6 +450,7 @@ async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Endi
         () = cluster.local.until_timeline_changes() => Some(Ending::OtherTimeline),
         () = cluster.local.remember_peers() => None,
         () = cluster.local.note_first_readiness() => None,
+        () = cluster.local.maintain_secret_keys() => None,
         () = cluster.local.report_metrics() => None,
         () = cluster.local.exchange_reports() => None,
         () = scavenge_when_requested(&cluster.local) => None,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange};
+use daybook_connector_statements::options::SecretKeys;
 use daybook_connector_statements::source::{
     CaughtUp, ConnectorPolicy, DatabaseSource, Polled, Promotion, SourceControl, SourceDefinition, SourceKind,
     SourceState, SourceStatus, SqlError, UpstreamTable, Verified, VerifyRequest,
@@ -80,6 +81,7 @@ impl Sources {
         shard: &ShardHandle,
         sources: Vec<SourceDefinition>,
         kinds: &[SourceKind],
+        keys: &SecretKeys,
         since: Option<Lsn>,
     ) -> Result<(), SqlError> {
         for source in sources {
@@ -97,16 +99,21 @@ impl Sources {
             let (expected, change) = match stored {
                 Some(stored) => {
                     let old = SourceDefinition::parse(&stored.text, kinds)?.renamed(&name);
-                    let text = old.with_options_of(&source)?.text();
-                    if text == old.text() {
+                    let new = old.with_options_of(&source)?;
+                    let decrypted = keys.decrypt(old.options().values());
+                    if new == old || decrypted.is_ok_and(|options| options == *new.options().values()) {
                         continue;
                     }
+                    let text = new.stored_text(keys)?;
                     (
                         vec![(name.clone(), stored.altered)],
                         DefinitionChange::Alter(AlterDefinition { kind, name, text, uses }),
                     )
                 }
-                None => (vec![], DefinitionChange::Create(CreateDefinition { kind, name, text: source.text(), uses })),
+                None => {
+                    let text = source.stored_text(keys)?;
+                    (vec![], DefinitionChange::Create(CreateDefinition { kind, name, text, uses }))
+                }
             };
 
             let condition = since.map(|since| DefinitionChange::ExpectUnchanged { name: change.name().clone(), since });

@@ -29,6 +29,8 @@ pub struct PromotionReport {
     pub timeline: Option<String>,
     /// The data shards that do not end at that entry.
     pub gaps: Vec<u32>,
+    /// Set if sources or sinks cannot connect after the promotion, because the key of their secrets is missing.
+    pub warning: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
@@ -45,6 +47,6 @@ pub enum PromotionState {
 impl PromotionReport {
     pub(super) fn new(state: PromotionState, Prefix { node, lsn, time, gaps, .. }: &Prefix) -> Self {
         let gaps = gaps.iter().map(|shard| shard.0).collect();
-        Self { state, node: node.0, lsn: lsn.0, time_ms: time.0, timeline: None, gaps }
+        Self { state, node: node.0, lsn: lsn.0, time_ms: time.0, timeline: None, gaps, warning: None }
     }
 }

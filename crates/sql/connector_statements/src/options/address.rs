@@ -5,7 +5,7 @@
 use percent_encoding::percent_decode_str;
 
 use crate::options::PostgresConnection;
-use crate::options::hide_secrets::HIDDEN;
+use crate::options::hide_secrets::{HIDDEN, has_secret_word};
 
 /// The options of any source or sink that hold a URL, or several with commas between them.
 const URL_OPTIONS: [&str; 5] = ["catalog", "endpoint", "oauth_url", "registry_url", "url"];
@@ -18,9 +18,10 @@ pub(crate) struct Address {
     pub shown: String,
     /// The parts that a message of a library or a server can quote, each with its replacement.
     pub hidden_parts: Vec<(String, String)>,
-    pub has_password: bool,
     /// Whether it has a password, or a hidden part whose meaning only the server knows.
     pub can_be_secret: bool,
+    /// Like `can_be_secret`, but false if the hidden parts only name a user, a database or a directory.
+    pub needs_encryption: bool,
     /// The value without its credentials, or `None` if it has none.
     pub without_credentials: Option<String>,
 }
@@ -42,7 +43,7 @@ impl Address {
 
     fn of_brokers(value: &str) -> Self {
         let shown = shown_hosts(value);
-        Self { can_be_secret: shown != value, shown, ..Self::default() }
+        Self { can_be_secret: shown != value, needs_encryption: shown != value, shown, ..Self::default() }
     }
 
     fn of_postgres(mut connection: PostgresConnection) -> Self {
@@ -63,8 +64,8 @@ impl Address {
         Self {
             shown: shown_url("postgresql", &Vec::from_iter(hosts).join(","), is_complete),
             hidden_parts: Vec::from_iter(password.map(|password| (password, HIDDEN.to_owned()))),
-            has_password,
             can_be_secret: has_password,
+            needs_encryption: has_password,
             without_credentials,
         }
     }
@@ -84,8 +85,8 @@ impl Address {
             let url = Self::of_url(text, false).unwrap_or_else(Self::unreadable);
             all.hidden_parts.push((text.trim().to_owned(), url.shown.clone()));
             all.hidden_parts.extend(url.hidden_parts);
-            all.has_password |= url.has_password;
             all.can_be_secret |= url.can_be_secret;
+            all.needs_encryption |= url.needs_encryption;
             shown.push(url.shown);
             locations.push(url.without_credentials.unwrap_or_else(|| text.to_owned()));
             start = end + 1;
@@ -131,13 +132,21 @@ impl Address {
 
         let shown = shown_hosts(hosts);
         let is_complete = credentials.is_empty() && matches!(rest, "" | "/") && shown == hosts;
+        let has_secret_parameter = has_secret_word(&query.to_ascii_lowercase());
+        let needs_encryption = has_password || has_secret_parameter || shown != hosts || (is_http && !is_complete);
         let shown = shown_url(scheme, &shown, is_complete);
-        Some(Self { shown, hidden_parts, has_password, can_be_secret: !is_complete, without_credentials })
+        Some(Self { shown, hidden_parts, can_be_secret: !is_complete, needs_encryption, without_credentials })
     }
 
     fn unreadable() -> Self {
         let shown = HIDDEN.to_owned();
-        Self { without_credentials: Some(shown.clone()), shown, can_be_secret: true, ..Self::default() }
+        Self {
+            without_credentials: Some(shown.clone()),
+            shown,
+            can_be_secret: true,
+            needs_encryption: true,
+            ..Self::default()
+        }
     }
 }
 

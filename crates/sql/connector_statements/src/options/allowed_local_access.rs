@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use daybook_text::{SqlError, sqlstate};
 
-use crate::options::PostgresConnection;
+use crate::options::encrypt_secrets::readable_part;
+use crate::options::{PostgresConnection, SecretKeys};
 
 /// Enough for a bundle of all public certificate authorities.
 const SECRET_BYTES_MAX: u64 = 1 << 20;
@@ -23,6 +24,8 @@ pub struct ConnectorPolicy {
     pub directory: Option<PathBuf>,
     /// `sinks.use_aws_role`
     pub may_use_aws_role: bool,
+    /// For the secrets that definitions contain.
+    pub keys: SecretKeys,
 }
 
 /// An option `X_env` or `X_file`, which says where the value of `X` is.
@@ -60,7 +63,7 @@ impl<'a> SecretReference<'a> {
 /// The variables and files that unresolved options name. Their author needs the right to read each one.
 pub fn secret_names(options: &BTreeMap<String, String>) -> Vec<String> {
     let references = options.iter().filter_map(|(name, value)| SecretReference::of(name, value));
-    let files = options.get("connection").into_iter().flat_map(|text| PostgresConnection::files(text));
+    let files = options.get("connection").into_iter().flat_map(|text| PostgresConnection::files(readable_part(text)));
     references.map(|secret| secret.name.to_owned()).chain(files.map(|(_, file)| file)).collect()
 }
 
@@ -100,6 +103,10 @@ impl ConnectorPolicy {
                 denied(format!("the configuration does not allow the file {name} as a secret"))
                     .with_hint("set secrets.directory on every member, and name a file inside it")
             })?;
+
+        if self.keys.are_in(&path) {
+            return Err(denied(format!("the file {name} has the keys of this server, and cannot be used as a secret")));
+        }
 
         let text = read_small_file(&path).map_err(|error| {
             SqlError::invalid_parameter(format!("cannot read the secret file {name}: {error}"))

@@ -8,7 +8,7 @@ use std::fmt;
 
 use daybook_text::{SqlError, quote_identifier, quoted, sqlstate};
 
-use crate::options::{ConnectorOptions, SecretReference, has_stored_secret, shown_option, written_options};
+use crate::options::{ConnectorOptions, SecretKeys, SecretReference, has_stored_secret, shown_option, written_options};
 
 /// The option of a source or a sink that names its connection. Statements write it as `CONNECTION name`.
 pub const USING_OPTION: &str = "using";
@@ -152,7 +152,12 @@ impl ConnectionDefinition {
         has_stored_secret(&self.options)
     }
 
-    /// The stored form. It contains the secrets that the administrator has written into the statement.
+    /// The text for the log, with encrypted secrets.
+    pub fn stored_text(&self, keys: &SecretKeys) -> Result<String, SqlError> {
+        Ok(Self { options: keys.encrypt(&self.options)?, ..self.clone() }.text())
+    }
+
+    /// The statement with its values as they are, so it can contain secrets.
     pub fn text(&self) -> String {
         self.written(|_, value| value.to_owned())
     }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use daybook_text::SqlError;
 
-use crate::options::SecretReference;
 use crate::options::address::Address;
+use crate::options::encrypt_secrets::{is_encrypted, readable_part};
+use crate::options::{PostgresConnection, SecretReference};
 
 pub(crate) const HIDDEN: &str = "****";
 /// The whole value is a secret if the name of the option contains one of these.
@@ -17,6 +18,7 @@ pub fn shown_option(name: &str, value: &str) -> String {
     if is_secret(name) {
         return HIDDEN.to_owned();
     }
+    let value = readable_part(value);
     Address::of(name, value).map_or_else(|| value.to_owned(), |address| address.shown)
 }
 
@@ -25,9 +27,9 @@ pub fn without_credentials(name: &str, value: &str) -> String {
     Address::of(name, value).and_then(|address| address.without_credentials).unwrap_or_else(|| value.to_owned())
 }
 
-/// Whether an option certainly contains a secret, instead of naming one.
+/// Whether an option is stored encrypted, because it contains a secret instead of naming one.
 pub fn has_stored_secret(options: &BTreeMap<String, String>) -> bool {
-    options.iter().any(|(name, value)| is_secret(name) || Address::of(name, value).is_some_and(|own| own.has_password))
+    options.iter().any(|(name, value)| is_encrypted(value) || needs_encryption(name, value))
 }
 
 /// Refuses a change of options that would send a stored secret to another location. No right protects a secret that is in
@@ -75,10 +77,31 @@ pub(crate) fn hidden_parts(name: &str, value: &str) -> Vec<(String, String)> {
     parts
 }
 
+pub(crate) fn needs_encryption(name: &str, value: &str) -> bool {
+    !value.is_empty() && (is_secret(name) || Address::of(name, value).is_some_and(|own| own.needs_encryption))
+}
+
+/// What is stored beside the ciphertext of a value. A connection string of PostgreSQL keeps its other parameters,
+/// because its owner needs rights on the files that they name.
+pub(crate) fn without_secret(name: &str, value: &str) -> String {
+    match PostgresConnection::parse(value) {
+        Ok(mut connection) if name == "connection" => {
+            connection.set("password", HIDDEN);
+            connection.text(|value| value.replace('\\', r"\\").replace('\'', r"\'"))
+        }
+        _ => shown_option(name, value),
+    }
+}
+
+pub(crate) fn has_secret_word(text: &str) -> bool {
+    SECRET_WORDS.iter().any(|word| text.contains(word))
+}
+
 fn can_be_secret(name: &str, value: &str) -> bool {
-    is_secret(name) || Address::of(name, value).is_some_and(|own| own.can_be_secret)
+    is_encrypted(value) || is_secret(name) || Address::of(name, value).is_some_and(|own| own.can_be_secret)
 }
 
 fn is_secret(name: &str) -> bool {
-    SecretReference::of(name, "").is_none() && SECRET_WORDS.iter().any(|word| name.contains(word))
+    // That option names a column.
+    name != "outbox_headers" && SecretReference::of(name, "").is_none() && has_secret_word(name)
 }

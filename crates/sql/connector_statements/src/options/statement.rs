@@ -7,9 +7,9 @@
 //! DROP CONNECTION [IF EXISTS] name [RESTRICT | CASCADE];
 //! ```
 
-use daybook_text::{SqlError, TokenCursor, tokenize};
+use daybook_text::{SqlError, Token, TokenCursor, tokenize};
 
-use crate::options::{ConnectionDefinition, ConnectorOptions, read_option_names, read_options};
+use crate::options::{ConnectionDefinition, ConnectorOptions, read_option_names, read_options, refuse_encrypted};
 
 /// A statement about the connection `name`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,7 @@ impl ConnectionStatement {
         let (name, action) = if words.accept(&["CREATE", "CONNECTION"]) {
             let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
             let definition = read_definition(&mut words)?;
+            refuse_encrypted(definition.options.values())?;
             (definition.name.clone(), ConnectionAction::Create { definition, if_not_exists })
         } else if words.accept(&["ALTER", "CONNECTION"]) {
             let name = words.identifier()?;
@@ -83,6 +84,15 @@ fn read_alteration(words: &mut TokenCursor<'_>) -> Result<ConnectionAction, SqlE
     }
 
     let set = if words.accept(&["SET"]) { read_options(words)? } else { Vec::new() };
+    refuse_encrypted(set.iter().map(|(_, value, _)| value))?;
     let reset = if words.accept(&["RESET"]) { read_option_names(words)? } else { Vec::new() };
     Ok(ConnectionAction::Alter { set: set.into_iter().map(|(name, value, _)| (name, value)).collect(), reset })
+}
+
+/// The options in the stored text of a connection, a source or a sink, in the form of [`read_options`].
+pub(super) fn stored_options(definition: &str) -> Option<Vec<(String, String, usize)>> {
+    // The options are the last list. The query of a sink comes before them.
+    let tokens = tokenize(definition).ok()?;
+    let start = tokens.iter().rposition(|word| word.token == Token::LParen)?;
+    read_options(&mut TokenCursor::new(definition, &tokens[start..])).ok()
 }

@@ -19,10 +19,11 @@ pub struct ConnectorOptions {
 
 impl ConnectorOptions {
     /// Replaces each `X_env` and `X_file` by `X`, with the current content of the variable or file. Also reads the files
-    /// that a connection string of PostgreSQL names.
+    /// that a connection string of PostgreSQL names, and decrypts stored secrets.
     pub fn resolve(&self, policy: &ConnectorPolicy) -> Result<Self, SqlError> {
         let mut resolved = Self::default();
-        for (name, value) in self.all() {
+        let decrypted = Self::from_iter(policy.keys.decrypt(&self.values)?);
+        for (name, value) in decrypted.all() {
             let (name, value) = match SecretReference::of(name, value) {
                 Some(secret) => {
                     let content = policy.read(secret)?;

@@ -7,8 +7,8 @@ use daybook_text::{Scope, SqlError, parse_identifiers, quote_identifier, quoted}
 use uuid::Uuid;
 
 use crate::options::{
-    FIRST_NAME_OPTION, USING_OPTION, has_stored_secret, refuse_redirected_secrets, secret_names, shown_option,
-    written_kind, written_options,
+    FIRST_NAME_OPTION, SecretKeys, USING_OPTION, has_stored_secret, refuse_redirected_secrets, secret_names,
+    shown_option, written_kind, written_options,
 };
 use crate::sink::statement::{parse_excluded_tables, parse_input};
 use crate::sink::{SinkAlteration, SinkOptions};
@@ -304,7 +304,12 @@ impl SinkDefinition {
         format!("{VIEW_PREFIX}{name}")
     }
 
-    /// The stored form. It contains the secrets that the user has written into the statement.
+    /// The text for the log, with encrypted secrets.
+    pub fn stored_text(&self, keys: &SecretKeys) -> Result<String, SqlError> {
+        Ok(Self { options: keys.encrypt(&self.options)?, ..self.clone() }.text())
+    }
+
+    /// The form that [`Self::parse`] reads, with its values as they are, so it can contain secrets.
     pub fn text(&self) -> String {
         format!("{} ID '{}' RELOADS {}", self.statement(), self.id, self.reloads)
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use daybook_text::{QualifiedName, SqlError, Token, TokenCursor, tokenize};
 
-use crate::options::{read_connector_options, read_option_names};
+use crate::options::{read_connector_options, read_option_names, refuse_encrypted};
 use crate::sink::{ExcludedTable, SinkDefinition, SinkInput, SinkOptions};
 
 /// A statement about the sink `name`.
@@ -101,6 +101,11 @@ impl SinkStatement {
             return Ok(None);
         };
 
+        match &action {
+            SinkAction::Create { definition, .. } => refuse_encrypted(definition.options.values())?,
+            SinkAction::Alter(SinkAlteration::Set(options)) => refuse_encrypted(options.values().values())?,
+            _ => {}
+        }
         words.expect_end()?;
         Ok(Some(Self { name, action }))
     }

@@ -3,8 +3,8 @@
 use daybook_text::quoted;
 
 use crate::options::{
-    ConnectionDefinition, ConnectorOptions, ConnectorPolicy, FIRST_NAME_OPTION, SecretReference, USING_OPTION,
-    has_stored_secret, shown_option, unknown_connection, written_kind, written_options,
+    ConnectionDefinition, ConnectorOptions, ConnectorPolicy, FIRST_NAME_OPTION, SecretKeys, SecretReference,
+    USING_OPTION, has_stored_secret, shown_option, unknown_connection, written_kind, written_options,
 };
 use crate::source::{DatabaseSource, SourceKind, SqlError};
 
@@ -154,7 +154,13 @@ impl SourceDefinition {
         has_stored_secret(self.options.values())
     }
 
-    /// The CREATE SOURCE statement, which `SourceStatement::parse` can read back.
+    /// The text for the log, with encrypted secrets.
+    pub fn stored_text(&self, keys: &SecretKeys) -> Result<String, SqlError> {
+        let options = ConnectorOptions::from_iter(keys.encrypt(self.options.values())?);
+        Ok(Self { options, ..self.clone() }.text())
+    }
+
+    /// The form that [`Self::parse`] reads, with its values as they are, so it can contain secrets.
     pub fn text(&self) -> String {
         self.written(|_, value| value.to_owned())
     }

@@ -15,7 +15,8 @@
 use daybook_text::{Token, TokenCursor, quoted, sqlstate, tokenize};
 
 use crate::options::{
-    ConnectorOptions, FIRST_NAME_OPTION, USING_OPTION, read_connector_options, refuse_redirected_secrets,
+    ConnectorOptions, FIRST_NAME_OPTION, USING_OPTION, read_connector_options, refuse_encrypted,
+    refuse_redirected_secrets,
 };
 use crate::source::kind::{ADDRESS_OPTIONS, FIXED};
 use crate::source::{DatabaseSource, Promotion, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
@@ -67,6 +68,21 @@ pub enum Alteration {
 impl SourceStatement {
     /// Parses one statement, which can create a source of `kinds`. Error positions are character offsets in `text`.
     pub fn parse(text: &str, kinds: &[SourceKind]) -> Result<Self, SqlError> {
+        let statement = Self::parse_trusted(text, kinds)?;
+        match &statement {
+            Self::Create { definition, .. } | Self::Preview(definition) => {
+                refuse_encrypted(definition.options().values().values())?;
+            }
+            Self::Alter { alteration: Alteration::Set(options), .. } => {
+                refuse_encrypted(options.iter().map(|(_, value)| value))?;
+            }
+            _ => {}
+        }
+        Ok(statement)
+    }
+
+    /// Also accepts encrypted values.
+    fn parse_trusted(text: &str, kinds: &[SourceKind]) -> Result<Self, SqlError> {
         let tokens = tokenize(text)?;
         // Inside a statement, an invalid option is reported as a syntax error.
         Self::read(&mut TokenCursor::new(text, &tokens), kinds)
@@ -100,7 +116,7 @@ impl SourceStatement {
 impl SourceDefinition {
     /// Parses the output of the `text` method.
     pub fn parse(text: &str, kinds: &[SourceKind]) -> Result<Self, SqlError> {
-        match SourceStatement::parse(text, kinds)? {
+        match SourceStatement::parse_trusted(text, kinds)? {
             SourceStatement::Create { definition, .. } => Ok(*definition),
             _ => Err(SqlError::invalid_parameter("the statement is not a CREATE SOURCE")),
         }

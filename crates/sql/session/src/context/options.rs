@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use daybook_connector_statements::options::SecretKeys;
 use daybook_connector_statements::sink::ConnectionKind;
 use daybook_connector_statements::source::SourceKind;
 use daybook_files::FileOptions;
@@ -34,6 +35,12 @@ pub struct SqlOptions {
     /// Whether only administrators may give the address of a sink.
     pub sinks_require_connection: bool,
     pub files: FileOptions,
+}
+
+impl SqlOptions {
+    pub(crate) fn secret_keys(&self) -> &SecretKeys {
+        &self.files.policy.keys
+    }
 }
 
 impl Default for SqlOptions {

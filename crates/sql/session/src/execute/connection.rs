@@ -93,7 +93,8 @@ async fn create_connection(session: &mut SessionState, connection: &ConnectionDe
     let connection = connection.checked(&session.shared.options.connection_kinds)?;
 
     let name = connection_name(&connection.name);
-    let create = CreateDefinition { kind: DefinitionKind::Connection, name, text: connection.text(), uses: vec![] };
+    let text = connection.stored_text(session.shared.options.secret_keys())?;
+    let create = CreateDefinition { kind: DefinitionKind::Connection, name, text, uses: vec![] };
     change_connection(session, vec![], vec![DefinitionChange::Create(create)]).await?;
     Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))
 }
@@ -104,7 +105,8 @@ async fn alter_connection(
     stored: &CatalogItem,
     connection: &ConnectionDefinition,
 ) -> Outcome {
-    let text = connection.checked(&session.shared.options.connection_kinds)?.text();
+    let connection = connection.checked(&session.shared.options.connection_kinds)?;
+    let text = connection.stored_text(session.shared.options.secret_keys())?;
     let alter = AlterDefinition { kind: stored.kind, name: stored.name.clone(), text, uses: vec![] };
     change_connection(session, vec![version_of(stored)], vec![DefinitionChange::Alter(alter)]).await?;
     Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))

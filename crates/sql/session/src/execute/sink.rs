@@ -67,7 +67,9 @@ pub(crate) async fn declare_configured_sink(
 
     let (stored, old) = defined_sink(&session.definitions(), name)?;
     let new = old.with_options_of(SinkDefinition { paused: old.paused || sink.paused, ..sink.clone() })?;
-    if new == old { Ok(vec![]) } else { alter_sink(session, &stored, &new, true, condition).await }
+    let decrypted = session.shared.options.secret_keys().decrypt(&old.options);
+    let is_unchanged = decrypted.is_ok_and(|options| new == SinkDefinition { options, ..old });
+    if is_unchanged { Ok(vec![]) } else { alter_sink(session, &stored, &new, true, condition).await }
 }
 
 pub(crate) async fn execute_sink(
@@ -160,7 +162,7 @@ async fn create_sink(
     let planned = uses.iter().filter(|_| !sink.input.has_several_tables());
     let expected = planned.filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
     uses.extend(view.as_ref().map(|view| view.name.clone()));
-    let text = stored_text(&sink.text(), &sink.scope);
+    let text = stored_text(&sink.stored_text(session.shared.options.secret_keys())?, &sink.scope);
     let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
     check_new_definition(&session.privileges, &session.definitions(), &create)?;
     let creates = view.into_iter().chain([create]).map(DefinitionChange::Create);
@@ -209,7 +211,7 @@ async fn alter_sink(
     let alter = AlterDefinition {
         kind: stored.kind,
         name: sink.name.clone(),
-        text: stored.text_with(&sink.text(), &sink.scope),
+        text: stored.text_with(&sink.stored_text(session.shared.options.secret_keys())?, &sink.scope),
         uses,
     };
 

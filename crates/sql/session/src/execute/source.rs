@@ -41,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The notice for a statement that contains a password or another secret.
 pub(super) const STORED_SECRET: &str =
-    "the secret in this definition is stored on disk and in backups; an option that ends in _env or _file avoids that";
+    "the secret in this definition is stored encrypted; backups do not have the key, so save the server's key file";
 
 pub(super) type Notices = Vec<String>;
 
@@ -124,7 +124,7 @@ async fn create_source(
 
     let kind = DefinitionKind::Source;
     let name = source.name.clone();
-    let text = source.text();
+    let text = source.stored_text(session.shared.options.secret_keys())?;
     let mut changes = vec![DefinitionChange::Create(CreateDefinition { kind, name, text, uses })];
     if with_tables {
         let (tables, created) = missing_tables(session, source).await?;
@@ -179,7 +179,8 @@ async fn alter_source(session: &mut SessionState, name: &str, alteration: &Alter
     let has_secret = matches!(alteration, Alteration::Set(_)) && source.has_stored_secret();
     notices.extend(has_secret.then(|| STORED_SECRET.to_owned()));
 
-    let alter = AlterDefinition { kind: DefinitionKind::Source, name: name.to_owned(), text: source.text(), uses };
+    let text = source.stored_text(session.shared.options.secret_keys())?;
+    let alter = AlterDefinition { kind: DefinitionKind::Source, name: name.to_owned(), text, uses };
     let mut changes = vec![DefinitionChange::Alter(alter)];
     if matches!(alteration, Alteration::Resume | Alteration::Promote { .. }) {
         changes.extend(session.definitions().get(name).and_then(|stored| stored.end_of_promotion_pause()));

@@ -77,10 +77,12 @@ impl Node {
     }
 
     pub async fn with_parts(
-        (options, cache): (SqlOptions, CacheOptions),
+        (mut options, cache): (SqlOptions, CacheOptions),
         connect: impl FnOnce(ShardClient) -> ShardClient,
     ) -> Self {
         let log = TestShard::start().await;
+        options.files.policy.keys.own_file = Some(log.dir().join("secrets.key"));
+        options.files.policy.keys.create_first().unwrap();
 
         let column_cache = ColumnCache::open(log.dir().join("column-cache"), cache).unwrap();
         let views =

@@ -79,6 +79,9 @@ fn print_report(report: &PromotionReport) -> anyhow::Result<()> {
     for shard in &report.gaps {
         print_line(&format!("data shard {shard} does not end at that LSN, so its transactions can be incomplete"))?;
     }
+    if let Some(warning) = &report.warning {
+        print_line(&format!("warning: {warning}"))?;
+    }
     if report.state == PromotionState::Done {
         print_line("sources and sinks are paused until you run `daybook cluster resume`")?;
     }

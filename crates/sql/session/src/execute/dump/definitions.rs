@@ -196,7 +196,15 @@ impl Dump<'_> {
     /// The options of a connection, a source or a sink as the dump has them. Notes the secrets that they name.
     fn options(&mut self, item: &CatalogItem, options: &Options) -> Options {
         let prefix = format!("{}.{}.", item.kind, item.shown_name());
-        let options = if self.with_secrets { options.clone() } else { secrets_in_files(options, &prefix) };
+        let decrypted = self.with_secrets.then(|| self.session.shared.options.secret_keys().decrypt(options));
+        let options = match decrypted {
+            Some(Ok(decrypted)) => decrypted,
+            Some(Err(error)) => {
+                self.comment(&format!("The next statement has no secrets, because {}", error.message));
+                secrets_in_files(options, &prefix)
+            }
+            None => secrets_in_files(options, &prefix),
+        };
 
         let secrets = secret_names(&options);
         if !secrets.is_empty() {

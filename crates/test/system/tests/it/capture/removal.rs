@@ -67,12 +67,13 @@ async fn a_scavenge_removes_former_passwords_from_every_member() {
     let mut cluster = Cluster::start(Launch::on(data.path()), 3);
     let leader = cluster.member(cluster.leader());
     let here = daybook(leader).await;
-    let with = |password: &str| format!("(connection = '{} password={password}')", postgres.connection());
+    // The password is encrypted, so the test searches for a readable part of the same value.
+    let with = |mark: &str| format!("(connection = '{} password=word application_name={mark}')", postgres.connection());
     rows(&here, "CREATE TABLE t (id int PRIMARY KEY)").await;
     rows(&here, &format!("CREATE SOURCE shop FROM POSTGRES {}", with("made-up-1"))).await;
     rows(&here, &format!("CREATE SINK s FROM t INTO POSTGRES {}", with("made-up-2"))).await;
     command(leader, "stream scavenge");
-    assert!(["made-up-1", "made-up-2"].iter().all(|password| files_with(password, data.path()).contains("index")));
+    assert!(["made-up-1", "made-up-2"].iter().all(|mark| files_with(mark, data.path()).contains("index")));
 
     rows(&here, &format!("ALTER SINK s SET {}", with("another"))).await;
     rows(&here, "DROP SOURCE shop").await;
