@@ -148,8 +148,11 @@ fn plan(broker: &Broker, caller: &Caller, catalog: &Catalog, asked: &Asked, mode
                 config_resource::this_broker(broker, name)?;
             }
             let of_list = |name: &str| broker_configs::definition(name).map(|definition| list_default(&definition));
-            let (changes, after) = change(asked, mode, &kept(ResourceKind::Broker), of_list)?;
+            let (mut changes, after) = change(asked, mode, &kept(ResourceKind::Broker), of_list)?;
             broker_configs::check(&after)?;
+            // The value of an unknown config can be a password. It is never used or reported, so it is not stored.
+            let unknown = changes.iter_mut().filter(|(name, _)| broker_configs::kind(name).is_none());
+            unknown.filter_map(|(_, value)| value.as_mut()).for_each(String::clear);
             Ok(other(ResourceKind::Broker, changes))
         }
         BROKER_LOGGER => {

@@ -338,7 +338,7 @@ impl Entry {
 
     fn unknown(name: &str, set: &[(String, String, i8)]) -> Self {
         let source = set.first().map_or(SOURCE_DEFAULT, |(_, _, source)| *source);
-        let documentation = "Stored and reported; the server does not interpret it.".to_owned();
+        let documentation = "The server does not know this config, and stores only its name.".to_owned();
         Self {
             name: name.to_owned(),
             value: None,
