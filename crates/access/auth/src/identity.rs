@@ -77,7 +77,7 @@ pub(crate) enum Proof {
 }
 
 /// An [`Identity`] on its way to another process of the node. Never accept one from a client.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct SignedIn {
     pub(crate) origin: Origin,
     pub(crate) name: String,

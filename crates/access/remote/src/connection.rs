@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::call_limit::CallLimit;
 use crate::server::ToShard;
 
 /// Limits the wake-ups that a busy log causes in both processes.
@@ -27,6 +28,9 @@ const WAKE_INTERVAL_MIN: Duration = Duration::from_micros(250);
 #[derive(Debug)]
 struct Connection {
     link: Arc<Link>,
+    reads: CallLimit,
+    /// Proposals and read barriers can wait for a leader. They have their own limit, so that reads continue meanwhile.
+    proposals: Arc<CallLimit>,
     lost: fn(io::Error) -> !,
     runtime: Handle,
     id: ShardId,
@@ -59,6 +63,8 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
     let link = Arc::new(link);
     let connection = Connection {
         link,
+        reads: CallLimit::new(),
+        proposals: Arc::new(CallLimit::new()),
         lost,
         runtime,
         id,
@@ -138,7 +144,11 @@ impl Connection {
         call: Call<ToShard, Result<A, ProposeError>>,
     ) -> Proposed<A> {
         let link = Arc::clone(&self.link);
-        let answer = self.runtime.spawn_blocking(move || link.call(call).unwrap_or(Err(ProposeError::Unknown)));
+        let limit = Arc::clone(&self.proposals);
+        let answer = self.runtime.spawn_blocking(move || {
+            let _permit = limit.acquire();
+            link.call(call).unwrap_or(Err(ProposeError::Unknown))
+        });
         Box::pin(async { answer.await.unwrap_or(Err(ProposeError::Unknown)) })
     }
 }
@@ -240,6 +250,8 @@ impl ShardConnection for Connection {
         {
             return Answer::CutsAfter(Some(Vec::new()));
         }
+
+        let _permit = self.reads.acquire();
         self.call(ToShard::query(query))
     }
 

@@ -7,7 +7,9 @@
 //! Files:
 //! - `server.rs`: the side of the shard.
 //! - `connection.rs`: the side of the other process.
+//! - `call_limit.rs`: how many of its calls run at once.
 
+mod call_limit;
 mod connection;
 mod server;
 

@@ -41,6 +41,7 @@ pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
     // The usual soft limit of 1024 is too low for the connections. If this fails, the limit stays as it is.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum.or(Some(FILES_WITHOUT_HARD_LIMIT)), ..files });
+    daybook_segment::limit_open_files(daybook_world::DescriptorShares::of_process().segment_files);
 
     // The rest of the page cache remains for recent records.
     daybook_world::set_scan_cache_bytes(crate::sql_process::memory_limit::available_bytes() / 8);

@@ -49,7 +49,7 @@ pub use damage_reports::DamageReport;
 pub use error::{Damage, ReadError, RestoreError};
 pub use file_names::PARTITIONS_DIR;
 pub use files::PartitionFiles;
-pub use open_file_cache::FILES_OPEN_MAX;
+pub use open_file_cache::{FILES_OPEN_MAX, limit_open_files};
 pub use reconstruct::{OtherCopies, ReconstructError};
 pub use rewrite::{BatchDecision, DamagedSegment, LastBatch, RewriteError, RewriteFilter, Rewritten};
 pub use slice::{FileSlice, SliceReader};

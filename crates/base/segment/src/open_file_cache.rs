@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use daybook_types::PartitionId;
 use daybook_world::{DiskError, DiskFile};
@@ -12,6 +13,15 @@ use crate::file_names::{FileKind, SegmentName};
 /// Maximum cached open files per shard. Files being sent to a socket are open in addition.
 pub const FILES_OPEN_MAX: usize = 512;
 
+/// The maximum for all shards of the process together, and the number of their caches.
+static PROCESS_FILES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
+static CACHES: AtomicUsize = AtomicUsize::new(0);
+
+/// Limits the cached open files of this process. Each shard gets an equal part, and at most [`FILES_OPEN_MAX`].
+pub fn limit_open_files(files_max: usize) {
+    PROCESS_FILES_MAX.store(files_max, Ordering::Relaxed);
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key {
     pub partition: PartitionId,
@@ -20,7 +30,7 @@ pub(crate) struct Key {
 }
 
 /// The most recently used files.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Handles {
     open: Mutex<Open>,
 }
@@ -80,6 +90,19 @@ impl Handles {
     }
 }
 
+impl Default for Handles {
+    fn default() -> Self {
+        CACHES.fetch_add(1, Ordering::Relaxed);
+        Self { open: Mutex::default() }
+    }
+}
+
+impl Drop for Handles {
+    fn drop(&mut self) {
+        CACHES.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Open {
     fn touch(&mut self, key: Key) -> Option<Arc<dyn DiskFile>> {
         self.clock += 1;
@@ -88,15 +111,17 @@ impl Open {
         Some(used.file.clone())
     }
 
-    /// Returns the evicted file.
-    fn put(&mut self, key: Key, file: Arc<dyn DiskFile>) -> Option<Used> {
+    /// Returns the evicted files.
+    fn put(&mut self, key: Key, file: Arc<dyn DiskFile>) -> Vec<Used> {
         self.clock += 1;
-        let replaced = self.files.insert(key, Used { file, last: self.clock });
-        if self.files.len() <= FILES_OPEN_MAX {
-            return replaced;
+        let mut evicted = Vec::from_iter(self.files.insert(key, Used { file, last: self.clock }));
+
+        let share = PROCESS_FILES_MAX.load(Ordering::Relaxed) / CACHES.load(Ordering::Relaxed);
+        while self.files.len() > share.clamp(1, FILES_OPEN_MAX) {
+            let oldest = self.files.iter().min_by_key(|(_, used)| used.last).map(|(key, _)| *key);
+            evicted.extend(oldest.and_then(|key| self.files.remove(&key)));
         }
-        let oldest = self.files.iter().min_by_key(|(_, used)| used.last).map(|(key, _)| *key)?;
-        self.files.remove(&oldest)
+        evicted
     }
 }
 

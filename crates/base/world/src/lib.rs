@@ -8,10 +8,12 @@
 //! - `disk.rs`, `os_disk.rs`, `durable_file.rs`: the disk, and small files that are replaced atomically.
 //! - `clock.rs`, `backoff.rs`: the time, and the pauses between retries.
 //! - `priority.rs`: how scans yield to the log.
+//! - `descriptor_shares.rs`: how many file descriptors clients and caches may use.
 //! - `platform.rs`, `thread.rs`: system calls and detached threads.
 
 mod backoff;
 mod clock;
+mod descriptor_shares;
 mod disk;
 mod durable_file;
 mod os_disk;
@@ -21,6 +23,7 @@ mod thread;
 
 pub use backoff::Backoff;
 pub use clock::{Clock, RealClock};
+pub use descriptor_shares::DescriptorShares;
 pub use disk::{Disk, DiskError, DiskFile, Verb, is_damage};
 pub use durable_file::{durable_copies, read_durable, repair_durable, write_durably};
 pub use os_disk::RealDisk;

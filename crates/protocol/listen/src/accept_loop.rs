@@ -8,21 +8,32 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use daybook_world::DescriptorShares;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
 use crate::connection::{Connection, PortContext, Transport};
+use crate::descriptor_limit::{Callers, DescriptorPermit};
 use crate::logging_rate_limit::LogLimit;
 use crate::protocol::Protocol;
-use crate::unauthenticated_limit::PendingCounts;
+use crate::unauthenticated_limit::{PendingConnections, PendingPermit};
 
 /// The pause after a failed accept. The usual cause is a lack of file descriptors, so an immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The maximum number of log lines about refused connections per time window.
 const REFUSAL_LINES_MAX: u32 = 10;
 const REFUSAL_WINDOW: Duration = Duration::from_secs(60);
+/// The maximum number of refused connections that are being sent an error. They use reserved descriptors.
+const REFUSALS_MAX: usize = 32;
+/// On each listener, the connections without a sign-in may use one of this many parts of the clients' descriptors.
+const PENDING_SHARE_DIVISOR: usize = 8;
+/// If a full listener has only this many connections without a sign-in, they are probably signing in, and are not closed.
+const PENDING_KEPT: usize = 8;
+/// How long the listener waits for the task of a connection that it has closed.
+const CLOSE_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +50,7 @@ pub struct Listener {
     local_addr: SocketAddr,
     limits: Limits,
     transport: Transport,
+    callers: Callers,
 }
 
 impl Listener {
@@ -53,7 +65,13 @@ impl Listener {
 
     /// Uses a socket that is already bound.
     pub fn on(socket: TcpListener, limits: Limits) -> io::Result<Self> {
-        Ok(Self { local_addr: socket.local_addr()?, sockets: vec![socket], limits, transport: Transport::default() })
+        Ok(Self {
+            local_addr: socket.local_addr()?,
+            sockets: vec![socket],
+            limits,
+            transport: Transport::default(),
+            callers: Callers::Clients,
+        })
     }
 
     /// Binds a further address, and returns it with the selected port. All addresses share the limits and the transport.
@@ -74,6 +92,12 @@ impl Listener {
         Self { transport, ..self }
     }
 
+    /// Replaces the default, which is [`Callers::Clients`].
+    #[must_use]
+    pub fn serving(self, callers: Callers) -> Self {
+        Self { callers, ..self }
+    }
+
     /// The first bound address, including the selected port.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
@@ -85,8 +109,14 @@ impl Listener {
     pub async fn accept_until(self, protocol: &dyn Protocol, shutdown: impl Future<Output = ()>) -> OpenConnections {
         let log_limit = LogLimit::new(REFUSAL_LINES_MAX, REFUSAL_WINDOW, Instant::now());
         let port = Arc::new(PortContext { protocol: protocol.name(), transport: self.transport.clone(), log_limit });
-        let mut open =
-            OpenConnections { tasks: JoinSet::new(), limits: self.limits, port, pending: PendingCounts::default() };
+        let mut open = OpenConnections {
+            tasks: JoinSet::new(),
+            limits: self.limits,
+            port,
+            callers: self.callers,
+            pending: PendingConnections::default(),
+            refusals: Arc::new(Semaphore::new(REFUSALS_MAX.min(self.limits.connections_max))),
+        };
         tokio::select! {
             biased;
             () = shutdown => {}
@@ -107,7 +137,7 @@ impl Listener {
                 biased;
                 Some(ended) = open.tasks.join_next() => open.log_panic(ended),
                 (stream, peer) = &mut next => {
-                    open.admit(protocol, stream, peer);
+                    open.admit(protocol, stream, peer).await;
                     first = (first + 1) % self.sockets.len();
                     next.set(accept(first));
                 }
@@ -146,7 +176,9 @@ pub struct OpenConnections {
     tasks: JoinSet<()>,
     limits: Limits,
     port: Arc<PortContext>,
-    pending: PendingCounts,
+    callers: Callers,
+    pending: PendingConnections,
+    refusals: Arc<Semaphore>,
 }
 
 impl OpenConnections {
@@ -166,35 +198,95 @@ impl OpenConnections {
         }
     }
 
-    fn admit(&mut self, protocol: &dyn Protocol, stream: TcpStream, peer: SocketAddr) {
+    async fn admit(&mut self, protocol: &dyn Protocol, stream: TcpStream, peer: SocketAddr) {
         // Responses are written whole, so waiting for more bytes to fill a packet only delays them.
         if let Err(fault) = stream.set_nodelay(true) {
             debug!(protocol = self.port.protocol, %peer, %fault, "could not set TCP_NODELAY");
         }
-        let open = self.tasks.len();
-        let open_max = self.limits.connections_max;
-        let mut connection =
-            Connection { stream, peer, pending: None, accepted_at: Instant::now(), port: Arc::clone(&self.port) };
-        if !connection.stream.local_addr().is_ok_and(|own| own.ip() == peer.ip()) {
-            let pending_max = self.port.transport.pending_per_address_max.min(open_max / 2);
-            let Some(permit) = self.pending.acquire(peer.ip(), pending_max) else {
-                let cause =
-                    "too many connections of this address have not signed in; see listen.pending_per_address_max";
-                return self.port.report_refusal(peer, "pending", cause);
-            };
-            connection.pending = Some(Arc::new(permit));
+        let Some(pending) = self.count_pending(&stream, peer) else {
+            let cause = "too many connections of this address have not signed in; see listen.pending_per_address_max";
+            return self.port.report_refusal(peer, "pending", cause);
+        };
+
+        let mut descriptor = DescriptorPermit::acquire(self.callers);
+        let pending_max = if descriptor.is_err() || self.is_full() {
+            PENDING_KEPT
+        } else {
+            DescriptorShares::of_process().clients / PENDING_SHARE_DIVISOR
+        };
+        if self.pending.count() > pending_max {
+            self.close_oldest_pending().await;
+            descriptor = descriptor.or_else(|_| DescriptorPermit::acquire(self.callers));
         }
-        if open < open_max {
-            self.tasks.spawn(protocol.serve(connection));
-        } else if let Some(refusal) = protocol.refuse(connection)
-            && open < open_max.saturating_mul(2)
+
+        let connection =
+            Connection { stream, peer, pending: None, accepted_at: Instant::now(), port: Arc::clone(&self.port) };
+        match descriptor {
+            Ok(_) if self.is_full() => self.refuse(protocol, connection),
+            Ok(descriptor) => {
+                let task = protocol.serve(Connection { pending: Some(Arc::clone(&pending)), ..connection });
+                pending.set_task(self.tasks.spawn(async move {
+                    task.await;
+                    drop(descriptor);
+                }));
+            }
+            Err(cause) => {
+                self.port.report_refusal(peer, "descriptors", &cause.to_string());
+                self.refuse(protocol, connection);
+            }
+        }
+    }
+
+    /// `None` if the address of `peer` has too many connections without a sign-in.
+    fn count_pending(&self, stream: &TcpStream, peer: SocketAddr) -> Option<Arc<PendingPermit>> {
+        let transport = &self.port.transport;
+        let is_exempt = stream.local_addr().is_ok_and(|own| own.ip() == peer.ip());
+        let count_max =
+            if is_exempt { usize::MAX } else { transport.pending_per_address_max.min(self.limits.connections_max / 2) };
+        self.pending.acquire(peer.ip(), count_max).map(Arc::new)
+    }
+
+    fn is_full(&self) -> bool {
+        self.tasks.len() >= self.limits.connections_max
+    }
+
+    /// Closes a connection whose client has not signed in, and waits until its place is free.
+    async fn close_oldest_pending(&mut self) {
+        let Some((address, task)) = self.pending.take_oldest() else { return };
+        task.abort();
+        self.port.report_refusal(
+            address,
+            "displaced",
+            "the client has not signed in, and a new connection needs its place",
+        );
+
+        let ended = async {
+            while let Some(ended) = self.tasks.join_next_with_id().await {
+                let id = ended.as_ref().map_or_else(JoinError::id, |(id, ())| *id);
+                self.log_panic(ended.map(drop));
+                if id == task.id() {
+                    break;
+                }
+            }
+        };
+        let _ = timeout(CLOSE_WAIT_MAX, ended).await;
+    }
+
+    fn refuse(&mut self, protocol: &dyn Protocol, connection: Connection) {
+        if let Some(refusal) = protocol.refuse(connection)
+            && let Ok(permit) = Arc::clone(&self.refusals).try_acquire_owned()
         {
-            self.tasks.spawn(refusal);
+            self.tasks.spawn(async move {
+                refusal.await;
+                drop(permit);
+            });
         }
     }
 
     fn log_panic(&self, ended: Result<(), JoinError>) {
-        if let Err(fault) = ended {
+        if let Err(fault) = ended
+            && fault.is_panic()
+        {
             error!(protocol = self.port.protocol, %fault, "a connection ended in a panic");
         }
     }

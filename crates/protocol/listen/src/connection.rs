@@ -2,6 +2,7 @@
 //!
 //! All steps share one deadline. A step that fails logs the cause and returns `None`.
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -158,7 +159,7 @@ impl Connection {
 }
 
 impl PortContext {
-    pub fn report_refusal(&self, peer: SocketAddr, reason: &'static str, cause: &str) {
+    pub fn report_refusal(&self, peer: impl Display, reason: &'static str, cause: &str) {
         metrics::counter!("daybook_listen_refused_total", "protocol" => self.protocol, "reason" => reason).increment(1);
         if let Some(suppressed) = self.log_limit.admit(Instant::now()) {
             tracing::warn!(protocol = self.protocol, %peer, cause, suppressed, "refused a connection");

@@ -9,6 +9,7 @@
 //! Where to look:
 //!
 //! - Accepting connections: `accept_loop.rs`, `connection.rs`, `protocol.rs`.
+//! - The file descriptors that clients may use: `descriptor_limit.rs`.
 //! - TLS, and reloading certificates: `tls.rs`, `tls/server.rs`.
 //! - Limits for clients that have not signed in or misbehave: `unauthenticated_limit.rs`, `logging_rate_limit.rs`.
 //! - The memory and the threads of large requests: `upload_budget.rs`, `counted_message.rs`, `long_work.rs`.
@@ -19,6 +20,7 @@ pub mod route;
 mod accept_loop;
 mod connection;
 mod counted_message;
+mod descriptor_limit;
 mod logging_rate_limit;
 mod long_work;
 mod protocol;
@@ -30,8 +32,10 @@ pub use accept_loop::{Limits, Listener, OpenConnections};
 pub use connection::{Connection, Remote, Transport};
 pub use counted_message::CountedMessage;
 pub use daybook_net::{Stream, TlsError};
+pub use descriptor_limit::{Callers, DescriptorPermit, NoDescriptor};
 pub use logging_rate_limit::LogLimit;
 pub use long_work::{poll_sized, run_sized};
 pub use protocol::{Protocol, Task};
 pub use tls::{InvalidRule, ServerTls, TlsOptions, UserRules, channel_binding, write_dev_certificates};
+pub use unauthenticated_limit::network_of;
 pub use upload_budget::{Upload, UploadBudget, UploadsFull};

@@ -15,10 +15,11 @@ pub trait Protocol: Sync {
     /// Returns the task that serves a connection. The connection counts as open until the task ends.
     fn serve(&self, connection: Connection) -> Task;
 
-    /// Called instead of [`serve`](Self::serve) for every connection above [`Limits::connections_max`](crate::Limits).
+    /// Called instead of [`serve`](Self::serve) for every connection above [`Limits::connections_max`](crate::Limits),
+    /// and when the process has no file descriptor for it.
     ///
     /// Returns a task that sends an error to the client, or `None` to close the connection immediately. The task counts as an
-    /// open connection. If twice the maximum are already open, it is dropped without running.
+    /// open connection. If too many such tasks are running, it is dropped without running.
     fn refuse(&self, connection: Connection) -> Option<Task>;
 
     /// Reports the number of open connections whenever it may have changed, until the listener stops accepting.

@@ -24,3 +24,19 @@ impl Meter {
         }
     }
 }
+
+/// Counts a connection in a gauge until it is dropped, which also happens if the listener aborts its task.
+pub struct CountedConnection(Gauge);
+
+impl CountedConnection {
+    pub fn new(gauge: Gauge) -> Self {
+        gauge.increment(1.0);
+        Self(gauge)
+    }
+}
+
+impl Drop for CountedConnection {
+    fn drop(&mut self) {
+        self.0.decrement(1.0);
+    }
+}

@@ -16,7 +16,7 @@ use tracing::{debug, error};
 use crate::cancel::Cancels;
 use crate::connection::{self, SqlListenerContext};
 use crate::encryption;
-use crate::meter::Meter;
+use crate::meter::{CountedConnection, Meter};
 use crate::options::Options;
 use crate::termination::End;
 
@@ -76,10 +76,8 @@ impl Protocol for SqlListenerContext {
         Box::pin(async move {
             let Some(((stream, remote), read)) = encryption::negotiate(connection).await else { return };
             let (reading, writing) = tokio::io::split(stream);
-            shared.meter.connections.increment(1.0);
-            let gauge = shared.meter.connections.clone();
+            let _counted = CountedConnection::new(shared.meter.connections.clone());
             let end = connection::serve(shared, remote, socket, io::Cursor::new(read).chain(reading), writing).await;
-            gauge.decrement(1.0);
             match end {
                 End::Panicked => error!(%peer, cause = %end, "closed a connection"),
                 _ => debug!(%peer, cause = %end, "closed a connection"),

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use daybook_auth::Access;
+use daybook_auth::{Access, Identity};
 use daybook_listen::route::{Client, ForwardedRequest, Problem, ResponseHead, Routes, UserLimit};
+use daybook_listen::{Callers, DescriptorPermit};
 use daybook_net::ipc::Stream;
 use daybook_settings::Settings;
 use daybook_sql_api::http::SUBSCRIBE_PATH;
@@ -80,6 +81,10 @@ impl SqlProcess {
             None => None,
         };
         let unanswered = limits.unanswered.acquire().await;
+        let descriptor = match count_channel(client) {
+            Ok(descriptor) => descriptor,
+            Err(problem) => return Ok(problem.into_response()),
+        };
         let mut parts = self.running().await?.open_async(ToChild::http(request.into())).await?;
 
         // The slow statements of a user who has a limit must not keep other users waiting.
@@ -87,14 +92,21 @@ impl SqlProcess {
         let ResponsePart::Head(head) = parts.receive().await? else { return Err(io::ErrorKind::InvalidData.into()) };
 
         // If the child ends, the response is aborted, so that the client does not take it as complete.
-        let chunks = stream::try_unfold((parts, of_user), |(mut parts, of_user)| async move {
+        let permits = (of_user, descriptor);
+        let chunks = stream::try_unfold((parts, permits), |(mut parts, permits)| async move {
             match parts.receive().await? {
-                ResponsePart::Chunk(chunk) => io::Result::Ok(Some((chunk, (parts, of_user)))),
+                ResponsePart::Chunk(chunk) => io::Result::Ok(Some((chunk, (parts, permits)))),
                 ResponsePart::Head(_) | ResponsePart::End => Ok(None),
             }
         });
         Ok(head.with_body(Body::from_stream(chunks)))
     }
+}
+
+/// The channel of a request has a descriptor in each process until the response ends. For a page, that can take days.
+fn count_channel(client: &Identity) -> Result<DescriptorPermit, Problem> {
+    let callers = if client.is_end_user() { Callers::EndUsers } else { Callers::Clients };
+    DescriptorPermit::acquire(callers).map_err(|cause| Problem::unavailable(cause.to_string()))
 }
 
 /// The child's side. Ends the request when the node closes the stream, which it does when the client disconnects.
@@ -105,9 +117,13 @@ pub(super) async fn answer(
     parts: Stream<ResponsePart, ()>,
 ) -> io::Result<()> {
     let mut parts = parts.into_async()?;
-    let (head, body) = tokio::select! {
-        response = request.answer(routes, &access) => response,
-        () = parts.closed() => return Ok(()),
+    let descriptor = count_channel(&request.client(&access));
+    let (head, body) = match descriptor {
+        Ok(_) => tokio::select! {
+            response = request.answer(routes, &access) => response,
+            () = parts.closed() => return Ok(()),
+        },
+        Err(problem) => ResponseHead::split(problem.into_response()),
     };
     parts.send(&ResponsePart::Head(head)).await?;
 

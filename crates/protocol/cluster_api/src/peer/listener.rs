@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_listen::{Connection, Limits, Listener, Protocol, Remote, Task, Transport};
+use daybook_listen::{Callers, Connection, Limits, Listener, Protocol, Remote, Task, Transport};
 use daybook_shard::MemberId;
 use daybook_types::ShardId;
 use futures::StreamExt;
@@ -74,7 +74,7 @@ impl PeerPort {
     /// Binds the member port to `address`. Port 0 selects a free port.
     pub async fn bind(address: SocketAddr, transport: Transport) -> io::Result<Self> {
         let limits = Limits { connections_max: CONNECTIONS_MAX, shutdown_grace: SHUTDOWN_GRACE };
-        Ok(Self(Listener::bind(address, limits).await?.with_transport(transport)))
+        Ok(Self(Listener::bind(address, limits).await?.with_transport(transport).serving(Callers::Members)))
     }
 
     pub fn local_addr(&self) -> SocketAddr {

@@ -51,6 +51,11 @@ impl ForwardedRequest {
         Ok((Self { client: client.export(), method, uri, last_event_id, body }, memory))
     }
 
+    /// The client who has sent the request.
+    pub fn client(&self, access: &Access) -> Identity {
+        access.import(self.client.clone())
+    }
+
     pub async fn answer(self, router: Router, access: &Access) -> (ResponseHead, Body) {
         let mut request = Request::builder().method(&*self.method).uri(self.uri).extension(access.import(self.client));
         if let Some(id) = self.last_event_id {
@@ -61,13 +66,17 @@ impl ForwardedRequest {
             Ok(request) => router.oneshot(request).await.into_response(),
             Err(error) => Problem::malformed(error.to_string()).into_response(),
         };
-        let (head, body) = response.into_parts();
-        let headers = head.headers.iter().map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
-        (ResponseHead { status: head.status.as_u16(), headers }, body)
+        ResponseHead::split(response)
     }
 }
 
 impl ResponseHead {
+    pub fn split(response: Response) -> (Self, Body) {
+        let (head, body) = response.into_parts();
+        let headers = head.headers.iter().map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
+        (Self { status: head.status.as_u16(), headers }, body)
+    }
+
     pub fn with_body(self, body: Body) -> Response {
         let head = Response::builder().status(self.status);
         let head = self.headers.into_iter().fold(head, |head, (name, value)| head.header(name, value));

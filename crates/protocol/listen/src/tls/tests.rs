@@ -131,7 +131,7 @@ async fn only_connections_that_have_not_signed_in_are_limited_per_address() {
         assert_eq!(ask(&mut stream, byte).await.is_some(), is_served, "connection {}", open.len());
         open.push(stream);
     }
-    let counts = crate::unauthenticated_limit::PendingCounts::default();
+    let counts = crate::unauthenticated_limit::PendingConnections::default();
     let acquire = |address: &str| counts.acquire(address.parse().unwrap(), 1);
     let first = acquire("2001:db8::1");
     assert!(acquire("2001:db8::2").is_none());
