@@ -31,6 +31,7 @@ pub trait ShardConnection: Debug + Send + Sync {
     fn erasures(&self) -> Arc<Erasures>;
     fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>>;
     fn member_roles(&self) -> Arc<MemberRoles>;
+    fn is_outdated(&self) -> bool;
     fn applied(&self) -> Lsn;
     fn watch_applied(&self) -> watch::Receiver<Lsn>;
     /// Like `watch_applied`, but may omit an entry that changes neither `topics`, nor metadata, nor the start of a

@@ -4,12 +4,23 @@ use std::time::Duration;
 
 use daybook_command::{Listeners, ProposeError, Role};
 use daybook_types::{LeaderEpoch, NodeId, PartitionId};
+use thiserror::Error;
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::handle::ShardHandle;
 
 /// Of several voters, a majority is at least this many.
 const MAJORITY_MIN: usize = 2;
+
+/// Why a member that [is outdated](ShardHandle::is_outdated) refuses a client.
+#[derive(Clone, Copy, Debug, Error)]
+#[error(
+    "this member has not been up to date with a leader for too long, so its data and rights may be outdated; use another \
+     member, or see `daybook cluster status` and the settings cluster.stale_reads_ms_max and \
+     cluster.standby_stale_reads_ms_max"
+)]
+pub struct Outdated;
 
 impl ShardHandle {
     /// The id of this node.
@@ -98,6 +109,21 @@ impl ShardHandle {
 
     pub fn set_isolated(&self, is_isolated: bool) {
         self.log.is_isolated.send_if_modified(|shown| std::mem::replace(shown, is_isolated) != is_isolated);
+    }
+
+    /// Whether the time for stale reads without a leader has ended. Rights may have been revoked meanwhile, so the
+    /// protocols must then refuse all requests except those that show or repair the cluster.
+    pub fn is_outdated(&self) -> bool {
+        *self.log.is_outdated.borrow()
+    }
+
+    pub fn watch_outdated(&self) -> watch::Receiver<bool> {
+        self.log.is_outdated.subscribe()
+    }
+
+    /// Returns whether this has changed [`Self::is_outdated`].
+    pub fn set_outdated(&self, is_outdated: bool) -> bool {
+        self.log.is_outdated.send_if_modified(|shown| std::mem::replace(shown, is_outdated) != is_outdated)
     }
 
     /// Returns how many replicas of the partition must have a write if `min.insync.replicas` is `configured`, or 0 if a

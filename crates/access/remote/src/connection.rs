@@ -1,6 +1,7 @@
 //! The client's side: copies of the metadata, and the threads that wake its watchers.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use daybook_command::{Acknowledged, Command, Entry, Outcome, ProposeError};
 use daybook_handle::{
     Answer, Definitions, Erasure, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection,
 };
-use daybook_net::ipc::{Call, Link, SharedCounters};
+use daybook_net::ipc::{Call, Link, SharedCounters, Stream};
 use daybook_state::access::AccessState;
 use daybook_state::apply::{ChangeCounters, Metadata};
 use daybook_types::{Lsn, ShardId, TimestampMs, TopicId};
@@ -40,6 +41,7 @@ struct Connection {
     definitions: Copied<Definitions>,
     erasures: Copied<Erasures>,
     members: Copied<MemberRoles>,
+    is_outdated: AtomicBool,
     applied: watch::Sender<Lsn>,
     /// The applied LSN after the last change of a watched topic.
     topics: watch::Sender<Lsn>,
@@ -58,6 +60,8 @@ struct Copied<T> {
 pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Result<ShardClient> {
     let counters = ChangeCounters(SharedCounters::open(link.receive_descriptor()?)?.values);
     let id = link.call(ToShard::id())?;
+    let mut changes = link.open(ToShard::watch_metadata())?;
+    let is_outdated = AtomicBool::new(changes.receive()?);
     let (is_watched, watchers) = mpsc::sync_channel(1);
     let (catalog, access, definitions, erasures, members, applied, topics) = Default::default();
     let link = Arc::new(link);
@@ -74,6 +78,7 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
         definitions,
         erasures,
         members,
+        is_outdated,
         applied,
         topics,
         is_watched,
@@ -82,7 +87,9 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
 
     let for_metadata = Arc::clone(&connection);
     let for_applied = Arc::clone(&connection);
-    spawn_detached("shard-metadata", move || for_metadata.follow_metadata().unwrap_or_else(|error| lost(error)))?;
+    spawn_detached("shard-metadata", move || {
+        for_metadata.follow_metadata(changes).unwrap_or_else(|error| lost(error))
+    })?;
     spawn_detached("shard-applied", move || watchers.iter().for_each(|()| for_applied.follow_applied()))?;
 
     let for_topics = Arc::clone(&connection);
@@ -91,13 +98,12 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
 }
 
 impl Connection {
-    fn follow_metadata(&self) -> io::Result<()> {
-        let mut changes = self.link.open(ToShard::watch_metadata())?;
+    fn follow_metadata(&self, mut changes: Stream<(), bool>) -> io::Result<()> {
         loop {
-            changes.receive()?;
             self.access();
             self.definitions();
             self.erasures();
+            self.is_outdated.store(changes.receive()?, Ordering::Relaxed);
         }
     }
 
@@ -237,6 +243,10 @@ impl ShardConnection for Connection {
 
     fn may_have_changed(&self, topic: TopicId, lsn: Lsn) -> bool {
         self.counters.may_have_changed(topic, lsn)
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Relaxed)
     }
 
     fn trim_count(&self) -> u64 {

@@ -30,8 +30,9 @@ daybook_net::ipc::requests! {
         session.shard.erasures().iter().skip(known).map(|erasure| erasure.encode()).collect();
     Members fn members() -> Arc<MemberRoles> = session.shard.member_roles();
 
-    /// Answers now, and after each change of the definitions, the erasures, or the users and rules.
-    WatchMetadata fn watch_metadata() -> () as stream receiving () = session.watch_metadata(stream);
+    /// Answers now, and after each change of the definitions, the erasures, or the users and rules. The answer
+    /// says whether the member is outdated, and is also sent when that changes.
+    WatchMetadata fn watch_metadata() -> bool as stream receiving () = session.watch_metadata(stream);
     /// Answers now, and after a change of a watched topic. The client sends `()` when it is ready for the next answer.
     WatchTopics fn watch_topics() -> () as stream receiving () = session.watch_topics(stream);
     /// Answers once a later entry is applied.
@@ -86,13 +87,17 @@ impl Session {
         (catalog.dynamic_configs().clone(), catalog.topics().map(|topic| (topic.id, topic.encode())).collect())
     }
 
-    fn watch_metadata(&self, mut stream: Stream<(), ()>) -> io::Result<()> {
+    fn watch_metadata(&self, mut stream: Stream<bool, ()>) -> io::Result<()> {
         let mut access = self.shard.watch_access();
         let mut definitions = self.shard.watch_definitions();
         let mut erasures = self.shard.watch_erasures();
+        let mut outdated = self.shard.watch_outdated();
         loop {
-            stream.send(&())?;
-            self.wait(select(pin!(access.changed()), select(pin!(definitions.changed()), pin!(erasures.changed()))))?;
+            stream.send(&self.shard.is_outdated())?;
+            self.wait(select(
+                select(pin!(access.changed()), pin!(outdated.changed())),
+                select(pin!(definitions.changed()), pin!(erasures.changed())),
+            ))?;
         }
     }
 

@@ -6,6 +6,7 @@
 //! Files:
 //! - Start and stop: `local_member`, `stop_reason`, `copied_directory`, `stopped_member` and `start_without_leader`.
 //! - Applying the settings: `ports`, `transports` (TLS), `tier` and `own_info`.
+//! - Without a leader: `stale_read_limit`.
 //! - Data shards: `replicas` creates, reopens and deletes the replicas, and `replica` runs one.
 //! - Damage: `scrub` finds it, and `replace_state` replaces an unusable checkpoint.
 
@@ -17,6 +18,7 @@ mod replace_state;
 mod replica;
 mod replicas;
 mod scrub;
+mod stale_read_limit;
 mod start_without_leader;
 mod stop_reason;
 mod stopped_member;

@@ -301,6 +301,7 @@ async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<
         connections_max: settings.http.connections_max as usize,
         connections_per_user_max: settings.http.connections_per_user_max as usize,
         transport: member.transport(),
+        is_outdated: member.engine().shards().of_metadata().watch_outdated(),
         ..PortOptions::default()
     };
     member.bind(Port::Http, |address| HttpPort::bind(address, options.clone())).await
@@ -324,6 +325,7 @@ fn operator_routes(
         .merge(crate::console::routes())
         .merge(member.routes())
         .merge(crate::backup_routes::routes(member.engine(), member.local(), member.views()))
+        .for_operators()
 }
 
 pub(crate) fn install_metrics() -> anyhow::Result<PrometheusHandle> {

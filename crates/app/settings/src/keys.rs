@@ -163,6 +163,12 @@ settings! {
         leader_rack: Option<String> = "";
         /// A leader that is silent for two to three times this many milliseconds is replaced.
         election_timeout_ms: u64 = "1000" in 100 ..= 60000;
+        /// A member without a leader does not learn that rights were revoked. After this many milliseconds, it refuses all
+        /// requests except those that show or repair the cluster.
+        stale_reads_ms_max: u64 = "300000" in 5000 ..= 3153600000000;
+        /// Replaces cluster.stale_reads_ms_max outside the primary region, and on a server that follows a bucket. Choose the
+        /// time for which reads must continue after the loss of that region. A restart does not begin it again.
+        standby_stale_reads_ms_max: u64 = "86400000" in 5000 ..= 3153600000000;
         /// Members regularly compare their states, to detect bugs and faulty hardware. These are the milliseconds between two
         /// comparisons.
         compare_interval_ms: u64 = "600000" in 500 ..= 31536000000;

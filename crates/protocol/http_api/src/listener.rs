@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, Version};
 use daybook_auth::Access;
+use daybook_handle::Outdated;
 use daybook_listen::route::{Leader, Routes, UserLimit};
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task, Transport};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -66,6 +67,8 @@ pub struct PortOptions {
     pub oidc: Option<Arc<OidcProvider>>,
     /// TLS, and the limits before sign-in.
     pub transport: Transport,
+    /// See [`daybook_handle::ShardHandle::is_outdated`].
+    pub is_outdated: watch::Receiver<bool>,
 }
 
 impl Default for PortOptions {
@@ -79,6 +82,7 @@ impl Default for PortOptions {
             origins: AllowedOrigins::default(),
             oidc: None,
             transport: Transport::default(),
+            is_outdated: watch::channel(false).1,
         }
     }
 }
@@ -119,6 +123,7 @@ impl HttpPort {
             hosts: HostPolicy(self.options.host_names.clone()),
             origins: self.options.origins.clone(),
             oidc: self.options.oidc.clone(),
+            is_outdated: self.options.is_outdated.clone(),
             user_connections: UserLimit::new(self.options.connections_per_user_max),
         });
 
@@ -191,12 +196,15 @@ async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, 
             () = admission.exceeds_without_sign_in(head_timeout, EARLY_REQUESTS_MAX) => {}
         }
     };
+    let mut outdated = pin!(admission.outdated());
     let result = tokio::select! {
         biased;
+        () = &mut outdated => Err(Outdated.into()),
         () = must_finish => {
             connection.as_mut().graceful_shutdown();
             tokio::select! {
                 biased;
+                () = &mut outdated => Err(Outdated.into()),
                 () = admission.exceeds_without_sign_in(CLOSING_TIMEOUT.min(head_timeout), CLOSING_REQUESTS_MAX) => {
                     Err("the client did not sign in".into())
                 }

@@ -3,6 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use daybook_auth::{Denied, SignInError};
+use daybook_handle::Outdated;
 use serde_json::json;
 use thiserror::Error;
 use tonic::{Code, Status};
@@ -34,6 +35,8 @@ pub(crate) enum HttpRefusal {
     #[error("this user has too many connections; close some, or raise http.connections_per_user_max")]
     UserConnections,
     #[error(transparent)]
+    Outdated(#[from] Outdated),
+    #[error(transparent)]
     SignIn(#[from] SignInError),
     #[error(transparent)]
     Denied(#[from] Denied),
@@ -48,7 +51,7 @@ impl HttpRefusal {
             Self::PublicLimit | Self::UserConnections | Self::SignIn(SignInError::TooManyFailures) => {
                 (StatusCode::TOO_MANY_REQUESTS, Code::ResourceExhausted, "too-many-requests")
             }
-            Self::SignIn(SignInError::Unavailable) => {
+            Self::Outdated(_) | Self::SignIn(SignInError::Unavailable) => {
                 (StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable, "unavailable")
             }
             Self::SignIn(_) => (StatusCode::UNAUTHORIZED, Code::Unauthenticated, "unauthenticated"),

@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use daybook_auth::{Access, Identity, Origin, Resource, SignInError};
+use daybook_handle::Outdated;
 use daybook_listen::Remote;
 use daybook_listen::route::{ForwardedRequest, Leader, Permission, Problem, Route, RouteTable, UserLimit, detached};
 use parking_lot::Mutex;
@@ -47,6 +48,7 @@ pub(crate) struct Site {
     pub access: Access,
     pub hosts: HostPolicy,
     pub origins: AllowedOrigins,
+    pub is_outdated: watch::Receiver<bool>,
     pub user_connections: UserLimit,
 }
 
@@ -57,6 +59,8 @@ pub(crate) struct Admission {
     anonymous: Identity,
     public_requests: Semaphore,
     has_signed_in: AtomicBool,
+    /// Whether a request has reached a route that is not for operators.
+    has_served_data: AtomicBool,
     /// The user against whose limit this connection counts.
     counted: Mutex<Option<(String, OwnedSemaphorePermit)>>,
     /// The requests of HTTP/2 before the first sign-in. HTTP/1.1 has only one at a time.
@@ -72,6 +76,7 @@ impl Admission {
             anonymous,
             public_requests: Semaphore::new(PUBLIC_REQUESTS_MAX),
             has_signed_in: false.into(),
+            has_served_data: false.into(),
             counted: Mutex::default(),
             early_requests: watch::Sender::new(0),
         }
@@ -85,6 +90,17 @@ impl Admission {
     pub async fn exceeds_without_sign_in(&self, time: Duration, requests: u32) {
         let _ = timeout(time, self.early_requests.subscribe().wait_for(|started| *started >= requests)).await;
         if self.has_signed_in() {
+            std::future::pending().await
+        }
+    }
+
+    /// Resolves when the member becomes outdated, if this connection may still be sending data. The caller then closes
+    /// it, which ends the open streams of every protocol on this port.
+    pub async fn outdated(&self) {
+        let mut outdated = self.site.is_outdated.clone();
+        let must_close = |is_outdated: &bool| *is_outdated && self.has_served_data.load(Ordering::Relaxed);
+        let is_stopped = outdated.wait_for(must_close).await.is_err();
+        if is_stopped {
             std::future::pending().await
         }
     }
@@ -148,6 +164,10 @@ impl Admission {
             return self.serve_public(request).await;
         }
 
+        if !route.is_some_and(|route| route.is_for_operators) {
+            self.refuse_outdated()?;
+        }
+
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
         let caller = match is_from_application {
             true => self.sign_in_application(authorization).await?,
@@ -185,6 +205,16 @@ impl Admission {
             response
         };
         Ok(detached(audited).await.into_response())
+    }
+
+    fn refuse_outdated(&self) -> Result<(), Outdated> {
+        // The value cannot change while it is borrowed, so `outdated` sees each request that passes here.
+        let is_outdated = self.site.is_outdated.borrow();
+        if *is_outdated {
+            return Err(Outdated);
+        }
+        self.has_served_data.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Credentials take precedence over a session, and a session over the certificate of the connection.

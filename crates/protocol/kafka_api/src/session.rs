@@ -186,7 +186,8 @@ impl Session {
         if self.sasl.expects_bare_message() {
             return self.handle_bare_message(&request).await;
         }
-        if !self.broker.shards.of_whole_request().finds_leader().await {
+        let shard = self.broker.shards.of_whole_request();
+        if shard.is_outdated() || !shard.finds_leader().await {
             self.drain().await?;
             return Err(End::NoLeader);
         }

@@ -119,6 +119,7 @@ fn admit(shared: &SqlListenerContext, identity: Identity, client: &Client) -> Re
     // A token names its own user.
     let shown = if identity.is_anonymous() { &client.user } else { &user };
     let session = shared.sql.session(identity, shown, &client.database, &client.application);
+    session.admit()?;
     let key = shared.cancels.register(&session, &user, connections_max, share_percent).map_err(|full| {
         shared.meter.connections_refused.increment(1);
         match full {

@@ -46,6 +46,8 @@ pub struct Remembered {
     /// On a member that may vote: the member ports of those that could be promoted without it, and of the other voters.
     pub standbys: Vec<String>,
     pub voters: Vec<String>,
+    /// Outside the primary region: a recent Unix time at which this member was up to date with a leader.
+    pub up_to_date_at_ms: Option<i64>,
     /// The member must complete this before it starts.
     pub timeline_change: Option<TimelineChange>,
     /// The ports of the last run, by the name of the listener.

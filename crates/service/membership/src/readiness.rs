@@ -27,6 +27,9 @@ impl Readiness {
         file: &MemberFile,
         own_replica: impl Fn(ShardId) -> ReplicaAnswer,
     ) -> Option<String> {
+        if main.is_outdated() {
+            return Some("refusing clients, because it has not been up to date with a leader for too long".to_owned());
+        }
         if main.serves_without_leader() {
             return None;
         }

@@ -106,7 +106,7 @@ impl Session {
         })
     }
 
-    /// Fails with SQLSTATE 28000 if the user is no longer signed in.
+    /// Fails with SQLSTATE 28000 if the user is no longer signed in, and with 57P03 if the member is outdated.
     pub fn admit(&self) -> Result<(), SqlError> {
         self.state.privileges.admit()
     }

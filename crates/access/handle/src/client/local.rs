@@ -58,6 +58,10 @@ impl ShardConnection for ShardHandle {
         self.member_roles()
     }
 
+    fn is_outdated(&self) -> bool {
+        self.is_outdated()
+    }
+
     fn trim_count(&self) -> u64 {
         self.derived.trim_count()
     }

@@ -41,6 +41,7 @@ use crate::member::ports::Port;
 use crate::member::replace_state::StateReplacement;
 use crate::member::replicas::Replicas;
 use crate::member::scrub::{ShardFiles, repair_text_files};
+use crate::member::stale_read_limit::StaleReadLimit;
 use crate::member::start_without_leader::until_readable;
 use crate::member::stop_reason::{Ending, hand_over, maintain_files, needs_log_repair};
 use crate::member::stopped_member::credentials_of;
@@ -188,6 +189,7 @@ impl LocalMember {
         let shard = local.main.shard.clone();
         let addresses = join_addresses(settings);
         let files = ShardFiles { data: Arc::downgrade(&data), shard, index: engine.index(), wal: engine.wal() };
+        tasks.spawn(StaleReadLimit::new(&local, settings).enforce());
         tasks.spawn(async move { local.watch_leader(&addresses, election_timeout).await });
         tasks.spawn(files.scrub_repeatedly(settings.scrub.clone()));
         tasks.spawn(run_background(Arc::clone(&cluster), ending_sender));

@@ -33,6 +33,8 @@ pub struct Route {
     /// The action that the listener records in the audit topic.
     pub action: Option<&'static str>,
     pub needs_leader: bool,
+    /// Shows or repairs the cluster, so it is served even when the time for stale reads has ended.
+    pub is_for_operators: bool,
     /// Part of Confluent's API, which ignores unknown parameters and has its own error documents.
     pub is_registry: bool,
     pub(crate) description: Description,
@@ -98,6 +100,7 @@ impl Route {
             permission,
             action: None,
             needs_leader: false,
+            is_for_operators: false,
             is_registry: false,
             description: Description { summary: Some(summary), ..Description::default() },
             meter: RouteMeter::default(),

@@ -56,6 +56,14 @@ impl Routes {
         Self { router: self.router.merge(other.router), ..self }
     }
 
+    /// Sets [`Route::is_for_operators`] for the routes so far. Call it before they are cloned.
+    pub fn for_operators(mut self) -> Self {
+        for route in &mut self.declared {
+            Arc::get_mut(route).expect("the routes are not shared yet").is_for_operators = true;
+        }
+        self
+    }
+
     /// Answers the requests for unknown paths.
     pub fn fallback<T: 'static>(self, handler: impl Handler<T, ()>) -> Self {
         Self { router: self.router.fallback(handler), ..self }

@@ -244,8 +244,12 @@ impl Privileges {
         Box::pin(RecordBatchStreamAdapter::new(schema, rows.map_err(redact)))
     }
 
-    /// Fails if the user is no longer signed in.
+    /// Fails if the user is no longer signed in, or if this member can no longer know that.
     pub fn admit(&self) -> Result<(), SqlError> {
+        if self.shared.shard.is_outdated() {
+            return Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, daybook_handle::Outdated.to_string()));
+        }
+
         self.identity
             .admit()
             .map_err(|error| SqlError::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, error.to_string()))

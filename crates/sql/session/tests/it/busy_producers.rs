@@ -58,6 +58,7 @@ impl ShardConnection for Gated {
         member_roles -> Arc<daybook_handle::MemberRoles>;
         applied -> Lsn;
         watch_applied -> watch::Receiver<Lsn>;
+        is_outdated -> bool;
         trim_count -> u64;
         read_barrier -> Proposed<Lsn>;
     }
