@@ -33,9 +33,11 @@ pub use daybook_cluster_api::{
 };
 pub use daybook_membership::voters_of;
 pub use local_member::{LocalMember, join_token};
+pub(crate) use ports::resolve;
 pub use ports::{Port, member_host};
 pub use scrub::repeat_scrub;
 pub use stop_reason::Ending;
 pub use stopped_member::StoppedMember;
 pub use tier::{tier_directory, tier_options};
 pub use transports::client_transport;
+pub(crate) use transports::end_user_transport;

@@ -14,6 +14,7 @@ use daybook_http_api::otlp::OtlpReceiver;
 use daybook_http_api::topic::{StoredTables, TopicApi};
 use daybook_http_api::{Addresses, HttpPort, McpOptions, OperatorOptions, PortOptions, ShardView};
 use daybook_kafka_api::Coordinators;
+use daybook_listen::{Transport, TrustedProxies};
 use daybook_queues::persistent_subscription::{SubscriptionService, Subscriptions};
 use daybook_queues::share_group::{ShareDelivery, ShareService};
 use daybook_sampler::{Sampler, SamplerParts};
@@ -22,7 +23,7 @@ use daybook_sql_catalog::CatalogReader;
 use daybook_upkeep::{Cleaner, TransactionTimeout};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::connector_settings::{UPSTREAM_KINDS, connector_policy, defined_sinks, defined_sources, source_kinds};
 use crate::declare_connectors::{declare_sinks, declare_sources};
@@ -32,7 +33,7 @@ use crate::erasure_routes::ErasureApi;
 use crate::event_routes;
 use crate::follow_bucket::Follower;
 use crate::kafka_listeners;
-use crate::member::{Ending, LocalMember, Port};
+use crate::member::{Ending, LocalMember, Port, end_user_transport, resolve};
 use crate::node_metrics::NodeMetrics;
 use crate::restored_erasures::{apply_pending, pending_path};
 use crate::retention_holds::ClusterHolds;
@@ -46,6 +47,7 @@ pub struct Node {
     pub kafka: SocketAddr,
     pub http: SocketAddr,
     pub sql: SocketAddr,
+    pub end_users: Option<SocketAddr>,
     /// The persistent subscriptions, for a program that embeds the node.
     pub subscriptions: ServiceHandle<Subscriptions>,
     services: Services,
@@ -54,6 +56,8 @@ pub struct Node {
     pub member: LocalMember,
     pub(crate) follower: Option<Arc<Follower>>,
     listener_tasks: Vec<JoinHandle<()>>,
+    /// Reloads the certificate for end users, until it is dropped.
+    _tls_tasks: JoinSet<()>,
     stop: watch::Sender<bool>,
 }
 
@@ -100,7 +104,9 @@ impl Node {
         };
         let mut kafka = member.bind(Port::Kafka, bind_kafka).await?;
         let extra_kafka = kafka_listeners::bind_extra(&mut kafka, settings).await?;
-        let http = bind_http(settings, &member).await?;
+        let mut http = bind_http(settings, &member).await?;
+        let mut tls_tasks = JoinSet::new();
+        let end_users = bind_for_end_users(settings, &access, &mut http, &mut tls_tasks).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let policy = connector_policy(settings);
         let sinks = defined_sinks(settings)?;
@@ -216,12 +222,14 @@ impl Node {
             kafka: kafka_addr,
             http: http_addr,
             sql: sql_addr,
+            end_users,
             subscriptions,
             services,
             sql_process,
             member,
             follower,
             listener_tasks,
+            _tls_tasks: tls_tasks,
             stop,
         })
     }
@@ -294,17 +302,37 @@ async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<
     let host_names = addresses.into_iter().flatten().map(|address| address.host.clone()).chain(allowed).collect();
     let origins =
         settings.http.allowed_origins.as_deref().unwrap_or_default().parse::<daybook_http_api::AllowedOrigins>();
+    let proxies = settings.http.trusted_proxies.as_deref().unwrap_or_default().parse::<TrustedProxies>();
     let options = PortOptions {
         host_names,
         oidc: crate::issuer_settings::oidc_provider(settings)?,
         origins: origins.context("can't use http.allowed_origins")?,
         connections_max: settings.http.connections_max as usize,
         connections_per_user_max: settings.http.connections_per_user_max as usize,
-        transport: member.transport(),
+        end_user_requests_per_address_max: settings.http.end_user_requests_per_address_max as usize,
+        transport: Transport { proxies: proxies.context("can't use http.trusted_proxies")?, ..member.transport() },
         is_outdated: member.engine().shards().of_metadata().watch_outdated(),
         ..PortOptions::default()
     };
     member.bind(Port::Http, |address| HttpPort::bind(address, options.clone())).await
+}
+
+async fn bind_for_end_users(
+    settings: &Settings,
+    access: &daybook_auth::Access,
+    http: &mut HttpPort,
+    tls_tasks: &mut JoinSet<()>,
+) -> anyhow::Result<Option<SocketAddr>> {
+    let Some(listen) = &settings.http.end_user_listen else { return Ok(None) };
+    anyhow::ensure!(
+        access.accepts_jwt(),
+        "http.end_user_listen accepts only JWTs, but no issuer is configured; see docs/guides/web-application.md"
+    );
+
+    let failure = || format!("can't listen for end users on {listen}; check http.end_user_listen");
+    let address = resolve(&listen.to_string()).with_context(failure)?;
+    let transport = end_user_transport(settings, tls_tasks)?;
+    http.bind_for_end_users(address, transport).await.map(Some).with_context(failure)
 }
 
 fn operator_routes(

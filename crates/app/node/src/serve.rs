@@ -190,8 +190,11 @@ async fn announce(node: &Node, settings: &Settings, options: ServeOptions) -> an
 
     let Node { kafka, http, sql, .. } = node;
     let cluster = node.member.address();
-    let line =
-        format!("daybook ready kafka={kafka} http={http} sql={sql} cluster={cluster} data={}", settings.data.display());
+    let end_users = node.end_users.map(|address| format!(" end_users={address}")).unwrap_or_default();
+    let line = format!(
+        "daybook ready kafka={kafka} http={http} sql={sql} cluster={cluster}{end_users} data={}",
+        settings.data.display()
+    );
 
     // Standard output can be the same blocked pipe as standard error.
     let (sender, written) = oneshot::channel();

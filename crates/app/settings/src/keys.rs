@@ -255,6 +255,13 @@ settings! {
         /// Origins of the web applications that may call this port from a browser, separated by commas, such as
         /// `https://shop.example.com`. See docs/guides/web-application.md.
         allowed_origins: Option<String> = "";
+        /// Address of a second listener, which serves only end users with a JWT, and only the routes that web pages need.
+        end_user_listen: Option<Address> = "";
+        /// Maximum open requests of one client address on that listener. Each open page has one.
+        end_user_requests_per_address_max: u32 = "1000" in 1 ..= 1000000;
+        /// Addresses or networks of reverse proxies, separated by commas, such as `10.0.0.0/24`. For their requests, the
+        /// header X-Forwarded-For gives the client's address for limits, access rules and the audit topic.
+        trusted_proxies: Option<String> = "";
         /// Maximum concurrent connections. Further connections are closed.
         connections_max: u32 = "20000" in 1 ..= 1000000;
         /// Maximum connections of one user. It does not apply to administrators or a node without users.

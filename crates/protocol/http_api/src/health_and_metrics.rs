@@ -45,8 +45,8 @@ pub fn routes(options: OperatorOptions) -> Routes {
     let check = |path, summary| Route::get(path, summary, Permission::Public).returns::<String>(503, "text/plain");
     let metrics = Route::get("/metrics", "Get the metrics for Prometheus", Permission::Cluster(Operation::Describe));
     Routes::group("Node", options)
-        .add(check("/healthz", "Check that the node needs no restart"), healthy)
-        .add(check("/readyz", "Check that the node accepts writes"), ready)
+        .add(check("/healthz", "Check that the node needs no restart").for_end_users(), healthy)
+        .add(check("/readyz", "Check that the node accepts writes").for_end_users(), ready)
         .add(metrics.returns::<String>(200, "text/plain"), render_metrics)
         .finish()
         .merge(sessions)

@@ -13,7 +13,9 @@ use axum::http::{Request, Version};
 use daybook_auth::Access;
 use daybook_handle::Outdated;
 use daybook_listen::route::{Leader, Routes, UserLimit};
-use daybook_listen::{Connection, Limits, Listener, Protocol, Task, Transport};
+use daybook_listen::{Callers, Connection, Limits, Listener, Protocol, Task, Transport};
+use futures::FutureExt;
+use futures::future::OptionFuture;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -22,6 +24,7 @@ use tracing::debug;
 
 use crate::allowed_origins::AllowedOrigins;
 use crate::browser_session::Sessions;
+use crate::end_users::AddressLimit;
 use crate::not_found::{is_grpc, unknown_method};
 use crate::oidc::OidcProvider;
 use crate::origin_and_host::HostPolicy;
@@ -56,6 +59,8 @@ pub struct PortOptions {
     pub connections_max: usize,
     /// Maximum connections of one user who is not an administrator. Requests on additional ones get the status 429.
     pub connections_per_user_max: usize,
+    /// Maximum open requests of one client address on the listener for end users.
+    pub end_user_requests_per_address_max: usize,
     /// How long to wait for a complete HTTP/1.1 request head, and for the first sign-in on a new connection.
     pub head_timeout: Duration,
     /// How long requests in flight may continue after shutdown begins.
@@ -76,6 +81,7 @@ impl Default for PortOptions {
         Self {
             connections_max: 20_000,
             connections_per_user_max: 5000,
+            end_user_requests_per_address_max: 1000,
             head_timeout: Duration::from_secs(75),
             shutdown_grace: Duration::from_secs(3),
             host_names: Vec::new(),
@@ -87,9 +93,16 @@ impl Default for PortOptions {
     }
 }
 
+impl PortOptions {
+    fn limits(&self) -> Limits {
+        Limits { connections_max: self.connections_max, shutdown_grace: self.shutdown_grace }
+    }
+}
+
 /// The port of a node, bound and not yet accepting.
 pub struct HttpPort {
     listener: Listener,
+    end_users: Option<Listener>,
     leader: Option<Arc<dyn Leader>>,
     options: PortOptions,
 }
@@ -97,9 +110,15 @@ pub struct HttpPort {
 impl HttpPort {
     /// Binds to `addr`; port 0 takes a free one.
     pub async fn bind(addr: SocketAddr, options: PortOptions) -> io::Result<Self> {
-        let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
-        let listener = Listener::bind(addr, limits).await?.with_transport(options.transport.clone());
-        Ok(Self { listener, leader: None, options })
+        let listener = Listener::bind(addr, options.limits()).await?.with_transport(options.transport.clone());
+        Ok(Self { listener, end_users: None, leader: None, options })
+    }
+
+    /// Adds the listener for end users, and returns its address. It counts its connections separately.
+    pub async fn bind_for_end_users(&mut self, addr: SocketAddr, transport: Transport) -> io::Result<SocketAddr> {
+        let transport = Transport { proxies: self.options.transport.proxies.clone(), ..transport };
+        let listener = Listener::bind(addr, self.options.limits()).await?;
+        Ok(self.end_users.insert(listener.with_transport(transport).serving(Callers::EndUsers)).local_addr())
     }
 
     /// Sets how a follower forwards the requests for routes that need the leader.
@@ -123,30 +142,52 @@ impl HttpPort {
             hosts: HostPolicy(self.options.host_names.clone()),
             origins: self.options.origins.clone(),
             oidc: self.options.oidc.clone(),
+            proxies: self.options.transport.proxies.clone(),
+            end_user_requests: AddressLimit::new(self.options.end_user_requests_per_address_max),
             is_outdated: self.options.is_outdated.clone(),
             user_connections: UserLimit::new(self.options.connections_per_user_max),
         });
 
-        let http = Http { site, options: self.options, stopping: watch::Sender::new(false) };
-        let open = self.listener.accept_until(&http, shutdown).await;
-        http.stopping.send_replace(true);
-        open.drain().await;
+        let shutdown = shutdown.shared();
+        let run = |listener: Listener, callers: Callers| {
+            let options = self.options.clone();
+            let http = Http { site: Arc::clone(&site), options, callers, stopping: watch::Sender::new(false) };
+            http.run(listener, shutdown.clone())
+        };
+        let end_users = OptionFuture::from(self.end_users.map(|listener| run(listener, Callers::EndUsers)));
+        let clients = run(self.listener, Callers::Clients);
+        tokio::join!(clients, end_users);
     }
 }
 
 struct Http {
     site: Arc<Site>,
     options: PortOptions,
+    callers: Callers,
     stopping: watch::Sender<bool>,
+}
+
+impl Http {
+    async fn run(self, listener: Listener, shutdown: impl Future<Output = ()>) {
+        let open = listener.accept_until(&self, shutdown).await;
+        self.stopping.send_replace(true);
+        open.drain().await;
+    }
 }
 
 impl Protocol for Http {
     fn name(&self) -> &'static str {
-        "http"
+        if self.callers == Callers::EndUsers { "end_users" } else { "http" }
     }
 
     fn serve(&self, connection: Connection) -> Task {
-        Box::pin(serve(connection, Arc::clone(&self.site), self.options.head_timeout, self.stopping.subscribe()))
+        Box::pin(serve(
+            connection,
+            Arc::clone(&self.site),
+            self.callers,
+            self.options.head_timeout,
+            self.stopping.subscribe(),
+        ))
     }
 
     fn refuse(&self, Connection { peer, .. }: Connection) -> Option<Task> {
@@ -157,11 +198,21 @@ impl Protocol for Http {
     }
 
     fn report_open(&self, connections: usize) {
-        metrics::gauge!("daybook_http_connections").set(connections as f64);
+        let gauge = match self.callers {
+            Callers::EndUsers => metrics::gauge!("daybook_http_end_user_connections"),
+            _ => metrics::gauge!("daybook_http_connections"),
+        };
+        gauge.set(connections as f64);
     }
 }
 
-async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, mut stopping: watch::Receiver<bool>) {
+async fn serve(
+    connection: Connection,
+    site: Arc<Site>,
+    callers: Callers,
+    head_timeout: Duration,
+    mut stopping: watch::Receiver<bool>,
+) {
     let peer = connection.peer;
     let Some((stream, remote)) = connection.open(&["h2", "http/1.1"], TLS_REQUIRED.as_bytes()).await else { return };
     let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -174,7 +225,7 @@ async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, 
         .initial_stream_window_size(REQUEST_WINDOW_BYTES)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
-    let admission = Arc::new(Admission::new(site, remote));
+    let admission = Arc::new(Admission::new(site, remote, callers));
     let shared = Arc::clone(&admission);
     // Not a layer of the router, which would allocate several times for each request.
     let service = tower::service_fn(move |request: Request<_>| {

@@ -17,6 +17,8 @@ pub(crate) enum ClientKind {
     Registry,
     /// Has its own form for signing in. A challenge would open the browser's dialog.
     Console,
+    /// Can sign in only with a token.
+    EndUser,
     Other,
 }
 
@@ -30,6 +32,13 @@ pub(crate) enum HttpRefusal {
         "the Host header is not a known name of this server; use an IP address, or add the name to http.allowed_hosts"
     )]
     ForeignHost,
+    #[error("this port is for end users, and does not serve this request; use the port of http.listen")]
+    NotForEndUsers,
+    #[error(
+        "this address has too many open requests; close some pages, raise http.end_user_requests_per_address_max, or list \
+         the proxy in http.trusted_proxies"
+    )]
+    AddressRequests,
     #[error("this route accepts only a few small requests at a time")]
     PublicLimit,
     #[error("this user has too many connections; close some, or raise http.connections_per_user_max")]
@@ -47,8 +56,12 @@ impl HttpRefusal {
         let (status, code, kind) = match self {
             Self::ForeignOrigin => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-origin"),
             Self::ForeignHost => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-host"),
+            Self::NotForEndUsers => (StatusCode::NOT_FOUND, Code::Unimplemented, "unknown-path"),
             Self::Denied(_) => (StatusCode::FORBIDDEN, Code::PermissionDenied, "access-denied"),
-            Self::PublicLimit | Self::UserConnections | Self::SignIn(SignInError::TooManyFailures) => {
+            Self::AddressRequests
+            | Self::PublicLimit
+            | Self::UserConnections
+            | Self::SignIn(SignInError::TooManyFailures) => {
                 (StatusCode::TOO_MANY_REQUESTS, Code::ResourceExhausted, "too-many-requests")
             }
             Self::Outdated(_) | Self::SignIn(SignInError::Unavailable) => {
@@ -69,7 +82,8 @@ impl HttpRefusal {
 
         let mut response = (status, [(header::CONTENT_TYPE, PROBLEM)], document.to_string()).into_response();
         if status == StatusCode::UNAUTHORIZED && client != ClientKind::Console {
-            for challenge in [r#"Basic realm="daybook", charset="UTF-8""#, r#"Bearer realm="daybook""#] {
+            let basic = (client != ClientKind::EndUser).then_some(r#"Basic realm="daybook", charset="UTF-8""#);
+            for challenge in basic.into_iter().chain([r#"Bearer realm="daybook""#]) {
                 response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
             }
         }

@@ -19,8 +19,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use daybook_auth::{Access, Identity, Origin, Resource, SignInError};
 use daybook_handle::Outdated;
-use daybook_listen::Remote;
 use daybook_listen::route::{ForwardedRequest, Leader, Permission, Problem, Route, RouteTable, UserLimit, detached};
+use daybook_listen::{Callers, Remote, TrustedProxies};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
@@ -28,6 +28,7 @@ use tower::{Layer, ServiceExt, service_fn};
 
 use crate::allowed_origins::AllowedOrigins;
 use crate::browser_session::{self, CONSOLE_HEADER, SessionRequest, Sessions};
+use crate::end_users::{self, AddressLimit};
 use crate::not_found::is_grpc;
 use crate::oidc::{self, OidcProvider};
 use crate::origin_and_host::{HostPolicy, check_origin};
@@ -48,6 +49,8 @@ pub(crate) struct Site {
     pub access: Access,
     pub hosts: HostPolicy,
     pub origins: AllowedOrigins,
+    pub proxies: TrustedProxies,
+    pub end_user_requests: Arc<AddressLimit>,
     pub is_outdated: watch::Receiver<bool>,
     pub user_connections: UserLimit,
 }
@@ -56,6 +59,7 @@ pub(crate) struct Site {
 pub(crate) struct Admission {
     site: Arc<Site>,
     remote: Remote,
+    is_for_end_users: bool,
     anonymous: Identity,
     public_requests: Semaphore,
     has_signed_in: AtomicBool,
@@ -68,11 +72,12 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    pub fn new(site: Arc<Site>, remote: Remote) -> Self {
+    pub fn new(site: Arc<Site>, remote: Remote, callers: Callers) -> Self {
         let anonymous = site.access.anonymous(Origin { protocol: "http", address: remote.address.ip() });
         Self {
             site,
             remote,
+            is_for_end_users: callers == Callers::EndUsers,
             anonymous,
             public_requests: Semaphore::new(PUBLIC_REQUESTS_MAX),
             has_signed_in: false.into(),
@@ -133,17 +138,34 @@ impl Admission {
         let route = self.site.routes.find(request.method(), request.uri().path());
         let started = Instant::now();
         let kind = match route {
+            _ if self.is_for_end_users => ClientKind::EndUser,
             _ if is_grpc(request.headers()) => ClientKind::Grpc,
             _ if request.headers().contains_key(CONSOLE_HEADER) => ClientKind::Console,
             Some(route) if route.is_registry => ClientKind::Registry,
             _ => ClientKind::Other,
         };
 
-        let response = self.admit(request, route).await.unwrap_or_else(|refusal| refusal.into_response(kind));
+        let response = match self.is_for_end_users {
+            true => self.admit_end_user(request, route).await,
+            false => self.admit(request, route).await,
+        };
+        let response = response.unwrap_or_else(|refusal| refusal.into_response(kind));
         if let Some(route) = route {
             route.count(response.status(), started);
         }
         response
+    }
+
+    async fn admit_end_user(&self, request: Request, route: Option<&Route>) -> Result<Response, HttpRefusal> {
+        let route = route.filter(|route| route.is_for_end_users).ok_or(HttpRefusal::NotForEndUsers)?;
+        let permit = self.site.end_user_requests.acquire(self.origin_of(request.headers()).address)?;
+        let response = self.admit(request, Some(route)).await?;
+
+        // A load balancer needs only the status of a health check. The text can describe the disk and the cluster.
+        if route.permission == Permission::Public {
+            return Ok(response.status().into_response());
+        }
+        Ok(permit.hold_during(response))
     }
 
     async fn admit(&self, mut request: Request, route: Option<&Route>) -> Result<Response, HttpRefusal> {
@@ -169,9 +191,11 @@ impl Admission {
         }
 
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
+        let from = self.origin_of(request.headers());
         let caller = match is_from_application {
-            true => self.sign_in_application(authorization).await?,
-            false => self.sign_in(authorization, request.headers()).await?,
+            _ if self.is_for_end_users => end_users::sign_in(&self.site.access, from, authorization).await?,
+            true => self.sign_in_application(from, authorization).await?,
+            false => self.sign_in(from, authorization, request.headers()).await?,
         };
         caller.admit()?;
         self.count_connection(&caller)?;
@@ -207,6 +231,16 @@ impl Admission {
         Ok(detached(audited).await.into_response())
     }
 
+    /// A proxy uses one connection for many clients, so each request has its own address.
+    fn origin_of(&self, headers: &HeaderMap) -> Origin {
+        let connection = self.anonymous.origin();
+        Origin { address: self.site.proxies.client_of(connection.address, headers), ..connection }
+    }
+
+    fn anonymous_from(&self, from: Origin) -> Identity {
+        if from == self.anonymous.origin() { self.anonymous.clone() } else { self.site.access.anonymous(from) }
+    }
+
     fn refuse_outdated(&self) -> Result<(), Outdated> {
         // The value cannot change while it is borrowed, so `outdated` sees each request that passes here.
         let is_outdated = self.site.is_outdated.borrow();
@@ -218,14 +252,18 @@ impl Admission {
     }
 
     /// Credentials take precedence over a session, and a session over the certificate of the connection.
-    async fn sign_in(&self, authorization: Option<HeaderValue>, headers: &HeaderMap) -> Result<Identity, SignInError> {
+    async fn sign_in(
+        &self,
+        from: Origin,
+        authorization: Option<HeaderValue>,
+        headers: &HeaderMap,
+    ) -> Result<Identity, SignInError> {
         let access = &self.site.access;
-        let from = self.anonymous.origin();
         let Some(authorization) = authorization.filter(|_| !access.is_open()) else {
             return match (self.site.sessions.find(headers), &self.remote.certificate_user) {
                 (Some(identity), _) => Ok(identity.connecting_from(from)),
                 (None, Some(user)) => access.sign_in_certificate(from, user),
-                (None, None) => Ok(self.anonymous.clone()),
+                (None, None) => Ok(self.anonymous_from(from)),
             };
         };
 
@@ -242,9 +280,12 @@ impl Admission {
     }
 
     /// Accepts only a token, which the browser never adds by itself.
-    async fn sign_in_application(&self, authorization: Option<HeaderValue>) -> Result<Identity, SignInError> {
-        let Some(authorization) = authorization else { return Ok(self.anonymous.clone()) };
-        let from = self.anonymous.origin();
+    async fn sign_in_application(
+        &self,
+        from: Origin,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Identity, SignInError> {
+        let Some(authorization) = authorization else { return Ok(self.anonymous_from(from)) };
         match authorization.to_str().unwrap_or_default().split_once(' ') {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("Bearer") => {
                 self.site.access.sign_in_bearer(from, token.trim()).await
@@ -270,7 +311,8 @@ impl Admission {
         let Ok(Ok(body)) = timeout(PUBLIC_BODY_TIMEOUT, to_bytes(body, PUBLIC_BODY_BYTES_MAX)).await else {
             return Err(HttpRefusal::PublicLimit);
         };
-        Ok(self.site.serve(Request::from_parts(head, body.into()), self.anonymous.clone(), false).await)
+        let caller = self.anonymous_from(self.origin_of(&head.headers));
+        Ok(self.site.serve(Request::from_parts(head, body.into()), caller, false).await)
     }
 }
 

@@ -240,7 +240,8 @@ impl OpenConnections {
     /// `None` if the address of `peer` has too many connections without a sign-in.
     fn count_pending(&self, stream: &TcpStream, peer: SocketAddr) -> Option<Arc<PendingPermit>> {
         let transport = &self.port.transport;
-        let is_exempt = stream.local_addr().is_ok_and(|own| own.ip() == peer.ip());
+        let is_exempt =
+            transport.proxies.include(peer.ip()) || stream.local_addr().is_ok_and(|own| own.ip() == peer.ip());
         let count_max =
             if is_exempt { usize::MAX } else { transport.pending_per_address_max.min(self.limits.connections_max / 2) };
         self.pending.acquire(peer.ip(), count_max).map(Arc::new)

@@ -15,6 +15,7 @@ use tokio::time::timeout_at;
 use crate::Stream;
 use crate::logging_rate_limit::LogLimit;
 use crate::tls::ServerTls;
+use crate::trusted_proxies::TrustedProxies;
 use crate::unauthenticated_limit::PendingPermit;
 
 /// The first byte of a TLS handshake (RFC 8446, section 5.1). None of the protocols begins with it.
@@ -31,11 +32,18 @@ pub struct Transport {
     /// Maximum connections of one address that have not signed in. At most half of all connections apply. A client that has
     /// the server's own address, such as a local proxy, is not limited.
     pub pending_per_address_max: usize,
+    /// These are not limited either, because each connects for many clients.
+    pub proxies: TrustedProxies,
 }
 
 impl Default for Transport {
     fn default() -> Self {
-        Self { tls: None, handshake_timeout: Duration::from_secs(10), pending_per_address_max: 1000 }
+        Self {
+            tls: None,
+            handshake_timeout: Duration::from_secs(10),
+            pending_per_address_max: 1000,
+            proxies: TrustedProxies::default(),
+        }
     }
 }
 

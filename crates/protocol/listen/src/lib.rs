@@ -10,6 +10,7 @@
 //!
 //! - Accepting connections: `accept_loop.rs`, `connection.rs`, `protocol.rs`.
 //! - The file descriptors that clients may use: `descriptor_limit.rs`.
+//! - The address of a client behind a proxy: `trusted_proxies.rs`.
 //! - TLS, and reloading certificates: `tls.rs`, `tls/server.rs`.
 //! - Limits for clients that have not signed in or misbehave: `unauthenticated_limit.rs`, `logging_rate_limit.rs`.
 //! - The memory and the threads of large requests: `upload_budget.rs`, `counted_message.rs`, `long_work.rs`.
@@ -25,6 +26,7 @@ mod logging_rate_limit;
 mod long_work;
 mod protocol;
 mod tls;
+mod trusted_proxies;
 mod unauthenticated_limit;
 mod upload_budget;
 
@@ -37,5 +39,6 @@ pub use logging_rate_limit::LogLimit;
 pub use long_work::{poll_sized, run_sized};
 pub use protocol::{Protocol, Task};
 pub use tls::{InvalidRule, ServerTls, TlsOptions, UserRules, channel_binding, write_dev_certificates};
+pub use trusted_proxies::{InvalidProxy, TrustedProxies};
 pub use unauthenticated_limit::network_of;
 pub use upload_budget::{Upload, UploadBudget, UploadsFull};

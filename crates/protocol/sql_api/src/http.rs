@@ -45,15 +45,16 @@ struct TerminateOnDrop(Weak<Backend>);
 pub fn routes() -> Routes {
     let of_statement = ByHandler("the rights of each statement");
     let of_sink = ByHandler("DESCRIBE on the sink");
+    let statements = Route::post("/sql", "Run statements, and return the result of the last", of_statement);
     let changes = Route::get(SUBSCRIBE_PATH, "Follow the changes of a query's result", of_statement);
     let shared = Route::post(SUBSCRIBE_PATH, "Follow the results of several queries in one response", of_statement);
     let of_source = ByHandler("DESCRIBE on the cluster");
     let source_wait = Route::get("/sources/{name}/wait", "Wait until a source has caught up", of_source);
 
     Routes::group("SQL", ())
-        .add(Route::post("/sql", "Run statements, and return the result of the last", of_statement), query::run_all)
-        .add(changes.returns::<String>(200, "text/event-stream"), subscribe::one)
-        .add(shared.returns::<String>(200, "text/event-stream"), subscribe::several)
+        .add(statements.for_end_users(), query::run_all)
+        .add(changes.for_end_users().returns::<String>(200, "text/event-stream"), subscribe::one)
+        .add(shared.for_end_users().returns::<String>(200, "text/event-stream"), subscribe::several)
         .add(Route::get("/sql/history", "Get the range of the log for AS OF", SignedIn), catalog::history)
         .add(Route::get("/sql/relations", "List the visible tables and views", SignedIn), catalog::relations)
         .add(Route::get("/sources", "List the visible sources", SignedIn), catalog::sources)

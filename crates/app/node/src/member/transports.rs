@@ -32,6 +32,13 @@ pub fn client_transport(settings: &Settings, tasks: &mut JoinSet<()>) -> anyhow:
     transport(settings, client_options(settings)?, "clients", tasks)
 }
 
+/// Like [`client_transport`], for end users. They have no certificates, so browsers must not be asked for one.
+pub(crate) fn end_user_transport(settings: &Settings, tasks: &mut JoinSet<()>) -> anyhow::Result<Transport> {
+    let without_client_ca =
+        |options: TlsOptions| TlsOptions { client_ca: None, requires_client_certificate: false, ..options };
+    transport(settings, client_options(settings)?.map(without_client_ca), "end_users", tasks)
+}
+
 fn transport(
     settings: &Settings,
     options: Option<TlsOptions>,
@@ -47,6 +54,7 @@ fn transport(
         tls,
         handshake_timeout: Duration::from_millis(settings.listen.handshake_timeout_ms),
         pending_per_address_max: settings.listen.pending_per_address_max as usize,
+        ..Transport::default()
     })
 }
 

@@ -35,6 +35,8 @@ pub struct Route {
     pub needs_leader: bool,
     /// Shows or repairs the cluster, so it is served even when the time for stale reads has ended.
     pub is_for_operators: bool,
+    /// Web pages need it, so the listener for end users serves it too.
+    pub is_for_end_users: bool,
     /// Part of Confluent's API, which ignores unknown parameters and has its own error documents.
     pub is_registry: bool,
     pub(crate) description: Description,
@@ -101,6 +103,7 @@ impl Route {
             action: None,
             needs_leader: false,
             is_for_operators: false,
+            is_for_end_users: false,
             is_registry: false,
             description: Description { summary: Some(summary), ..Description::default() },
             meter: RouteMeter::default(),
@@ -114,6 +117,10 @@ impl Route {
     /// Marks the route as needing the leader, to which a follower then forwards it. The response must not be a stream.
     pub fn on_leader(self) -> Self {
         Self { needs_leader: true, ..self }
+    }
+
+    pub fn for_end_users(self) -> Self {
+        Self { is_for_end_users: true, ..self }
     }
 
     pub fn of_registry(self) -> Self {

@@ -115,6 +115,9 @@ impl LocalCluster<'_> {
             let addresses = extras.iter_mut().flat_map(|extra| extra.advertised.iter_mut().chain([&mut extra.listen]));
             addresses.for_each(|address| address.port = 0);
             command.arg(format!("--set=kafka.extra_listeners={}", extras.print()));
+
+            let end_users = self.settings.http.end_user_listen.clone().map(|address| Address { port: 0, ..address });
+            command.args(end_users.map(|address| format!("--set=http.end_user_listen={address}")));
         }
         // Other users can read arguments, but not the environment.
         command.envs(token.map(|token| ("DAYBOOK_CLUSTER_JOIN", token)));
