@@ -22,6 +22,11 @@ export class DaybookError extends Error {
     return [0, 408, 429].includes(this.problem.status) || this.problem.status >= 500;
   }
 
+  /** Whether the query or a view fails for a stored row, which lasts until someone corrects that row. */
+  get isCausedByData(): boolean {
+    return this.isTemporary && /^(21|22|58000)/.test(this.problem.sqlstate ?? "");
+  }
+
   /** Treats any other exception as a failed connection. */
   static from(cause: unknown): DaybookError {
     if (cause instanceof DaybookError) return cause;

@@ -107,7 +107,8 @@ export class LiveResult<Row> {
   /** Handles an error with which the server has ended the subscription. Returns whether to subscribe again. */
   recover(error: DaybookError): boolean {
     this.update({ status: "connecting", error });
-    if (this.#requestedToken !== undefined && (!error.isTemporary || error.problem.status === 408)) {
+    const endsWaiting = !error.isTemporary || error.isCausedByData || error.problem.status === 408;
+    if (this.#requestedToken !== undefined && endsWaiting) {
       for (const { token, settle } of this.waiters) if (token === this.#requestedToken) settle(error);
       return true;
     }

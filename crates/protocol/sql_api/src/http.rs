@@ -172,7 +172,10 @@ fn problem(error: &SqlError) -> Problem {
         state if state.starts_with("XX") => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::BAD_REQUEST,
     };
+    problem_with_status(status, error)
+}
 
+fn problem_with_status(status: StatusCode, error: &SqlError) -> Problem {
     Problem::new(status, "sql", "the query can't be answered", &error.message)
         .with("sqlstate", error.sqlstate)
         .with("sql_detail", error.detail.clone())

@@ -190,7 +190,7 @@ impl Restart {
                 | sqlstate::IO_ERROR
         );
         // A row that has failed in the past may have been corrected since.
-        let is_past_row = error.sqlstate.starts_with("22") && self.attempts == 1;
+        let is_past_row = matches!(error.sqlstate.get(..2), Some("21" | "22")) && self.attempts == 1;
         self.reporting.is_resumable && (is_outdated || is_past_row) && self.attempts <= RESTARTS_MAX
     }
 

@@ -3,12 +3,12 @@
 //! In a change, `row` is the last field, so that a client can use its text as the identity of the row.
 
 use datafusion::arrow::array::RecordBatch;
+use daybook_listen::route::Problem;
 use daybook_session::SqlError;
 use daybook_types::Lsn;
 use daybook_value::{JsonRows, JsonStyle, Zone};
 use serde_json::{Value, json};
 
-use crate::http::problem;
 use crate::termination::sql_error;
 
 /// A chunk ends with the row that exceeds this size.
@@ -74,10 +74,10 @@ impl Messages {
         self.event("notice", json!({ "message": notice.message, "sqlstate": notice.sqlstate, "hint": notice.hint }))
     }
 
-    pub fn problem(&self, error: &SqlError) -> String {
+    pub fn problem(&self, problem: Problem) -> String {
         let document = match &self.id {
-            Some(id) => problem(error).with("id", id.clone()),
-            None => problem(error),
+            Some(id) => problem.with("id", id.clone()),
+            None => problem,
         };
         format!("event: problem\ndata: {}\n\n", document.body())
     }

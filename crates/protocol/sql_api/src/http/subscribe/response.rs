@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 
 use axum::body::{Body, Bytes};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use daybook_auth::Identity;
 use daybook_session::{Interruption, LiveEvent, LiveQuery, Session, SqlError, interrupted};
@@ -19,7 +20,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use super::QUEUED_CHUNKS_MAX;
 use super::messages::Messages;
 use crate::http::parameters::{JsonParameter, bind};
-use crate::http::{Api, TerminateOnDrop, configure, parse_one, signalled};
+use crate::http::{Api, TerminateOnDrop, configure, parse_one, problem, problem_with_status, signalled};
 use crate::listed_statements;
 
 /// While a subscription starts, it has a whole session and counts as a running statement of its user.
@@ -97,7 +98,7 @@ impl EventStream {
 
         if let Err(cause) = self.client.check() {
             let error = SqlError::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, cause.to_string());
-            self.send(Messages::without_id().problem(&error)).await;
+            self.send(Messages::without_id().problem(problem(&error))).await;
         }
     }
 
@@ -110,6 +111,7 @@ impl EventStream {
 
     /// Sends the events of a subscription, and then the error that has ended it or has kept it from starting.
     pub async fn send_all(&self, opened: Result<Box<Subscriber>, SqlError>, messages: Messages) {
+        let has_started = opened.is_ok();
         // The subscriber is dropped before its last message is sent, because the client may never read that.
         let ended = match opened {
             Ok(mut subscriber) => {
@@ -123,7 +125,11 @@ impl EventStream {
             Err(error) => Err(error),
         };
         if let Err(error) = ended {
-            self.send(messages.problem(&error)).await;
+            let problem = match can_end_by_correction(&error, has_started) {
+                true => problem_with_status(StatusCode::SERVICE_UNAVAILABLE, &error),
+                false => problem(&error),
+            };
+            self.send(messages.problem(problem)).await;
         }
     }
 
@@ -183,6 +189,18 @@ impl EventStream {
     async fn send(&self, message: String) {
         // If the client has left, `run` ends.
         let _ = self.chunks.send(message).await;
+    }
+}
+
+/// Whether the stored data has caused `error`, and not the request. The client should then subscribe again later.
+fn can_end_by_correction(error: &SqlError, has_started: bool) -> bool {
+    match error.sqlstate {
+        // A view has failing rows, or is stalled.
+        sqlstate::SYSTEM_ERROR => true,
+        // The requested position is no longer retained.
+        sqlstate::INVALID_PARAMETER_VALUE => false,
+        // The query itself fails for a row. Before the start, the same codes are those of invalid parameters.
+        state => has_started && matches!(state.get(..2), Some("21" | "22")),
     }
 }
 
