@@ -26,6 +26,7 @@ use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
 use daybook_query::{Finality, PlanFinality};
 use hashbrown::HashMap;
 
+use crate::affected_rows::column_index;
 use crate::batch_plan::SlotPlan;
 use crate::closed_windows::Closing;
 use crate::codec::RowCodec;
@@ -59,6 +60,8 @@ pub(crate) struct Node {
     pub finality: Finality,
     /// Set if the key of its state has a watermark.
     pub closing: Option<Closing>,
+    /// Whether it is directly below the barrier of a row policy.
+    pub hides_rows: bool,
     /// Set at the barrier above a row policy. A join can add and remove a hidden row in one step, and the expressions of
     /// the user must not get that row. The codec finds such pairs.
     pub barrier: Option<RowCodec>,
@@ -274,7 +277,11 @@ impl Compiler<'_> {
 
         let columns = unnest.exec_columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let lists = unnest.list_type_columns.iter().map(|(at, _)| *at).collect();
-        let flat_map = FlatMap { plan, lists, input: input_schema, output: Arc::clone(&output) };
+        let is_copied = |&(to, from): &(usize, usize)| {
+            input_schema.fields().get(from).is_some_and(|field| Some(field) == output.fields().get(to))
+        };
+        let copied = unnest.dependency_indices.iter().copied().enumerate().filter(is_copied).collect();
+        let flat_map = FlatMap { plan, lists, input: input_schema, output: Arc::clone(&output), copied };
 
         Ok(self.add(flat_map, vec![input], output, None, lineage, NodeDescription::new("Unnest", columns)))
     }
@@ -299,6 +306,7 @@ impl Compiler<'_> {
         let recompute = recompute::Recompute {
             plan: SlotPlan::new(node, &self.session)?,
             key_codec: self.codec_of(&keys, &input_arrow)?,
+            is_aggregate: matches!(node, LogicalPlan::Aggregate(_)),
             is_global: keys.is_empty() && matches!(node, LogicalPlan::Aggregate(_)),
             keys,
             collected,
@@ -348,6 +356,7 @@ impl Compiler<'_> {
             key,
             finality,
             closing: None,
+            hides_rows: false,
             barrier: None,
             lineage,
             name,
@@ -446,10 +455,6 @@ fn refuse_subqueries(expression: &Expr) -> Result<(), CompileError> {
         None => Ok(()),
         Some(what) => Err(CompileError::unsupported(what, "this subquery cannot be converted to a join")),
     }
-}
-
-fn column_index(expression: &Arc<dyn PhysicalExpr>) -> Option<usize> {
-    expression.downcast_ref::<datafusion::physical_expr::expressions::Column>().map(|column| column.index())
 }
 
 /// The index of the input `column` in `expressions`, or of the value whose comparison key it is. A cast to the time zone

@@ -1,5 +1,6 @@
 //! The dataflow: its operators in topological order, and their state.
 
+mod affected_result;
 mod failing_rows;
 mod run_recursive_term;
 mod state_growth;

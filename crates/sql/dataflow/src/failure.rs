@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use datafusion::arrow::compute::concat;
-use datafusion::arrow::datatypes::{Field, Schema};
+use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::common::cast::as_boolean_array;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
@@ -17,7 +17,7 @@ use daybook_value::{JsonRows, JsonStyle};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::{RowCodec, batch_of};
-use crate::{DataflowError, SourceId, ZBatch, step_memory};
+use crate::{AffectedRows, DataflowError, SourceId, ZBatch, step_memory};
 
 /// Limits a message and the text of a row.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -38,6 +38,18 @@ pub struct Failure {
     pub origin: Option<(SourceId, Origin)>,
     /// Whether no retraction can follow.
     pub is_permanent: bool,
+    pub(crate) place: Place,
+}
+
+/// Where a row has failed, and with which values.
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    /// The dataflow sets this when it takes the failure from the operator.
+    pub node: usize,
+    /// The input that has the row. `None` for what the operator reports itself, such as a pair or a group.
+    pub input: Option<usize>,
+    pub schema: SchemaRef,
+    pub values: AffectedRows,
 }
 
 /// Where a row entered the dataflow.
@@ -73,7 +85,10 @@ impl Failures {
     pub fn holds(&mut self, predicate: &Arc<dyn PhysicalExpr>, rows: &ZBatch) -> Result<BooleanArray, DataflowError> {
         let (values, failed) = evaluate_rows(predicate, &rows.rows)?;
         for (index, error) in failed {
-            self.0.push(Failure::new(error, &rows.rows.slice(index, 1), rows.weights[index])?);
+            let mut failure = Failure::new(error, &rows.rows.slice(index, 1), rows.weights[index])?;
+            // One long value can be in many pairs.
+            failure.place.values = failure.place.values.without_long_values();
+            self.0.push(failure);
         }
         Ok(as_boolean_array(&values)?.clone())
     }
@@ -85,9 +100,10 @@ impl Failure {
         let columns = Vec::from_iter(0..row.num_columns());
         let json = JsonRows::new(row, &columns, JsonStyle::Changelog).and_then(|rows| rows.object(0));
 
+        let place = Place { node: 0, input: None, schema: row.schema(), values: AffectedRows::equal_to(row) };
         let message = shortened(&error.message);
         let row = shortened(&json.unwrap_or_default());
-        Ok(Self { id, weight, sqlstate: error.sqlstate, message, row, origin: None, is_permanent: false })
+        Ok(Self { id, weight, sqlstate: error.sqlstate, message, row, origin: None, is_permanent: false, place })
     }
 }
 

@@ -23,7 +23,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use crate::deferred_input::OutputLimit;
 use crate::failure::Failures;
 use crate::state::OperatorState;
-use crate::{DataflowError, Growth, Times, ZBatch};
+use crate::{DataflowError, Effect, Growth, Times, ZBatch};
 
 /// What an operator knows about a step, in addition to its inputs.
 pub(crate) struct StepContext<'a> {
@@ -79,6 +79,16 @@ pub(crate) trait Operator: Send {
     /// The pairs or groups that have failed in this step.
     fn failures(&mut self) -> Option<&mut Failures> {
         None
+    }
+
+    /// Which output rows one row of an input can affect. Reads of the other rows succeed while that row fails.
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::Unknown
+    }
+
+    /// The same for one of [`Self::failures`].
+    fn effect_of_failure(&self) -> Effect {
+        Effect::Unknown
     }
 
     /// How the state grows if the inputs grow with every record.

@@ -3,6 +3,7 @@
 pub(crate) mod choose_read_lsn;
 pub(crate) mod index_join;
 pub(crate) mod interruptible_plan;
+pub(crate) mod needed_rows;
 pub(crate) mod omitted_records;
 pub(crate) mod scan_order;
 pub(crate) mod skip_errors;

@@ -3,15 +3,18 @@
 //! Their number is the sum of the weights of all failures. The list has each row that a correction can remove, and the
 //! latest of the others, so that skipping rows of an append-only table needs bounded space.
 
+pub(crate) mod affected;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_dataflow::{Failure, SourceId};
+use daybook_dataflow::{AffectedRows, Failure, SourceId};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::codec::{Codec, DecodeError, Reader, Trailing};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
+use self::affected::AffectedCounts;
 use crate::run_error::{RunError, broken_invariant, state_failed};
 
 const TABLE: &str = "failing";
@@ -54,6 +57,7 @@ pub(crate) struct FailingRows {
     count: i64,
     /// How many rows that cannot be corrected were added. They share the ids below [`LISTED_MAX`].
     permanent: u64,
+    pub affected: AffectedCounts,
     /// Whether rows were added or removed since this was last cleared.
     pub has_changed: bool,
 }
@@ -61,11 +65,12 @@ pub(crate) struct FailingRows {
 impl FailingRows {
     pub fn open(tables: &Tables) -> Result<Self, RunError> {
         let table = tables.table(TABLE).map_err(state_failed)?;
-        let read = |bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, |from| Ok((from.i64()?, from.u64()?)));
+        let read =
+            |bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<((i64, u64), AffectedCounts)>);
         let counts = table.get(COUNTS).map_err(state_failed)?.map(read).transpose().map_err(malformed)?;
 
-        let (count, permanent) = counts.unwrap_or_default();
-        Ok(Self { table, changed: BTreeMap::new(), count, permanent, has_changed: true })
+        let ((count, permanent), affected) = counts.unwrap_or_default();
+        Ok(Self { table, changed: BTreeMap::new(), count, permanent, affected, has_changed: true })
     }
 
     pub fn count(&self) -> u64 {
@@ -108,6 +113,7 @@ impl FailingRows {
         let counts = daybook_types::codec::encode(FORMAT_VERSION, |out| {
             out.i64(self.count);
             out.u64(self.permanent);
+            out.put(&self.affected);
         });
         batch.put(&self.table, COUNTS, counts).map_err(state_failed)
     }
@@ -117,13 +123,23 @@ impl FailingRows {
         self.changed.clear();
     }
 
-    pub fn add(&mut self, failure: Failure, record: Option<FailingRecord>) -> Result<(), RunError> {
+    pub fn add(
+        &mut self,
+        failure: Failure,
+        affected: &[AffectedRows],
+        record: Option<FailingRecord>,
+    ) -> Result<(), RunError> {
         let Failure { id, weight, message, row, is_permanent, .. } = failure;
         let new = FailingRow { reason: message, values: row, record, weight };
         self.count += weight;
         self.has_changed = true;
         if self.count < 0 {
             return Err(broken_invariant("the number of failing rows is negative"));
+        }
+
+        self.affected.add(affected, weight)?;
+        if self.count == 0 {
+            self.affected = AffectedCounts::default();
         }
 
         if is_permanent {

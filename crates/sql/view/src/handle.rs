@@ -20,6 +20,7 @@ use crate::failing_rows::{FailingRow, LISTED_MAX};
 use crate::index::IndexKey;
 use crate::invalid_and_late_records::{RejectedRecord, RejectedSummary};
 use crate::links::Role;
+use crate::needed_rows::NeededRows;
 use crate::owner_check::OwnerVerdict;
 use crate::shared::{SharedView, Stop};
 use crate::sink_outbox::Outbox;
@@ -30,6 +31,7 @@ use crate::status::{ViewState, ViewStatus};
 #[derive(Clone)]
 pub struct ViewHandle {
     pub(crate) shared: Arc<SharedView>,
+    pub(crate) needed: NeededRows,
 }
 
 /// A view without a definition. It is built from the log, maintained while this value lives, and removed on drop.
@@ -38,6 +40,10 @@ pub struct TemporaryView {
 }
 
 impl ViewHandle {
+    pub(crate) fn new(shared: Arc<SharedView>) -> Self {
+        Self { shared, needed: NeededRows::default() }
+    }
+
     /// The current name. It changes when the view is renamed.
     pub fn name(&self) -> String {
         self.shared.name()
@@ -113,14 +119,15 @@ impl ViewHandle {
     pub fn scan(&self, at: Lsn) -> Result<Snapshot, SnapshotError> {
         let view = self.shared.version_at(at)?;
         let snapshot = view.snapshot(Some(at))?;
-        view.check_failure(at).map(|()| snapshot)
+        self.needed.check(&view, at, None).map(|()| snapshot)
     }
 
     /// Looks up the rows with this key as of exactly `at`, without a scan. Returns `None` if the view has no key with
     /// that number of columns.
     pub fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        if view.key == self.shared.key { view.lookup(at, key) } else { Ok(None) }
+        let rows = if view.key == self.shared.key { view.lookup(at, key)? } else { None };
+        rows.map(|rows| self.needed.check(&view, at, None).map(|()| rows)).transpose()
     }
 
     /// What [`Self::range`] accepts: the key, and then the indexes.
@@ -158,7 +165,7 @@ impl ViewHandle {
         self.shared.has_erased_rows.load(Ordering::Acquire)
     }
 
-    /// Fails if failing rows make the view unreadable now.
+    /// Fails if failing rows make any part of the view unreadable now.
     pub fn check_rows(&self) -> Result<(), SnapshotError> {
         self.shared.check_failure(self.latest())
     }
@@ -172,6 +179,11 @@ impl ViewHandle {
     /// The number of all rows that the query cannot compute now.
     pub fn failing_count(&self) -> u64 {
         self.shared.kept.read().as_ref().map_or(0, |kept| kept.failing.count())
+    }
+
+    /// Whether it has failing rows, and lets clients read its result without them.
+    pub fn omits_failing_rows(&self) -> bool {
+        self.failing_count() > 0 && self.shared.failures.lock().skips_errors
     }
 
     /// The records that the view and each of its tables have most recently rejected, oldest first.
@@ -197,7 +209,7 @@ impl ViewHandle {
             None => (Lsn(0), 0, 0),
         };
         let lsn = *shared.lsn.borrow();
-        let views = shared.with_all_upstreams().into_iter().map(|shared| Self { shared });
+        let views = shared.with_all_upstreams().into_iter().map(Self::new);
         let (lag_records, lag_ms) = views.map(|view| view.lag(view.latest())).max().unwrap_or_default();
         let failure = shared.failure_at(lsn);
         let rejected = shared.tables().iter().chain([shared]).map(|each| each.rejected.lock().total()).sum();

@@ -36,7 +36,7 @@
 //! | **The stored parts** | `published.rs`; the rows in `result.rs` and `row_codec.rs`; indexes in `index/` |
 //! | Tables with keys, and `row_versions` | `table/` |
 //! | Past changes, and which ones stay for readers | `change_history/`, `retain_option.rs`, `holds.rs` |
-//! | Failing rows and rejected records | `failing_rows.rs`, `failure_history.rs`, `invalid_and_late_records.rs` |
+//! | Failing rows and rejected records | `failing_rows.rs`, `failure_history.rs`, `needed_rows.rs`, `invalid_and_late_records.rs` |
 //! | Chunks in the column cache, and parallel scans | `chunks/`; for events and tables that only grow, `log_chunks.rs` |
 //! | State on disk and in backups | `checkpoint.rs`, `state_dir.rs`, `state_transfer.rs`, `scrub.rs` |
 
@@ -65,6 +65,7 @@ mod live;
 mod log_chunks;
 mod memory_budget;
 mod names;
+mod needed_rows;
 mod options;
 mod other_members;
 mod owner_check;
@@ -120,6 +121,7 @@ pub use input_retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
 pub use inputs::ViewInputs;
 pub use invalid_and_late_records::{RejectedRecord, RejectedSummary};
 pub use log_chunks::LogChunks;
+pub use needed_rows::NeedsRows;
 pub use options::{OtherMembers, ViewOptions};
 pub use owner_check::{OwnerCheck, OwnerVerdict};
 pub use placement::{Assignment, PlacedCopy, Placement, PlacementReason};

@@ -7,6 +7,7 @@
 //! `pass.rs` chooses the steps, `advance.rs` takes one, and `store.rs` writes all three parts in one batch.
 
 mod advance;
+mod inherited_failures;
 mod input;
 mod output;
 mod pass;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 use daybook_handle::CLOCK_TOPIC;
 use daybook_types::{Lsn, TopicId};
 
+use self::inherited_failures::InheritedRows;
 use self::input::LiveInput;
 use self::output::LiveOutput;
 use self::state::LiveState;
@@ -38,6 +40,7 @@ pub(crate) struct Live<'a> {
     state: LiveState<'a>,
     output: LiveOutput<'a>,
     disk: DiskBudget,
+    inherited: InheritedRows,
     ticked: Instant,
 }
 

@@ -67,7 +67,6 @@ impl SharedView {
     pub(crate) fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         let kept = self.kept.read();
         let kept = self.readable(kept.as_ref(), at)?;
-        self.check_failure(at)?;
         let Some(storage_key) = self.storage_key(&kept.codec, key)? else { return Ok(None) };
         let mut pieces = Pieces { later: self.later(kept, at, &|other| other == storage_key)?, ..Pieces::new() };
         let rows = kept.result.get(&storage_key).map_err(|error| self.unreadable(error))?;

@@ -33,7 +33,7 @@ pub enum ViewState {
 pub struct ViewStatus {
     pub name: String,
     pub state: ViewState,
-    /// Why reads at `lsn` fail although the view advances. Can quote values.
+    /// Why some or all reads at `lsn` fail although the view advances. Can quote values.
     pub failure: Option<String>,
     /// The latest readable LSN; 0 until the backfill completes.
     pub lsn: Lsn,

@@ -26,6 +26,7 @@ pub use self::selection::rows::SelectedRows;
 use crate::change_history::{Change, HistoryGap};
 use crate::error::{SnapshotError, SubscriptionError};
 use crate::handle::ViewHandle;
+use crate::needed_rows::NeededRows;
 use crate::published::Published;
 use crate::shared::SharedView;
 use crate::snapshot::Snapshot;
@@ -43,6 +44,7 @@ pub struct Subscription {
     continuation: Option<Box<Continuation>>,
     /// `None` if it follows all rows.
     route: Option<Route>,
+    needed: NeededRows,
     /// Every change up to here was taken.
     at: Lsn,
     /// Whether the window has confirmed that its changes continue from the start of the subscription.
@@ -107,7 +109,8 @@ impl ViewHandle {
 
     /// Subscribes to the changes after `from`. If they are no longer retained, the first `next` fails.
     pub fn subscribe(&self, from: Lsn) -> Subscription {
-        Subscription::new(self.shared.version_at(from).unwrap_or_else(|_| Arc::clone(&self.shared)), from)
+        let view = self.shared.version_at(from).unwrap_or_else(|_| Arc::clone(&self.shared));
+        Subscription { needed: self.needed.clone(), ..Subscription::new(view, from) }
     }
 
     /// The rows as of now, and the changes after that.
@@ -135,6 +138,7 @@ impl Subscription {
             view,
             continuation: None,
             route: None,
+            needed: NeededRows::default(),
             at: from,
             has_begun: false,
             reported: None,
@@ -153,7 +157,7 @@ impl Subscription {
 
     /// The relation that it follows now. After a replacement, that is the successor.
     pub fn view(&self) -> ViewHandle {
-        ViewHandle { shared: Arc::clone(&self.view) }
+        ViewHandle { shared: Arc::clone(&self.view), needed: self.needed.clone() }
     }
 
     /// The rows that it follows, as of exactly `at`.
@@ -290,9 +294,29 @@ impl Subscription {
             return Ok(Taken::Nothing);
         }
 
-        let Some(step) = self.next_held_step(kept) else { return self.take_from_window(kept) };
+        if let Some(step) = self.next_held_step(kept) {
+            drop(guard);
+            return self.take_piece(step);
+        }
+
+        let from = self.at;
+        let taken = self.take_from_window(kept).inspect_err(|_| self.keep_taken_before(from, from))?;
+        let failures = view.failures.lock().periods(from..=self.at, self.has_begun);
         drop(guard);
-        self.take_piece(step)
+
+        let Some(failure) = self.needed.first_failure(failures, &view, self.selection()) else {
+            self.has_begun = true;
+            return Ok(taken);
+        };
+        // The changes before a failure are still delivered.
+        self.keep_taken_before(from, failure.lsns.start);
+        if self.taken.is_empty() { Err(failure.error(&view).into()) } else { Ok(Taken::Part) }
+    }
+
+    /// Of the changes that were taken after `from`, returns those from `end` on to the window.
+    fn keep_taken_before(&mut self, from: Lsn, end: Lsn) {
+        self.taken.retain(|change| change.lsn < end);
+        self.at = self.taken.back().map_or(from, |change| change.lsn);
     }
 
     fn take_from_inbox(&mut self) {
@@ -308,13 +332,9 @@ impl Subscription {
             HistoryGap::Before { oldest } => self.fell_behind(oldest),
             HistoryGap::Skipped { after, .. } => self.fell_behind(after),
         })?;
-        self.has_begun = true;
 
-        // The changes before a failure are still delivered.
-        let failure = self.view.first_failure(self.at, kept.lsn);
-        let pieces = after.take_while(|piece| failure.as_ref().is_none_or(|(lsn, _)| piece.lsn < *lsn));
         let mut bytes = 0;
-        for (number, piece) in pieces.enumerate() {
+        for (number, piece) in after.enumerate() {
             if number == TAKEN_MAX || bytes >= TAKEN_BYTES_MAX {
                 return Ok(Taken::Part);
             }
@@ -329,14 +349,8 @@ impl Subscription {
             self.at = piece.lsn;
         }
 
-        match failure {
-            Some((_, error)) if self.taken.is_empty() => Err(error.into()),
-            Some(_) => Ok(Taken::Part),
-            None => {
-                self.at = kept.lsn;
-                Ok(Taken::All)
-            }
-        }
+        self.at = kept.lsn;
+        Ok(Taken::All)
     }
 
     fn check_history_of(&self, kept: &Published) -> Result<(), SubscriptionError> {

@@ -151,7 +151,7 @@ impl Views {
         let state = &definition.binding().and_then(|_| Binding::of(definition).origin)?.state;
         let set = self.inner.running.lock();
         let running = set.views.values().find(|running| running.dir.ends_with(state))?;
-        Some(ViewHandle { shared: Arc::clone(&running.shared) })
+        Some(ViewHandle::new(Arc::clone(&running.shared)))
     }
 
     /// The materialized view with this name, if there is one. Waits for planning only if the view or one of its inputs
@@ -162,7 +162,7 @@ impl Views {
         }
         let running = self.inner.running.lock();
         let view = running.views.get(name).filter(|running| !running.shared.is_table)?;
-        Some(ViewHandle { shared: Arc::clone(&view.shared) })
+        Some(ViewHandle::new(Arc::clone(&view.shared)))
     }
 
     /// The stored rows of a table with keys. `None` if they are not maintained, or if the table is not in the log yet.
@@ -177,7 +177,7 @@ impl Views {
         let set = self.inner.running.lock();
         let running = set.views.get(&name).filter(|running| running.shared.links().id == Some(table.id))?;
         let has_same_rows = running.planned.as_ref()?.table()?.decodes_like(definition);
-        let rows = ViewHandle { shared: Arc::clone(&running.shared) };
+        let rows = ViewHandle::new(Arc::clone(&running.shared));
         Some(TableHandle { rows, has_same_rows, topic: definition.topic.as_str().into() })
     }
 
@@ -197,7 +197,7 @@ impl Views {
         let running = self.inner.running.lock();
         let named = running.views.values().filter(|running| !matches!(running.shared.links().role, Role::Unnamed));
         let kept = named.filter(|running| !running.shared.is_elsewhere());
-        kept.map(|running| ViewHandle { shared: Arc::clone(&running.shared) }).collect()
+        kept.map(|running| ViewHandle::new(Arc::clone(&running.shared))).collect()
     }
 
     /// The stored state of all views, or of the one with the directory name `only`, for [`crate::import_dump`]. It is
@@ -209,7 +209,7 @@ impl Views {
         let is_wanted = |running: &&Running| {
             !running.shared.is_elsewhere() && only.is_none_or(|name| name == state_name(&running.dir))
         };
-        let begin = |running: &Running| dump(ViewHandle { shared: Arc::clone(&running.shared) }, running.dir.clone());
+        let begin = |running: &Running| dump(ViewHandle::new(Arc::clone(&running.shared)), running.dir.clone());
         let dumps: Vec<_> = self.inner.running.lock().views.values().filter(is_wanted).map(begin).collect();
         if self.inner.running.lock().is_closed {
             return Err("the server is stopping".to_owned());
@@ -239,7 +239,7 @@ impl Views {
     pub fn table_rows(&self, table: &CatalogItem) -> Option<ViewHandle> {
         self.table(table).map(|table| table.rows).or_else(|| {
             let shared = self.running_state(&table.name).filter(|shared| shared.links().id == Some(table.id))?;
-            Some(ViewHandle { shared })
+            Some(ViewHandle::new(shared))
         })
     }
 }

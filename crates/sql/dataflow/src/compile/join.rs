@@ -68,7 +68,7 @@ impl Compiler<'_> {
     ) -> Result<Side, CompileError> {
         let key_codec = self.codec_of(&keys, schema.inner())?;
         let codec = Arc::new(codec(schema.inner())?);
-        Ok(Side { keys, key_codec, codec, keep, counted_only, rows: self.cache(name)? })
+        Ok(Side { keys, key_codec, codec, width: schema.fields().len(), keep, counted_only, rows: self.cache(name)? })
     }
 
     fn not_in(

@@ -122,6 +122,7 @@ impl Compiler<'_> {
         };
         if skip == 0 && fetch.is_none() {
             let node = self.plan(&limit.input)?;
+            self.nodes[node].hides_rows = true;
             if limit.input.exists(|below| Ok(matches!(below, LogicalPlan::Join(_))))? {
                 self.nodes[node].barrier = Some(codec(&self.nodes[node].schema)?);
             }

@@ -85,6 +85,7 @@ impl Compiler<'_> {
             key,
             finality,
             closing: None,
+            hides_rows: false,
             barrier: None,
             lineage,
             name: if source.keyed { "LastRows" } else { "Source" },

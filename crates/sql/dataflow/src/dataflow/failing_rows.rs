@@ -68,12 +68,14 @@ pub(super) fn collect(
             let is_permanent = nodes[input].node.finality.is_append_only();
 
             for (index, error) in failed {
-                let failure = Failure::new(error, &change.rows.slice(index, 1), change.weights[index])?;
+                let mut failure = Failure::new(error, &change.rows.slice(index, 1), change.weights[index])?;
+                failure.place.input = Some(number);
                 failures.push(Failure { origin: origins.get(index).copied().flatten(), is_permanent, ..failure });
             }
         }
 
-        for failure in failures {
+        for mut failure in failures {
+            failure.place.node = at;
             // Rows with different keys can be equal in the columns that the query reads.
             let key = if let Some((_, Origin::Key { hash, .. })) = failure.origin { hash } else { 0 };
             let lineage = &nodes[at].node.lineage;

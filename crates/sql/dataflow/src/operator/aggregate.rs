@@ -18,7 +18,7 @@ use crate::arena::Arena;
 use crate::codec::{RowCodec, batch_of};
 use crate::failure::Failures;
 use crate::state::{Cache, Group, OperatorState};
-use crate::{DataflowError, ZBatch};
+use crate::{DataflowError, Effect, ZBatch};
 
 pub(crate) use call::{Call, Extreme, Kind};
 use column::Column;
@@ -107,6 +107,14 @@ impl Operator for Aggregate {
         let extremes = self.extremes.iter_mut().map(|extreme| &mut extreme.values as &mut dyn OperatorState);
         let extremes = extremes.chain(self.folds.iter_mut().map(|fold| &mut fold.stored as &mut dyn OperatorState));
         [&mut self.groups as &mut dyn OperatorState].into_iter().chain(extremes).collect()
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::computing(&self.keys)
+    }
+
+    fn effect_of_failure(&self) -> Effect {
+        Effect::SameColumns
     }
 }
 

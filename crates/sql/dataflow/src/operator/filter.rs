@@ -9,7 +9,7 @@ use datafusion::physical_expr::PhysicalExpr;
 
 use super::project::evaluate_one;
 use super::{Operator, StepContext};
-use crate::{DataflowError, ZBatch};
+use crate::{DataflowError, Effect, ZBatch};
 
 pub(crate) struct Filter {
     pub predicate: Arc<dyn PhysicalExpr>,
@@ -24,6 +24,10 @@ impl Operator for Filter {
 
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
         vec![Arc::clone(&self.predicate)]
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::Filter(Arc::clone(&self.predicate))
     }
 }
 

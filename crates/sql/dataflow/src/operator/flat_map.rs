@@ -11,7 +11,7 @@ use crate::batch::value_bytes;
 use crate::batch_plan::SlotPlan;
 use crate::codec::batch_of;
 use crate::step_memory::ROW_BYTES;
-use crate::{DataflowError, ZBatch};
+use crate::{DataflowError, Effect, ZBatch};
 
 pub(crate) struct FlatMap {
     /// Over rows of `input`, giving the output with the weight last.
@@ -22,6 +22,8 @@ pub(crate) struct FlatMap {
     pub input: SchemaRef,
     /// Without the weight.
     pub output: SchemaRef,
+    /// The columns that are not unnested, each with its index in the output and in the input.
+    pub copied: Vec<(usize, usize)>,
 }
 
 /// `schema` with a last column for the weight.
@@ -68,5 +70,9 @@ impl Operator for FlatMap {
             elements.saturating_mul(other_bytes + text_bytes)
         };
         Ok((0..input.len()).map(of_row).fold(0, usize::saturating_add))
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::copying(self.copied.iter().copied())
     }
 }

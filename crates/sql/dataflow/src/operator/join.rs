@@ -5,6 +5,7 @@
 //! this depends only on whether the other side has rows with its key. With one, each row counts its matches
 //! (`RowCounts::matches`).
 
+mod effect;
 mod output;
 pub(crate) mod sorted;
 
@@ -23,7 +24,7 @@ use crate::codec::{Encoded, RowCodec, batch_of};
 use crate::deferred_input::OutputLimit;
 use crate::failure::Failures;
 use crate::state::{Cache, Entry, Group, OperatorState};
-use crate::{DataflowError, ZBatch};
+use crate::{DataflowError, Effect, ZBatch};
 use output::Output;
 
 pub(crate) struct Join {
@@ -48,6 +49,8 @@ pub(crate) struct Side<Rows = Cache<Group>> {
     pub keys: Vec<Arc<dyn PhysicalExpr>>,
     pub key_codec: RowCodec,
     pub codec: Arc<RowCodec>,
+    /// The number of columns.
+    pub width: usize,
     pub keep: SideOutput,
     /// Only the number of rows is needed, not the rows themselves.
     pub counted_only: bool,
@@ -94,6 +97,14 @@ impl Operator for Join {
 
     fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.left.rows, &mut self.right.rows]
+    }
+
+    fn effect(&self, input: usize) -> Effect {
+        effect::of_row([&self.left, &self.right], self.pairs, input)
+    }
+
+    fn effect_of_failure(&self) -> Effect {
+        effect::of_pair([&self.left, &self.right], self.pairs)
     }
 }
 

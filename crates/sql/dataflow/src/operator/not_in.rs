@@ -12,7 +12,7 @@ use crate::arena::Arena;
 use crate::codec::{Encoded, batch_of};
 use crate::operator::join::Side;
 use crate::state::{Cache, Group, OperatorState};
-use crate::{DataflowError, ZBatch};
+use crate::{DataflowError, Effect, ZBatch};
 
 pub(crate) struct NotIn {
     /// Rows of the left side whose key is not null.
@@ -73,6 +73,11 @@ impl Operator for NotIn {
 
     fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.left.rows, &mut self.right.rows, &mut self.nulls, &mut self.totals]
+    }
+
+    fn effect(&self, input: usize) -> Effect {
+        // One NULL on the right side removes all rows.
+        if input == 0 { Effect::SameColumns } else { Effect::Unknown }
     }
 }
 

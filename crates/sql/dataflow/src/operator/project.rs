@@ -11,7 +11,7 @@ use datafusion::physical_expr::expressions::Column;
 use super::{Operator, StepContext};
 use crate::batch::{take_rows, value_bytes};
 use crate::codec::batch_of;
-use crate::{DataflowError, ZBatch, evaluate_rows};
+use crate::{DataflowError, Effect, ZBatch, evaluate_rows};
 
 /// To estimate the size of computed values, one in this many rows is evaluated first, up to a maximum.
 const ROWS_PER_SAMPLE: usize = 32;
@@ -50,6 +50,10 @@ impl Operator for Project {
 
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
         self.expressions.clone()
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::computing(&self.expressions)
     }
 }
 

@@ -10,12 +10,13 @@ use hashbrown::HashMap;
 
 use super::project::evaluate;
 use super::{Operator, StepContext};
+use crate::affected_rows::column_index;
 use crate::batch::{expand, value_bytes};
 use crate::batch_plan::SlotPlan;
 use crate::codec::RowCodec;
 use crate::failure::Failures;
 use crate::state::{Cache, Entry, Group, OperatorState};
-use crate::{DataflowError, ZBatch, step_memory};
+use crate::{DataflowError, Effect, ZBatch, step_memory};
 
 pub(crate) struct Recompute {
     pub plan: SlotPlan,
@@ -30,6 +31,8 @@ pub(crate) struct Recompute {
     pub output_codec: RowCodec,
     pub output: SchemaRef,
     pub failures: Failures,
+    /// Whether the output begins with the keys. Otherwise it begins with the input columns.
+    pub is_aggregate: bool,
     /// Whether empty input produces output, as in a global aggregate.
     pub is_global: bool,
     pub rows: Cache<Group>,
@@ -156,5 +159,16 @@ impl Operator for Recompute {
 
     fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.rows]
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        if self.is_aggregate { Effect::computing(&self.keys) } else { Effect::within_partition(&self.keys) }
+    }
+
+    fn effect_of_failure(&self) -> Effect {
+        if self.is_aggregate {
+            return Effect::SameColumns;
+        }
+        Effect::copying(self.keys.iter().enumerate().filter_map(|(number, key)| Some((column_index(key)?, number))))
     }
 }

@@ -16,7 +16,7 @@ use super::project::evaluate;
 use super::{Growth, Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
 use crate::state::{DueKeys, OperatorState, Sorted, StateError, split_time, time_prefix};
-use crate::{Arena, DataflowError, ZBatch};
+use crate::{Arena, DataflowError, Effect, ZBatch};
 
 pub(crate) struct Sessions {
     pub keys: Vec<Arc<dyn PhysicalExpr>>,
@@ -120,6 +120,10 @@ impl Operator for Sessions {
 
     fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.rows, &mut self.ends]
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::within_partition(&self.keys)
     }
 }
 

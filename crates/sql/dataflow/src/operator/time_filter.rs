@@ -21,7 +21,7 @@ use super::project::evaluate_one;
 use super::{Growth, Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
 use crate::state::{OperatorState, Sorted, StateError, split_time, time_prefix};
-use crate::{Arena, DataflowError, ZBatch, evaluate_rows};
+use crate::{Arena, DataflowError, Effect, ZBatch, evaluate_rows};
 
 /// The size of the stored changes that one step releases.
 const DUE_BYTES_MAX: usize = 1024 * 1024;
@@ -126,6 +126,10 @@ impl Operator for TimeFilter {
 
     fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.future]
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::SameColumns
     }
 }
 

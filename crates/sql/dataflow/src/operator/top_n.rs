@@ -14,7 +14,7 @@ use super::project::evaluate;
 use super::{Growth, Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
 use crate::state::{Cache, Group, OperatorState};
-use crate::{Arena, DataflowError, ZBatch, ordered_row};
+use crate::{Arena, DataflowError, Effect, ZBatch, ordered_row};
 
 pub(crate) struct TopN {
     pub partition: Vec<Arc<dyn PhysicalExpr>>,
@@ -112,6 +112,10 @@ impl Operator for TopN {
 
     fn states_mut(&mut self) -> Vec<&mut dyn OperatorState> {
         vec![&mut self.rows]
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::within_partition(&self.partition)
     }
 }
 

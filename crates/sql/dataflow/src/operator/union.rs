@@ -3,7 +3,7 @@
 use datafusion::arrow::datatypes::SchemaRef;
 
 use super::{Operator, StepContext};
-use crate::{DataflowError, ZBatch};
+use crate::{DataflowError, Effect, ZBatch};
 
 pub(crate) struct Union {
     pub schema: SchemaRef,
@@ -12,5 +12,9 @@ pub(crate) struct Union {
 impl Operator for Union {
     fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         Ok(ZBatch::concat(&self.schema, inputs.iter().copied().cloned().collect())?)
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::SameColumns
     }
 }

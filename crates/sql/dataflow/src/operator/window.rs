@@ -23,7 +23,7 @@ use super::{Growth, Operator, StepContext};
 use crate::codec::{Encoded, RowCodec, batch_of};
 use crate::failure::{Failure, Failures};
 use crate::state::{OperatorState, Sorted, Timers, time_prefix};
-use crate::{Arena, DataflowError, Times, ZBatch, ordered_row, step_memory, varint};
+use crate::{Arena, DataflowError, Effect, Times, ZBatch, ordered_row, step_memory, varint};
 pub(crate) use call::{Call, FrameEnd, Method};
 pub(crate) use reach::{Extent, Reach};
 use results::Errors;
@@ -131,6 +131,14 @@ impl Operator for Window {
             .map(|timers| timers as &mut dyn OperatorState)
             .chain([&mut self.rows as &mut dyn OperatorState])
             .collect()
+    }
+
+    fn effect(&self, _input: usize) -> Effect {
+        Effect::within_partition(&self.partition)
+    }
+
+    fn effect_of_failure(&self) -> Effect {
+        self.effect(0)
     }
 }
 

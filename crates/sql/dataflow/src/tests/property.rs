@@ -6,9 +6,9 @@ use datafusion::common::ScalarValue;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use super::harness::{Harness, Row, TABLES, schema};
+use super::harness::{Harness, Row, TABLES, batch, schema};
 use super::query;
-use crate::CompileError;
+use crate::{AffectedRows, CompileError, SourceId};
 
 /// Cases of a run in CI; `DAYBOOK_DATAFLOW_CASES` sets another number.
 const CASES: u32 = 48;
@@ -197,6 +197,25 @@ fn run(case: &Case) -> Result<(), TestCaseError> {
             }
             Action::Commit => harness.commit(),
             Action::Reopen => harness.reopen(),
+        }
+    }
+    check_affected_rows(&mut harness, case)
+}
+
+/// Deletes one row after another. Only rows that the dataflow reports as affected by that row may change.
+fn check_affected_rows(harness: &mut Harness, case: &Case) -> Result<(), TestCaseError> {
+    for table in 0..TABLES.len() {
+        for row in harness.tables[table].rows.clone() {
+            let values = AffectedRows::equal_to(&batch(&schema(true), std::slice::from_ref(&row)));
+            let affected = harness.dataflow().affected_by_input(SourceId(table), &values).unwrap();
+
+            let change = harness.delete(table, &row).step();
+            for index in 0..change.len() {
+                let changed = AffectedRows::equal_to(&change.rows.slice(index, 1));
+                let includes =
+                    |rows: &AffectedRows| rows.values().all(|(column, value)| changed.value(column) == Some(value));
+                prop_assert!(affected.iter().any(includes), "{}: {:?} has changed {:?}", case.query, row, changed);
+            }
         }
     }
     Ok(())

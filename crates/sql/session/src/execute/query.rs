@@ -41,6 +41,7 @@ use crate::plan::{Planned, bind, plan};
 use crate::read::choose_read_lsn::{WaitLimit, at, find, nearest, reach, token_lsn};
 use crate::read::index_join::with_index_joins;
 use crate::read::interruptible_plan::interruptible;
+use crate::read::needed_rows::with_needed_rows_at;
 use crate::read::scan_order::with_ordered_scans;
 use crate::read::{omitted_records, skip_errors};
 use crate::scan::as_of_removed_records::PastRead;
@@ -329,7 +330,7 @@ fn report_rejected(session: &SessionState, planned: &Planned) {
         if view.has_erased_rows() {
             session.at.notices.push(omitted_records::of_erased_rows(name));
         }
-        if view.failing_count() > 0 {
+        if view.omits_failing_rows() {
             session.at.notices.push(omitted_records::of_failing_rows(name));
         }
         if let Some(summary) = view.rejected_summary() {
@@ -517,6 +518,8 @@ async fn positioned(
     }
     let bound = bind(planned, parameters)?;
     let bound = if planned.uses.replays { with_ordered_scans(bound)? } else { bound };
+    let has_failures = planned.uses.views.iter().any(|(_, view)| view.fails_at(at.lsn()));
+    let bound = if has_failures { Box::pin(with_needed_rows_at(bound, context, at.lsn())).await? } else { bound };
     if let Some(notices) = skipped {
         return context.physical(&skip_errors::rewrite(bound, context, notices)?).await.map(Positioned::Plan);
     }

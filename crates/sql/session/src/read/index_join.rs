@@ -20,14 +20,14 @@ use crate::read::interruptible_plan::interruptible;
 use crate::scan::index_scan::{RangeScan, stored_rows};
 use crate::scan::row_steps::{Computed, is_subquery};
 
-const OUTER_ROWS_MAX: usize = 1024;
+pub(super) const OUTER_ROWS_MAX: usize = 1024;
 /// A scan of fewer rows takes about as long as the second physical plan.
 const INNER_ROWS_MIN: usize = 1000;
 /// A lookup takes about as long as a scan of this many rows.
 const ROWS_PER_LOOKUP: usize = 4;
 const OUTER_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Each attempt plans the joins below it again.
-const JOINS_MAX: usize = 32;
+pub(super) const JOINS_MAX: usize = 32;
 
 /// The index of the input to follow at each node.
 type Path = Vec<usize>;
@@ -51,14 +51,14 @@ pub(crate) async fn with_index_joins(mut plan: LogicalPlan, context: &QueryConte
 }
 
 #[derive(Clone, Copy)]
-enum Sides {
+pub(super) enum Sides {
     OuterIsLeft,
     OuterIsRight,
 }
 
 impl Sides {
     /// Turns the left and the right into the outer and the inner one, and back.
-    fn order<T>(self, first: T, second: T) -> (T, T) {
+    pub(super) fn order<T>(self, first: T, second: T) -> (T, T) {
         match self {
             Self::OuterIsLeft => (first, second),
             Self::OuterIsRight => (second, first),
@@ -66,7 +66,7 @@ impl Sides {
     }
 
     /// Whether an inner row without a partner has no effect on the result.
-    fn needs_only_partners(self, join: &Join) -> bool {
+    pub(super) fn needs_only_partners(self, join: &Join) -> bool {
         use JoinType::{Inner, Left, LeftAnti, LeftSemi, Right, RightAnti, RightSemi};
         let of_type = match self {
             Self::OuterIsLeft => matches!(join.join_type, Inner | Left | LeftAnti | LeftSemi | RightSemi),
@@ -192,7 +192,7 @@ fn is_cheap(plan: &LogicalPlan, context: &QueryContext) -> bool {
 }
 
 /// The result of `plan`, unless it has more than `rows_max` rows.
-async fn few_rows(plan: &LogicalPlan, rows_max: usize, context: &QueryContext) -> Option<RecordBatch> {
+pub(super) async fn few_rows(plan: &LogicalPlan, rows_max: usize, context: &QueryContext) -> Option<RecordBatch> {
     let physical = interruptible(Box::pin(context.physical(plan)).await.ok()?).ok()?;
     let schema = physical.schema();
     let mut stream = execute_stream(physical, context.task()).ok()?;

@@ -115,7 +115,7 @@ impl ViewHandle {
         set.iter().for_each(|set| chunks.note_scan(&view, set));
 
         let parts = view.scan_ranges(at, set.as_ref(), &view.dividing_keys(threads))?;
-        view.check_failure(at).map(|()| ScanParts(parts))
+        self.needed.check(&view, at, None).map(|()| ScanParts(parts))
     }
 
     /// Like [`Self::scan`], for a reader that can be interrupted. It returns at least the rows from the cursor `from` on,

@@ -73,13 +73,16 @@ impl ViewHandle {
     pub fn range(&self, at: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let view = self.shared.version_at(at)?;
         let kept = view.kept.read();
-        view.read_range(view.readable(kept.as_ref(), at)?, at, range)
+        let rows = view.read_range(view.readable(kept.as_ref(), at)?, at, range)?;
+        drop(kept);
+        rows.map(|rows| self.needed.check(&view, at, None).map(|()| rows)).transpose()
     }
 
     /// Like [`Self::range`] at the latest LSN, which must not be before `earliest`.
     pub fn latest_range(&self, earliest: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let kept = self.shared.kept.read();
         let kept = self.shared.readable(kept.as_ref(), earliest)?;
+        self.shared.check_failure(kept.lsn)?;
         self.shared.read_range(kept, kept.lsn, range)
     }
 }
@@ -91,7 +94,6 @@ impl SharedView {
         at: Lsn,
         range: &KeyRange<'_>,
     ) -> Result<Option<RecordBatch>, SnapshotError> {
-        self.check_failure(at)?;
         let is_key = self.key.as_deref().is_some_and(|key| range.key.has_columns(key));
         let Some(prefixes) = range.prefixes().filter(|_| is_key || kept.indexes.has(range.key)) else {
             return Ok(None);

@@ -13,7 +13,7 @@ use super::Live;
 use super::input::NewRecords;
 use super::state::Unstored;
 use crate::phase::Phase;
-use crate::run_error::{RunError, relation_failed};
+use crate::run_error::{RunError, relation_failed, step_failed};
 use crate::shared::Stop;
 use crate::status::ViewState;
 use crate::step::{Goal, Step};
@@ -72,7 +72,7 @@ impl Live<'_> {
 
         let from = self.input.position().lsn;
         let time = self.input.position().time;
-        self.context.shared.inherit_failures(&self.upstreams(), from, lsn.max(from));
+        self.inherit_failures(from, lsn.max(from));
         if lsn > from {
             self.input.reach(lsn, time);
             self.output.publish_progress(lsn);
@@ -299,7 +299,8 @@ impl Live<'_> {
         let offsets = std::mem::take(&mut step.offsets);
         for failure in self.state.take_failures() {
             let record = failure.origin.and_then(|(source, origin)| self.input.record_of(source, origin, &offsets));
-            self.output.add_failure(failure, record)?;
+            let affected = self.state.dataflow().affected_by_failure(&failure).map_err(step_failed)?;
+            self.output.add_failure(failure, &affected, record)?;
         }
 
         let outranked = self.state.take_outranked()?;
@@ -371,7 +372,7 @@ impl Live<'_> {
         let after = self.input.position().lsn;
         let lsn = goal.cut.lsn;
         self.output.note_failures(lsn)?;
-        shared.inherit_failures(&self.upstreams(), after, lsn);
+        self.inherit_failures(after, lsn);
         self.input.reach(lsn, goal.cut.time);
         let phase = std::mem::replace(&mut self.phase, Phase::Exact);
 

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Buf;
-use daybook_dataflow::{Dataflow, Failure, ZBatch};
+use daybook_dataflow::{AffectedRows, Dataflow, Failure, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::Lsn;
 use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard, RwLockWriteGuard};
@@ -135,9 +135,14 @@ impl<'a> LiveOutput<'a> {
         Ok(())
     }
 
-    pub fn add_failure(&mut self, failure: Failure, record: Option<FailingRecord>) -> Result<(), RunError> {
+    pub fn add_failure(
+        &mut self,
+        failure: Failure,
+        affected: &[AffectedRows],
+        record: Option<FailingRecord>,
+    ) -> Result<(), RunError> {
         self.has_changed = true;
-        self.write().failing.add(failure, record)
+        self.write().failing.add(failure, affected, record)
     }
 
     /// Extends the history of its own failures to `lsn`. Call this before `lsn` is published.

@@ -91,7 +91,7 @@ impl<'a> Live<'a> {
             context.shared.hold.set(lsn);
         }
         let disk = DiskBudget::new(tables.disk_bytes(), phase);
-        Ok(Self { context, phase, input, state, output, disk, ticked: Instant::now() })
+        Ok(Self { context, phase, input, state, output, disk, inherited: Default::default(), ticked: Instant::now() })
     }
 
     /// Makes everything up to the position durable.

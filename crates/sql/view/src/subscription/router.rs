@@ -11,6 +11,7 @@ pub(super) mod route;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use daybook_dataflow::AffectedRows;
 use daybook_types::Lsn;
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
@@ -87,6 +88,20 @@ impl Routes {
             }
         }
         Some(recipients)
+    }
+
+    /// Closes the inboxes of the routes that may select any of `affected`. Their subscriptions then check whether they fail.
+    fn close_affected(&mut self, affected: &[AffectedRows]) {
+        for (columns, routes) in &self.by_key {
+            let keys: Option<Vec<_>> = affected.iter().map(|rows| rows.key(columns)).collect();
+            let ids: Vec<_> = match keys {
+                Some(keys) => keys.iter().filter_map(|key| routes.get(&key[..])).collect(),
+                None => routes.values().collect(),
+            };
+            for id in ids.into_iter().flatten() {
+                self.inboxes.get_mut(id).expect("only a route with an inbox has keys").close(self.routed);
+            }
+        }
     }
 
     fn close_all(&mut self) {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array};
 use datafusion::arrow::compute::take_record_batch;
+use datafusion::arrow::datatypes::Schema;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, Rows, SortField};
-use daybook_dataflow::ZBatch;
+use daybook_dataflow::{AffectedRows, ZBatch};
 use hashbrown::HashMap;
 
 use crate::change_history::Change;
@@ -41,6 +42,14 @@ impl RowSelection {
     /// Whether it selects no row.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
+    }
+
+    /// Whether it can select any of `rows`, which have the columns `schema`.
+    pub(crate) fn overlaps(&self, rows: &AffectedRows, schema: &Schema) -> bool {
+        self.keys.iter().any(|(columns, keys)| match rows.key(columns) {
+            Some(key) => keys.contains_key(&key[..]),
+            None => has_known_values(keys, columns, rows, schema).unwrap_or(true),
+        })
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[usize], &[u8], i64)> {
@@ -149,4 +158,26 @@ fn row_numbers<T>(values: &[T], is_wanted: impl Fn(&T) -> bool) -> Vec<u32> {
 fn encode(values: &[ArrayRef]) -> Result<Rows, ArrowError> {
     let fields = values.iter().map(|values| SortField::new(values.data_type().clone()));
     RowConverter::new(fields.collect())?.convert_columns(values)
+}
+
+/// The values of `keys`, with one array for each of their `columns`.
+fn decode(keys: &HashMap<Key, i64>, columns: &[usize], schema: &Schema) -> Result<Vec<ArrayRef>, ArrowError> {
+    let fields = columns.iter().map(|column| SortField::new(schema.field(*column).data_type().clone()));
+    let converter = RowConverter::new(fields.collect())?;
+    let parser = converter.parser();
+    converter.convert_rows(keys.keys().map(|key| parser.parse(key)))
+}
+
+/// Whether one of `keys` equals `rows` in those of its `columns` whose values are known.
+fn has_known_values(
+    keys: &HashMap<Key, i64>,
+    columns: &[usize],
+    rows: &AffectedRows,
+    schema: &Schema,
+) -> Result<bool, ArrowError> {
+    let all = columns.iter().zip(decode(keys, columns, schema)?);
+    let (known, values): (Vec<_>, Vec<_>) =
+        all.filter_map(|(column, values)| Some((rows.value(*column)?, values))).unzip();
+    let known: Vec<u8> = known.concat();
+    Ok(values.is_empty() || encode(&values)?.iter().any(|key| key.data() == known.as_slice()))
 }

@@ -21,7 +21,7 @@ impl Subscription {
     pub(super) fn due_successor(&self) -> Option<(Lsn, ViewHandle)> {
         match &self.view.links().role {
             Role::Replaced { at, successor, .. } if self.at.0 >= at.0.saturating_sub(1) => {
-                Some((*at, ViewHandle { shared: Arc::clone(successor) }))
+                Some((*at, ViewHandle { shared: Arc::clone(successor), needed: self.needed.clone() }))
             }
             _ => None,
         }

@@ -174,7 +174,7 @@ impl LocalRelation {
 
     /// Stores the lag for the next report, and returns it in milliseconds.
     fn measure_lag(&self) -> u64 {
-        let views = self.shared.with_all_upstreams().into_iter().map(|shared| ViewHandle { shared });
+        let views = self.shared.with_all_upstreams().into_iter().map(ViewHandle::new);
         let behind = views.filter(|view| view.latest() < self.shared.shard.applied());
         let (records, lag_ms) = behind.map(|view| view.lag(view.latest())).max().unwrap_or_default();
 

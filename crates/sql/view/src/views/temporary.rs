@@ -75,6 +75,6 @@ impl Views {
         set.temporary.retain(|(_, shared)| shared.strong_count() > 0);
         set.temporary.push((started, Arc::downgrade(&shared)));
         drop(set);
-        Ok(TemporaryView { handle: ViewHandle { shared } })
+        Ok(TemporaryView { handle: ViewHandle::new(shared) })
     }
 }

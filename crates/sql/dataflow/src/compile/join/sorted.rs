@@ -94,6 +94,7 @@ impl Compiler<'_> {
             key_codec: self.codec_of(&keys, schema)?,
             keys,
             codec: Arc::new(codec(schema)?),
+            width: schema.fields().len(),
             keep,
             counted_only: false,
             rows,

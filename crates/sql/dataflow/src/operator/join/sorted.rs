@@ -12,7 +12,7 @@ use datafusion::arrow::datatypes::{SchemaRef, TimestampMicrosecondType};
 use datafusion::physical_expr::PhysicalExpr;
 
 use super::output::Output;
-use super::{Candidates, Change, Residual, Side, SideOutput, Which};
+use super::{Candidates, Change, Residual, Side, SideOutput, Which, effect};
 use crate::batch::take_rows;
 use crate::codec::batch_of;
 use crate::deferred_input::OutputLimit;
@@ -21,7 +21,7 @@ use crate::operator::filter::keep;
 use crate::operator::{Growth, Operator, StepContext};
 use crate::state::{OperatorState, Sorted, SortedRow, Timers, split_time, time_prefix};
 use crate::step_memory::ROW_BYTES;
-use crate::{DataflowError, Times, ZBatch, varint};
+use crate::{DataflowError, Effect, Times, ZBatch, varint};
 
 /// The fields are those of [`super::Join`]. Only an inner join can lack a residual condition.
 pub(crate) struct SortedJoin {
@@ -109,6 +109,14 @@ impl Operator for SortedJoin {
             states.extend(rows.timers.iter_mut().map(|timers| timers as &mut dyn OperatorState));
         }
         states
+    }
+
+    fn effect(&self, input: usize) -> Effect {
+        effect::of_row(self.sides.each_ref(), self.pairs, input)
+    }
+
+    fn effect_of_failure(&self) -> Effect {
+        effect::of_pair(self.sides.each_ref(), self.pairs)
     }
 }
 

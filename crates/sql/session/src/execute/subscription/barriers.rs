@@ -9,6 +9,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
 use daybook_query::SqlError;
 
 use super::computation::unchanged_input;
+use crate::read::needed_rows::is_barrier;
 
 /// DataFusion's name for the column that says whether a subquery has a matching row.
 const MARK_COLUMN: &str = "mark";
@@ -33,10 +34,6 @@ pub(super) fn check_incomplete_inputs(plan: &LogicalPlan) -> Result<(), SqlError
 
 fn has_node(plan: &LogicalPlan, is_wanted: impl Fn(&LogicalPlan) -> bool) -> bool {
     plan.exists(|node| Ok(is_wanted(node))).unwrap_or(true)
-}
-
-fn is_barrier(node: &LogicalPlan) -> bool {
-    matches!(node, LogicalPlan::Limit(_)) && unchanged_input(node).is_some()
 }
 
 /// Whether a further input row can remove a row from the output of `node`.

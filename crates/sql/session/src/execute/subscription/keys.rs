@@ -20,6 +20,7 @@ use daybook_dataflow::ZBatch;
 use daybook_view::{RowSelection, ViewHandle};
 
 use super::inputs::InputPlan;
+use crate::read::needed_rows::is_barrier;
 use crate::scan::index_scan::{is_ordered, keeps_order};
 
 /// Two conditions are not combined if that would make more terms.
@@ -88,7 +89,12 @@ pub(super) fn input_plans(plan: &LogicalPlan, scans: &Scans) -> Option<Vec<Input
         });
         let Some((scan, terms)) = found else { break };
 
-        let view = scans.0[scan].1.clone();
+        let mut view = scans.0[scan].1.clone();
+        let search = Search { scans, scan, known: &inputs, uses_all_joins: true };
+        if let Some(policy) = search.path_in(plan).into_iter().flatten().find(|node| is_barrier(node)) {
+            let columns = BTreeSet::from_iter(search.in_plan(policy).iter().flatten().flat_map(Term::columns));
+            view = view.comparing_only(Vec::from_iter(columns));
+        }
         inputs.push(InputPlan { scan, keys: Some(Keys::new(terms, &view).ok()?), view });
         open.retain(|other| *other != scan);
     }
@@ -177,6 +183,16 @@ impl Search<'_> {
             _ => None,
         };
         plan.inputs().into_iter().map(|input| self.in_plan(input)).chain([own]).fold(None, both)
+    }
+
+    /// The nodes from this scan up to `plan`, if that has the scan.
+    fn path_in<'p>(&self, plan: &'p LogicalPlan) -> Option<Vec<&'p LogicalPlan>> {
+        if self.is_only_scan_of(plan) {
+            return Some(vec![plan]);
+        }
+        let mut path = plan.inputs().into_iter().find_map(|input| self.path_in(input))?;
+        path.push(plan);
+        Some(path)
     }
 
     /// The terms for a condition that must be true for the rows of `input`.

@@ -40,6 +40,7 @@ use crate::plan::inputs::Uses;
 use crate::plan::maintained_names::MaintainedNames;
 use crate::plan::names::SessionNames;
 use crate::read::choose_read_lsn::{WaitLimit, nearest, reach};
+use crate::read::needed_rows::with_needed_rows;
 use crate::scan::index_scan::stored_rows;
 
 /// A query with more scans becomes a temporary view.
@@ -203,7 +204,7 @@ fn over_stored_rows(
     let plan = optimize_for_maintenance(context.maintainable_stored(select).ok()?, context.state()).ok()?;
     let plan = finish_view_plan(plan).ok()?;
     context.check_constants(&plan).ok()?;
-    let (plan, scans) = with_separate_scans(plan)?;
+    let (plan, scans) = with_separate_scans(with_needed_rows(plan, context).ok()?)?;
     if follows_time(&plan) || lacks_topic(names) {
         return None;
     }

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use super::{Inbox, RouteId, Routes};
 use crate::change_history::Change;
 use crate::links::Role;
+use crate::needed_rows::NeededRows;
 use crate::shared::SharedView;
 use crate::subscription::{RowSelection, Subscription, Taken};
 
@@ -88,16 +89,20 @@ impl Drop for Route {
 }
 
 fn reader_after(view: &Arc<SharedView>, lsn: Lsn) -> Subscription {
-    Subscription::new(Arc::clone(view), lsn).continuing(Box::new(|_| true))
+    let reader = Subscription { needed: NeededRows::none(), ..Subscription::new(Arc::clone(view), lsn) };
+    reader.continuing(Box::new(|_| true))
 }
 
-/// `reader` follows all rows.
+/// `reader` follows all rows, also while some fail.
 async fn route_changes(mut reader: Subscription) {
     let view = Arc::clone(&reader.view);
     let mut published = view.lsn.subscribe();
     loop {
         let latest = *published.borrow_and_update();
+        let from = reader.at;
         let taken = reader.take().ok();
+        let failures = view.failures.lock().periods(from..=reader.at, true);
+        let affected = Vec::from_iter(failures.into_iter().map(|period| period.rows));
         if taken.is_none() {
             reader = reader_after(&view, latest);
         }
@@ -110,6 +115,8 @@ async fn route_changes(mut reader: Subscription) {
                 *routes = Routes::default();
                 return;
             }
+            // The changes can have a total that lacks a failing row, so this must come first.
+            routes.close_affected(&affected);
             reader.taken.drain(..).for_each(|change| routes.deliver(&change));
             if needs_attention {
                 routes.close_all();

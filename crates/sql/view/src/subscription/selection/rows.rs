@@ -5,13 +5,13 @@ use std::sync::Arc;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use datafusion::arrow::error::ArrowError;
-use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_types::Lsn;
 
-use super::RowSelection;
+use super::{RowSelection, decode};
 use crate::error::SnapshotError;
 use crate::handle::ViewHandle;
 use crate::index::{IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX};
+use crate::needed_rows::NeededRows;
 use crate::row_codec::BATCH_BYTES;
 use crate::snapshot::Snapshot;
 
@@ -53,8 +53,14 @@ impl ViewHandle {
 impl SelectedRows {
     /// Without a selection, it returns all rows.
     pub(crate) fn read(view: &ViewHandle, at: Lsn, selection: Option<&RowSelection>) -> Result<Self, SnapshotError> {
-        let found = selection.map(|selection| selection.look_up(view, at)).transpose()?.flatten();
-        let scan = if found.is_some() { None } else { Some(view.scan(at)?) };
+        let unchecked = ViewHandle { shared: Arc::clone(&view.shared), needed: NeededRows::none() };
+        let found = selection.map(|selection| selection.look_up(&unchecked, at)).transpose()?.flatten();
+        let scan = if found.is_some() { None } else { Some(unchecked.scan(at)?) };
+        if selection.is_none_or(|selection| !selection.is_empty()) {
+            let version = view.shared.version_at(at)?;
+            view.needed.check(&version, at, selection)?;
+        }
+
         let selection = selection.filter(|_| scan.is_some()).cloned();
         Ok(Self { view: view.clone(), found: found.unwrap_or_default(), scan, selection })
     }
@@ -101,10 +107,7 @@ impl RowSelection {
         let mut found = Vec::new();
         for (number, (columns, keys)) in self.keys.iter().enumerate() {
             let Some((index, column_indexes)) = view.index_for(columns) else { return Ok(None) };
-            let fields = columns.iter().map(|column| SortField::new(schema.field(*column).data_type().clone()));
-            let converter = RowConverter::new(fields.collect()).map_err(failed)?;
-            let parser = converter.parser();
-            let values = converter.convert_rows(keys.keys().map(|key| parser.parse(key))).map_err(failed)?;
+            let values = decode(keys, columns, &schema).map_err(failed)?;
 
             let equal = column_indexes.iter().map(|column_index| Arc::clone(&values[*column_index])).collect();
             let range = KeyRange { key: &index, equal, from: None, to: None, first: None, rows_max: LOOKUP_ROWS_MAX };

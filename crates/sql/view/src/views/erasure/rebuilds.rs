@@ -106,7 +106,7 @@ impl Views {
     /// Failing rows do not delay the switch, because the same query as a batch fails too.
     fn unfinished(&self, survey: &Survey, Replacement { view, create, .. }: &Replacement) -> Option<String> {
         let shared = &survey.views[&create.name].shared;
-        let status = ViewHandle { shared: Arc::clone(shared) }.status();
+        let status = ViewHandle::new(Arc::clone(shared)).status();
         match status.state {
             ViewState::Stalled { reason } => Some(format!("the new state of view \"{view}\" is stalled: {reason}")),
             ViewState::Live | ViewState::Elsewhere

@@ -1,0 +1,63 @@
+//! Follows a failing row through the later operators, to find the rows of the result that it can affect.
+//!
+//! This uses only the values of the row, and no state. A retraction therefore gives the same answer as its insertion.
+
+use std::collections::BTreeSet;
+
+use super::Dataflow;
+use crate::compile::NodeOperator;
+use crate::{AffectedRows, DataflowError, Failure, SourceId};
+
+/// A row can reach an operator on several paths, such as those of grouping sets. Beyond this many, it affects all rows.
+const PATHS_MAX: usize = 64;
+
+impl Dataflow {
+    /// The rows of the result that can be wrong or missing because of a failure of this dataflow.
+    pub fn affected_by_failure(&self, failure: &Failure) -> Result<Vec<AffectedRows>, DataflowError> {
+        let place = &failure.place;
+        let node = &self.nodes[place.node].node;
+        let NodeOperator::Other(operator) = &node.operator else { unreachable!("a source evaluates no expression") };
+
+        let effect = place.input.map_or_else(|| operator.effect_of_failure(), |input| operator.effect(input));
+        let rows = place.values.after(&effect, &place.schema, &node.schema)?;
+        rows.map_or(Ok(Vec::new()), |rows| self.affected_by_output(place.node, rows))
+    }
+
+    /// The same if the `rows` of an input can be wrong or missing. They have the columns of its table.
+    pub fn affected_by_input(&self, id: SourceId, rows: &AffectedRows) -> Result<Vec<AffectedRows>, DataflowError> {
+        for (at, running) in self.nodes.iter().enumerate() {
+            if let NodeOperator::Source(source) = &running.node.operator
+                && source.id == id
+            {
+                let rows = rows.renumbered(|column| source.columns.iter().position(|read| *read == column));
+                return self.affected_by_output(at, rows);
+            }
+        }
+        Ok(vec![AffectedRows::default()])
+    }
+
+    fn affected_by_output(&self, first: usize, rows: AffectedRows) -> Result<Vec<AffectedRows>, DataflowError> {
+        let mut affected = vec![BTreeSet::new(); self.nodes.len()];
+        affected[first].insert(rows);
+
+        for (at, running) in self.nodes.iter().enumerate().skip(first) {
+            let node = &running.node;
+            let mut output = std::mem::take(&mut affected[at]);
+            if let NodeOperator::Other(operator) = &node.operator {
+                for (number, &input) in node.inputs.iter().enumerate() {
+                    let schema = &self.nodes[input].node.schema;
+                    for rows in &affected[input] {
+                        output.extend(rows.after(&operator.effect(number), schema, &node.schema)?);
+                    }
+                }
+            }
+
+            // The expressions above a barrier must not get the values of a row that may be hidden.
+            if output.len() > PATHS_MAX || (node.hides_rows && !output.is_empty()) {
+                output = BTreeSet::from([AffectedRows::default()]);
+            }
+            affected[at] = output;
+        }
+        Ok(affected[self.root].iter().map(AffectedRows::without_long_values).collect())
+    }
+}

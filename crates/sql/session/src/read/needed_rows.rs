@@ -1,0 +1,272 @@
+//! Tells each scan of a materialized view which rows its query discards, so that failing rows among those do not fail it
+//! (decision 231).
+//!
+//! The view knows some values of the rows that a failing row affects, such as `customer = 'eve'`. These values pass through
+//! the nodes above the scan as a row would. If a condition rejects them, the query does not need these rows.
+//!
+//! Invariant: values pass the barrier of a policy only if the policy is known to allow them. Otherwise the reader could
+//! find the values of a hidden row, by trying which conditions make the query fail.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, JoinType, NullEquality, Result, ScalarValue};
+use datafusion::datasource::{provider_as_source, source_as_provider};
+use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{Expr, FetchType, Join, LogicalPlan, SkipType, TableScan, lit};
+use datafusion::physical_expr::PhysicalExpr;
+use daybook_dataflow::{AffectedRows, DataflowError, Effect};
+use daybook_query::{QueryContext, SqlError, on_expr, on_plan, to_sql_error};
+use daybook_types::Lsn;
+use daybook_view::ViewHandle;
+
+use crate::read::index_join::{JOINS_MAX, OUTER_ROWS_MAX, Sides, few_rows};
+use crate::scan::index_scan::stored_rows;
+use crate::scan::relations::ViewScan;
+use crate::scan::row_steps::{Computed, is_subquery, physical};
+
+/// What a node above a scan does with each row.
+enum Step {
+    /// `None` if the values of the row cannot decide it.
+    Condition(Option<Arc<dyn PhysicalExpr>>, SchemaRef),
+    Columns {
+        effect: Effect,
+        input: SchemaRef,
+        output: SchemaRef,
+    },
+    Barrier,
+}
+
+struct Marker<'a> {
+    context: &'a QueryContext,
+    /// If set, a scan that would fail at this LSN also uses subqueries and the other sides of joins.
+    at: Option<Lsn>,
+    /// Those parts of the plan, with their rows once they are computed.
+    subplans: Vec<(Arc<LogicalPlan>, Option<RecordBatch>)>,
+}
+
+/// A node above a scan, and the number of the input that leads to the scan.
+type Ancestor = (LogicalPlan, usize);
+
+/// Uses only the conditions on the rows themselves, so the result holds at every LSN.
+pub(crate) fn with_needed_rows(plan: LogicalPlan, context: &QueryContext) -> Result<LogicalPlan, SqlError> {
+    Marker { context, at: None, subplans: Vec::new() }.mark_all(plan)
+}
+
+/// For a query at `at`. If that is necessary, it first runs small subqueries, such as the one for the teams of the user.
+pub(crate) async fn with_needed_rows_at(
+    plan: LogicalPlan,
+    context: &QueryContext,
+    at: Lsn,
+) -> Result<LogicalPlan, SqlError> {
+    let mut marker = Marker { context, at: Some(at), subplans: Vec::new() };
+    let marked = marker.mark_all(plan.clone())?;
+    if marker.subplans.is_empty() {
+        return Ok(marked);
+    }
+
+    for (subplan, rows) in marker.subplans.iter_mut().take(JOINS_MAX) {
+        let subplan = with_needed_rows(LogicalPlan::clone(subplan), context)?;
+        *rows = few_rows(&subplan, OUTER_ROWS_MAX, context).await;
+    }
+    marker.mark_all(plan)
+}
+
+/// Whether `node` is the `OFFSET 0` above a policy, or above a view with `security_barrier`.
+pub(crate) fn is_barrier(node: &LogicalPlan) -> bool {
+    let LogicalPlan::Limit(limit) = node else { return false };
+    matches!((limit.get_skip_type(), limit.get_fetch_type()), (Ok(SkipType::Literal(0)), Ok(FetchType::Literal(None))))
+}
+
+impl Marker<'_> {
+    fn mark_all(&mut self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
+        Ok(self.mark(plan, &mut Vec::new()).map_err(to_sql_error)?.data)
+    }
+
+    fn mark(&mut self, plan: LogicalPlan, above: &mut Vec<Ancestor>) -> Result<Transformed<LogicalPlan>> {
+        if let LogicalPlan::TableScan(scan) = &plan {
+            let marked = self.marked_scan(scan, above).map(LogicalPlan::TableScan);
+            return Ok(marked.map_or_else(|| Transformed::no(plan), Transformed::yes));
+        }
+
+        let depth = above.len();
+        above.push((plan.clone(), 0));
+        let marked = plan.map_children(on_plan(&mut |input| {
+            let marked = self.mark(input, above);
+            above[depth].1 += 1;
+            marked
+        }))?;
+        above.pop();
+        marked.transform_data(|plan| plan.map_subqueries(on_plan(&mut |subquery| self.mark(subquery, &mut Vec::new()))))
+    }
+
+    fn marked_scan(&mut self, scan: &TableScan, above: &[Ancestor]) -> Option<TableScan> {
+        let provider = source_as_provider(&scan.source).ok()?;
+        let stored = provider.downcast_ref::<ViewScan>().filter(|_| scan.fetch.is_none() && scan.skip.is_none())?;
+
+        let mut view = Marker { context: self.context, at: None, subplans: Vec::new() }.handle(stored, scan, above);
+        if self.at.is_some_and(|at| view.fails_at(at)) {
+            view = self.handle(stored, scan, above);
+        }
+        Some(TableScan { source: provider_as_source(Arc::new(ViewScan { view, ..stored.clone() })), ..scan.clone() })
+    }
+
+    fn handle(&mut self, stored: &ViewScan, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
+        let mut steps = Vec::new();
+        if let Some(columns) = &scan.projection {
+            let effect = Effect::copying(columns.iter().copied().enumerate());
+            let output = Arc::clone(scan.projected_schema.inner());
+            steps.push(Step::Columns { effect, input: stored.view.schema(), output });
+        }
+        for (node, input) in above.iter().rev() {
+            if !self.add_steps(node, *input, &mut steps) {
+                break;
+            }
+        }
+
+        let last_condition = steps.iter().rposition(|step| matches!(step, Step::Condition(Some(_), _)));
+        steps.truncate(last_condition.map_or(0, |last| last + 1));
+        stored.view.clone().needing(Arc::new(move |rows: &AffectedRows| can_pass(&steps, rows).unwrap_or(true)))
+    }
+
+    /// Returns false if the values of a row cannot be followed beyond `node`.
+    fn add_steps(&mut self, node: &LogicalPlan, input: usize, steps: &mut Vec<Step>) -> bool {
+        match node {
+            LogicalPlan::Filter(filter) => {
+                for condition in split_conjunction(&filter.predicate) {
+                    let schema = filter.input.schema();
+                    steps.push(Step::Condition(self.compile(condition, schema), Arc::clone(schema.inner())));
+                }
+            }
+            LogicalPlan::Projection(projection) => {
+                steps.push(self.columns(&projection.expr, projection.input.schema(), &projection.schema));
+            }
+            LogicalPlan::Join(join) => return self.add_join_steps(join, input == 0, steps),
+            LogicalPlan::SubqueryAlias(_) => {}
+            _ if is_barrier(node) => steps.push(Step::Barrier),
+            _ => return false,
+        }
+        true
+    }
+
+    fn add_join_steps(&mut self, join: &Join, is_left: bool, steps: &mut Vec<Step>) -> bool {
+        use JoinType::{Inner, Left, LeftAnti, LeftMark, LeftSemi};
+        let sides = if is_left { Sides::OuterIsRight } else { Sides::OuterIsLeft };
+        let schema = sides.order(&join.left, &join.right).1.schema();
+        let is_one_equality = join.on.len() == 1
+            && join.filter.is_none()
+            && !join.null_aware
+            && join.null_equality == NullEquality::NullEqualsNothing;
+
+        // Within OR, a subquery is a join that adds a column.
+        if is_left && join.join_type == LeftMark && is_one_equality {
+            let mark = self.has_partner(join, sides).map(Expr::is_true);
+            let values = Vec::from_iter(schema.columns().into_iter().map(Expr::Column).chain(mark));
+            steps.push(self.columns(&values, schema, &join.schema));
+            return true;
+        }
+
+        if sides.needs_only_partners(join) {
+            let condition = self.has_partner(join, sides).and_then(|condition| self.compile(&condition, schema));
+            steps.push(Step::Condition(condition, Arc::clone(schema.inner())));
+        }
+        if join.join_type != LeftSemi || !is_one_equality {
+            steps.push(Step::Condition(None, Arc::clone(schema.inner())));
+        }
+        is_left && matches!(join.join_type, Inner | Left | LeftAnti | LeftMark | LeftSemi)
+    }
+
+    /// A condition that each row of the inner side satisfies if it has a partner.
+    fn has_partner(&mut self, join: &Join, sides: Sides) -> Option<Expr> {
+        let (outer, _) = sides.order(&join.left, &join.right);
+        let rows = self.rows_of(outer)?;
+        if rows.num_rows() == 0 {
+            return Some(lit(false));
+        }
+
+        let mut lists = Vec::new();
+        for (left, right) in &join.on {
+            let (outer_key, inner_key) = sides.order(left, right);
+            let values = Computed::Fixed(self.compile(outer_key, outer.schema())?).evaluate(&rows, &[])?;
+            let list = (0..rows.num_rows()).map(|row| ScalarValue::try_from_array(&values, row).ok().map(lit));
+            lists.push(inner_key.clone().in_list(list.collect::<Option<_>>()?, false));
+        }
+        lists.into_iter().reduce(Expr::and)
+    }
+
+    fn columns(&mut self, values: &[Expr], input: &DFSchema, output: &DFSchema) -> Step {
+        let compiled = values.iter().enumerate().filter_map(|(at, value)| Some((at, self.compile(value, input)?)));
+        let effect = Effect::Columns(compiled.collect());
+        Step::Columns { effect, input: Arc::clone(input.inner()), output: Arc::clone(output.inner()) }
+    }
+
+    /// `None` if the query could compute another value for the same row.
+    fn compile(&mut self, value: &Expr, schema: &DFSchema) -> Option<Arc<dyn PhysicalExpr>> {
+        let replaced = value.clone().transform_up(on_expr(&mut |part| {
+            let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
+            let result = self.rows_of(&subquery.subquery).as_ref().and_then(only_value);
+            Ok(result.map_or_else(|| Transformed::no(part), |result| Transformed::yes(lit(result))))
+        }));
+        let value =
+            replaced.ok().map(|replaced| replaced.data).filter(|value| !value.is_volatile() && !has_subquery(value))?;
+        physical(&value, schema, self.context.state().execution_props())
+    }
+
+    /// The rows of `subplan` if they are computed. Otherwise it requests them.
+    fn rows_of(&mut self, subplan: &Arc<LogicalPlan>) -> Option<RecordBatch> {
+        if let Some((_, rows)) = self.subplans.iter().find(|(known, _)| Arc::ptr_eq(known, subplan)) {
+            return rows.clone();
+        }
+        if self.at.is_some() && is_repeatable(subplan) && self.context.is_immutable(subplan) {
+            self.subplans.push((Arc::clone(subplan), None));
+        }
+        None
+    }
+}
+
+fn can_pass(steps: &[Step], rows: &AffectedRows) -> Result<bool, DataflowError> {
+    let mut rows = rows.clone();
+    let mut is_certain = true;
+    for step in steps {
+        match step {
+            Step::Condition(Some(condition), schema) => match rows.satisfy(condition, schema)? {
+                Some(false) => return Ok(false),
+                Some(true) => {}
+                None => is_certain = false,
+            },
+            Step::Condition(None, _) => is_certain = false,
+            Step::Columns { effect, input, output } => rows = rows.after(effect, input, output)?.unwrap_or_default(),
+            Step::Barrier if is_certain => {}
+            Step::Barrier => break,
+        }
+    }
+    Ok(true)
+}
+
+/// Whether the query gets the same rows when it runs `plan` again. A limit, for example, can choose other rows.
+fn is_repeatable(plan: &LogicalPlan) -> bool {
+    use LogicalPlan::{Aggregate, EmptyRelation, Filter, Join, Projection, SubqueryAlias, Union, Unnest, Values};
+    let is_node_repeatable = match plan {
+        LogicalPlan::TableScan(scan) => stored_rows(scan).is_some() && scan.fetch.is_none() && scan.skip.is_none(),
+        Aggregate(aggregate) => aggregate.aggr_expr.is_empty(),
+        EmptyRelation(_) | Filter(_) | Join(_) | Projection(_) | SubqueryAlias(_) | Union(_) | Unnest(_)
+        | Values(_) => true,
+        _ => is_barrier(plan),
+    };
+    is_node_repeatable && !plan.expressions().iter().any(has_subquery) && plan.inputs().into_iter().all(is_repeatable)
+}
+
+fn has_subquery(value: &Expr) -> bool {
+    value.exists(|part| Ok(is_subquery(part))).unwrap_or(true)
+}
+
+/// The value of a scalar subquery that returns `rows`.
+fn only_value(rows: &RecordBatch) -> Option<ScalarValue> {
+    match (rows.columns(), rows.num_rows()) {
+        ([column], 0) => ScalarValue::try_new_null(column.data_type()).ok(),
+        ([column], 1) => ScalarValue::try_from_array(column, 0).ok(),
+        _ => None,
+    }
+}

@@ -1,0 +1,62 @@
+//! Finds the rows of a view that are affected by the failing rows of the views that it reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use datafusion::arrow::datatypes::Schema;
+use daybook_dataflow::AffectedRows;
+use daybook_types::Lsn;
+
+use super::Live;
+use crate::failing_rows::affected::{AFFECTED_MAX, forget_columns};
+
+/// For the number of an upstream view and some of its rows, the rows of the result that they affect. It has the answers of
+/// the last step, because a row usually fails for many steps.
+pub(super) type InheritedRows = BTreeMap<(usize, AffectedRows), Vec<AffectedRows>>;
+
+impl Live<'_> {
+    /// Extends the history of the inherited failures from `from` to `lsn`. Call this before `lsn` is published.
+    pub(super) fn inherit_failures(&mut self, from: Lsn, lsn: Lsn) {
+        let upstreams = self.upstreams();
+        let earlier = std::mem::take(&mut self.inherited);
+        let mut periods = Vec::new();
+        for (number, view) in upstreams.iter().enumerate() {
+            let of_view = view.failures.lock().periods(from.min(lsn)..=lsn, false);
+            for period in of_view {
+                let schema = self.context.compiled.views[number].table.schema();
+                let input = (number, by_name(&period.rows, &view.schema, &schema));
+                let affected = earlier.get(&input).cloned().unwrap_or_else(|| self.affected_by(number, &input.1));
+                self.inherited.insert(input, affected.clone());
+                periods.extend((!affected.is_empty()).then_some((period, view, affected)));
+            }
+        }
+
+        let changes = periods.iter().flat_map(|(period, ..)| [period.lsns.start, period.lsns.end]);
+        for at in BTreeSet::from_iter(changes.filter(|at| from < *at && *at < lsn).chain([lsn])) {
+            let mut reason = None;
+            let mut all = BTreeMap::new();
+            for (period, view, affected) in periods.iter().filter(|(period, ..)| period.lsns.contains(&at)) {
+                reason.get_or_insert_with(|| period.error(view).to_string());
+                all.extend(affected.iter().map(|rows| (rows.clone(), ())));
+            }
+
+            forget_columns(&mut all, AFFECTED_MAX, |_, _| {});
+            let reason = reason.unwrap_or_default();
+            self.context.shared.failures.lock().inherited.set(at, all.into_keys().collect(), &reason);
+        }
+    }
+
+    /// If an expression lacks memory, all rows count as affected.
+    fn affected_by(&self, upstream: usize, rows: &AffectedRows) -> Vec<AffectedRows> {
+        let affected = self.state.dataflow().affected_by_input(self.input.source_of_upstream(upstream), rows);
+        affected.unwrap_or_else(|_| vec![AffectedRows::default()])
+    }
+}
+
+/// The upstream view can have been replaced by one with other columns since the plan was made.
+fn by_name(rows: &AffectedRows, current: &Schema, planned: &Schema) -> AffectedRows {
+    rows.renumbered(|column| {
+        let field = current.field(column);
+        let (index, planned) = planned.column_with_name(field.name())?;
+        (planned.data_type() == field.data_type()).then_some(index)
+    })
+}
