@@ -10,6 +10,7 @@
 //! - `failure_limit.rs`: the limit on password guessing.
 //! - `identity.rs`, `resource.rs`, `roles.rs`, `rule_names.rs`, `topic_decisions.rs`: whether a request is allowed.
 //! - `change_users_and_rules.rs`: who may change users and rules.
+//! - `limits.rs`: which limits apply to a client.
 //! - `audit.rs`: the topic `_audit`.
 
 mod access;
@@ -19,6 +20,7 @@ mod change_users_and_rules;
 mod failure_limit;
 mod identity;
 mod jwt;
+mod limits;
 mod password;
 mod resource;
 mod roles;
@@ -32,12 +34,13 @@ pub use api_token::NewApiToken;
 pub use audit::AuditEvent;
 pub use change_users_and_rules::ChangeError;
 pub use daybook_command::{
-    AccessRefusal, Acl, Grantee, Operation, PatternType, Permission, Privilege, PutUser, ResourceType, ScramMechanism,
-    ScramVerifier,
+    AccessRefusal, Acl, Grantee, Limit, Operation, PatternType, Permission, Privilege, PutUser, ResourceType,
+    ScramMechanism, ScramVerifier, SetLimits,
 };
 pub use daybook_state::access::{AccessState, User};
 pub use identity::{Denied, Identity, SignedIn};
 pub use jwt::{JwksError, JwtOptions};
+pub use limits::RoleLimits;
 pub use password::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS, verifier_of_salted_password, verifiers_of_password};
 pub use resource::Resource;
 pub use scram::{ChannelBinding, ScramExchange};

@@ -102,7 +102,7 @@ pub use offsets::{
 };
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
 pub use proposal::{Acknowledged, Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Terms, Waiter};
-pub use role::{AlterMembers, CreateRole, DeleteRole, Grantee, Privilege};
+pub use role::{AlterMembers, CreateRole, DeleteRole, Grantee, Limit, Privilege, SetLimits};
 pub use rules::{RulesRefusal, UpgradeRules};
 pub use sequence::{ReserveValues, ReservedValues, SequenceRefusal, SequenceValue};
 pub use share::{
@@ -211,6 +211,7 @@ declare::commands! {
     151 "delete_role" DeleteRole -> Result<(), AccessRefusal>;
     152 "alter_members" AlterMembers -> Result<(), AccessRefusal>;
     153 "reserve_values" ReserveValues -> Result<ReservedValues, SequenceRefusal>;
+    154 "set_limits" SetLimits -> Result<(), AccessRefusal>;
     160 "set_primary_region" SetPrimaryRegion -> Result<(), MemberRefusal>;
     /// Whether the member has got the lease.
     180 "take_lease" TakeLease -> bool;

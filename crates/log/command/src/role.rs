@@ -1,4 +1,4 @@
-//! Roles, and the privileges that definitions grant (decision 168).
+//! Roles, their limits, and the privileges that definitions grant (decisions 168 and 229).
 
 use std::fmt;
 
@@ -22,6 +22,24 @@ coded! {
         Usage = 8 "USAGE",
         Create = 9 "CREATE",
         Execute = 10 "EXECUTE",
+    }
+}
+
+coded! {
+    /// What `ALTER ROLE … SET` can limit. Times are in milliseconds. A larger value always allows more, so `EndUser` is 0
+    /// if the defaults of end users apply, and [`Limit::NONE`] if they do not.
+    Limit {
+        EndUser = 1 "daybook.end_user",
+        StatementTime = 2 "statement_timeout",
+        ProcessorTime = 3 "daybook.processor_time_per_minute",
+        Memory = 4 "daybook.memory_bytes_max",
+        QueryBytes = 5 "daybook.query_bytes_max",
+        ParameterBytes = 6 "daybook.parameter_bytes_max",
+        TemporaryBytes = 7 "daybook.temporary_bytes_max",
+        Connections = 8 "daybook.connections_max",
+        Statements = 9 "daybook.statements_max",
+        Subscriptions = 10 "daybook.subscriptions_max",
+        Rate = 11 "daybook.statements_per_minute",
     }
 }
 
@@ -59,6 +77,23 @@ pub struct AlterMembers {
     pub add: Vec<(String, bool)>,
 }
 
+/// Sets (`Some`) or resets (`None`) limits of a stored user or role. Its other limits are kept.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct SetLimits {
+    pub name: String,
+    pub values: Vec<(Limit, Option<u64>)>,
+}
+
+impl Limit {
+    /// The value that allows any amount.
+    pub const NONE: u64 = u64::MAX;
+
+    /// The next step for a client that has reached this limit.
+    pub fn hint(self) -> String {
+        format!("an administrator can raise the limit with ALTER ROLE … SET {self}")
+    }
+}
+
 impl Grantee {
     /// The name of the user or role, or `None` for `PUBLIC`.
     pub fn name(&self) -> Option<&str> {
@@ -91,5 +126,11 @@ impl EstimatedSize for AlterMembers {
     fn bytes(&self) -> usize {
         let members = self.remove.iter().chain(self.add.iter().map(|(member, _)| member));
         self.role.len() + members.map(|member| member.len() + 5).sum::<usize>()
+    }
+}
+
+impl EstimatedSize for SetLimits {
+    fn bytes(&self) -> usize {
+        self.name.len() + size_of_val(&self.values[..])
     }
 }

@@ -4,11 +4,12 @@
 //! both a user and a role; every membership is in an existing role; no role is a member of itself, even indirectly.
 //!
 //! Files:
-//! - `state.rs`, `roles.rs`: deciding the commands.
+//! - `state.rs`, `roles.rs`, `limits.rs`: deciding the commands.
 //! - `acl_index.rs`: which rules match a request.
 //! - `stored.rs`: the encoding in checkpoints.
 
 mod acl_index;
+mod limits;
 mod roles;
 mod state;
 mod stored;

@@ -305,6 +305,7 @@ fn describe(command: &Command) -> String {
         Command::DeleteUser(delete) => format!("{name} {:?}", delete.name),
         Command::CreateRole(create) => format!("{name} {:?}", create.name),
         Command::DeleteRole(delete) => format!("{name} {:?}", delete.name),
+        Command::SetLimits(set) => format!("{name} {:?} {:?}", set.name, set.values),
         Command::AlterMembers(alter) => {
             format!("{name} {:?} removes {} adds {}", alter.role, alter.remove.len(), alter.add.len())
         }

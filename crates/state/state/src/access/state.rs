@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_command::{
-    AccessRefusal, Acl, AlterAcls, ApiToken, DeleteUser, Permission, PutApiToken, PutUser, ScramMechanism,
+    AccessRefusal, Acl, AlterAcls, ApiToken, DeleteUser, Limit, Permission, PutApiToken, PutUser, ScramMechanism,
     ScramVerifier, SecretBytes, SetDecoyKey,
 };
 use daybook_types::TimestampMs;
@@ -34,6 +34,8 @@ pub struct AccessState {
     pub(crate) roles: BTreeSet<String>,
     /// The direct roles of each member. No set is empty.
     pub(crate) memberships: BTreeMap<String, BTreeSet<String>>,
+    /// By user or role. No map is empty.
+    pub(crate) limits: BTreeMap<String, BTreeMap<Limit, u64>>,
     pub(crate) tokens: BTreeMap<String, ApiToken>,
     pub(crate) acls: AclIndex,
     pub(crate) decoy_key: Option<SecretBytes>,
@@ -122,9 +124,10 @@ impl AccessState {
         self.check_not_last_administrator(name)
     }
 
-    /// Removes the memberships of a deleted user or role, and the rules that allow it something.
+    /// Removes the memberships and limits of a deleted user or role, and the rules that allow it something.
     pub(crate) fn remove_rights(&mut self, name: &str, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
         self.remove_memberships(name, changes);
+        self.remove_limits(name, changes);
 
         let principal = Acl::principal_of(name);
         let granted = self.acls().filter(|acl| acl.principal == principal && acl.permission == Permission::Allow);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_command::{Acl, ApiToken, SecretBytes};
+use daybook_command::{Acl, ApiToken, Limit, SecretBytes};
 use daybook_types::codec::{DecodeError, Reader, decode, encode};
 
 use crate::access::{AccessState, User};
@@ -18,6 +18,7 @@ const ACL: u8 = 3;
 const DECOY_KEY: u8 = 4;
 const ROLE: u8 = 5;
 const MEMBERSHIP: u8 = 6;
+const LIMITS: u8 = 9;
 
 /// Encoded keys with their encoded values; `None` for a deleted key.
 #[derive(Default)]
@@ -33,6 +34,7 @@ impl AccessState {
         self.decoy_key.iter().for_each(|key| all.decoy_key(key));
         self.roles().for_each(|role| all.role(role, true));
         self.memberships().for_each(|(role, member)| all.membership(role, member, true));
+        self.limits.iter().for_each(|(name, limits)| all.limits(name, Some(limits)));
         all
     }
 
@@ -46,6 +48,7 @@ impl AccessState {
                 ACL => self.acls.insert(&key.get()?),
                 DECOY_KEY => self.decoy_key = Some(value.get()?),
                 ROLE => _ = self.roles.insert(key.text()?),
+                LIMITS => drop(self.limits.insert(key.text()?, value.get()?)),
                 MEMBERSHIP => {
                     let (role, member): (String, String) = key.get()?;
                     self.memberships.entry(member).or_default().insert(role);
@@ -72,6 +75,11 @@ impl AccessChanges {
 
     pub(crate) fn role(&mut self, name: &str, exists: bool) {
         self.0.insert(encode(ROLE, |out| out.text(name)), exists.then(|| encode(VERSION, |_| ())));
+    }
+
+    pub(crate) fn limits(&mut self, name: &str, limits: Option<&BTreeMap<Limit, u64>>) {
+        let value = limits.map(|limits| encode(VERSION, |out| out.put(limits)));
+        self.0.insert(encode(LIMITS, |out| out.text(name)), value);
     }
 
     pub(crate) fn membership(&mut self, role: &str, member: &str, exists: bool) {

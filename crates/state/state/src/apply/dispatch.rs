@@ -96,6 +96,9 @@ impl ShardState {
             Command::DeleteUser(delete) => Outcome::DeleteUser(self.delete_user(delete)),
             Command::CreateRole(create) => Outcome::CreateRole(self.create_role(&create.name)),
             Command::DeleteRole(delete) => Outcome::DeleteRole(self.delete_role(&delete.name)),
+            Command::SetLimits(set) => {
+                Outcome::SetLimits(self.change_access(|access, out| access.set_limits(set, out)))
+            }
             Command::AlterMembers(alter) => Outcome::AlterMembers(self.alter_members(alter)),
             Command::PutApiToken(put) => {
                 Outcome::PutApiToken(self.change_access(|access, out| access.put_token(put, time, out)))

@@ -18,6 +18,8 @@ fn roles_and_sequences_have_the_documented_encoding() {
     check(DeleteRole { name: "r".into() }, 151, b"\0\0\0\x01r");
     let members = AlterMembers { role: "r".into(), remove: vec![], add: vec![("u".into(), true)] };
     check(members, 152, b"\0\0\0\x01r\0\0\0\0\0\0\0\x01\0\0\0\x01u\x01");
+    let limits = SetLimits { name: "r".into(), values: vec![(Limit::Memory, Some(7)), (Limit::Rate, None)] };
+    check(limits, 154, b"\0\0\0\x01r\0\0\0\x02\x04\x01\0\0\0\0\0\0\0\x07\x0b\0");
 
     let definition = DefinitionId { created: Lsn(1), number: 2 };
     let reserve = ReserveValues { definition, column: "c".into(), start: 3, increment: 4, limit: 5, count: 6 };

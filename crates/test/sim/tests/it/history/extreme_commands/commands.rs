@@ -138,6 +138,7 @@ impl Generator {
             "delete_user" => DeleteUser { name: self.text() }.into(),
             "create_role" => CreateRole { name: self.role() }.into(),
             "delete_role" => DeleteRole { name: self.role() }.into(),
+            "set_limits" => self.set_limits().into(),
             "alter_members" => self.alter_members().into(),
             "reserve_values" => self.reserve_values().into(),
             "put_api_token" => PutApiToken { id: self.text(), token: self.option(Self::token) }.into(),

@@ -19,6 +19,11 @@ impl Generator {
         }
     }
 
+    pub fn set_limits(&mut self) -> SetLimits {
+        let values = self.list(|this| (this.usually(Limit::Memory, Limit::ALL), this.option(|this| this.u64(1))));
+        SetLimits { name: self.role(), values }
+    }
+
     pub fn lease(&mut self) -> LeaseId {
         let definition = self.sink_id();
         LeaseId { definition, altered: definition.created, number: self.u64(0) }
