@@ -43,7 +43,7 @@ impl Identity {
 
         let is_end_user = match values.get(&Limit::EndUser) {
             Some(value) => *value != Limit::NONE,
-            None => self.claims().is_some() && state.user(self.name()).is_none(),
+            None => self.is_end_user(),
         };
         RoleLimits { values, is_end_user, is_administrator: false }
     }

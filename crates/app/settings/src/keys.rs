@@ -264,7 +264,7 @@ settings! {
         trusted_proxies: Option<String> = "";
         /// Maximum concurrent connections. Further connections are closed.
         connections_max: u32 = "20000" in 1 ..= 1000000;
-        /// Maximum connections of one user. It does not apply to administrators or a node without users.
+        /// Maximum connections of one user, unless its role has a limit. See docs/reference/sql/limits.md.
         connections_per_user_max: u32 = "5000" in 1 ..= 1000000;
     }
 
@@ -282,11 +282,11 @@ settings! {
         /// Keeps one user from taking all connections or all of sql.memory_bytes_max. Of the amount that other users are not
         /// using, one user may take this percentage. It does not apply to administrators or a node without users.
         user_share_percent: u32 = "75" in 1 ..= 100;
-        /// Maximum running statements and open cursors of one user. It does not apply to administrators or a node without users.
+        /// Maximum running statements and open cursors of one user, unless its role has a limit. See docs/reference/sql/limits.md.
         statements_per_user_max: u32 = "100" in 1 ..= 100000;
-        /// Maximum subscriptions of one user, also over HTTP. It does not apply to administrators or a node without users.
+        /// Maximum subscriptions of one user, also over HTTP, unless its role has a limit. See docs/reference/sql/limits.md.
         subscriptions_per_user_max: u32 = "500" in 1 ..= 100000;
-        /// Maximum size of the temporary tables of one user on one member. It does not apply to administrators or a node without users.
+        /// Maximum size of the temporary tables of one user on one member, unless its role has a limit. See docs/reference/sql/limits.md.
         temporary_bytes_per_user_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
         /// A thread may continue to compute after its statement was cancelled or its view was dropped. If it uses this many
         /// further milliseconds of processor time, the SQL process is restarted, which closes all SQL connections.

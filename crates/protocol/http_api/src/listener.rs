@@ -145,7 +145,8 @@ impl HttpPort {
             proxies: self.options.transport.proxies.clone(),
             end_user_requests: AddressLimit::new(self.options.end_user_requests_per_address_max),
             is_outdated: self.options.is_outdated.clone(),
-            user_connections: UserLimit::new(self.options.connections_per_user_max),
+            user_connections: UserLimit::default(),
+            connections_per_user_max: self.options.connections_per_user_max,
         });
 
         let shutdown = shutdown.shared();

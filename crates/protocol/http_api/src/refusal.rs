@@ -41,7 +41,7 @@ pub(crate) enum HttpRefusal {
     AddressRequests,
     #[error("this route accepts only a few small requests at a time")]
     PublicLimit,
-    #[error("this user has too many connections; close some, or raise http.connections_per_user_max")]
+    #[error("this user has too many connections; close some, or raise the CONNECTION LIMIT of its role")]
     UserConnections,
     #[error(transparent)]
     Outdated(#[from] Outdated),

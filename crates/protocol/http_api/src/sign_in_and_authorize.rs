@@ -17,7 +17,7 @@ use axum::http::{HeaderMap, HeaderValue, Version, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use daybook_auth::{Access, Identity, Origin, Resource, SignInError};
+use daybook_auth::{Access, Identity, Limit, Origin, Resource, SignInError};
 use daybook_handle::Outdated;
 use daybook_listen::route::{ForwardedRequest, Leader, Permission, Problem, Route, RouteTable, UserLimit, detached};
 use daybook_listen::{Callers, Remote, TrustedProxies};
@@ -53,6 +53,7 @@ pub(crate) struct Site {
     pub end_user_requests: Arc<AddressLimit>,
     pub is_outdated: watch::Receiver<bool>,
     pub user_connections: UserLimit,
+    pub connections_per_user_max: usize,
 }
 
 /// The requests of one connection.
@@ -298,7 +299,8 @@ impl Admission {
     fn count_connection(&self, caller: &Identity) -> Result<(), HttpRefusal> {
         let mut counted = self.counted.lock();
         if counted.as_ref().is_none_or(|(user, _)| user != caller.name()) {
-            let permit = self.site.user_connections.of(caller).map(Semaphore::try_acquire_owned).transpose();
+            let max = caller.limits().with_default(Limit::Connections, self.site.connections_per_user_max);
+            let permit = self.site.user_connections.of(caller, max).map(Semaphore::try_acquire_owned).transpose();
             let permit = permit.map_err(|_| HttpRefusal::UserConnections)?;
             *counted = permit.map(|permit| (caller.name().to_owned(), permit));
         }

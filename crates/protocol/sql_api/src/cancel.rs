@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use daybook_auth::Limit;
 use daybook_session::{Backend, Session};
 use parking_lot::Mutex;
 
@@ -33,6 +34,8 @@ pub enum Full {
     Listener,
     /// The user has this many connections.
     ShareOfUser(usize),
+    /// The `CONNECTION LIMIT` of the user or its role.
+    LimitOfRole(usize),
 }
 
 impl Cancels {
@@ -51,6 +54,9 @@ impl Cancels {
         }
 
         let own = connections.values().filter(|slot| slot.user == user).count();
+        if let Some(max) = session.limits().get(Limit::Connections).filter(|max| own >= *max) {
+            return Err(Full::LimitOfRole(max));
+        }
         let left_by_others = connections_max - (connections.len() - own);
         if own >= (left_by_others * share_percent / 100).max(1) {
             return Err(Full::ShareOfUser(own));

@@ -95,6 +95,7 @@ where
         Ok(((mut session, key), client)) => {
             remote.signed_in();
             session.watch_socket(socket);
+            input.limit_messages(session.limits().request_bytes_max().unwrap_or(usize::MAX));
             let is_command_line = client.application == COMMAND_LINE_APPLICATION;
             let node = is_command_line.then(|| shared.sql.access().node_description()).flatten();
             Connection::new(&shared, session, key, input, output).run(client, node).await
@@ -126,6 +127,11 @@ fn admit(shared: &SqlListenerContext, identity: Identity, client: &Client) -> Re
             Full::Listener if reserved == 0 => too_many_connections(),
             Full::Listener => {
                 too_many_connections().with_detail("the last connections are reserved for administrators")
+            }
+            Full::LimitOfRole(max) => {
+                let message = format!("too many connections for user \"{user}\", whose limit is {max}");
+                SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message)
+                    .with_hint("close unused connections, or raise the CONNECTION LIMIT of the role")
             }
             Full::ShareOfUser(open) => {
                 let message = format!("too many connections for user \"{user}\", who has {open}");

@@ -87,7 +87,8 @@ where
             let bound = Bound { pg_type: &wanted.pg_type, format: parameter_formats[at], bytes };
             parameter::decode(bound, &wanted.data_type, time_zone)
         });
-        let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
+        let bytes = message.parameters.iter().flatten().map(|value| value.len()).sum();
+        let parameters = self.session.accept_parameters(bytes, parameters)?;
         self.portals.insert(portal_name, Portal { prepared, parameters, formats, state: PortalState::Ready });
         self.output.push(&PgWireBackendMessage::BindComplete(BindComplete::new()))
     }

@@ -29,6 +29,11 @@ impl<R: AsyncRead + Unpin> Input<R> {
         Self { socket, buffer: BytesMut::new(), message_bytes_max }
     }
 
+    /// Lowers the size of the largest message.
+    pub fn limit_messages(&mut self, bytes_max: usize) {
+        self.message_bytes_max = self.message_bytes_max.min(bytes_max);
+    }
+
     /// Takes the body of a startup packet, which has a length but no type byte. Returns `None` if it is incomplete.
     pub fn take_packet(&mut self, bytes_max: usize) -> Result<Option<BytesMut>, End> {
         let Some(length) = self.length(0, bytes_max)? else { return Ok(None) };

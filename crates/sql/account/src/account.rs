@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
 
-use crate::LIMITS;
 use crate::counters::{self, AccountId, Slot};
 use crate::threads::{BusyWorker, Scope};
+use crate::user::{Permit, UserAccount};
 
 /// Counts the memory of one piece of work, such as a statement, and lets other threads interrupt that work. It is open
 /// until its last clone is dropped, and so for as long as a thread works for it.
@@ -27,7 +26,11 @@ pub(crate) struct Inner {
     timeout: Mutex<Option<Duration>>,
     interruption: OnceLock<Interruption>,
     waker: AtomicWaker,
-    permit: Mutex<Option<OwnedSemaphorePermit>>,
+    permit: Mutex<Option<Permit>>,
+    /// Whose limits apply. An administrator and a defined view have none.
+    pub user: Option<Arc<UserAccount>>,
+    /// The processor time that this work has used since its user has none left.
+    pub excess_time: Mutex<Duration>,
 }
 
 /// What an account is for.
@@ -35,8 +38,10 @@ pub(crate) struct Inner {
 pub enum Owner {
     /// It is interrupted if the client closes `socket`.
     Statement { pid: i32, user: Arc<str>, socket: Option<RawFd> },
-    /// It is interrupted together with its subscription, but does not count against that statement's memory.
+    /// It is interrupted together with its subscription, and counts for that statement's user.
     TemporaryView { subscription: Option<Account> },
+    /// See [`UserAccount`].
+    User { name: String },
     /// `id` is not 0.
     View { id: u64, name: String, is_planning: bool },
 }
@@ -48,6 +53,9 @@ pub enum Interruption {
     Terminated,
     Timeout,
     StatementMemory,
+    /// All work of the user together exceeds its limit.
+    UserMemory,
+    UserProcessorTime,
     /// The process is close to its limit, and this is one of the largest statements.
     ProcessMemory,
     /// The result is no longer needed.
@@ -63,22 +71,27 @@ pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     }
 }
 
-/// Whether all statements of `user` together hold more memory than one statement may.
-pub fn holds_too_much(user: &str) -> bool {
-    // The search takes much longer than this comparison.
-    let Some(limits) = LIMITS.get().filter(|limits| counters::process_bytes() > limits.statement_bytes_max) else {
-        return false;
-    };
-
-    let is_own = |account: &Account| matches!(&account.0.owner, Owner::Statement { user: own, .. } if **own == *user);
-    let own = counters::open_slots().filter_map(|(id, _)| id.account()).filter(is_own);
-    own.map(|account| account.bytes()).sum::<usize>() > limits.statement_bytes_max
+/// Runs `work`, which fills a cache that has its own limit. Its memory does not count for the user who happens to run it.
+pub fn for_all_users<T>(work: impl FnOnce() -> T) -> T {
+    let is_of_user = counters::current().slot().is_some_and(|slot| slot.user().is_some());
+    if is_of_user { counters::charging(AccountId::NONE, work) } else { work() }
 }
 
 impl Account {
     pub fn open(owner: Owner) -> Self {
+        let user = match &owner {
+            Owner::TemporaryView { subscription: Some(subscription) } => subscription.0.user.clone(),
+            _ => None,
+        };
+        Self::open_for(user, owner)
+    }
+
+    /// Opens an account whose memory and time also count for `user`.
+    pub fn open_for(user: Option<Arc<UserAccount>>, owner: Owner) -> Self {
         Self(Arc::new_cyclic(|account| Inner {
-            id: AccountId::open(&owner, account),
+            id: AccountId::open(&owner, user.as_ref().map_or(AccountId::NONE, |user| user.id()), account),
+            user,
+            excess_time: Mutex::default(),
             owner,
             timeout: Mutex::default(),
             interruption: OnceLock::new(),
@@ -136,6 +149,9 @@ impl Account {
         if inner.id.slot().is_some_and(|slot| slot.has_exceeded_limit.load(Relaxed)) {
             self.interrupt(Interruption::StatementMemory);
         }
+        if self.0.id.slot().is_some_and(|slot| slot.has_exceeded_user_limit.load(Relaxed)) {
+            self.interrupt(Interruption::UserMemory);
+        }
         inner.interruption.get().copied()
     }
 
@@ -150,7 +166,7 @@ impl Account {
     }
 
     /// Keeps `permit`, instead of an earlier one, until the account is closed.
-    pub fn hold(&self, permit: OwnedSemaphorePermit) {
+    pub fn hold(&self, permit: Permit) {
         *self.0.permit.lock() = Some(permit);
     }
 
@@ -175,6 +191,7 @@ impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.interruptible().owner {
             Owner::Statement { pid, user, .. } => write!(f, "a statement of user {user:?} in session {pid}"),
+            Owner::User { name } => write!(f, "a statement of user {name:?}"),
             Owner::TemporaryView { .. } => f.write_str("a temporary view"),
             Owner::View { name, .. } => write!(f, "materialized view {name:?}"),
         }

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::sync::Weak;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU32, AtomicU64, AtomicUsize};
 
 use parking_lot::Mutex;
 
@@ -19,6 +19,8 @@ const BATCH_BYTES: isize = 32 << 10;
 const ACCOUNTS_MAX: usize = 1 << 16;
 /// A request of this size fails instead of ending the process, because its caller may be able to report an error.
 const REFUSABLE_BYTES_MIN: isize = 16 << 20;
+/// If a user exceeds its limit, work with less than the limit divided by this continues, because it is not the cause.
+const SMALL_WORK_DIVISOR: usize = 64;
 
 static SLOTS: [Slot; ACCOUNTS_MAX] = [const { Slot::unused() }; ACCOUNTS_MAX];
 static NEXT_ID: AtomicU32 = AtomicU32::new(1);
@@ -41,6 +43,12 @@ pub(crate) struct Slot {
     pub view: AtomicU64,
     has_limit: AtomicBool,
     pub has_exceeded_limit: AtomicBool,
+    /// The id of the user's account, or 0.
+    user: AtomicU32,
+    pub has_exceeded_user_limit: AtomicBool,
+    /// In the account of a user: the sum of its other accounts, and the limit for all.
+    work_bytes: AtomicIsize,
+    pub user_bytes_max: AtomicUsize,
     account: Mutex<Option<Weak<Inner>>>,
 }
 
@@ -58,10 +66,13 @@ struct Batch {
 
 struct FlushAtExit;
 
+/// Charges the further allocations of this thread to the account when it is dropped.
+struct SwitchBack(AccountId);
+
 impl AccountId {
     pub const NONE: Self = Self(0);
 
-    pub fn open(owner: &Owner, account: &Weak<Inner>) -> Self {
+    pub fn open(owner: &Owner, user: Self, account: &Weak<Inner>) -> Self {
         let slot_of = |id: u32| &SLOTS[id as usize % ACCOUNTS_MAX];
         let mut ids = (0..ACCOUNTS_MAX).map(|_| NEXT_ID.fetch_add(1, Relaxed)).filter(|id| *id != 0);
         let Some(id) = ids.find(|id| slot_of(*id).id.compare_exchange(0, *id, AcqRel, Relaxed).is_ok()) else {
@@ -73,12 +84,19 @@ impl AccountId {
         slot.view.store(if let Owner::View { id, .. } = owner { *id } else { 0 }, Relaxed);
         slot.has_limit.store(matches!(owner, Owner::Statement { .. }), Relaxed);
         slot.has_exceeded_limit.store(false, Relaxed);
+        slot.user.store(user.0, Relaxed);
+        slot.has_exceeded_user_limit.store(false, Relaxed);
+        slot.work_bytes.store(0, Relaxed);
+        slot.user_bytes_max.store(usize::MAX, Relaxed);
         *slot.account.lock() = Some(Weak::clone(account));
         Self(id)
     }
 
     pub fn close(self) {
         if let Some(slot) = self.slot() {
+            if let Some(user) = Self(slot.user.swap(0, Relaxed)).slot() {
+                user.work_bytes.fetch_sub(slot.bytes.load(Relaxed), Relaxed);
+            }
             *slot.account.lock() = None;
             slot.id.store(0, Release);
         }
@@ -125,6 +143,12 @@ pub(crate) fn switch_to(id: AccountId) -> AccountId {
     })
 }
 
+/// Charges the allocations of `work` to `id`.
+pub(crate) fn charging<T>(id: AccountId, work: impl FnOnce() -> T) -> T {
+    let _outer = SwitchBack(switch_to(id));
+    work()
+}
+
 /// Returns the account that was charged, or `None` if the allocation must fail.
 #[inline]
 pub(crate) fn charge(bytes: isize) -> Option<AccountId> {
@@ -160,6 +184,9 @@ pub(crate) fn add(id: AccountId, bytes: isize) {
         PROCESS_BYTES.fetch_add(bytes, Relaxed);
         if let Some(slot) = id.slot() {
             slot.bytes.fetch_add(bytes, Relaxed);
+            if let Some(user) = slot.user() {
+                user.work_bytes.fetch_add(bytes, Relaxed);
+            }
         }
     }
 }
@@ -172,6 +199,10 @@ impl Slot {
             view: AtomicU64::new(0),
             has_limit: AtomicBool::new(false),
             has_exceeded_limit: AtomicBool::new(false),
+            user: AtomicU32::new(0),
+            has_exceeded_user_limit: AtomicBool::new(false),
+            work_bytes: AtomicIsize::new(0),
+            user_bytes_max: AtomicUsize::new(0),
             account: Mutex::new(None),
         }
     }
@@ -184,8 +215,27 @@ impl Slot {
         self.has_limit.load(Relaxed)
     }
 
+    pub fn user(&self) -> Option<&'static Self> {
+        AccountId(self.user.load(Relaxed)).slot()
+    }
+
+    /// In the account of a user: all memory of that user.
+    pub fn user_bytes(&self) -> usize {
+        self.held_bytes() + self.work_bytes.load(Relaxed).max(0) as usize
+    }
+
+    fn note_excess_of_user(&self, requested_bytes: usize) {
+        let Some(user) = self.user() else { return };
+        let bytes_max = user.user_bytes_max.load(Relaxed);
+        let is_large = self.held_bytes() + requested_bytes > bytes_max / SMALL_WORK_DIVISOR;
+        if is_large && user.user_bytes() + requested_bytes > bytes_max {
+            self.has_exceeded_user_limit.store(true, Relaxed);
+        }
+    }
+
     /// By how much a request exceeds the limit of a statement. Any excess interrupts the statement.
     fn note_excess(&self, requested_bytes: usize) -> usize {
+        self.note_excess_of_user(requested_bytes);
         let Some(limits) = LIMITS.get().filter(|_| self.has_limit.load(Relaxed)) else { return 0 };
         let excess = (self.held_bytes() + requested_bytes).saturating_sub(limits.statement_bytes_max);
         if excess > 0 {
@@ -232,6 +282,12 @@ impl Batch {
     fn flush(&self) {
         add(self.current.get(), self.current_bytes.take());
         add(self.other.get(), self.other_bytes.take());
+    }
+}
+
+impl Drop for SwitchBack {
+    fn drop(&mut self) {
+        switch_to(self.0);
     }
 }
 

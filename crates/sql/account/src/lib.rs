@@ -7,6 +7,7 @@
 //! Where to look:
 //!
 //! - `account`: the account of one statement or view, and its interruption.
+//! - `user`, `allowance`: what all work of one user uses together.
 //! - `allocator`, `counters`: how memory is counted.
 //! - `threads`: which account each thread works for.
 //! - `monitor`: the thread that notices timeouts, disconnects and a shortage of memory.
@@ -17,6 +18,7 @@
 
 mod account;
 mod allocator;
+mod allowance;
 mod counters;
 mod fatal;
 mod monitor;
@@ -26,17 +28,19 @@ mod temporary_files;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod user;
 
 use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-pub use account::{Account, Interruption, Owner, holds_too_much, inherit};
+pub use account::{Account, Interruption, Owner, for_all_users, inherit};
 pub use allocator::CountingAllocator;
 pub use step_memory::{reserve_for_step, run_step};
 pub use temporary_files::{TemporaryFile, TemporaryFiles};
 pub use threads::current_interruption;
+pub use user::{Permit, UserAccount, UserAccounts, WorkKind, WorkLimits};
 
 static LIMITS: OnceLock<ProcessLimits> = OnceLock::new();
 

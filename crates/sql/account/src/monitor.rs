@@ -1,4 +1,5 @@
 //! A thread that notices what a computing task cannot: timeouts, disconnects, and a shortage of memory in the process.
+//! It also samples the processor time of users.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,6 +14,8 @@ use crate::{Interruption, Owner, ProcessLimits, counters};
 const INTERVAL: Duration = Duration::from_millis(20);
 /// Smaller statements continue during a shortage, so that an administrator can find and remove its cause.
 const LARGE_STATEMENT_BYTES_MIN: usize = 8 << 20;
+/// If a user has no processor time left, each piece of its work may still use this much. So its cheap subscriptions continue.
+const EXCESS_TIME_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(limits: &ProcessLimits) {
     loop {
@@ -20,7 +23,12 @@ pub(crate) fn run(limits: &ProcessLimits) {
         interrupt_largest_statements(limits.process_bytes_max);
 
         for thread in threads::all() {
-            for call in thread.calls.lock().iter_mut() {
+            let mut calls = thread.calls.lock();
+            if let Some((innermost, outer)) = calls.split_last_mut() {
+                charge_user(innermost, thread.clock);
+                outer.iter_mut().for_each(|call| call.cpu_sampled = None);
+            }
+            for call in calls.iter_mut() {
                 check_client(call);
                 check_cpu(call, thread.clock, limits);
             }
@@ -49,6 +57,26 @@ fn interrupt_largest_statements(process_bytes_max: usize) {
         if let Some(account) = id.account() {
             account.interrupt(Interruption::ProcessMemory);
         }
+    }
+}
+
+/// Reading the clock around each call would slow down short statements. So a call that is seen for the first time is charged
+/// one interval, which also stands for the short calls that no sample has seen.
+fn charge_user(call: &mut Call, clock: Option<CpuClock>) {
+    let Some(user) = &call.account.0.user else { return };
+    let Some(now) = clock.and_then(CpuClock::read) else { return };
+    let measured = call.cpu_sampled.replace(now).map(|before| now.saturating_sub(before));
+    call.cpu_used += measured.unwrap_or_default();
+    if user.limits().step_time_max.is_some_and(|max| call.cpu_used > max) {
+        call.account.interrupt(Interruption::Timeout);
+    }
+
+    let used = measured.unwrap_or(INTERVAL);
+    user.spend_processor_time(used);
+    let mut excess = call.account.0.excess_time.lock();
+    *excess = if user.lacks_processor_time() { *excess + used } else { Duration::ZERO };
+    if *excess > EXCESS_TIME_MAX {
+        call.account.interrupt(Interruption::UserProcessorTime);
     }
 }
 

@@ -7,8 +7,11 @@ use std::cell::Cell;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::LIMITS;
 use crate::counters::{self, Slot};
+use crate::{Account, LIMITS};
+
+/// If a smaller request exceeds the limit of a user, the interruption after its allocation is early enough.
+const USER_CHECK_BYTES_MIN: usize = 1 << 20;
 
 /// The sum of the reservations of all running steps, so that two of them do not count on the same free memory.
 static RESERVED_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -32,11 +35,16 @@ pub fn run_step<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Returns whether the step of this thread may allocate `bytes` more. They are reserved until its next call or its end.
-/// Outside a step, the answer is always true.
+/// Outside a step, only the limit of the statement's user applies.
 ///
 /// One step may use half of the limit of the process, and must leave an eighth free. A small step is never refused,
 /// because it is not the cause of a shortage.
 pub fn reserve_for_step(bytes: usize) -> bool {
+    let lacks_memory = |account: Account| account.0.user.as_ref().is_some_and(|user| !user.has_memory_for(bytes));
+    if bytes >= USER_CHECK_BYTES_MIN && Account::current().is_some_and(lacks_memory) {
+        return false;
+    }
+
     let Some((held_before, limits)) = HELD_BEFORE.get().zip(LIMITS.get()) else { return true };
     release();
 

@@ -10,7 +10,11 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::{Account, CountingAllocator, Interruption, Owner, ProcessLimits, allocator, counters, fatal, inherit};
+use crate::allowance::Allowance;
+use crate::{
+    Account, CountingAllocator, Interruption, Owner, ProcessLimits, UserAccounts, WorkLimits, allocator, counters,
+    fatal, inherit,
+};
 
 const MIB: usize = 1 << 20;
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,14 +63,31 @@ fn a_statement_above_its_limit_is_interrupted_even_if_it_grows_in_small_steps() 
 #[test]
 fn the_statements_of_a_user_are_counted_together() {
     succeeds(|| {
-        let first = statement();
-        let second = statement();
-        let _kept = first.run(|| allocate(25));
-        assert!(!crate::holds_too_much("ann"));
+        let users = UserAccounts::default();
+        let ann = users.of("ann");
+        ann.set_limits(WorkLimits { bytes_max: Some(30 * MIB), ..WorkLimits::default() });
+        let [first, second] = [1, 2].map(|pid| {
+            Account::open_for(Some(users.of("ann")), Owner::Statement { pid, user: "ann".into(), socket: None })
+        });
+        let _kept = first.run(|| allocate(20));
+        assert!(ann.has_memory_for(0));
 
-        let _more = second.run(|| allocate(25));
-        assert_eq!(["ann", "bob"].map(crate::holds_too_much), [true, false]);
+        let temporary = Account::open(Owner::TemporaryView { subscription: Some(second) });
+        let _more = temporary.run(|| allocate(20));
+        assert_eq!([first.interruption(), temporary.interruption()], [None, Some(Interruption::UserMemory)]);
+        assert_eq!(["ann", "bob"].map(|name| users.of(name).has_memory_for(0)), [false, true]);
+
+        drop(temporary);
+        assert!(ann.has_memory_for(0));
     });
+}
+
+#[test]
+fn an_allowance_can_be_used_at_once_and_returns_evenly() {
+    let start = Instant::now();
+    let mut allowance = Allowance::new(start);
+    let allowed = [0, 0, 0, 29, 30, 30].map(|second| allowance.try_spend(0.5, start + Duration::from_secs(second)));
+    assert_eq!(allowed, [true, true, false, false, true, false]);
 }
 
 #[test]

@@ -31,6 +31,9 @@ pub(crate) struct Call {
     pub first_seen: Option<Instant>,
     /// The thread's processor time when a limit began to apply.
     pub cpu_start: Option<Duration>,
+    /// The thread's processor time at the last sample, and how much of it this call has used.
+    pub cpu_sampled: Option<Duration>,
+    pub cpu_used: Duration,
 }
 
 /// The thread works for an account until this is dropped.
@@ -64,7 +67,14 @@ pub(crate) fn current_account() -> Option<Account> {
 
 impl Scope {
     pub fn enter(account: &Account, timeout: Option<Duration>) -> Self {
-        let call = Call { account: account.clone(), timeout, first_seen: None, cpu_start: None };
+        let call = Call {
+            account: account.clone(),
+            timeout,
+            first_seen: None,
+            cpu_start: None,
+            cpu_sampled: None,
+            cpu_used: Duration::ZERO,
+        };
         THIS_THREAD.with(|thread| thread.0.calls.lock().push(call));
         Self { outer: counters::switch_to(account.0.id) }
     }

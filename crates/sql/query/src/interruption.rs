@@ -26,6 +26,13 @@ pub fn interrupted(reason: Interruption) -> SqlError {
         }
         Interruption::Timeout => SqlError::statement_timeout(),
         Interruption::StatementMemory => out_of_memory("it needs more memory than sql.memory_bytes_max allows"),
+        Interruption::UserMemory => {
+            out_of_memory("the work of this user needs more memory than daybook.memory_bytes_max of its role allows")
+        }
+        Interruption::UserProcessorTime => {
+            SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, "this user has used up its processor time")
+                .with_hint("wait, or ask an administrator to raise daybook.processor_time_per_minute for the role")
+        }
         Interruption::ProcessMemory => out_of_memory("all queries and views are close to sql.process_memory_bytes_max"),
     }
 }

@@ -39,6 +39,8 @@ struct Usage {
 struct UserPool {
     memory: Arc<QueryMemory>,
     user: User,
+    /// The user's own limit, in addition to its share.
+    bytes_max: usize,
 }
 
 impl QueryMemory {
@@ -48,7 +50,12 @@ impl QueryMemory {
 
     /// The pool from which the queries of `user` reserve memory. `user` is `None` for an administrator.
     pub fn pool(self: &Arc<Self>, user: Option<&str>) -> Arc<dyn MemoryPool> {
-        Arc::new(UserPool { memory: Arc::clone(self), user: user.map(Arc::from) })
+        self.limited_pool(user, usize::MAX)
+    }
+
+    /// Like [`Self::pool`], with at most `bytes_max` for this user.
+    pub fn limited_pool(self: &Arc<Self>, user: Option<&str>, bytes_max: usize) -> Arc<dyn MemoryPool> {
+        Arc::new(UserPool { memory: Arc::clone(self), user: user.map(Arc::from), bytes_max })
     }
 }
 
@@ -67,7 +74,8 @@ impl UserPool {
     fn available(&self, by_user: &BTreeMap<User, Usage>, reservation: &MemoryReservation) -> usize {
         let QueryMemory { bytes_max, user_share_percent, .. } = *self.memory;
         let percent = if self.user.is_some() { user_share_percent } else { 100 };
-        let share_beside = |used: usize| bytes_max.saturating_sub(used).saturating_mul(percent) / 100;
+        let share_beside =
+            |used: usize| (bytes_max.saturating_sub(used).saturating_mul(percent) / 100).min(self.bytes_max);
 
         let own = by_user.get(&self.user).copied().unwrap_or_default();
         let others = || by_user.iter().filter(|(user, _)| **user != self.user).map(|(_, usage)| usage);
@@ -150,6 +158,9 @@ impl MemoryPool for UserPool {
 impl fmt::Display for UserPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.user {
+            Some(user) if self.bytes_max < self.memory.bytes_max => {
+                write!(f, "the share of user \"{user}\" (at most half of its daybook.memory_bytes_max)")
+            }
             Some(user) => write!(f, "the share of user \"{user}\" (sql.user_share_percent of sql.memory_bytes_max)"),
             None => f.write_str("sql.memory_bytes_max"),
         }

@@ -2,7 +2,7 @@
 //!
 //! - Of a node: `engine_context`, `options`, `members` (the connections for forwarded queries), `commit_turns`, and the caches
 //!   `owner_cache`, `check_constraints` and `stale_source_notices`.
-//! - Of a session: `client_connection`, `backend`, `settings`, `temporary`, `sequences`, `transaction_state`.
+//! - Of a session: `client_connection`, `backend`, `user_limits`, `settings`, `temporary`, `sequences`, `transaction_state`.
 //! - Of a statement: `running_statement`, `statement_timeout`, `requested_position`, `read_at` (the position that its scans
 //!   share), `written_rows`, `statement_reads`.
 //! - For the client: `notices`, `output`, `define_error`.
@@ -29,4 +29,5 @@ pub(crate) mod statement_reads;
 pub(crate) mod statement_timeout;
 pub(crate) mod temporary;
 pub(crate) mod transaction_state;
+pub(crate) mod user_limits;
 pub(crate) mod written_rows;

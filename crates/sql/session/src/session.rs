@@ -15,7 +15,8 @@ use std::sync::Arc;
 use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
-use daybook_account::{Account, Owner};
+use daybook_account::WorkKind;
+use daybook_auth::{Limit, RoleLimits};
 use daybook_connector_statements::sink::SinkDefinition;
 use daybook_query::SqlError;
 use daybook_statement::{CursorStatement, Kind, Statement};
@@ -59,11 +60,28 @@ impl Session {
             );
             return Err(error.with_hint("pass large values as parameters; load data with COPY"));
         }
+        self.state.client.check_input("text", text.len(), Limit::QueryBytes)?;
 
         // The text is not shown yet, because it can contain a password.
         let running = self.start_work(Arc::default());
-        let statements = running.account.poll(|| Statement::split(text, &self.state.shared.options.source_kinds));
+        let split = || Statement::split(text, &self.state.shared.options.source_kinds);
+        let statements = running.account.poll(|| self.state.client.account.keep(split));
         running.check().and(statements)
+    }
+
+    /// Decodes the parameters of a statement, unless their size of `bytes` exceeds the limit of the user.
+    pub fn accept_parameters(
+        &self,
+        bytes: usize,
+        decoded: impl Iterator<Item = Result<ScalarValue, SqlError>>,
+    ) -> Result<Vec<ScalarValue>, SqlError> {
+        self.state.client.check_input("parameters", bytes, Limit::ParameterBytes)?;
+        self.state.client.account.keep(|| decoded.collect())
+    }
+
+    /// The limits of the user who has signed in.
+    pub fn limits(&self) -> RoleLimits {
+        self.state.client.limits()
     }
 
     /// Returns a statement's parameter types, from `given` or inferred, and its result schema.
@@ -92,7 +110,7 @@ impl Session {
         *self.state.at.setting_changes.lock() = None;
         self.state.at.files.clear();
         self.state.at.notices.set_level(self.state.settings.client_min_messages());
-        let running = self.start_statement(statement).inspect_err(|_| self.fail())?;
+        let running = self.start_execution(statement).inspect_err(|_| self.fail())?;
         if !statement.is_empty() {
             self.state.privileges.identity.audit_statement(&running.text);
         }
@@ -226,32 +244,40 @@ impl Session {
             _ => Arc::clone(&statement.text),
         });
 
-        match &*statement.kind {
-            // A user at the limit must be able to connect, and to finish what counts against it.
-            Kind::Cursor(CursorStatement::Fetch { .. } | CursorStatement::Close(_)) => {}
-            Kind::Transaction(_) | Kind::Setting(_) => {}
-            _ => self
-                .state
-                .client
-                .count_against(&self.state.client.backend.statements)
-                .and_then(|()| self.state.client.check_held_memory())?,
+        if counts_against_limits(statement) {
+            self.state.client.count_as(WorkKind::Statement)?;
+            self.state.client.check_resources()?;
+        }
+        Ok(running)
+    }
+
+    /// Starts a statement that counts against the rate of its user. Describing or forwarding it does not count again.
+    pub(crate) fn start_execution(&self, statement: &Statement) -> Result<Arc<RunningStatement>, SqlError> {
+        let running = self.start_statement(statement)?;
+        if counts_against_limits(statement) {
+            self.state.client.count_start()?;
         }
         Ok(running)
     }
 
     pub(crate) fn start_work(&self, text: Arc<str>) -> Arc<RunningStatement> {
-        let user = self.state.client.backend.identity.name().into();
-        let account = Account::open(Owner::Statement {
-            pid: self.state.client.backend.pid,
-            user,
-            socket: self.state.client.socket,
-        });
-        account.set_timeout(self.state.settings.statement_timeout());
+        let account = self.state.client.open_account();
+        account.set_timeout(self.state.statement_timeout());
 
         let running = Arc::new(RunningStatement { account, text });
         self.state.client.backend.set_active(&running);
         running
     }
+}
+
+/// A user at a limit must be able to connect, and to finish what counts against it.
+fn counts_against_limits(statement: &Statement) -> bool {
+    !matches!(
+        &*statement.kind,
+        Kind::Cursor(CursorStatement::Fetch { .. } | CursorStatement::Close(_))
+            | Kind::Transaction(_)
+            | Kind::Setting(_)
+    )
 }
 
 impl std::fmt::Debug for Session {

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use daybook_auth::Limit;
 use daybook_query::{RoleName, SqlError};
 use daybook_text::TokenCursor;
 
 use super::grant::{list, name};
+use super::role_limit::{changed_limits, limit_value};
 
 /// Options that describe every role, so that they change nothing.
 const DEFAULTS: &[&str] = &["INHERIT", "NOCREATEDB", "NOCREATEROLE", "NOREPLICATION", "NOBYPASSRLS"];
@@ -26,6 +28,8 @@ pub struct RoleOptions {
     /// The roles of which the new one becomes a member.
     pub roles: Vec<String>,
     pub members: Vec<RoleName>,
+    /// A limit without a value is reset.
+    pub limits: Vec<(Limit, Option<u64>)>,
 }
 
 /// `None` is `PASSWORD NULL`.
@@ -66,6 +70,11 @@ impl RoleStatement {
 impl RoleOptions {
     fn parse(mut words: TokenCursor<'_>, is_new: bool) -> Result<Self, SqlError> {
         let mut options = Self::default();
+        if !is_new && (words.sees(&["SET"]) || words.sees(&["RESET"])) {
+            options.limits = changed_limits(&mut words)?;
+            return words.expect_end().map(|()| options);
+        }
+
         words.accept(&["WITH"]);
         while !words.is_end() {
             if words.accept(&["LOGIN"]) {
@@ -78,6 +87,8 @@ impl RoleOptions {
                 options.is_administrator = Some(false);
             } else if words.accept(&["PASSWORD"]) || words.accept(&["ENCRYPTED", "PASSWORD"]) {
                 options.password = Some(password(&mut words)?);
+            } else if words.accept(&["CONNECTION", "LIMIT"]) {
+                options.limits = vec![(Limit::Connections, Some(limit_value(Limit::Connections, &mut words)?))];
             } else if is_new && words.accept(&["IN", "ROLE"]) {
                 options.roles = list(&mut words, name)?;
             } else if is_new && words.accept(&["ROLE"]) {
@@ -85,7 +96,9 @@ impl RoleOptions {
             } else if !words.accept_any(DEFAULTS) {
                 // The word is not quoted, because it can be a misplaced password.
                 return Err(SqlError::unsupported("this option of a role is not supported")
-                    .with_hint("use LOGIN, SUPERUSER and PASSWORD, and for a new role also IN ROLE and ROLE")
+                    .with_hint(
+                        "use LOGIN, SUPERUSER, PASSWORD and CONNECTION LIMIT, and for a new role also IN ROLE and ROLE",
+                    )
                     .at_byte(words.text, words.byte()));
             }
         }

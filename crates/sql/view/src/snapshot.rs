@@ -213,7 +213,8 @@ impl Pieces {
                 let rows: Vec<&[u8]> = rows.into_iter().map(|(start, end)| &self.bytes[start..end]).collect();
                 return Some(codec.decode(rows).map_err(PieceError::from));
             }
-            match self.refill() {
+            // Reading fills the cache of blocks.
+            match daybook_account::for_all_users(|| self.refill()) {
                 Ok(true) => {}
                 Ok(false) => return None,
                 Err(error) => return Some(Err(error)),

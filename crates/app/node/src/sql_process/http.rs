@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use daybook_auth::{Access, Identity};
+use daybook_auth::{Access, Identity, Limit};
 use daybook_listen::route::{Client, ForwardedRequest, Problem, ResponseHead, Routes, UserLimit};
 use daybook_listen::{Callers, DescriptorPermit};
 use daybook_net::ipc::Stream;
@@ -47,36 +47,52 @@ struct RouteLimits {
 impl SqlProcess {
     pub fn routes(&self, settings: &Settings) -> Routes {
         daybook_sql_api::http::routes().served_by(|route| {
-            let user_max = match route.path.as_str() {
-                SUBSCRIBE_PATH => settings.sql.subscriptions_per_user_max,
-                _ => settings.sql.statements_per_user_max,
+            let (limit, setting) = match route.path.as_str() {
+                SUBSCRIBE_PATH => (Limit::Subscriptions, settings.sql.subscriptions_per_user_max),
+                _ => (Limit::Statements, settings.sql.statements_per_user_max),
             };
-            // One request above the limit reaches the child, which refuses it with an explanation.
-            let open_responses = UserLimit::new(user_max as usize + 1);
             let limits = Arc::new(RouteLimits {
                 unanswered: Semaphore::new(UNANSWERED_REQUESTS_MAX),
-                unanswered_of_user: UserLimit::new(user_max as usize + WAITING_REQUESTS_MAX),
-                open_responses,
+                unanswered_of_user: UserLimit::default(),
+                open_responses: UserLimit::default(),
             });
 
             let process = self.clone();
             move |client: Client, request: Request| async move {
-                let permit = limits.unanswered_of_user.of(&client).map(Semaphore::try_acquire_owned).transpose();
+                let of_role = client.limits();
+                let user_max = (!of_role.is_administrator())
+                    .then(|| of_role.with_default(limit, setting as usize).unwrap_or(usize::MAX));
+                let unanswered_max = user_max.map(|max| max.saturating_add(WAITING_REQUESTS_MAX));
+                let permit =
+                    limits.unanswered_of_user.of(&client, unanswered_max).map(Semaphore::try_acquire_owned).transpose();
                 let _permit = permit.map_err(|_| {
                     Problem::too_many_requests("this user has too many waiting requests; send fewer at a time")
                 })?;
 
                 let (request, _memory) = ForwardedRequest::read(&client, request).await?;
+                if let Some(max) = of_role.request_bytes_max().filter(|max| request.body.len() > *max) {
+                    let hint = Limit::ParameterBytes.hint();
+                    return Err(Problem::too_large(format!("a request of this user can have {max} bytes; {hint}")));
+                }
+
+                // One request above the limit reaches the child, which refuses it with an explanation.
+                let responses = limits.open_responses.of(&client, user_max.map(|max| max.saturating_add(1)));
                 process
-                    .forward(request, &client, &limits)
+                    .forward(request, &client, responses, &limits)
                     .await
                     .map_err(|error| Problem::unavailable(unavailable(&error)))
             }
         })
     }
 
-    async fn forward(&self, request: ForwardedRequest, client: &Client, limits: &RouteLimits) -> io::Result<Response> {
-        let of_user = match limits.open_responses.of(client) {
+    async fn forward(
+        &self,
+        request: ForwardedRequest,
+        client: &Client,
+        responses: Option<Arc<Semaphore>>,
+        limits: &RouteLimits,
+    ) -> io::Result<Response> {
+        let of_user = match responses {
             Some(responses) => responses.acquire_owned().await.ok(),
             None => None,
         };

@@ -1,4 +1,4 @@
-//! A limit that applies to each user separately, and not to administrators.
+//! A limit that applies to each user separately.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,31 +7,40 @@ use daybook_auth::Identity;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// Gives each user a semaphore with the same number of permits.
+/// Gives each user a semaphore.
+#[derive(Default)]
 pub struct UserLimit {
-    permits: usize,
-    by_user: Mutex<HashMap<String, Arc<Semaphore>>>,
+    by_user: Mutex<HashMap<String, Permits>>,
+}
+
+struct Permits {
+    free: Arc<Semaphore>,
+    /// Free or taken.
+    total: usize,
 }
 
 impl UserLimit {
-    pub fn new(permits: usize) -> Self {
-        Self { permits, by_user: Mutex::default() }
-    }
-
-    /// Returns the semaphore of the client's user, or `None` for an administrator.
-    pub fn of(&self, client: &Identity) -> Option<Arc<Semaphore>> {
-        if client.is_administrator() {
-            return None;
-        }
+    /// Returns the semaphore of the client's user, which may now have `max` permits. `None` if the user has no limit.
+    pub fn of(&self, client: &Identity, max: Option<usize>) -> Option<Arc<Semaphore>> {
+        let max = max?.min(Semaphore::MAX_PERMITS);
 
         // Users without permits are removed only when the map is full, so that a call takes constant time on average.
         let mut by_user = self.by_user.lock();
         if by_user.len() == by_user.capacity() {
-            by_user.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
+            by_user.retain(|_, permits| Arc::strong_count(&permits.free) > 1);
             let users = by_user.len();
             by_user.reserve(users);
         }
         let entry = by_user.entry(client.name().to_owned());
-        Some(Arc::clone(entry.or_insert_with(|| Arc::new(Semaphore::new(self.permits)))))
+        let permits = entry.or_insert_with(|| Permits { free: Arc::new(Semaphore::new(max)), total: max });
+
+        // After a limit was lowered, later calls remove the permits that are still taken now.
+        if permits.total > max {
+            permits.total -= permits.free.forget_permits(permits.total - max);
+        } else {
+            permits.free.add_permits(max - permits.total);
+            permits.total = max;
+        }
+        Some(Arc::clone(&permits.free))
     }
 }

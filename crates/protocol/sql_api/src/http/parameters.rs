@@ -32,7 +32,8 @@ pub(super) async fn bind(
         let message = format!("the request has {} parameters, but the statement needs {}", given.len(), fields.len());
         return Err(SqlError::invalid_parameter(message).with_hint("refer to them as $1, $2 and so on"));
     }
-    given.iter().zip(&fields).map(|(value, field)| value.decode(field, session.time_zone())).collect()
+    let values = given.iter().zip(&fields).map(|(value, field)| value.decode(field, session.time_zone()));
+    session.accept_parameters(given.iter().map(|value| value.0.get().len()).sum(), values)
 }
 
 impl JsonParameter {

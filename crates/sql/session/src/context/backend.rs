@@ -1,17 +1,14 @@
 //! What other sessions can see of a session and do to it. PostgreSQL calls this a backend.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
-use daybook_account::Interruption;
+use daybook_account::{Interruption, UserAccounts};
 use daybook_auth::Identity;
-use daybook_query::SqlError;
-use daybook_text::sqlstate;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 
-use crate::context::options::SqlOptions;
 use crate::context::running_statement::RunningStatement;
 use crate::context::transaction_state::TransactionState;
 
@@ -22,7 +19,7 @@ const APPLICATION_BYTES_MAX: usize = 63;
 #[derive(Default)]
 pub(crate) struct Backends {
     pub by_pid: Mutex<BTreeMap<i32, Arc<Backend>>>,
-    quotas: Mutex<HashMap<(String, QuotaKind), Weak<Semaphore>>>,
+    pub users: UserAccounts,
 }
 
 /// Cancels or terminates a session from another task.
@@ -34,8 +31,6 @@ pub struct Backend {
     pub(crate) database: String,
     pub(crate) started: SystemTime,
     pub(crate) activity: Mutex<Activity>,
-    pub(crate) statements: Quota,
-    pub(crate) subscriptions: Quota,
     is_terminated: watch::Sender<bool>,
 }
 
@@ -52,27 +47,14 @@ pub(crate) struct Activity {
     pub statement: Weak<RunningStatement>,
 }
 
-/// A limit that all sessions of one user share.
-#[derive(Debug)]
-pub(crate) struct Quota {
-    kind: QuotaKind,
-    max: usize,
-    free: Arc<Semaphore>,
-}
-
-/// The first word of the limit's setting.
-type QuotaKind = &'static str;
-
 impl Backends {
-    pub fn open(&self, pid: i32, identity: Identity, user: &str, database: &str, options: &SqlOptions) -> Arc<Backend> {
+    pub fn open(&self, pid: i32, identity: Identity, user: &str, database: &str) -> Arc<Backend> {
         let backend = Arc::new(Backend {
             pid,
             user: user.into(),
             database: database.to_owned(),
             started: SystemTime::now(),
             activity: Mutex::default(),
-            statements: self.quota(&identity, "statements", options.statements_per_user_max),
-            subscriptions: self.quota(&identity, "subscriptions", options.subscriptions_per_user_max),
             identity,
             is_terminated: watch::Sender::new(false),
         });
@@ -80,21 +62,6 @@ impl Backends {
         backend.set_idle(TransactionState::Idle);
         self.by_pid.lock().insert(pid, Arc::clone(&backend));
         backend
-    }
-
-    fn quota(&self, identity: &Identity, kind: QuotaKind, max: usize) -> Quota {
-        let mut quotas = self.quotas.lock();
-        let key = (identity.name().to_owned(), kind);
-        let free = quotas.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let free = Arc::new(Semaphore::new(max));
-            // Thousands of users can be connected, so unused entries are removed only before the map would grow.
-            if quotas.len() == quotas.capacity() {
-                quotas.retain(|_, quota| quota.strong_count() > 0);
-            }
-            quotas.insert(key, Arc::downgrade(&free));
-            free
-        });
-        Quota { kind, max, free }
     }
 }
 
@@ -161,16 +128,5 @@ impl Backend {
         if let Some(statement) = activity.statement.upgrade() {
             statement.account.interrupt(reason);
         }
-    }
-}
-
-impl Quota {
-    pub fn take(&self, user: &str) -> Result<OwnedSemaphorePermit, SqlError> {
-        let Self { kind, max, free } = self;
-        Arc::clone(free).try_acquire_owned().map_err(|_| {
-            let message = format!("user \"{user}\" has reached the limit of {max} concurrent {kind}");
-            SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message)
-                .with_hint(format!("wait until one has ended, close unused cursors, or raise sql.{kind}_per_user_max"))
-        })
     }
 }

@@ -1,14 +1,14 @@
-//! The client of a session: who it is, and which of its limits a statement counts against.
+//! The client of a session. `user_limits.rs` checks its limits.
 
 use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
+use daybook_account::UserAccount;
 use daybook_auth::Identity;
 use daybook_query::SqlError;
-use daybook_text::sqlstate;
 
-use crate::context::backend::{Backend, Quota};
+use crate::context::backend::Backend;
 use crate::context::engine_context::EngineContext;
 use crate::context::running_statement::RunningStatement;
 
@@ -18,6 +18,8 @@ pub(crate) struct ClientConnection {
     pub database: String,
     /// The identity for each value that the setting `role` has had.
     pub roles: BTreeMap<String, Identity>,
+    /// Shared by all sessions of the user who has signed in.
+    pub account: Arc<UserAccount>,
     pub backend: Arc<Backend>,
     pub listing: Arc<Listing>,
     pub socket: Option<RawFd>,
@@ -37,35 +39,15 @@ impl ClientConnection {
             user: user.to_owned(),
             database: database.to_owned(),
             roles: BTreeMap::new(),
-            backend: shared.backends.open(pid, identity, user, database, &shared.options),
+            account: shared.backends.users.of(identity.name()),
+            backend: shared.backends.open(pid, identity, user, database),
             listing: Arc::new(Listing { shared: Arc::clone(shared), pid }),
             socket: None,
         }
     }
 
-    /// An idle cursor frees no memory when it is interrupted, so its user must not open more and more of them.
-    pub fn check_held_memory(&self) -> Result<(), SqlError> {
-        let identity = &self.backend.identity;
-        if !daybook_account::holds_too_much(identity.name()) || identity.is_administrator() {
-            return Ok(());
-        }
-
-        let message = format!("the open statements of user \"{}\" hold too much memory", identity.name());
-        Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message)
-            .with_hint("close unused cursors, wait until a statement has ended, or raise sql.memory_bytes_max"))
-    }
-
     pub fn running_statement(&self) -> Result<Arc<RunningStatement>, SqlError> {
         self.backend.activity.lock().statement.upgrade().ok_or_else(|| SqlError::internal("no statement is running"))
-    }
-
-    /// Counts the running statement against only this quota, until all its threads have stopped.
-    pub fn count_against(&self, quota: &Quota) -> Result<(), SqlError> {
-        let identity = &self.backend.identity;
-        if !identity.is_administrator() {
-            self.running_statement()?.account.hold(quota.take(identity.name())?);
-        }
-        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use datafusion::execution::disk_manager::DiskManagerBuilder;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
-use daybook_auth::{Access, Identity};
+use daybook_auth::{Access, Identity, Limit};
 use daybook_connector_statements::sink::{SinkControl, SinkDefinition, SinkInput};
 use daybook_connector_statements::source::{DatabaseSource, SourceControl};
 use daybook_distance::Distances;
@@ -125,7 +125,9 @@ impl EngineContext {
     /// The runtime whose queries reserve the memory of this user.
     pub fn runtime_of(&self, identity: &Identity) -> Arc<RuntimeEnv> {
         let user = (!identity.is_administrator()).then(|| identity.name());
-        Arc::new(RuntimeEnv { memory_pool: self.memory.pool(user), ..self.runtime.clone() })
+        // Operators must spill well before the user's limit, because spilling makes copies.
+        let bytes_max = identity.limits().get(Limit::Memory).map_or(usize::MAX, |bytes| bytes / 2);
+        Arc::new(RuntimeEnv { memory_pool: self.memory.limited_pool(user, bytes_max), ..self.runtime.clone() })
     }
 
     /// The definitions in the log, without the changes of any open transaction.

@@ -20,7 +20,7 @@ pub struct SqlOptions {
     pub wait_max: Duration,
     /// Threads that one query may use.
     pub query_threads: usize,
-    /// The running statements and open cursors of one user who is not an administrator.
+    /// The running statements and open cursors of one user who is not an administrator, unless a role has a limit.
     pub statements_per_user_max: usize,
     /// The subscriptions of such a user. They do not count as statements.
     pub subscriptions_per_user_max: usize,

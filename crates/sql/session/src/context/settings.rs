@@ -314,6 +314,12 @@ impl Settings {
         shown
     }
 
+    /// Reports the timeout that applies after the limit of the user.
+    pub fn showing_timeout(mut self, timeout: Option<Duration>) -> Self {
+        self.values.insert("statement_timeout".into(), timeout.unwrap_or_default().as_millis().to_string());
+        self
+    }
+
     pub fn keep_as_initial(&mut self) {
         self.initial = self.values.clone();
     }

@@ -169,7 +169,7 @@ pub(crate) async fn forward_query(
         let message = "the columns of the query have changed while it was forwarded";
         return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the statement again"));
     }
-    Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, session.settings.statement_timeout())))
+    Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, session.statement_timeout())))
 }
 
 /// Runs an EXPLAIN on another member, and adds a line that names the member.
@@ -193,7 +193,7 @@ async fn forward_rows(
     purpose: Purpose,
 ) -> Result<(NodeId, Rows), SqlError> {
     let is_as_of = statement.wanted.is_as_of();
-    let timeout = session.settings.statement_timeout();
+    let timeout = session.statement_timeout();
     let started = limit_planning(forward(session, statement, purpose), timeout).await?;
     let (call, Reply::Started { lsn, reads }, message) = started else {
         return Err(unexpected());

@@ -167,6 +167,7 @@ async fn run_change(session: &mut SessionState, change: AccessChange) -> Result<
             };
             identity.alter_members(&role, remove, add).await.map(|()| notice)
         }
+        AccessChange::Limits(set) => identity.set_limits(set).await.map(|()| None),
         AccessChange::User(put) => identity.put_user(put).await.map(|()| None),
         AccessChange::Delete(name) if identity.access().state().is_role(&name) => {
             identity.delete_role(&name).await.map(|()| None)

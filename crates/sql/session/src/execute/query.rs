@@ -244,7 +244,7 @@ async fn rows_at(
 ) -> Result<(Arc<Planned>, Rows), SqlError> {
     let given = types_of(parameters);
     let context = session.context();
-    let timeout = session.settings.statement_timeout();
+    let timeout = session.statement_timeout();
     let mut query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
     for _ in 0..REPLANS_MAX {
         let mut views = planned.uses.views.iter();
@@ -479,7 +479,7 @@ async fn evaluate(
 
 /// The first row of a query that reads nothing.
 pub(crate) async fn row_of(session: &mut SessionState, query: &QueryStatement) -> Result<Vec<ScalarValue>, SqlError> {
-    let context = session.context().with_timeout(session.settings.statement_timeout());
+    let context = session.context().with_timeout(session.statement_timeout());
     let names = Arc::new(session.names());
     let planned = plan(&context, &names, query, &[])?;
     if planned.uses.topics {

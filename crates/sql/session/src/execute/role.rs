@@ -5,7 +5,7 @@ pub(crate) mod lookup;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_auth::{
-    Operation, PASSWORD_BYTES_MAX, PutUser, Resource, ScramMechanism, ScramVerifier, verifiers_of_password,
+    Operation, PASSWORD_BYTES_MAX, PutUser, Resource, ScramMechanism, ScramVerifier, SetLimits, verifiers_of_password,
 };
 use daybook_query::SqlError;
 use daybook_statement::{Password, ROLE, RoleOptions, RoleStatement};
@@ -65,6 +65,7 @@ async fn create_role(session: &mut SessionState, name: String, options: &RoleOpt
         return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message).with_hint("put COMMIT between them"));
     }
     options.roles.iter().try_for_each(|role| check_role(&session.shared, role))?;
+    let limits = limit_change(session, &name, options)?;
 
     let members: Vec<_> =
         options.members.iter().map(|member| role_named(&session.privileges, &session.client, member)).collect();
@@ -84,6 +85,7 @@ async fn create_role(session: &mut SessionState, name: String, options: &RoleOpt
     let adding = |role: &String, add| AccessChange::Members { role: role.clone(), remove: vec![], add };
     let mut changes: Vec<_> = options.roles.iter().map(|role| adding(role, vec![name.clone()])).collect();
     changes.extend((!members.is_empty()).then(|| adding(&name, members)));
+    changes.extend(limits);
     change_access(session, "CREATE ROLE", changes).await.map(|_| done("CREATE ROLE"))
 }
 
@@ -100,12 +102,24 @@ async fn alter_role(session: &mut SessionState, name: String, options: &RoleOpti
         return Err(SqlError::unsupported("LOGIN cannot be changed")
             .with_hint("create a user that is a member of the role; to block a user, drop it"));
     }
-    if state.is_role(&name) {
-        return refuse_options_of_user(options).map(|()| done("ALTER ROLE"));
-    }
 
-    let change = AccessChange::User(user_change(&session.shared, &name, options, true).await?);
-    change_access(session, "ALTER ROLE", vec![change]).await.map(|_| done("ALTER ROLE"))
+    let mut changes = Vec::from_iter(limit_change(session, &name, options)?);
+    if state.is_role(&name) {
+        refuse_options_of_user(options)?;
+    } else if changes.is_empty() || options.password.is_some() || options.is_administrator.is_some() {
+        changes.push(AccessChange::User(user_change(&session.shared, &name, options, true).await?));
+    }
+    change_access(session, "ALTER ROLE", changes).await.map(|_| done("ALTER ROLE"))
+}
+
+/// Checks the right at once, so that the other changes of the request are not made without this one.
+fn limit_change(session: &SessionState, name: &str, options: &RoleOptions) -> Result<Option<AccessChange>, SqlError> {
+    if options.limits.is_empty() {
+        return Ok(None);
+    }
+    let allowed = session.privileges.identity.authorize_administrator("changing limits");
+    allowed.map_err(|denied| change_error(&denied.into()))?;
+    Ok(Some(AccessChange::Limits(SetLimits { name: name.to_owned(), values: options.limits.clone() })))
 }
 
 async fn drop_roles(session: &mut SessionState, names: &[String], if_exists: bool) -> Result<Answer, SqlError> {

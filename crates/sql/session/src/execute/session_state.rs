@@ -4,8 +4,9 @@
 //! changes a definition.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use daybook_auth::Identity;
+use daybook_auth::{Identity, Limit};
 use daybook_handle::Cut;
 use daybook_query::{Extras, QueryContext};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
@@ -85,9 +86,14 @@ impl SessionState {
         self.last_lsn = Some(lsn);
     }
 
+    /// How long a statement may run. The setting of the session can only shorten the limit of its user.
+    pub fn statement_timeout(&self) -> Option<Duration> {
+        self.settings.statement_timeout().into_iter().chain(self.client.limits().time(Limit::StatementTime)).min()
+    }
+
     /// The planning context with the timeout of a statement, and the time of its transaction.
     pub fn statement_context(&mut self) -> QueryContext {
-        let context = self.context().with_timeout(self.settings.statement_timeout());
+        let context = self.context().with_timeout(self.statement_timeout());
         self.transaction.now_ms.map(|now_ms| context.with_now(now_ms)).unwrap_or(context)
     }
 
@@ -99,7 +105,9 @@ impl SessionState {
 
     /// The settings as SHOW and queries see them.
     pub fn shown_settings(&self) -> Settings {
-        self.settings.showing_read_only(self.is_read_only() || self.settings.is_standby())
+        self.settings
+            .showing_read_only(self.is_read_only() || self.settings.is_standby())
+            .showing_timeout(self.statement_timeout())
     }
 
     /// Whether the next statement would run in a read-only transaction.

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
+use daybook_account::WorkKind;
 use daybook_query::SqlError;
 use daybook_statement::{Kind, Statement, Subscribe};
 use daybook_text::sqlstate;
@@ -82,7 +83,7 @@ pub(crate) async fn open_subscription(
     reporting: Reporting,
 ) -> Result<(SchemaRef, Events), SqlError> {
     let subscribe = subscribe_of(kind)?;
-    session.client.count_against(&session.client.backend.subscriptions)?;
+    session.client.count_as(WorkKind::Subscription)?;
     let as_of = subscribe.as_of.as_ref().filter(|_| position.is_none());
     if as_of.is_none() {
         wait_for_query(session, kind, &subscribe.query, &subscribe.types_of(parameters)).await?;

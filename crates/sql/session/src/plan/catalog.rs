@@ -8,6 +8,7 @@ mod distances;
 mod erasures;
 mod grants;
 mod information_schema;
+mod limits;
 pub(crate) mod pg;
 mod placements;
 pub(crate) mod relations;
@@ -31,7 +32,7 @@ use crate::plan::names::SessionNames;
 pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, relations, schemas};
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 26] = [
+pub(crate) const DAYBOOK: [&str; 27] = [
     "acls",
     "connections",
     "consumer_groups",
@@ -43,6 +44,7 @@ pub(crate) const DAYBOOK: [&str; 26] = [
     "frequent_keys",
     "grants",
     "indexes",
+    "limits",
     "parked_rows",
     "partitions",
     "placements",
@@ -89,6 +91,7 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "table_errors" => Arc::new(tables::errors(names)),
         "dependencies" => Arc::new(dependencies::dependencies(names)),
         "views" => Arc::new(views::views(names)),
+        "limits" => Arc::new(limits::limits(names)),
         "placements" => Arc::new(placements::placements(names)),
         "indexes" => Arc::new(views::indexes(names)),
         "watermarks" => Arc::new(watermarks::watermarks(privileges)),

@@ -30,7 +30,7 @@ impl Session {
         position: Option<&str>,
         progress_requests: watch::Receiver<()>,
     ) -> Result<LiveQuery, SqlError> {
-        let running = self.start_statement(statement)?;
+        let running = self.start_execution(statement)?;
         self.state.privileges.identity.audit_statement(&running.text);
         catch_up(&mut self.state, &self.prepared, statement).await?;
         self.admit()?;

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use daybook_auth::{Acl, Grantee, PatternType, Privilege, ResourceType, ScramMechanism, ScramVerifier};
 use daybook_handle::PUBLIC_SCHEMA;
 use daybook_sql_catalog::CatalogItem;
-use daybook_statement::ObjectClass;
+use daybook_statement::{ObjectClass, limit_text};
 use daybook_text::quote_identifier;
 
 use super::{Dump, literal};
@@ -29,6 +29,12 @@ impl Dump<'_> {
         }
         for role in access.roles() {
             self.statement(&format!("CREATE ROLE IF NOT EXISTS {}", quote_identifier(role)));
+        }
+        for (name, limits) in access.limits() {
+            for (limit, value) in limits {
+                let value = limit_text(*limit, *value);
+                self.statement(&format!("ALTER ROLE {} SET {limit} = '{value}'", quote_identifier(name)));
+            }
         }
         for (role, member) in access.memberships() {
             self.statement(&format!("GRANT {} TO {}", quote_identifier(role), quote_identifier(member)));

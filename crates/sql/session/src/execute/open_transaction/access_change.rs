@@ -1,6 +1,6 @@
 //! The changes of rules, users and roles that run after the commit of a transaction.
 
-use daybook_auth::{Acl, PutUser, Resource};
+use daybook_auth::{Acl, PutUser, Resource, SetLimits};
 use daybook_statement::Rules;
 
 /// A change of rules, users or roles. Each is an entry of its own in the log, so none can be part of a transaction block.
@@ -17,6 +17,7 @@ pub(crate) enum AccessChange {
         add: Vec<String>,
     },
     User(PutUser),
+    Limits(SetLimits),
     /// Of a user or a role.
     Delete(String),
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use datafusion::execution::memory_pool::MemoryConsumer;
+use daybook_auth::Limit;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
@@ -10,14 +11,15 @@ use daybook_text::sqlstate;
 use crate::authorize::privileges::Privileges;
 use crate::context::read_at::ReadAt;
 use crate::context::temporary::{Usage, memory_of};
+use crate::context::user_limits::limit_of;
 
 pub(crate) fn check_temporary_rows(privileges: &Privileges, at: &ReadAt) -> Result<(), SqlError> {
     if exceeds_temporary_bytes(privileges, at) {
         let user = privileges.identity.name();
-        let max = privileges.shared.options.temporary_bytes_per_user_max;
+        let max = temporary_bytes_max(privileges);
         let message = format!("the temporary tables of user \"{user}\" would have more than {max} bytes");
         return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message)
-            .with_hint("drop temporary tables, or ask an administrator to raise sql.temporary_bytes_per_user_max"));
+            .with_hint(format!("drop temporary tables; {}", Limit::TemporaryBytes.hint())));
     }
 
     let bytes = at.temporary.rows.lock().memory_bytes();
@@ -31,9 +33,11 @@ pub(crate) fn check_temporary_definitions(at: &ReadAt, definitions: &SqlCatalog)
 }
 
 pub(super) fn exceeds_temporary_bytes(privileges: &Privileges, at: &ReadAt) -> bool {
-    temporary_usage(privileges, at).record_bytes.load(Ordering::Relaxed)
-        > privileges.shared.options.temporary_bytes_per_user_max
-        && !privileges.identity.is_administrator()
+    temporary_usage(privileges, at).record_bytes.load(Ordering::Relaxed) > temporary_bytes_max(privileges)
+}
+
+fn temporary_bytes_max(privileges: &Privileges) -> usize {
+    limit_of(&privileges.identity, Limit::TemporaryBytes, &privileges.shared.options).unwrap_or(usize::MAX)
 }
 
 pub(super) fn temporary_usage<'a>(privileges: &Privileges, at: &'a ReadAt) -> &'a Usage {

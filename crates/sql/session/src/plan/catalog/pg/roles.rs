@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
-use daybook_auth::{AccessState, Grantee, Operation, Privilege, Resource};
+use daybook_auth::{AccessState, Grantee, Limit, Operation, Privilege, Resource};
 use daybook_handle::{Definition, PUBLIC_SCHEMA};
 use daybook_sql_catalog::SqlCatalog;
-use daybook_statement::ObjectClass;
+use daybook_statement::{ObjectClass, limit_text};
 use daybook_text::stored_name;
 
 use super::oids::{hashed, int, name, oid, schema_oid};
@@ -115,6 +115,27 @@ impl Roles {
             || (self.detailed.contains(role) && self.state.user(role).is_some_and(|user| user.administrator))
     }
 
+    fn limits(&self, role: &str) -> Option<&BTreeMap<Limit, u64>> {
+        self.state.limits().get(role).filter(|_| self.detailed.contains(role))
+    }
+
+    fn connection_limit(&self, role: &str) -> i32 {
+        let max = self.limits(role).and_then(|limits| limits.get(&Limit::Connections));
+        max.and_then(|max| i32::try_from(*max).ok()).unwrap_or(-1)
+    }
+
+    /// The limits that `rolconnlimit` does not show, as `name=value`.
+    fn config(&self, role: &str) -> ScalarValue {
+        let limits = self.limits(role).into_iter().flatten();
+        let shown = limits.filter(|(limit, _)| **limit != Limit::Connections || self.connection_limit(role) < 0);
+        let items =
+            Vec::from_iter(shown.map(|(limit, value)| texts(format!("{limit}={}", limit_text(*limit, *value)))));
+        if items.is_empty() {
+            return ScalarValue::new_null_list(DataType::Utf8, true, 1);
+        }
+        ScalarValue::List(ScalarValue::new_list_nullable(&items, &DataType::Utf8))
+    }
+
     fn can_log_in(&self, role: &str) -> bool {
         role != OWNER_NAME && !self.state.is_role(role)
     }
@@ -133,11 +154,11 @@ pub(super) fn pg_roles(names: &SessionNames) -> SystemTable {
             let flags = [roles.is_administrator(role), true, false, false, roles.can_log_in(role), false];
             row.extend(flags.map(ScalarValue::from));
             row.extend([
-                int(-1),
+                int(roles.connection_limit(role)),
                 ScalarValue::Null,
                 ScalarValue::Null,
                 roles.is_administrator(role).into(),
-                ScalarValue::Null,
+                roles.config(role),
             ]);
             row
         };
@@ -156,7 +177,7 @@ pub(super) fn pg_user(names: &SessionNames) -> SystemTable {
             row.extend(
                 [false, roles.is_administrator(role), false, roles.is_administrator(role)].map(ScalarValue::from),
             );
-            row.extend([ScalarValue::Null, ScalarValue::Null, ScalarValue::Null]);
+            row.extend([ScalarValue::Null, ScalarValue::Null, roles.config(role)]);
             row
         };
         roles.oids.iter().filter(|(role, _)| roles.can_log_in(role)).map(row).collect()

@@ -1,0 +1,113 @@
+//! Checks the statements of a session against the limits of its user (decision 229).
+//!
+//! The limits are read again for each statement, so `ALTER ROLE` also applies to open sessions. The limits on memory and
+//! processor time are passed to the user's account, which interrupts running work.
+
+use std::sync::Arc;
+
+use daybook_account::{Account, Interruption, Owner, WorkKind, WorkLimits};
+use daybook_auth::{Identity, Limit, RoleLimits};
+use daybook_query::{SqlError, interrupted};
+use daybook_text::sqlstate;
+
+use crate::context::client_connection::ClientConnection;
+use crate::context::options::SqlOptions;
+
+/// A user without memory can still send this much, which is enough for a statement that frees some.
+const SHORT_INPUT_BYTES_MAX: usize = 100;
+
+/// The value that applies to `identity` on this server. `None` if any amount is allowed.
+pub(crate) fn limit_of(identity: &Identity, limit: Limit, options: &SqlOptions) -> Option<usize> {
+    let setting = match limit {
+        Limit::Statements => options.statements_per_user_max,
+        Limit::Subscriptions => options.subscriptions_per_user_max,
+        Limit::TemporaryBytes => options.temporary_bytes_per_user_max,
+        _ => usize::MAX,
+    };
+    identity.limits().with_default(limit, setting)
+}
+
+impl ClientConnection {
+    pub fn limits(&self) -> RoleLimits {
+        self.backend.identity.limits()
+    }
+
+    /// Opens the account of a statement.
+    pub fn open_account(&self) -> Account {
+        let owner = Owner::Statement { pid: self.backend.pid, user: self.name().into(), socket: self.socket };
+        let limits = self.limits();
+        if limits.is_administrator() {
+            return Account::open(owner);
+        }
+
+        self.apply(&limits);
+        Account::open_for(Some(Arc::clone(&self.account)), owner)
+    }
+
+    /// Fails if the user has no memory or no processor time for more work. An idle cursor frees no memory when it is
+    /// interrupted, so its user must not open more and more of them.
+    pub fn check_resources(&self) -> Result<(), SqlError> {
+        let limits = self.limits();
+        if limits.is_administrator() {
+            return Ok(());
+        }
+
+        self.apply(&limits);
+        if self.account.lacks_processor_time() {
+            return Err(interrupted(Interruption::UserProcessorTime));
+        }
+        if self.account.has_memory_for(0) {
+            return Ok(());
+        }
+        let message = format!("the open statements of user \"{}\" hold too much memory", self.name());
+        let hint = format!("close unused cursors, subscriptions and prepared statements; {}", Limit::Memory.hint());
+        Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message).with_hint(hint))
+    }
+
+    /// Fails unless the user may send `bytes` of `what`, such as its query text.
+    pub fn check_input(&self, what: &str, bytes: usize, limit: Limit) -> Result<(), SqlError> {
+        if let Some(max) = self.limits().get(limit).filter(|max| bytes > *max) {
+            let message = format!("the statement has {bytes} bytes of {what}, but the limit of this user is {max}");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint(limit.hint()));
+        }
+        if bytes > SHORT_INPUT_BYTES_MAX { self.check_resources() } else { Ok(()) }
+    }
+
+    /// Counts the start of a statement against the rate.
+    pub fn count_start(&self) -> Result<(), SqlError> {
+        match self.limits().get(Limit::Rate) {
+            Some(max) if !self.account.try_start(max) => Err(self.reached(Limit::Rate, max, "statements per minute")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Counts the running statement as only this kind of work, until all its threads have stopped.
+    pub fn count_as(&self, kind: WorkKind) -> Result<(), SqlError> {
+        let (limit, what) = match kind {
+            WorkKind::Statement => (Limit::Statements, "concurrent statements and cursors"),
+            WorkKind::Subscription => (Limit::Subscriptions, "concurrent subscriptions"),
+        };
+        let max = limit_of(&self.backend.identity, limit, &self.listing.shared.options).unwrap_or(usize::MAX);
+        let permit = self.account.take_permit(kind, max).ok_or_else(|| self.reached(limit, max, what))?;
+        self.running_statement()?.account.hold(permit);
+        Ok(())
+    }
+
+    fn apply(&self, limits: &RoleLimits) {
+        self.account.set_limits(WorkLimits {
+            bytes_max: limits.get(Limit::Memory),
+            step_time_max: limits.time(Limit::StatementTime),
+            processor_time_per_minute: limits.time(Limit::ProcessorTime),
+        });
+    }
+
+    fn reached(&self, limit: Limit, max: usize, what: &str) -> SqlError {
+        let message = format!("user \"{}\" has reached the limit of {max} {what}", self.name());
+        SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message)
+            .with_hint(format!("try again later; {}", limit.hint()))
+    }
+
+    fn name(&self) -> &str {
+        self.backend.identity.name()
+    }
+}
