@@ -412,7 +412,8 @@ impl Compiler<'_> {
         }
 
         let context = PhysicalPlanningContext::default();
-        Ok(create_physical_expr(expression, schema, self.session.execution_props(), &context)?)
+        let physical = create_physical_expr(expression, schema, self.session.execution_props(), &context)?;
+        Ok(daybook_query::bound_constants(physical))
     }
 
     /// A codec for the values of `expressions` over rows of `schema`.

@@ -7,7 +7,7 @@
 //! Where to look:
 //!
 //! - Adding a function: one for times, JSON or strings is a row in a table of signatures, see `overloads`. Others use
-//!   `builder`. `work_limit` limits the work of one call.
+//!   `builder`. `work_limit` limits the work of one call, and `large_constants` the copies of its constants.
 //! - Corrections of DataFusion's functions: `corrected` and `aggregates`.
 //! - Strings: `text`, `strings`, `lengths` and `regexp`.
 //! - Numbers: `numeric`, `numbers`, and `checked` for overflow.
@@ -34,6 +34,7 @@ mod input;
 mod json;
 mod keys;
 mod labeled;
+mod large_constants;
 mod lengths;
 mod number_casts;
 mod numbers;
@@ -74,6 +75,7 @@ pub use keys::{
     representative, representative_in_set, row_hash, sort_key, sortable_float, sortable_interval, sorted_elements,
     value_of_exact_key,
 };
+pub use large_constants::{bound_constants, large_constant_bytes, piece_rows};
 pub use lengths::PADDED_KEY;
 pub use number_casts::number_cast;
 pub use numbers::round_to_even;

@@ -15,7 +15,7 @@ use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArg
 use daybook_text::sqlstate;
 
 use crate::text::{text_field, texts_of};
-use crate::work_limit::check_interruption;
+use crate::work_limit::{check_interruption, check_memory};
 use crate::{Function, external, failure};
 use matcher::Groups;
 pub(super) use matcher::Pattern;
@@ -254,6 +254,7 @@ impl Search<'_, '_> {
         for groups in self.matches(if nth == 0 { usize::MAX } else { nth })?.iter().skip(nth.saturating_sub(1)) {
             let Some((start, end)) = groups[0] else { continue };
             check_interruption().map_err(external)?;
+            check_memory("regexp_replace", REPLACED_BYTES_MAX - *bytes_left + out.len()).map_err(external)?;
             out.push_str(&self.text[from..start]);
             from = end;
             let mut rest = (self.argument)("replacement").unwrap_or_default().chars().peekable();

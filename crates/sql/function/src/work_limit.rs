@@ -23,6 +23,8 @@ pub(crate) const PRODUCT_MAX: usize = 1 << 30;
 const GROWTH_BYTES_MAX: usize = 256 << 20;
 /// LIKE with a constant pattern up to this length takes linear time, and remains an operator that the optimizer knows.
 const SHORT_PATTERN_BYTES_MAX: usize = 128;
+/// A pattern can be compiled to a regular expression, which takes hundreds of bytes of memory for each of its bytes.
+const PATTERN_BYTES_MAX: usize = 32 << 10;
 
 /// The values of an argument. A constant is not copied for each row.
 pub(crate) struct Argument(ArrayRef);
@@ -54,13 +56,22 @@ pub(crate) fn check_growth(name: &str, bytes: impl IntoIterator<Item = usize>) -
     Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message))
 }
 
-/// Fails with SQLSTATE 53200 if a step of a view calls `name`, and lacks the memory for a result of this size.
+/// Fails with SQLSTATE 53200 if the step of a view or the user that calls `name` lacks the memory for a result of this size.
 pub(crate) fn check_memory(name: &str, bytes: usize) -> Result<(), SqlError> {
     // A buffer grows by doubling, and its values are usually copied once.
     if daybook_account::reserve_for_step(bytes.saturating_mul(3)) {
         return Ok(());
     }
     Err(SqlError::new(sqlstate::OUT_OF_MEMORY, format!("the result of {name} needs more memory than is available")))
+}
+
+/// Fails with SQLSTATE 54000 if a pattern of this length must not be compiled.
+pub(crate) fn check_pattern(bytes: usize) -> Result<()> {
+    if bytes <= PATTERN_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("the pattern has {bytes} bytes, but the limit is {PATTERN_BYTES_MAX}");
+    Err(external(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("to find a long text, use strpos")))
 }
 
 /// Runs `call`, whose work in each row is at most the product of the lengths of the first two arguments.
@@ -72,9 +83,16 @@ pub(crate) fn in_pieces(
     if total_product(&args)? <= PRODUCT_MAX {
         return call(args);
     }
+    row_by_row(name, &args, call)
+}
 
-    let left = Argument::texts(&args, 0)?;
-    let right = Argument::texts(&args, 1)?;
+fn row_by_row(
+    name: &str,
+    args: &ScalarFunctionArgs,
+    call: &dyn Fn(ScalarFunctionArgs) -> Result<ArrayRef>,
+) -> Result<ArrayRef> {
+    let left = Argument::texts(args, 0)?;
+    let right = Argument::texts(args, 1)?;
     let mut results = Vec::new();
     for row in 0..args.number_rows {
         check_product(name, left.text(row).map_or(0, str::len), right.text(row).map_or(0, str::len))?;
@@ -116,10 +134,23 @@ pub(crate) fn bounded_like(test: &Like) -> Option<Expr> {
             let is_nullable = args.arg_fields.iter().any(|field| field.is_nullable());
             Ok(Arc::new(Field::new("value", DataType::Boolean, is_nullable)))
         },
-        |args, name| in_pieces("LIKE", args, &|args| matches_pattern(&args, name)).map(ColumnarValue::Array),
+        |args, name| like_in_pieces(args, name).map(ColumnarValue::Array),
     );
     let call = function.with_setting(name).build().call(vec![(*test.expr).clone(), (*test.pattern).clone()]);
     Some(if test.negated { !call } else { call })
+}
+
+fn like_in_pieces(args: ScalarFunctionArgs, name: &str) -> Result<ArrayRef> {
+    let patterns = Argument::texts(&args, 1)?;
+    let longest = (0..args.number_rows).filter_map(|row| patterns.text(row)).map(str::len).max().unwrap_or(0);
+    check_pattern(longest)?;
+
+    // Compiling another long pattern for each row is slow, even if the texts are short.
+    let call = |args: ScalarFunctionArgs| matches_pattern(&args, name);
+    if longest > SHORT_PATTERN_BYTES_MAX && matches!(args.args[1], ColumnarValue::Array(_)) {
+        return row_by_row("LIKE", &args, &call);
+    }
+    in_pieces("LIKE", args, &call)
 }
 
 fn matches_pattern(args: &ScalarFunctionArgs, name: &str) -> Result<ArrayRef> {

@@ -72,7 +72,8 @@ mod tests;
 pub use bind::expansion::check_expansion;
 pub use context::{Extras, QueryContext, finish_view_plan};
 pub use daybook_function::{
-    Fold, SESSION_END, SESSION_START, VERSION, adds_time_zone, bytea_of_text, jsonb_field, move_to_utc, uuid_field,
+    Fold, SESSION_END, SESSION_START, VERSION, adds_time_zone, bound_constants, bytea_of_text, jsonb_field,
+    large_constant_bytes, move_to_utc, piece_rows, uuid_field,
 };
 pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;

@@ -12,7 +12,7 @@ use daybook_text::sqlstate;
 use regex::Regex;
 
 use super::syntax::{Node, Syntax, invalid};
-use crate::work_limit::{check_interruption, check_product};
+use crate::work_limit::{check_interruption, check_pattern, check_product};
 use crate::{external, failure};
 
 /// Limits the time for one text.
@@ -40,6 +40,7 @@ pub(crate) struct Pattern {
 
 impl Pattern {
     pub fn new(pattern: &str, flags: &str) -> Result<Self> {
+        check_pattern(pattern.len())?;
         let (root, Syntax { atoms, groups, ignores_case, .. }) = Syntax::parse(pattern, flags)?;
         let filter = Regex::new(&root.translated(&atoms))
             .map_err(|_| invalid("it is too complex, or has an invalid character range"))?;

@@ -12,6 +12,7 @@ fn calls_that_could_not_be_interrupted_are_refused() {
         "levenshtein(repeat('a', 100000), repeat('b', 100000))",
         "trim(repeat('b', 100000) || 'a' FROM repeat('a', 100000))",
         "repeat('a', 1000000) LIKE '%' || repeat('_a', 1000) || 'b%'",
+        "'a' ILIKE '%' || repeat('x', 3000000) || '%'",
         "repeat('a', 10000000) ~ '(a|b){200}c'",
         "replace(repeat('x', 100000), 'x', repeat('y', 100000))",
         "array_to_string(array_repeat(1, 100000), repeat('y', 100000))",

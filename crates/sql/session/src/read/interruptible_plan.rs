@@ -1,30 +1,39 @@
 //! Checks for an interruption whenever a batch passes from one operator to the next.
 //!
 //! A task of DataFusion can process many batches before it returns to the runtime, and can be dropped only then.
+//!
+//! An operator can copy its constants for each row. If they are large, it gets smaller batches, so that it reaches a check
+//! before it has used too much memory.
 
 use std::fmt;
 use std::sync::Arc;
 
+use datafusion::arrow::array::RecordBatch;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
-use daybook_query::{SqlError, check_interruption, to_sql_error};
-use futures::StreamExt;
+use daybook_query::{SqlError, check_interruption, large_constant_bytes, piece_rows, to_sql_error};
+use futures::{StreamExt, TryStreamExt, stream};
 
 const NAME: &str = "InterruptibleExec";
 
 type Plan = Arc<dyn ExecutionPlan>;
 
 #[derive(Debug)]
-struct InterruptibleExec(Plan);
+struct InterruptibleExec {
+    operator: Plan,
+    /// Set if the operator has large constants. It limits the batches that the operator makes itself, as a join does.
+    own_rows_max: Option<usize>,
+    /// Set if the next operator has large constants.
+    output_rows_max: Option<usize>,
+}
 
 /// Adds a check above each operator of an optimized plan.
 pub(crate) fn interruptible(plan: Plan) -> Result<Plan, SqlError> {
-    let checked = plan.transform_up(|node| Ok(Transformed::yes(Arc::new(InterruptibleExec(node)) as Plan)));
-    Ok(checked.map_err(to_sql_error)?.data)
+    with_checks(plan, None).map_err(to_sql_error)
 }
 
 /// Removes the checks, which are every second level, from the indented text of such a plan.
@@ -34,6 +43,41 @@ pub(crate) fn without_checks(text: &str) -> String {
         "  ".repeat((line.len() - operator.len()) / 4) + operator + "\n"
     });
     operators.collect()
+}
+
+fn with_checks(plan: Plan, output_rows_max: Option<usize>) -> Result<Plan> {
+    let mut constant_bytes = 0;
+    plan.apply_expressions(&mut |expression| {
+        constant_bytes += large_constant_bytes(expression);
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+
+    let own_rows_max = piece_rows(constant_bytes);
+    let operator = plan.map_children(|input| with_checks(input, own_rows_max).map(Transformed::yes))?.data;
+    Ok(Arc::new(InterruptibleExec { operator, own_rows_max, output_rows_max }))
+}
+
+fn with_batch_rows(context: &TaskContext, rows: usize) -> Arc<TaskContext> {
+    Arc::new(TaskContext::new(
+        context.task_id(),
+        context.session_id(),
+        context.session_config().clone().with_batch_size(rows),
+        context.scalar_functions().clone(),
+        context.higher_order_functions().clone(),
+        context.aggregate_functions().clone(),
+        context.window_functions().clone(),
+        context.runtime_env(),
+    ))
+}
+
+fn in_pieces(rows: SendableRecordBatchStream, rows_max: usize) -> SendableRecordBatchStream {
+    let schema = rows.schema();
+    let pieces = rows.map_ok(move |batch: RecordBatch| {
+        let count = batch.num_rows();
+        let piece = move |start: usize| Ok::<_, DataFusionError>(batch.slice(start, rows_max.min(count - start)));
+        stream::iter((0..count).step_by(rows_max).map(piece))
+    });
+    Box::pin(RecordBatchStreamAdapter::new(schema, pieces.try_flatten()))
 }
 
 impl DisplayAs for InterruptibleExec {
@@ -48,15 +92,15 @@ impl ExecutionPlan for InterruptibleExec {
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {
-        self.0.properties()
+        self.operator.properties()
     }
 
     fn children(&self) -> Vec<&Plan> {
-        vec![&self.0]
+        vec![&self.operator]
     }
 
     fn with_new_children(self: Arc<Self>, mut children: Vec<Plan>) -> Result<Plan> {
-        Ok(Arc::new(Self(children.swap_remove(0))))
+        Ok(Arc::new(Self { operator: children.swap_remove(0), ..*self }))
     }
 
     fn apply_expressions(
@@ -67,7 +111,13 @@ impl ExecutionPlan for InterruptibleExec {
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let rows = self.0.execute(partition, context)?;
+        let smaller = self.own_rows_max.filter(|rows| *rows < context.session_config().batch_size());
+        let context = smaller.map(|rows| with_batch_rows(&context, rows)).unwrap_or(context);
+        let mut rows = self.operator.execute(partition, context)?;
+        if let Some(rows_max) = self.output_rows_max {
+            rows = in_pieces(rows, rows_max);
+        }
+
         let check = |batch| check_interruption().map_err(|error| DataFusionError::External(Box::new(error))).and(batch);
         Ok(Box::pin(RecordBatchStreamAdapter::new(rows.schema(), rows.map(check))))
     }

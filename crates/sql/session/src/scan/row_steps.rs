@@ -20,7 +20,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Expr, LogicalPlan, TableScan};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
-use daybook_query::{on_expr, over_scan};
+use daybook_query::{bound_constants, on_expr, over_scan};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowSteps {
@@ -271,7 +271,7 @@ fn parameter_index(name: &str) -> Option<usize> {
 }
 
 pub(crate) fn physical(expr: &Expr, schema: &DFSchema, properties: &ExecutionProps) -> Option<Arc<dyn PhysicalExpr>> {
-    create_physical_expr(expr, schema, properties, &PhysicalPlanningContext::default()).ok()
+    create_physical_expr(expr, schema, properties, &PhysicalPlanningContext::default()).ok().map(bound_constants)
 }
 
 fn batch(schema: &SchemaRef, columns: impl Iterator<Item = Option<ArrayRef>>, rows: usize) -> Option<RecordBatch> {
