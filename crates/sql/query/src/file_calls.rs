@@ -11,12 +11,10 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, Query, TableAlias, TableFactor, UnaryOperator, Value,
 };
 
+use crate::internal_schemas::FILES_SCHEMA;
 use crate::rewrite::folded;
 use crate::walk::ast::{Pass, walk};
 use crate::{Names, SqlError, build};
-
-/// The schema of the relations that replace the calls. Their names are their indexes.
-pub(crate) const FILES_SCHEMA: &str = "pg_files";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileFormat {

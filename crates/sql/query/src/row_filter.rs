@@ -12,12 +12,10 @@ use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, LogicalPlan, TableProviderFilterPushDown};
 use datafusion::sql::sqlparser::ast::{self, LimitClause, Offset, OffsetRows, Query, SelectItem, Value};
 
+use crate::internal_schemas::UNFILTERED_SCHEMA;
 use crate::walk::plan::{has_node, subquery, transform_expr, transform_plan};
 use crate::workarounds::restricted_rules::is_barrier;
 use crate::{Named, Names, build};
-
-/// The schema in which the query of a filter finds the unfiltered rows.
-pub(crate) const UNFILTERED_SCHEMA: &str = "pg_unfiltered";
 
 /// The rows of a relation for which a condition is true.
 #[derive(Clone, Debug)]

@@ -149,6 +149,7 @@ pub enum Kind {
 impl Statement {
     /// Parses the statements of `text`. Fails if any of them is invalid.
     pub fn split(text: &str, source_kinds: &[SourceKind]) -> Result<Vec<Self>, SqlError> {
+        daybook_query::refuse_zero_byte(text)?;
         let words = tokenize(text)?;
         let mut statements = Vec::new();
         for part in words.split(|word| word.token == Token::SemiColon).filter(|part| !part.is_empty()) {
@@ -176,7 +177,6 @@ impl Statement {
             .iter()
             .map(|word| SpannedToken { start: word.start - start, end: word.end - start, ..word.clone() })
             .collect();
-        refuse_internal_schema(text, part)?;
         let kind = parse(TokenCursor::new(own, &moved), source_kinds).map_err(|error| error.moved_by(offset))?;
         Ok(Self { text: own.into(), offset, kind: Arc::new(kind) })
     }
@@ -200,15 +200,6 @@ impl Statement {
     pub fn is_empty(&self) -> bool {
         matches!(*self.kind, Kind::Empty)
     }
-}
-
-/// The queries that the server generates for a write read its rows from the schema `pg_write`. A client must not name it.
-fn refuse_internal_schema(text: &str, words: &[SpannedToken]) -> Result<(), SqlError> {
-    let is_internal = |token: &Token| token.to_string().trim_matches(['"', '\'']).eq_ignore_ascii_case("pg_write");
-    let Some(pair) = words.windows(2).find(|pair| pair[1].token == Token::Period && is_internal(&pair[0].token)) else {
-        return Ok(());
-    };
-    Err(SqlError::new(sqlstate::INVALID_SCHEMA_NAME, "schema \"pg_write\" does not exist").at_byte(text, pair[0].start))
 }
 
 fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, SqlError> {

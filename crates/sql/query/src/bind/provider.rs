@@ -24,8 +24,7 @@ use daybook_text::sqlstate;
 
 use super::expansion::Lookups;
 use crate::error::{nearest, to_sql_error};
-use crate::file_calls::FILES_SCHEMA;
-use crate::row_filter::UNFILTERED_SCHEMA;
+use crate::internal_schemas::{FILES_SCHEMA, UNFILTERED_SCHEMA};
 use crate::subquery_order::Destination;
 use crate::time::{LATE_ROWS_SCHEMA, ROW_VERSIONS_SCHEMA, split_function_schema};
 use crate::{Fold, Named, Names, QueryContext, RowFilter, STACK_BYTES, SqlError};

@@ -14,8 +14,9 @@ pub fn output_name(name: &str) -> &str {
     name.split(MARK).next().unwrap_or(name)
 }
 
-/// Removes the marks from the names in `message`.
+/// Removes the marks from the names in `message`, including that of an internal schema.
 pub fn without_marks(message: &str) -> String {
+    let message = message.replace('\0', "");
     let mut parts = message.split(MARK);
     let first = parts.next().into_iter();
     first.chain(parts.map(|part| part.trim_start_matches(|own: char| own.is_ascii_digit()))).collect()

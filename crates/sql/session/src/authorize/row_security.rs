@@ -70,7 +70,7 @@ pub(crate) fn policies_for(
 impl RowAccess {
     pub const READ: Self = Self { command: PolicyCommand::Select, rows: AccessedRows::Stored, is_read: false };
 
-    /// The name of the relation in the schema `pg_write` that has these rows of the written table.
+    /// The name of the relation in the internal schema of a write that has these rows of the written table.
     pub fn relation_name(self) -> String {
         format!("{:?} {:?} {}", self.command, self.rows, self.is_read)
     }

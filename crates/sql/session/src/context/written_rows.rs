@@ -16,7 +16,7 @@ use daybook_table::write::Table;
 
 use crate::context::read_at::ReadAt;
 
-/// `existing`, `proposed` and `defaults` are relations in the schema `pg_write`.
+/// `existing`, `proposed` and `defaults` are relations in the internal schema of a write.
 #[derive(Debug)]
 pub(crate) struct WrittenRows {
     pub table: Arc<Table>,
@@ -39,8 +39,7 @@ struct WrittenScan {
     at: Arc<ReadAt>,
 }
 
-pub(crate) fn written_relation(at: &Arc<ReadAt>, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
-    schema.filter(|schema| *schema == "pg_write")?;
+pub(crate) fn written_relation(at: &Arc<ReadAt>, name: &str) -> Option<Arc<dyn TableProvider>> {
     Some(Arc::new(WrittenScan { name: name.to_owned(), schema: rows(at, name)?.schema(), at: Arc::clone(at) }))
 }
 

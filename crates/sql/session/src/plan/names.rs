@@ -10,7 +10,7 @@ use daybook_auth::Operation;
 use daybook_handle::DefinitionKind;
 use daybook_query::{
     CreateFunction, Extras, FileCall, Finality, Named, Names, QueryContext, SqlError, StoredQuery, Versions,
-    WatermarkKey,
+    WRITTEN_SCHEMA, WatermarkKey,
 };
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
 use daybook_table::{Relation, watermark_id};
@@ -25,6 +25,7 @@ use crate::context::engine_context::EngineContext;
 use crate::context::internal_relations::is_internal;
 use crate::context::read_at::ReadAt;
 use crate::context::settings::Settings;
+use crate::context::written_rows::written_relation;
 use crate::plan::catalog;
 use crate::plan::inputs::Uses;
 use crate::plan::policies::PolicyContext;
@@ -320,12 +321,11 @@ impl SessionNames {
 
 impl Names for SessionNames {
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
-        if let Some(rows) = crate::context::written_rows::written_relation(&self.at, schema, name) {
-            return Ok(Some(Named::Table(rows)));
-        }
-
-        if schema == Some("pg_write") {
-            return self.written_with_policies(name);
+        if schema == Some(WRITTEN_SCHEMA) {
+            return match written_relation(&self.at, name) {
+                Some(rows) => Ok(Some(Named::Table(rows))),
+                None => self.written_with_policies(name),
+            };
         }
 
         let is_system = schema.map_or(name.starts_with("pg_"), |schema| SYSTEM_SCHEMAS.contains(&schema));

@@ -85,14 +85,13 @@ impl SessionNames {
         Ok(Named::Filtered(Box::new(RowFilter { rows, alias, condition, names: resolver(inside) })))
     }
 
-    /// The relation in the schema `pg_write` that has the rows of the written table that pass its policies.
+    /// The relation in the internal schema of a write that has the rows of the written table that pass its policies.
     pub(crate) fn written_with_policies(&self, name: &str) -> Result<Option<Named>, SqlError> {
         let table = self.at.written.lock().as_ref().map(|written| written.table.definition.name.clone());
         let table = table.and_then(|table| self.definitions.get(&table));
         let Some((access, table)) = RowAccess::of_relation(name).zip(table) else { return Ok(None) };
 
-        let written =
-            |name| crate::context::written_rows::written_relation(&self.at, Some("pg_write"), name).map(Named::Table);
+        let written = |name| crate::context::written_rows::written_relation(&self.at, name).map(Named::Table);
         let rows = match access.rows {
             AccessedRows::Stored => Some(self.defined(table)?),
             AccessedRows::Existing => written("existing"),

@@ -80,8 +80,8 @@ async fn the_rows_of_an_unfinished_write_have_no_name() {
 
     assert_eq!(outcome(user(&node, "ann"), "SELECT * FROM records('_uncommitted.1.a')").await, "42501");
     assert!(!user(&node, "ann").rows("SHOW TOPICS").await.concat().contains("_uncommitted"));
-    let statement = "INSERT INTO t VALUES (1) RETURNING (SELECT count(*) FROM pg_write.existing)";
-    assert_eq!(admin.error(statement).await.sqlstate, "3F000");
+    let statement = "INSERT INTO t VALUES (1) RETURNING (SELECT count(*) FROM \"\0written\".existing)";
+    assert_eq!(admin.error(statement).await.sqlstate, "22021");
 }
 
 #[tokio::test]

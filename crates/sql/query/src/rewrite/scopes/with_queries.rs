@@ -8,7 +8,7 @@ use crate::rewrite::output_name;
 use crate::rewrite::result_names::marked;
 
 pub(super) struct WithQuery {
-    /// Marked if it hides another WITH query, which the planner does not allow.
+    /// Marked if it hides another WITH query, which the planner does not allow, or if it could hide a table in a schema.
     pub name: String,
     pub columns: ColumnNames,
 }
@@ -18,7 +18,8 @@ impl Resolver<'_> {
         let outer = self.with.len();
         for named in &mut with.cte_tables {
             let mut name = folded(&named.alias.name);
-            if self.with[..outer].iter().any(|query| query.name == name) {
+            // The planner would take a query with the name "sales.orders" for the table `orders` in the schema `sales`.
+            if name.contains('.') || self.with[..outer].iter().any(|query| query.name == name) {
                 name = marked(&name, outer);
                 named.alias.name = quoted(&name);
             }

@@ -17,7 +17,7 @@ pub(super) async fn execute_merge(
     clauses: &[Write],
     parameters: &[ScalarValue],
 ) -> Result<Answer, SqlError> {
-    // The runs share the relations of `pg_write`, which end with the first run that is dropped.
+    // The runs share the internal relations of the write, which end with the first run that is dropped.
     let mut runs = Vec::new();
     let mut results = Vec::new();
     for clause in clauses {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
 use daybook_auth::Privilege;
-use daybook_query::{SqlError, apply_scope, build, parse_expression};
+use daybook_query::{SqlError, WRITTEN_SCHEMA, apply_scope, build, parse_expression};
 use daybook_statement::write::{
     ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Value, Write, WriteAction,
 };
@@ -28,8 +28,6 @@ use crate::execute::answer::RowsTag;
 const EXPRESSIONS_PER_QUERY: usize = 100;
 /// The column that distinguishes equal rows in a join.
 const ROW_NUMBER: &str = "pg_row";
-/// The schema from which these queries read the rows of the running statement.
-pub(super) const WRITTEN: &str = "pg_write";
 
 #[derive(Debug)]
 pub(crate) struct WritePlan {
@@ -144,7 +142,7 @@ impl WritePlan {
         let returning = write
             .returning
             .clone()
-            .map(|list| planner.select(list, vec![build::table(WRITTEN, "proposed", alias)], None));
+            .map(|list| planner.select(list, vec![build::table(WRITTEN_SCHEMA, "proposed", alias)], None));
         let defaults = table
             .definition
             .columns
@@ -237,8 +235,8 @@ impl Planner<'_> {
                 let alias = &self.write.alias;
                 let values = |alias| self.arbiter.values(self.table, self.unique, alias);
                 let pairs = values(alias)?.into_iter().zip(values("excluded")?);
-                let existing = build::table(WRITTEN, "existing", alias);
-                let from = build::join(existing, build::table(WRITTEN, "proposed", "excluded"), pairs);
+                let existing = build::table(WRITTEN_SCHEMA, "existing", alias);
+                let from = build::join(existing, build::table(WRITTEN_SCHEMA, "proposed", "excluded"), pairs);
                 ConflictAction::Update(self.changes(modification, from)?)
             }
         })
@@ -350,7 +348,7 @@ impl ColumnDefault {
             return Ok(Self::Constant(text));
         }
 
-        let rows = build::table(WRITTEN, "defaults", "defaults");
+        let rows = build::table(WRITTEN_SCHEMA, "defaults", "defaults");
         let mut query = build::select(vec![item(computed(&value)?, 0)], vec![rows], None);
         apply_scope(&mut query, scope);
         Ok(Self::Query(Query::new(QueryStatement::of(query))))

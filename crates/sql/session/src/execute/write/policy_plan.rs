@@ -1,12 +1,12 @@
 //! The conditions that row policies add to the plan of a write.
 
 use datafusion::sql::sqlparser::ast::{Expr, TableWithJoins, Value};
-use daybook_query::{PolicyCommand, SqlError, build};
+use daybook_query::{PolicyCommand, SqlError, WRITTEN_SCHEMA, build};
 use daybook_statement::QueryStatement;
 use daybook_statement::write::{ConflictAction, Form, Modification, Write, WriteAction};
 use daybook_text::sqlstate;
 
-use super::plan::{Query, WRITTEN};
+use super::plan::Query;
 use crate::authorize::row_security::{AccessedRows, RowAccess};
 
 /// The rows of a write that must all pass its policies.
@@ -34,7 +34,11 @@ impl PolicyChecks {
         let query = |command, rows| {
             let name = RowAccess { command, rows, is_read: reads_rows(write) }.relation_name();
             let list = vec![build::item(Expr::value(Value::Boolean(true)), "passes")];
-            Query::new(QueryStatement::of(build::select(list, vec![build::table(WRITTEN, &name, "checked")], None)))
+            Query::new(QueryStatement::of(build::select(
+                list,
+                vec![build::table(WRITTEN_SCHEMA, &name, "checked")],
+                None,
+            )))
         };
         Ok(Self([
             query(PolicyCommand::Insert, AccessedRows::Proposed),
@@ -48,7 +52,7 @@ impl PolicyChecks {
 pub(super) fn changeable_rows(write: &Write, modification: &Modification) -> TableWithJoins {
     let command = if modification.assignments.is_empty() { PolicyCommand::Delete } else { PolicyCommand::Update };
     let access = RowAccess { command, rows: AccessedRows::Stored, is_read: reads_rows(write) };
-    build::table(WRITTEN, &access.relation_name(), &write.alias)
+    build::table(WRITTEN_SCHEMA, &access.relation_name(), &write.alias)
 }
 
 /// False only if the statement certainly uses no column of the table.
