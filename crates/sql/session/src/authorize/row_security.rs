@@ -27,7 +27,7 @@ pub(crate) struct RowAccess {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AccessedRows {
     Stored,
-    /// The stored rows that have the keys of inserted ones.
+    /// The stored rows that a write has found by their keys.
     Existing,
     /// The rows that are being written.
     Proposed,

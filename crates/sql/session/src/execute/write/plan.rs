@@ -131,7 +131,7 @@ impl WritePlan {
                 let tag = if modification.assignments.is_empty() { RowsTag::Delete } else { RowsTag::Update };
                 // With its schema, the name cannot mean a query of the WITH clause.
                 let from = if is_restricted {
-                    changeable_rows(write, modification)
+                    changeable_rows(write)
                 } else {
                     build::table(PUBLIC, &table.definition.name, alias)
                 };

@@ -58,7 +58,7 @@ pub(super) async fn check_policies(
         return Ok(());
     };
     run.scope.set(|written| match which {
-        CheckedRows::Conflicting => written.existing = rows.clone(),
+        CheckedRows::Conflicting | CheckedRows::Replaced => written.existing = rows.clone(),
         CheckedRows::Inserted | CheckedRows::Updated => written.proposed = rows.clone(),
     });
 
@@ -70,7 +70,8 @@ pub(super) async fn check_policies(
         return Ok(());
     }
 
-    let clause = if matches!(which, CheckedRows::Conflicting) { " (USING expression)" } else { "" };
+    let clause =
+        if matches!(which, CheckedRows::Conflicting | CheckedRows::Replaced) { " (USING expression)" } else { "" };
     let table = &run.plan.table.definition.name;
     let message = format!("new row violates row-level security policy{clause} for table \"{table}\"");
     Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint("pg_policies shows the policies"))

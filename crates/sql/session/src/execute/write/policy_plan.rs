@@ -16,11 +16,13 @@ pub(super) enum CheckedRows {
     Updated,
     /// Those that ON CONFLICT is about to update.
     Conflicting,
+    /// The stored rows that UPDATE or DELETE has chosen.
+    Replaced,
 }
 
 /// For each of [`CheckedRows`], a query that returns one row for each row that passes.
 #[derive(Debug)]
-pub(crate) struct PolicyChecks(pub(super) [Query; 3]);
+pub(crate) struct PolicyChecks(pub(super) [Query; 4]);
 
 impl PolicyChecks {
     pub fn new(write: &Write) -> Result<Self, SqlError> {
@@ -44,15 +46,24 @@ impl PolicyChecks {
             query(PolicyCommand::Insert, AccessedRows::Proposed),
             query(PolicyCommand::Update, AccessedRows::Proposed),
             query(PolicyCommand::Update, AccessedRows::Existing),
+            query(replacing_command(write), AccessedRows::Existing),
         ]))
     }
 }
 
 /// The stored rows that the policies let an UPDATE or a DELETE change.
-pub(super) fn changeable_rows(write: &Write, modification: &Modification) -> TableWithJoins {
-    let command = if modification.assignments.is_empty() { PolicyCommand::Delete } else { PolicyCommand::Update };
-    let access = RowAccess { command, rows: AccessedRows::Stored, is_read: reads_rows(write) };
+pub(super) fn changeable_rows(write: &Write) -> TableWithJoins {
+    let access =
+        RowAccess { command: replacing_command(write), rows: AccessedRows::Stored, is_read: reads_rows(write) };
     build::table(WRITTEN_SCHEMA, &access.relation_name(), &write.alias)
+}
+
+/// The command whose policies decide which stored rows `write` may replace.
+fn replacing_command(write: &Write) -> PolicyCommand {
+    match &write.action {
+        WriteAction::Modify(modification) if modification.assignments.is_empty() => PolicyCommand::Delete,
+        _ => PolicyCommand::Update,
+    }
 }
 
 /// False only if the statement certainly uses no column of the table.

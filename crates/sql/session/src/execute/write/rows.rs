@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray, StringBuilder};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
 use daybook_query::{SqlError, check_interruption, to_sql_error};
@@ -51,8 +52,34 @@ pub(super) async fn write_rows(
 /// Begins the query of the source, if it has one. Its result does not include later writes.
 pub(super) async fn query_source(session: &mut SessionState, run: &Run) -> Result<Option<Rows>, SqlError> {
     let (Source::Query(query) | Source::Changes(Changes { query, .. })) = &run.plan.source else { return Ok(None) };
-    let result = query_part(session, query, &run.parameters).await;
+    let result = match query_part(session, query, &run.parameters).await {
+        Ok(rows) if run.plan.policy_checks.is_some() && matches!(run.plan.source, Source::Changes(_)) => {
+            Box::pin(check_replaced_rows(session, run, rows)).await
+        }
+        result => result,
+    };
     result.map(Some).map_err(|error| without_hidden_values(&session.privileges, &run.plan, error))
+}
+
+/// Checks the policies on the stored rows that `UPDATE` or `DELETE` has chosen, and returns the same result.
+///
+/// The query that chooses them has already applied the policies. But it also contains the client's text, whereas this check
+/// contains none. It runs before the first write, because a policy can read the table that the statement changes.
+async fn check_replaced_rows(session: &mut SessionState, run: &Run, (schema, chosen): Rows) -> Result<Rows, SqlError> {
+    let table = &run.plan.table;
+    let batches: Vec<RecordBatch> = chosen.try_collect().await.map_err(to_sql_error)?;
+    for batch in &batches {
+        // Without a key, a row is identified by all of its values.
+        let stored = if table.definition.has_removals() {
+            table.typed_rows(table.stored_columns(batch)?)?
+        } else {
+            find_rows(session, run, table.deletions(batch)?.keys()).await?.rows
+        };
+        check_policies(session, run, CheckedRows::Replaced, &stored).await?;
+    }
+
+    let chosen = RecordBatchStreamAdapter::new(Arc::clone(&schema), futures::stream::iter(batches.into_iter().map(Ok)));
+    Ok((schema, Box::pin(chosen)))
 }
 
 /// `result` comes from `query_source`.
