@@ -3,9 +3,12 @@
 //! The planner asks `names` for each relation. There the right to read it is checked, `policies` adds the row policies, and
 //! `inputs` records it. `catalog` has the system relations, and `functions` the functions that depend on the session. These
 //! two and `names` are recursive: a query can name a system relation, which plans the views whose columns it lists.
+//!
+//! A plan cannot run until it has passed `checked`.
 
 pub(crate) mod applied_policies;
 pub(crate) mod catalog;
+pub(crate) mod checked;
 pub(crate) mod functions;
 pub(crate) mod inputs;
 pub(crate) mod maintained_names;
@@ -26,6 +29,7 @@ use daybook_statement::query::{PARAMETERS_MAX, give_position};
 use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
 
+use self::checked::UncheckedPlan;
 use crate::context::output;
 use crate::context::stale_source_notices::CapturedInputs;
 use crate::plan::applied_policies::AppliedPolicies;
@@ -42,7 +46,7 @@ const PLANS_MAX: usize = 256;
 /// An optimized plan that may have parameters.
 #[derive(Clone, Debug)]
 pub(crate) struct Planned {
-    pub plan: LogicalPlan,
+    pub operators: UncheckedPlan,
     /// The schema reported to clients.
     pub schema: SchemaRef,
     pub parameters: Vec<FieldRef>,
@@ -57,8 +61,8 @@ pub(crate) struct Planned {
     pub reads_clock: bool,
     /// Whether the plan calls `set_config`.
     pub sets_config: bool,
-    /// Replaces the plan if the query reads a few rows of one relation by its key or an index.
-    pub lookup: Option<KeyLookup>,
+    /// Whether it computes materialized views from their inputs.
+    pub is_rebuilt: bool,
 }
 
 /// Plans by statement.
@@ -191,7 +195,7 @@ pub(crate) fn plan(
     let policies = AppliedPolicies::of(names, &roles);
     let definitions = Arc::clone(&names.definitions);
     Ok(Planned {
-        plan,
+        operators: UncheckedPlan::new(plan, lookup, names.policy_context.is_inspected),
         schema,
         parameters,
         uses,
@@ -201,7 +205,7 @@ pub(crate) fn plan(
         keep,
         reads_clock,
         sets_config,
-        lookup,
+        is_rebuilt: names.from_log,
     })
 }
 
@@ -326,12 +330,12 @@ pub(crate) fn typed_values(planned: &Planned, parameters: &[ScalarValue]) -> Res
     values.collect()
 }
 
-/// The plan with its parameters' values.
-pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
+/// The checked `plan` of `planned`, with the values of its parameters.
+pub(crate) fn bind(planned: &Planned, plan: &LogicalPlan, parameters: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
     if planned.parameters.is_empty() {
-        return Ok(planned.plan.clone());
+        return Ok(plan.clone());
     }
-    let plan = planned.plan.clone().with_param_values(typed_values(planned, parameters)?).map_err(to_sql_error)?;
+    let plan = plan.clone().with_param_values(typed_values(planned, parameters)?).map_err(to_sql_error)?;
     let plain = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Limit(Limit { skip, fetch, input }) => {
             let limit = Limit { skip: skip.map(number), fetch: fetch.map(number), input };

@@ -8,3 +8,174 @@ pub(crate) mod omitted_records;
 pub(crate) mod scan_order;
 pub(crate) mod skip_errors;
 pub(crate) mod view_progress;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::execution::SendableRecordBatchStream;
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use datafusion::scalar::ScalarValue;
+use daybook_handle::Cut;
+use daybook_query::{QueryContext, SqlError, to_sql_error};
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+
+use self::choose_read_lsn::{WaitLimit, at, find, reach};
+use self::index_join::with_index_joins;
+use self::interruptible_plan::interruptible;
+use self::needed_rows::with_needed_rows_at;
+use self::scan_order::with_ordered_scans;
+use crate::authorize::privileges::Privileges;
+use crate::context::output;
+use crate::context::read_at::ReadAt;
+use crate::context::requested_position::RequestedPosition;
+use crate::context::settings::Settings;
+use crate::plan::checked::CheckedPlan;
+use crate::plan::{Planned, bind};
+use crate::scan::index_scan::with_ordered_limits;
+use crate::scan::scan_error::{NOT_YET, PASSED};
+
+/// The pause between attempts to find a position at which all views are readable.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// How often a statement chooses a later position for the stored rows of a table, before it replays the topic.
+const TABLE_ATTEMPTS_MAX: usize = 5;
+
+/// SQLSTATE for a position that is no longer available.
+pub(crate) const GONE: &str = sqlstate::INVALID_PARAMETER_VALUE;
+
+/// The parts of a session that decide where, and with which rights, a plan reads.
+pub(crate) struct Reader<'a> {
+    pub privileges: &'a Privileges,
+    pub settings: &'a Settings,
+    pub at: &'a ReadAt,
+    pub context: &'a QueryContext,
+    /// The position of the open transaction, if it has one already.
+    pub snapshot: Option<&'a Cut>,
+    /// Whether the client has chosen that position with AS OF.
+    pub reads_history: bool,
+}
+
+/// A query whose position is chosen.
+pub(crate) enum Positioned {
+    /// The result of a lookup by key.
+    Found(RecordBatch),
+    Plan(Arc<dyn ExecutionPlan>),
+}
+
+impl Reader<'_> {
+    /// Waits for a position at which all inputs of the plan can be read, checks the plan, and prepares it for that position.
+    pub async fn position(
+        &self,
+        planned: &Planned,
+        parameters: &[ScalarValue],
+        wanted: RequestedPosition,
+    ) -> Result<(Positioned, Cut), SqlError> {
+        let is_as_of = wanted.is_as_of();
+        let is_past = is_as_of || self.reads_history;
+        // The check includes this, but a user without the right should not wait for that answer.
+        planned.authorize_past(self.privileges, is_past)?;
+
+        let shard = &self.privileges.shared.shard;
+        let notices = self.at.notices.clone();
+        let wait_limit = WaitLimit::new(self.settings.wait(), &notices);
+        let snapshot = self.snapshot.filter(|_| !is_as_of);
+        let is_fixed = snapshot.is_some() || is_as_of;
+
+        for attempt in 0.. {
+            let cut = match snapshot {
+                // The transaction began with a view, at an LSN for which the offsets of topics may be unknown.
+                Some(cut) if planned.uses.topics && cut.partitions().next().is_none() => {
+                    reach(shard, &planned.uses, cut.lsn, wait_limit).await?;
+                    at(shard, &planned.uses, cut.lsn)?
+                }
+                Some(cut) => {
+                    reach(shard, &planned.uses, cut.lsn, wait_limit).await?;
+                    cut.clone()
+                }
+                None => find(shard, &planned.uses, wanted, wait_limit, attempt).await?,
+            };
+            let checked = planned.check(self.privileges, self.at, cut.lsn, is_past)?;
+            self.at.set(cut.clone());
+            self.at.is_as_of.store(is_as_of, Ordering::Relaxed);
+            let may_choose_again = !is_fixed && attempt < TABLE_ATTEMPTS_MAX && !planned.uses.tables.is_empty();
+            self.at.may_choose_again.store(may_choose_again, Ordering::Relaxed);
+            self.at.is_past.store(is_past, Ordering::Relaxed);
+            prepare_tables(planned, cut.lsn).await;
+
+            match self.prepare(planned, checked, parameters).await {
+                Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
+                    if is_fixed || wait_limit.is_over() && !may_choose_again {
+                        return Err(final_error(error));
+                    }
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                result => return result.map(|positioned| (positioned, cut)),
+            }
+        }
+        unreachable!("attempts end by returning")
+    }
+
+    /// Prepares a plan that reads no table or view, and so need not wait.
+    pub async fn without_position(&self, planned: &Planned) -> Result<Positioned, SqlError> {
+        assert!(!planned.uses.needs_position(), "its scans would read at the position of the previous statement");
+        let checked = planned.check(self.privileges, self.at, self.at.lsn(), false)?;
+        self.prepare(planned, checked, &[]).await
+    }
+
+    async fn prepare(
+        &self,
+        planned: &Planned,
+        checked: CheckedPlan<'_>,
+        parameters: &[ScalarValue],
+    ) -> Result<Positioned, SqlError> {
+        let context = self.context;
+        if let Some(lookup) = checked.lookup
+            && let Some(rows) = lookup.rows(checked.lsn, parameters)
+        {
+            lookup.note_range(self.at);
+            return Ok(Positioned::Found(rows));
+        }
+        let bound = bind(planned, checked.plan, parameters)?;
+        let bound = if planned.uses.replays { with_ordered_scans(bound)? } else { bound };
+        let has_failures = planned.uses.views.iter().any(|(_, view)| view.fails_at(checked.lsn));
+        let bound =
+            if has_failures { Box::pin(with_needed_rows_at(bound, context, checked.lsn)).await? } else { bound };
+        if self.settings.skips_errors() {
+            let notices = self.at.notices.clone();
+            return context.physical(&skip_errors::rewrite(bound, context, notices)?).await.map(Positioned::Plan);
+        }
+
+        let plan = Box::pin(with_index_joins(with_ordered_limits(bound, context.state())?, context)).await?;
+        context.physical(&plan).await.map(Positioned::Plan)
+    }
+}
+
+impl Positioned {
+    /// Starts the query.
+    pub fn rows(self, context: &QueryContext) -> Result<SendableRecordBatchStream, SqlError> {
+        match self {
+            Self::Found(rows) => Ok(output::one(rows).1),
+            Self::Plan(physical) => execute_stream(interruptible(physical)?, context.task()).map_err(to_sql_error),
+        }
+    }
+}
+
+/// The scans wait for their tables one after another, so a later table must not skip `lsn` meanwhile.
+async fn prepare_tables(planned: &Planned, lsn: Lsn) {
+    if planned.uses.tables.len() > 1 {
+        planned.uses.tables.iter().for_each(|table| table.stop_at(lsn));
+    }
+    // If the lookup fails, the scan reports the reason.
+    if let Some(table) = planned.operators.lookup_table() {
+        let _ = table.reach(lsn).await;
+    }
+}
+
+/// Converts a position error to the one reported once retries have stopped.
+fn final_error(mut error: SqlError) -> SqlError {
+    error.sqlstate = if error.sqlstate == NOT_YET { sqlstate::QUERY_CANCELED } else { GONE };
+    error
+}

@@ -12,7 +12,7 @@ use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
 use super::create_and_drop::in_time_zone;
-use super::query::{Positioned, position_query, requested_position};
+use super::query::{position_query, requested_position};
 use crate::context::internal_relations::is_internal;
 use crate::context::output;
 use crate::context::requested_position::RequestedPosition;
@@ -21,6 +21,7 @@ use crate::execute::forward::{RemoteStatement, forward_explain, remote_inputs};
 use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
 use crate::plan::plan;
+use crate::read::Positioned;
 use crate::read::interruptible_plan::{interruptible, without_checks};
 
 pub(crate) async fn explain(
@@ -75,7 +76,7 @@ async fn explain_query(
 
     let mut text = Vec::new();
     if verbose {
-        text.extend(planned.plan.display_indent_schema().to_string().lines().map(str::to_owned));
+        text.extend(planned.operators.description().lines().map(str::to_owned));
     }
     let started = std::time::Instant::now();
     let (rows, shown) = match position_query(session, &context, &planned, parameters, wanted).await? {

@@ -1,13 +1,10 @@
 //! SELECT and COPY: plans the query, chooses a position and returns rows.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, TimezoneInfo};
 use daybook_files::FileExport;
@@ -22,10 +19,8 @@ use futures::TryStreamExt;
 use super::own_changes::with_own_changes;
 use super::placement::has_moved_input;
 use super::setting::{change_setting, end_settings};
-use crate::authorize::privileges::Privileges;
 use crate::context::engine_context::EngineContext;
 use crate::context::members::message::Purpose;
-use crate::context::notices::Notices;
 use crate::context::output::{self, Rows};
 use crate::context::read_at::{ReadAt, SettingChange};
 use crate::context::requested_position::RequestedPosition;
@@ -37,35 +32,13 @@ use crate::execute::forward::{RemoteStatement, forward_query, remote_inputs};
 use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
 use crate::execute::transaction::lifecycle::{begin_implicit, discard_work};
-use crate::plan::{Planned, bind, plan};
-use crate::read::choose_read_lsn::{WaitLimit, at, find, nearest, reach, token_lsn};
-use crate::read::index_join::with_index_joins;
-use crate::read::interruptible_plan::interruptible;
-use crate::read::needed_rows::with_needed_rows_at;
-use crate::read::scan_order::with_ordered_scans;
-use crate::read::{omitted_records, skip_errors};
+use crate::plan::{Planned, plan};
+use crate::read::choose_read_lsn::{nearest, token_lsn};
+use crate::read::{GONE, Positioned, Reader, omitted_records};
 use crate::scan::as_of_removed_records::PastRead;
-use crate::scan::index_scan::with_ordered_limits;
-use crate::scan::key_lookup::KeyLookup;
-use crate::scan::scan_error::{NOT_YET, PASSED};
 
-/// The pause between attempts to find a position at which all views are readable.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
-
-/// How often a query is planned again, because a view was replaced or restarted while it waited for its position.
+/// How often a query is planned again, because a view or a policy has changed while it waited for its position.
 const REPLANS_MAX: usize = 3;
-
-/// How often a statement chooses a later position for the stored rows of a table, before it replays the topic.
-const TABLE_ATTEMPTS_MAX: usize = 5;
-/// SQLSTATE for a position that is no longer available.
-const GONE: &str = sqlstate::INVALID_PARAMETER_VALUE;
-
-/// A query whose position is chosen.
-pub(super) enum Positioned {
-    /// The result of a lookup by key.
-    Found(RecordBatch),
-    Plan(Arc<dyn ExecutionPlan>),
-}
 
 pub(crate) async fn select(
     session: &mut SessionState,
@@ -247,10 +220,7 @@ async fn rows_at(
     let timeout = session.statement_timeout();
     let mut query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
     for _ in 0..REPLANS_MAX {
-        let mut views = planned.uses.views.iter();
-        if query_at.is_ok()
-            || views.all(|(name, view)| session.shared.views.view(name).is_none_or(|now| now.is_same(view)))
-        {
+        if query_at.is_ok() || !is_outdated(session, &planned) {
             break;
         }
         planned = plan_query(session, kind, query, &given)?;
@@ -278,10 +248,7 @@ async fn rows_at(
         query_at = limit_planning(position_query(session, &context, &planned, parameters, exactly), timeout).await;
     }
 
-    let rows = match query_at? {
-        Positioned::Found(rows) => output::one(rows).1,
-        Positioned::Plan(physical) => execute_stream(interruptible(physical)?, context.task()).map_err(to_sql_error)?,
-    };
+    let rows = query_at?.rows(&context)?;
     let is_past = is_rebuild || wanted.is_as_of() || session.transaction.reads_history;
     let rows = if is_past {
         past_read(&session.shared, &session.settings, &session.at, is_rebuild).guard(rows)?
@@ -298,6 +265,15 @@ async fn rows_at(
     Ok((planned, rows))
 }
 
+/// Whether a view or a row policy of the plan has changed, so that `plan_query` would now return another one.
+fn is_outdated(session: &SessionState, planned: &Planned) -> bool {
+    let mut views = planned.uses.views.iter();
+    let has_replaced_view =
+        views.any(|(name, view)| session.shared.views.view(name).is_some_and(|now| !now.is_same(view)));
+    let has_old_policies = !planned.policies.are_current(&session.privileges.identity, &session.definitions());
+    !planned.is_rebuilt && (has_replaced_view || has_old_policies)
+}
+
 fn past_read(shared: &EngineContext, settings: &Settings, at: &ReadAt, is_rebuild: bool) -> PastRead {
     let shard = shared.shard.clone();
     let relations = at.scanned.lock().clone();
@@ -312,14 +288,13 @@ fn look_up_now(
     parameters: &[ScalarValue],
     wanted: RequestedPosition,
 ) -> Option<RecordBatch> {
-    let lookup = planned.lookup.as_ref().filter(|_| !session.transaction.keeps_snapshot())?;
-    let lsn = lookup.view.latest();
+    let lsn = planned.operators.latest_lookup_lsn().filter(|_| !session.transaction.keeps_snapshot())?;
     match wanted {
         RequestedPosition::AtLeast(min) if (min..=session.shared.shard.applied()).contains(&lsn) => {}
         RequestedPosition::Available => {}
         _ => return None,
     }
-    refuse_stopped(&session.privileges, planned).ok()?;
+    let lookup = planned.check(&session.privileges, &session.at, lsn, false).ok()?.lookup?;
     let rows = output::convert(&planned.schema, &lookup.rows(lsn, parameters)?).ok()?;
     session.last_lsn = Some(lsn);
     Some(rows)
@@ -350,69 +325,21 @@ pub(super) async fn position_query(
     parameters: &[ScalarValue],
     wanted: RequestedPosition,
 ) -> Result<Positioned, SqlError> {
-    let is_as_of = wanted.is_as_of();
-    if is_as_of || session.transaction.reads_history {
-        session.privileges.authorize_history(&planned.uses.view_inputs)?;
-    } else if planned.uses.row_versions {
-        session.privileges.authorize_past_policies(&planned.uses.view_inputs)?;
-    }
-
-    let notices = session.at.notices.clone();
-    let wait_limit = WaitLimit::new(session.settings.wait(), &notices);
-    let snapshot = session.transaction.snapshot.clone().filter(|_| !is_as_of);
-    let is_fixed = snapshot.is_some() || is_as_of;
-
-    for attempt in 0.. {
-        let cut = match &snapshot {
-            // The transaction began with a view, at an LSN for which the offsets of topics may be unknown.
-            Some(cut) if planned.uses.topics && cut.partitions().next().is_none() => {
-                reach(&session.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
-                at(&session.shared.shard, &planned.uses, cut.lsn)?
-            }
-            Some(cut) => {
-                reach(&session.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
-                cut.clone()
-            }
-            None => find(&session.shared.shard, &planned.uses, wanted, wait_limit, attempt).await?,
-        };
-        refuse_stopped(&session.privileges, planned)?;
-        session.at.set(cut.clone());
-        session.at.is_as_of.store(is_as_of, Ordering::Relaxed);
-        let may_choose_again = !is_fixed && attempt < TABLE_ATTEMPTS_MAX && !planned.uses.tables.is_empty();
-        session.at.may_choose_again.store(may_choose_again, Ordering::Relaxed);
-        session.at.is_past.store(is_as_of || session.transaction.reads_history, Ordering::Relaxed);
-        prepare_tables(planned, cut.lsn).await;
-
-        let skipped = session.settings.skips_errors().then(|| notices.clone());
-        match positioned(context, skipped, planned, parameters, &session.at).await {
-            Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
-                if is_fixed || wait_limit.is_over() && !may_choose_again {
-                    return Err(final_error(error));
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            result => {
-                session.has_read(&cut, is_as_of);
-                return result;
-            }
-        }
-    }
-    unreachable!("attempts end by returning")
+    let (positioned, cut) = reader(session, context).position(planned, parameters, wanted).await?;
+    session.has_read(&cut, wanted.is_as_of());
+    Ok(positioned)
 }
 
-/// The scans wait for their tables one after another, so a later table must not skip `lsn` meanwhile.
-async fn prepare_tables(planned: &Planned, lsn: Lsn) {
-    if planned.uses.tables.len() > 1 {
-        planned.uses.tables.iter().for_each(|table| table.stop_at(lsn));
+fn reader<'a>(session: &'a SessionState, context: &'a QueryContext) -> Reader<'a> {
+    let SessionState { privileges, settings, at, transaction, .. } = session;
+    Reader {
+        privileges,
+        settings,
+        at,
+        context,
+        snapshot: transaction.snapshot.as_ref(),
+        reads_history: transaction.reads_history,
     }
-    // If the lookup fails, the scan reports the reason.
-    if let Some(table) = planned.lookup.as_ref().and_then(KeyLookup::table) {
-        let _ = table.reach(lsn).await;
-    }
-}
-
-fn refuse_stopped(privileges: &Privileges, planned: &Planned) -> Result<(), SqlError> {
-    privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)
 }
 
 /// The position that a statement requests.
@@ -477,19 +404,19 @@ async fn evaluate(
     value.cast_to(&kind).map_err(to_sql_error)
 }
 
-/// The first row of a query that reads nothing.
+/// The values of the arguments of `EXECUTE` or `AS OF`, which are the only row of `query`.
 pub(crate) async fn row_of(session: &mut SessionState, query: &QueryStatement) -> Result<Vec<ScalarValue>, SqlError> {
     let context = session.context().with_timeout(session.statement_timeout());
     let names = Arc::new(session.names());
     let planned = plan(&context, &names, query, &[])?;
-    if planned.uses.topics {
-        // A subquery must not read at the position of the previous statement.
-        position_query(session, &context, &planned, &[], RequestedPosition::AtLeast(session.shared.shard.applied()))
-            .await?;
-    }
+    let positioned = if planned.uses.needs_position() {
+        let latest = RequestedPosition::AtLeast(session.shared.shard.applied());
+        position_query(session, &context, &planned, &[], latest).await
+    } else {
+        reader(session, &context).without_position(&planned).await
+    };
 
-    let physical = interruptible(context.physical(&planned.plan).await?)?;
-    let rows = output::rows(&planned.schema, execute_stream(physical, context.task()).map_err(to_sql_error)?, None);
+    let rows = output::rows(&planned.schema, positioned?.rows(&context)?, None);
     let rows = session.privileges.redact_rows(rows, &planned.uses.view_inputs);
     let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
     let first = batches.iter().find(|batch| batch.num_rows() > 0);
@@ -500,36 +427,4 @@ pub(crate) async fn row_of(session: &mut SessionState, query: &QueryStatement) -
         .map(|column| ScalarValue::try_from_array(column, 0))
         .collect::<Result<_, _>>()
         .map_err(to_sql_error)
-}
-
-/// `at` has the position of the session's scans. With `skipped`, failing rows are omitted and reported there.
-async fn positioned(
-    context: &QueryContext,
-    skipped: Option<Notices>,
-    planned: &Planned,
-    parameters: &[ScalarValue],
-    at: &crate::context::read_at::ReadAt,
-) -> Result<Positioned, SqlError> {
-    if let Some(lookup) = &planned.lookup
-        && let Some(rows) = lookup.rows(at.lsn(), parameters)
-    {
-        lookup.note_range(at);
-        return Ok(Positioned::Found(rows));
-    }
-    let bound = bind(planned, parameters)?;
-    let bound = if planned.uses.replays { with_ordered_scans(bound)? } else { bound };
-    let has_failures = planned.uses.views.iter().any(|(_, view)| view.fails_at(at.lsn()));
-    let bound = if has_failures { Box::pin(with_needed_rows_at(bound, context, at.lsn())).await? } else { bound };
-    if let Some(notices) = skipped {
-        return context.physical(&skip_errors::rewrite(bound, context, notices)?).await.map(Positioned::Plan);
-    }
-
-    let plan = Box::pin(with_index_joins(with_ordered_limits(bound, context.state())?, context)).await?;
-    context.physical(&plan).await.map(Positioned::Plan)
-}
-
-/// Converts a position error to the one reported once retries have stopped.
-fn final_error(mut error: SqlError) -> SqlError {
-    error.sqlstate = if error.sqlstate == NOT_YET { sqlstate::QUERY_CANCELED } else { GONE };
-    error
 }

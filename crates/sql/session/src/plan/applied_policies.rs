@@ -38,6 +38,11 @@ impl AppliedPolicies {
     pub fn are_current(&self, user: &Identity, definitions: &SqlCatalog) -> bool {
         !self.is_uncertain && applied(user, definitions, &self.used) == self.applied
     }
+
+    /// Whether other policies apply to the same query with `later` than with `earlier`.
+    pub fn differ_between(&self, user: &Identity, earlier: &SqlCatalog, later: &SqlCatalog) -> bool {
+        applied(user, earlier, &self.used) != applied(user, later, &self.used)
+    }
 }
 
 fn applied(

@@ -33,6 +33,11 @@ pub(crate) struct Uses {
 }
 
 impl Uses {
+    /// Whether the plan reads a table, a topic or a materialized view.
+    pub fn needs_position(&self) -> bool {
+        self.topics || !self.views.is_empty()
+    }
+
     pub fn add_definition(&mut self, name: &str) {
         if !self.definitions.iter().any(|known| known == name) {
             self.definitions.push(name.to_owned());

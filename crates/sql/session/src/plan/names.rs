@@ -43,7 +43,7 @@ pub(crate) struct SessionNames {
     /// Whether the transaction is that of a request without BEGIN.
     pub is_implicit: bool,
     /// Whether materialized views resolve to their queries instead of their stored results.
-    from_log: bool,
+    pub from_log: bool,
     pub is_inside_view: bool,
     /// Whether the query is a stored one, whose scope has resolved its names, so that the session's search path does not apply.
     is_qualified: bool,

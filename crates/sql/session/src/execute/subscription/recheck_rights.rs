@@ -15,6 +15,7 @@ use daybook_text::sqlstate;
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
 use crate::plan::applied_policies::AppliedPolicies;
+use crate::plan::checked::{InputRefusal, check_inputs};
 use crate::plan::names::SessionNames;
 
 pub(super) struct Guard {
@@ -67,10 +68,16 @@ impl Guard {
         let access = shared.access.state();
         let topics = shared.shard.catalog();
 
-        self.check_reads(&current)?;
-        if !self.policies.are_current(&self.privileges.identity, &current) {
-            return Err(outdated("the row policies for this subscription have changed".to_owned()));
-        }
+        let stopped =
+            match check_inputs(&self.privileges, &self.reads, &self.names, &self.policies, &self.committed, &current) {
+                Err(InputRefusal::Denied(readable)) => return Err(self.denial(&readable)),
+                Err(InputRefusal::PoliciesChanged) => {
+                    return Err(outdated("the row policies for this subscription have changed".to_owned()));
+                }
+                // A dropped input also takes a right from an owner, and the errors below explain that better.
+                Err(InputRefusal::Stopped(error)) => Err(error),
+                Ok(()) => Ok(()),
+            };
         if let Some(name) = self.names.iter().find(|name| self.has_changed_columns(name, &current)) {
             return Err(outdated(format!("a column of table \"{name}\" was dropped or altered")));
         }
@@ -80,7 +87,7 @@ impl Guard {
         if let Some(name) = self.names.iter().find(|name| self.may_be_truncated(name, &current, &topics)) {
             return Err(outdated(format!("table \"{name}\" was truncated or altered")));
         }
-        self.privileges.refuse_stopped(&self.names, &self.committed)?;
+        stopped?;
 
         self.checked = (Arc::downgrade(&current), Arc::downgrade(&access), Arc::downgrade(&topics));
         Ok(())
@@ -109,15 +116,13 @@ impl Guard {
             && topics.as_ptr() == Arc::as_ptr(&shared.shard.catalog())
     }
 
-    fn check_reads(&self, current: &SqlCatalog) -> Result<(), SqlError> {
-        let reads = self.renamed(&self.reads, current);
-        match self.privileges.first_denied(&reads) {
-            None => Ok(()),
+    fn denial(&self, denied: &Readable) -> SqlError {
+        match denied {
             // The privileges on an object end with it.
-            Some(Readable::Table { name, .. } | Readable::View(name)) if self.privileges.definition(name).is_none() => {
-                Err(no_longer_defined())
+            Readable::Table { name, .. } | Readable::View(name) if self.privileges.definition(name).is_none() => {
+                no_longer_defined()
             }
-            Some(denied) => Err(self.privileges.deny_read(denied)),
+            _ => self.privileges.deny_read(denied),
         }
     }
 

@@ -1,0 +1,148 @@
+//! The check that every plan passes before it reads rows.
+//!
+//! Planning checks the right to read each relation, and adds its row policies. But a plan can be cached, and a statement can
+//! wait for its position. For example, `SELECT * FROM pay AS OF LSN 900` is planned at LSN 800, the right is revoked at 850,
+//! and a row is written at 860. Rights change in the order of the log, so a check after the position is reached includes
+//! every revocation before the rows at that position.
+//!
+//! Invariant: only [`Planned::check`] gives access to the operators of a plan. A subscription has no single position, so it
+//! calls [`check_inputs`] for each batch.
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::LogicalPlan;
+use daybook_query::SqlError;
+use daybook_sql_catalog::SqlCatalog;
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use daybook_view::TableHandle;
+
+use super::Planned;
+use super::applied_policies::AppliedPolicies;
+use crate::authorize::privileges::readable::Readable;
+use crate::authorize::privileges::{Basis, Privileges};
+use crate::context::read_at::ReadAt;
+use crate::scan::key_lookup::KeyLookup;
+
+/// The operators of a plan. The fields are private, so that no other module can run them.
+#[derive(Clone, Debug)]
+pub(crate) struct UncheckedPlan {
+    plan: LogicalPlan,
+    /// Replaces the plan if the query reads a few rows of one relation by its key or an index.
+    lookup: Option<KeyLookup>,
+    /// Whether it was planned without its row policies, only to find its inputs and columns.
+    is_inspected: bool,
+}
+
+/// A plan that its user may run at `lsn`.
+pub(crate) struct CheckedPlan<'a> {
+    pub plan: &'a LogicalPlan,
+    pub lookup: Option<&'a KeyLookup>,
+    pub lsn: Lsn,
+}
+
+/// Why a plan may no longer read its inputs.
+pub(crate) enum InputRefusal {
+    Denied(Readable),
+    PoliciesChanged,
+    /// The owner of one of the inputs has lost a right.
+    Stopped(SqlError),
+}
+
+impl UncheckedPlan {
+    pub(super) fn new(plan: LogicalPlan, lookup: Option<KeyLookup>, is_inspected: bool) -> Self {
+        Self { plan, lookup, is_inspected }
+    }
+
+    /// If the plan is a lookup, the latest LSN at which it can read without waiting.
+    pub fn latest_lookup_lsn(&self) -> Option<Lsn> {
+        Some(self.lookup.as_ref()?.view.latest())
+    }
+
+    /// If the plan is a lookup in a table, that table.
+    pub fn lookup_table(&self) -> Option<&TableHandle> {
+        self.lookup.as_ref()?.table()
+    }
+
+    /// The operators as `EXPLAIN VERBOSE` shows them.
+    pub fn description(&self) -> String {
+        self.plan.display_indent_schema().to_string()
+    }
+}
+
+impl Planned {
+    /// Fails unless the user may run the plan at `lsn`, which this member must have applied. `is_past` says that the client
+    /// has chosen that position.
+    pub fn check(
+        &self,
+        privileges: &Privileges,
+        at: &ReadAt,
+        lsn: Lsn,
+        is_past: bool,
+    ) -> Result<CheckedPlan<'_>, SqlError> {
+        let UncheckedPlan { plan, lookup, is_inspected } = &self.operators;
+        assert!(!is_inspected, "a plan without its row policies must not run");
+        self.authorize_past(privileges, is_past)?;
+
+        let current = at.definitions(&privileges.shared);
+        match check_inputs(
+            privileges,
+            &self.uses.reads,
+            &self.uses.definitions,
+            &self.policies,
+            &self.definitions,
+            &current,
+        ) {
+            Ok(()) => Ok(CheckedPlan { plan, lookup: lookup.as_ref(), lsn }),
+            Err(InputRefusal::Denied(readable)) => Err(privileges.deny_read(&readable)),
+            Err(InputRefusal::Stopped(error)) => Err(error),
+            Err(InputRefusal::PoliciesChanged) => {
+                let message = "another session has changed the row policies for this statement";
+                Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the transaction again"))
+            }
+        }
+    }
+
+    /// The part of [`Self::check`] for earlier versions of rows. It does not depend on the position.
+    pub fn authorize_past(&self, privileges: &Privileges, is_past: bool) -> Result<(), SqlError> {
+        if is_past {
+            privileges.authorize_history(&self.uses.view_inputs)
+        } else if self.uses.row_versions {
+            privileges.authorize_past_policies(&self.uses.view_inputs)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Checks a plan against the `current` definitions and rights. `reads` is what its query names, and `definitions` is all that
+/// it uses. Both have the names from `planned_with`.
+pub(crate) fn check_inputs(
+    privileges: &Privileges,
+    reads: &[Readable],
+    definitions: &[String],
+    policies: &AppliedPolicies,
+    planned_with: &Arc<SqlCatalog>,
+    current: &Arc<SqlCatalog>,
+) -> Result<(), InputRefusal> {
+    let renamed = (!Arc::ptr_eq(planned_with, current))
+        .then(|| Vec::from_iter(reads.iter().map(|read| read.renamed(planned_with, current))));
+    if let Some(denied) = privileges.first_denied(renamed.as_deref().unwrap_or(reads)) {
+        return Err(InputRefusal::Denied(denied.clone()));
+    }
+
+    if !policies.are_current(&privileges.identity, current) || has_outdated_draft(privileges, policies) {
+        return Err(InputRefusal::PoliciesChanged);
+    }
+    privileges.refuse_stopped(definitions, planned_with).map_err(InputRefusal::Stopped)
+}
+
+/// A transaction that has changed a definition plans with its own copy of all of them. That copy lacks the policies that other
+/// sessions have added since.
+fn has_outdated_draft(privileges: &Privileges, policies: &AppliedPolicies) -> bool {
+    let base = match &*privileges.basis.lock() {
+        Basis::Draft(draft) => Arc::clone(draft.base()),
+        Basis::Committed | Basis::Stored(_) => return false,
+    };
+    policies.differ_between(&privileges.identity, &base, &privileges.shared.definitions())
+}
