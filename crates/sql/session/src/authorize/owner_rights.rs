@@ -1,10 +1,12 @@
 //! Whether the owner of a definition may still run it (decision 170).
 //!
 //! The owner needs the rights for what the definition itself names. A definition also stops if one of its inputs has stopped.
-//! A stopped materialized view is still maintained, so the check belongs wherever rows leave a definition.
+//! A stopped materialized view is still maintained, so every plan, subscription and sink asks before it reads one.
 //!
 //! Invariant: a caller asks after it has chosen the position of its rows. The answer then includes every revocation before them.
 
+pub(crate) mod changed_inputs;
+mod inputs;
 mod missing;
 
 use std::collections::BTreeSet;

@@ -2,18 +2,18 @@
 //!
 //! Nothing here is audited, because no client has made a request.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_auth::{Identity, Operation, Resource};
 use daybook_command::Privilege;
 use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
 use daybook_handle::{Definition, DefinitionKind, Definitions};
-use daybook_query::{DirectInputs, FindFunction, SqlError};
-use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_row_security};
+use daybook_query::{DirectInputs, SqlError};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_table::{TableDefinition, schema_type_of_option};
 
 use super::described;
+use super::inputs::{InputRights, functions_in, of_named, of_stored_result};
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::{Readable, is_restricted};
 use crate::context::internal_relations::is_replacement;
@@ -32,7 +32,7 @@ pub(super) fn for_definition(owner: &Privileges, definition: &CatalogItem, all: 
     let owner = author.as_ref().unwrap_or(owner);
 
     // From a plain view, even an administrator gets only the rows that the owner of that view gets.
-    let hidden = for_stored_result(owner, definition, all);
+    let hidden = first_missing(of_stored_result(owner, definition, all));
     if hidden.is_some() || owner.identity.is_administrator() {
         return hidden;
     }
@@ -55,9 +55,8 @@ pub(super) fn for_connector(owner: &Identity, connector: &Definition, all: &Defi
 }
 
 fn of_kind(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) -> Result<Option<String>, SqlError> {
-    let catalog = Arc::clone(all);
-    let functions: FindFunction = Arc::new(move |name: &str| catalog.get(name)?.function().ok().cloned());
-    let inputs = |named: DirectInputs| for_inputs(owner, definition, &named, all);
+    let functions = functions_in(all);
+    let inputs = |named: DirectInputs| first_missing(of_named(owner, definition, &named, all));
 
     Ok(match definition.kind {
         DefinitionKind::Table if owner.shared.has_own_topic(definition) => None,
@@ -80,44 +79,8 @@ fn of_kind(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) 
     })
 }
 
-/// A materialized view or a sink does not apply row policies, so none may apply to what it reads, also through plain views.
-fn for_stored_result(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) -> Option<String> {
-    let mut inputs = definition.uses.iter().filter_map(|used| all.get(used));
-    let is_stored = matches!(definition.kind, DefinitionKind::MaterializedView | DefinitionKind::Sink);
-    let is_affected = |input: &Arc<CatalogItem>| has_row_security(input) || input.kind == DefinitionKind::View;
-    if !is_stored || !inputs.any(is_affected) {
-        return None;
-    }
-
-    let catalog = Arc::clone(all);
-    let functions: FindFunction = Arc::new(move |name: &str| catalog.get(name)?.function().ok().cloned());
-    let mut ahead = vec![definition];
-    let mut seen = BTreeSet::new();
-    while let Some(reader) = ahead.pop() {
-        let has_invoker_rights = reader.view().is_ok_and(|view| view.has_invoker_rights);
-        let is_own = has_invoker_rights || reader.name == definition.name;
-        let identity = if is_own { owner.identity.clone() } else { owner.shared.access.owner_of(reader) };
-
-        // If the text cannot be read, each input counts as a direct one.
-        let named = reader.query().ok().flatten().and_then(|query| DirectInputs::of_query(&query, &functions).ok());
-        let direct =
-            reader.uses.iter().filter(|used| named.as_ref().is_none_or(|named| named.definitions.contains(*used)));
-        for input in direct.filter_map(|used| all.get(used)) {
-            if is_restricted(&identity, input) {
-                let what = if reader.name == definition.name {
-                    described(input)
-                } else {
-                    "the inputs of its views".to_owned()
-                };
-                return Some(format!("all rows of {what}, because row policies apply"));
-            }
-            if has_invoker_rights && for_input(owner, input).is_some() {
-                return Some("SELECT on the inputs of a view with security_invoker".to_owned());
-            }
-            ahead.extend((input.kind == DefinitionKind::View && seen.insert(&input.name)).then_some(&**input));
-        }
-    }
-    None
+fn first_missing(rights: InputRights) -> Option<String> {
+    rights.into_iter().find_map(|(_, missing)| missing)
 }
 
 fn for_table(owner: &Privileges, table: &TableDefinition) -> Option<String> {
@@ -125,20 +88,14 @@ fn for_table(owner: &Privileges, table: &TableDefinition) -> Option<String> {
     for_topic(owner, Some(&table.topic)).or_else(|| Some(format!("READ on subject \"{}\"", denied()?)))
 }
 
-fn for_inputs(owner: &Privileges, definition: &CatalogItem, named: &DirectInputs, all: &SqlCatalog) -> Option<String> {
-    let direct = definition.uses.iter().filter(|used| named.definitions.contains(*used));
-    let missing = direct.filter_map(|used| all.get(used)).find_map(|input| for_input(owner, input));
-    missing.or_else(|| named.topics.iter().find_map(|topic| for_topic(owner, topic.as_deref())))
-}
-
 /// Every condition on one relation or function that a definition names belongs here.
-fn for_input(owner: &Privileges, input: &CatalogItem) -> Option<String> {
+pub(super) fn for_input(owner: &Privileges, input: &CatalogItem) -> Option<String> {
     let right = if input.kind == DefinitionKind::Function { "EXECUTE" } else { "SELECT" };
     (!owner.allows(Operation::Read, &owner.readable(input))).then(|| format!("{right} on {}", described(input)))
 }
 
 /// Without a name, for all event topics.
-fn for_topic(owner: &Privileges, topic: Option<&str>) -> Option<String> {
+pub(super) fn for_topic(owner: &Privileges, topic: Option<&str>) -> Option<String> {
     match topic {
         Some(topic) => (!owner.allows_topic(Operation::Read, topic)).then(|| format!("READ on topic \"{topic}\"")),
         None => (!owner.allows(Operation::Read, &Readable::AllEvents)).then(|| "READ on all categories".to_owned()),

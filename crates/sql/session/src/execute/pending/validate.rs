@@ -1,6 +1,7 @@
 //! Checks the rights for the changes of a transaction again when it commits.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition};
@@ -10,6 +11,7 @@ use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::Draft;
 
+use crate::authorize::owner_rights::changed_inputs::refuse_changed_denied_inputs;
 use crate::authorize::privileges::Basis;
 use crate::authorize::renames::refuse_ended_denials;
 use crate::context::define_error::refusal;
@@ -58,6 +60,8 @@ pub(super) fn validate(
             format!("the definitions of the transaction have {text_bytes} bytes, but the limit is {TEXT_BYTES_MAX}");
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
     }
+
+    refuse_changed_denied_inputs(&session.privileges, &Arc::new(trial))?;
     Ok(expected)
 }
 
