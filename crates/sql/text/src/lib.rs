@@ -5,10 +5,12 @@
 //! Where to look:
 //!
 //! - `token`, `cursor`: splitting a statement into tokens, and reading them.
+//! - `canonical`: printing a statement for a script that psql runs.
 //! - `identifier`, `name_lists`: quoting and parsing names.
 //! - `scope`, `references`: what the names in a stored statement refer to, and how it is shown after a rename.
 //! - `error`, `sqlstate`: `SqlError` and its codes.
 
+mod canonical;
 mod cursor;
 mod error;
 mod identifier;
@@ -18,6 +20,7 @@ mod scope;
 pub mod sqlstate;
 mod token;
 
+pub use canonical::canonical;
 pub use cursor::TokenCursor;
 pub use error::SqlError;
 pub use identifier::{

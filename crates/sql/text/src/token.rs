@@ -13,18 +13,56 @@ pub struct SpannedToken {
     pub end: usize,
 }
 
-/// The tokens of `text` without spaces and comments.
+/// The tokens of `text` without spaces and comments. Fails if PostgreSQL and psql would read one of them differently.
 pub fn tokenize(text: &str) -> Result<Vec<SpannedToken>, SqlError> {
+    // psql would omit the rest of the line, which can have the end of a string.
+    if let Some(at) = text.find('\0') {
+        let error = SqlError::syntax("a statement cannot contain the character U+0000");
+        return Err(error.with_hint("use bytea for binary data").at_byte(text, at));
+    }
+
     let tokens =
         Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().map_err(|error| failed(text, &error))?;
     let mut position = TextPosition { text, byte: 0, line: 1, column: 1 };
     let starts: Vec<usize> = tokens.iter().map(|token| position.advance_to(token)).collect();
     let ends = starts.iter().skip(1).copied().chain([text.len()]);
     let words = tokens.into_iter().zip(starts.iter().copied().zip(ends.collect::<Vec<_>>()));
-    Ok(words
+    words
         .filter(|(token, _)| !matches!(token.token, Token::Whitespace(_) | Token::EOF))
-        .map(|(token, (start, end))| SpannedToken { token: token.token, start, end })
-        .collect())
+        .map(|(token, (start, end))| refuse_misread(text, SpannedToken { token: token.token, start, end }))
+        .collect()
+}
+
+/// sqlparser accepts some tokens that PostgreSQL does not have. If a definition had one, psql could take the content of a
+/// string in the dump for a command.
+fn refuse_misread(text: &str, word: SpannedToken) -> Result<SpannedToken, SqlError> {
+    let written = &text[word.start..word.end];
+    let hint = match &word.token {
+        Token::Backslash => "outside of a string, a backslash begins a command that only a client such as psql can run",
+        Token::DollarQuotedString(_) if written.as_bytes().get(1).is_some_and(u8::is_ascii_digit) => {
+            "begin the tag of a dollar-quoted string with a letter"
+        }
+        Token::HexStringLiteral(digits) | Token::SingleQuotedByteStringLiteral(digits)
+            if written.contains('\\') || digits.contains('\'') =>
+        {
+            "write only digits in a bit string"
+        }
+        _ if written.starts_with(is_operator_character) && !is_only_operator(written.trim_end_matches(' ')) => {
+            "write a space after the operator"
+        }
+        _ => return Ok(word),
+    };
+    let error = SqlError::syntax(format!("syntax error at or near \"{written}\""));
+    Err(error.with_hint(hint).at_byte(text, word.start))
+}
+
+/// sqlparser includes the start of a comment in the operator before it. With `&>`, it also consumes the next character.
+fn is_only_operator(written: &str) -> bool {
+    written.chars().all(is_operator_character) && !written.contains("--") && !written.contains("/*")
+}
+
+pub(crate) fn is_operator_character(character: char) -> bool {
+    "+-*/<>=~!@#%^&|`?".contains(character)
 }
 
 fn failed(text: &str, error: &TokenizerError) -> SqlError {

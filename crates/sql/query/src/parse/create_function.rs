@@ -250,6 +250,8 @@ fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body, Range<usize>), 
     }
 
     let (select, bytes) = select.ok_or_else(|| words.unexpected("AS or RETURN"))?;
+    // A rename changes the names in the body by its tokens.
+    tokenize(&select).map_err(|error| SqlError { position: None, ..error })?;
     Ok((returns, Body::Scalar { select: StoredQuery::new(&select), is_strict }, bytes))
 }
 

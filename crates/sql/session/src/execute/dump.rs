@@ -3,6 +3,7 @@
 //! Invariants:
 //! - Each statement follows those that it needs. So a script can stop at an error, and continue there.
 //! - Sources fill tables while the script runs. So row security and denials precede everything that allows reading.
+//! - Users have written parts of the statements. So each is printed in its [`canonical`] form, which psql reads as we do.
 //! - The output depends on neither ids nor LSNs, so a restored server has the same dump.
 
 mod definitions;
@@ -16,7 +17,7 @@ use daybook_auth::{AccessState, Resource};
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
-use daybook_text::sqlstate;
+use daybook_text::{canonical, sqlstate};
 
 use crate::context::define_error::{permission_denied, propose};
 use crate::context::engine_context::EngineContext;
@@ -41,8 +42,9 @@ struct Dump<'a> {
     definitions: &'a SqlCatalog,
     access: &'a AccessState,
     with_secrets: bool,
-    /// Statements with their semicolons, and comments.
-    lines: Vec<String>,
+    /// Statements with their semicolons, and comments. A statement that cannot be printed fails the whole dump, because
+    /// it could be one that restricts rights.
+    lines: Vec<Result<String, SqlError>>,
 }
 
 /// Returns the statements and comments in order. Changes of an open transaction are not included.
@@ -53,10 +55,11 @@ pub(crate) async fn dump(session: &mut SessionState, with_secrets: bool) -> Resu
     session.privileges.identity.audit_change(action, Resource::CLUSTER, None);
 
     let (definitions, access) = definitions_and_access(&session.shared)?;
-    let lines = Vec::from([HEADER, if with_secrets { WITH_SECRETS } else { WITHOUT_SECRETS }].map(str::to_owned));
+    let lines =
+        Vec::from([HEADER, if with_secrets { WITH_SECRETS } else { WITHOUT_SECRETS }].map(|line| Ok(line.to_owned())));
     let mut dump = Dump { session, definitions: &definitions, access: &access, with_secrets, lines };
     dump.write()?;
-    Ok(dump.lines)
+    dump.lines.into_iter().collect()
 }
 
 /// Both at the same moment.
@@ -107,12 +110,12 @@ impl Dump<'_> {
     }
 
     fn statement(&mut self, text: &str) {
-        self.lines.push(format!("{text};"));
+        self.lines.push(canonical(text).map(|text| text + ";").map_err(|error| unprintable(text, error)));
     }
 
     /// A name with a line break must not end the comment.
     fn comment(&mut self, text: &str) {
-        self.lines.push(format!("-- {}", text.replace(char::is_control, " ")));
+        self.lines.push(Ok(format!("-- {}", text.replace(char::is_control, " "))));
     }
 }
 
@@ -156,6 +159,15 @@ fn ordered(definitions: &SqlCatalog) -> Vec<(Rank, Arc<CatalogItem>)> {
     let mut all = Vec::from_iter(definitions.all().filter(|item| !is_internal(item)));
     all.sort_by_key(|item| sort_keys[&item.name]);
     all.into_iter().map(|item| (sort_keys[&item.name].0, Arc::clone(item))).collect()
+}
+
+fn unprintable(statement: &str, cause: SqlError) -> SqlError {
+    const SHOWN_CHARACTERS_MAX: usize = 80;
+
+    let start = String::from_iter(statement.chars().take(SHOWN_CHARACTERS_MAX));
+    SqlError::unsupported(format!("a script cannot contain the statement that begins with {start:?}"))
+        .with_detail(cause.message)
+        .with_hint("change or drop that object, and dump again")
 }
 
 fn literal(text: &str) -> String {

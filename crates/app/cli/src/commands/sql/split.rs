@@ -49,8 +49,12 @@ fn end_of_statement(text: &str) -> Option<usize> {
             comment(rest)?
         } else if c == '\'' || c == '"' {
             1 + text[at + 1..].find(c)? + 1
-        } else if c == '$' && !text[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == '$') {
+        } else if rest.starts_with("E'") || rest.starts_with("e'") {
+            escaped_string(rest)?
+        } else if c == '$' {
             dollar_quoted(rest)?
+        } else if is_name_character(c) && !c.is_ascii_digit() {
+            rest.find(|c: char| !is_name_character(c) && c != '$')?
         } else {
             c.len_utf8()
         };
@@ -58,10 +62,27 @@ fn end_of_statement(text: &str) -> Option<usize> {
     None
 }
 
+/// As in PostgreSQL, all characters beyond ASCII count as letters.
+fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_' || !c.is_ascii()
+}
+
+/// Length in bytes of the leading `E'…'`; `None` if it is unterminated.
+fn escaped_string(text: &str) -> Option<usize> {
+    let mut at = 2;
+    loop {
+        match text.as_bytes().get(at..)? {
+            [b'\\', ..] | [b'\'', b'\'', ..] => at += 2,
+            [b'\'', ..] => return Some(at + 1),
+            _ => at += 1,
+        }
+    }
+}
+
 /// Length in bytes of the leading comment; `None` if it is unterminated.
 fn comment(text: &str) -> Option<usize> {
     if text.starts_with("--") {
-        return text.find('\n').map(|end| end + 1);
+        return text.find(['\n', '\r']).map(|end| end + 1);
     }
     let mut at = 2;
     let mut depth = 1;
@@ -85,7 +106,7 @@ fn comment(text: &str) -> Option<usize> {
 
 /// Length in bytes of a leading `$tag$ … $tag$`, or of a `$` that starts no quote; `None` if unterminated.
 fn dollar_quoted(text: &str) -> Option<usize> {
-    let tag_end = text[1..].find(|c: char| !c.is_alphanumeric() && c != '_').map(|end| end + 1);
+    let tag_end = text[1..].find(|c: char| !is_name_character(c)).map(|end| end + 1);
     match tag_end {
         Some(end) if text[end..].starts_with('$') && !text[1..end].starts_with(|c: char| c.is_ascii_digit()) => {
             let tag = &text[..=end];

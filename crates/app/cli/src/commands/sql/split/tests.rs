@@ -23,6 +23,9 @@ fn a_semicolon_in_quotes_or_a_comment_does_not() {
         "select 1 -- not; here\n",
         "select 1 /* a; /* b; */ c; */",
         "select $$;$$",
+        r"select E'''\';', date'\'",
+        "select 1 as €$$, '$$;'",
+        "select -- a\r'\n;'",
         "select $x$;$$;$x$",
         "select $1, 'ä;'",
     ] {
