@@ -7,6 +7,7 @@ pub(crate) mod create_policy;
 pub(crate) mod create_view;
 mod dialect;
 pub(crate) mod operator_chains;
+pub(crate) mod print;
 pub(crate) mod role_name;
 mod time_windows;
 

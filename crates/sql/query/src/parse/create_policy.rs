@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 use daybook_text::{QualifiedName, Scope, TokenCursor, quote_identifier, sqlstate, tokenize, written_name};
 
 use crate::build::{self, identifier};
+use crate::parse::print::printed;
 use crate::rewrite::folded;
 use crate::walk::ast::{EachExpr, Pass, walk};
 use crate::{RoleName, SchemaSearch, SqlError, apply_scope, parse_expression, scope_in_path};
@@ -197,9 +198,19 @@ impl PolicyCondition {
         if written != current {
             walk(&mut tree, &mut qualifiers).break_value().map_or(Ok(()), Err)?;
         }
-        let text = if qualifiers.has_changed { tree.to_string() } else { scope.spelled(&self.text) };
+        let text = if qualifiers.has_changed { condition_text(&tree)? } else { scope.spelled(&self.text) };
         Ok(Self { text, tree: Box::new(tree) })
     }
+}
+
+/// An administrator runs this text as a part of a dump, so it must be exactly one expression.
+fn condition_text(tree: &Expr) -> Result<String, SqlError> {
+    let text = printed(tree);
+    if tokenize(&text).is_ok() && parse_expression(&text).is_ok_and(|parsed| printed(&parsed) == text) {
+        return Ok(text);
+    }
+    Err(SqlError::unsupported("the condition of the policy cannot be written with the new name")
+        .with_hint("drop the policy, and create it again after the rename"))
 }
 
 /// Changes `written.column` to `current.column`, unless a subquery has its own relation with the name `written`.

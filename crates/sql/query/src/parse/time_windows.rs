@@ -12,6 +12,7 @@ use daybook_function::{SESSION_END, SESSION_START};
 use daybook_text::is_keyword;
 
 use super::parse_query;
+use super::print::printed;
 use crate::SqlError;
 use crate::build::table_alias as alias;
 use crate::rewrite::folded;
@@ -122,7 +123,8 @@ fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
 
     let selects = match table.zip(own_schema) {
         Some((table, own_schema)) if others.is_empty() => {
-            let schema = function_schema(own_schema, source);
+            let schema = printed(&function_schema(own_schema, source));
+            let table = printed(table);
             *factor = derived(parse_query(&format!("SELECT * FROM {schema}.{table} AS t"))?, outer_alias);
             return Ok(());
         }
@@ -131,7 +133,7 @@ fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
     let mut query = match source {
         Expr::Subquery(query) => (**query).clone(),
         Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Function(_) => {
-            parse_query(&format!("SELECT * FROM {source}"))?
+            parse_query(&format!("SELECT * FROM {}", printed(*source)))?
         }
         _ => return Err(misused()),
     };
@@ -146,7 +148,7 @@ fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
 fn selects(name: &str, arguments: &[&Expr]) -> Option<Vec<String>> {
     let key_count = if name == "session" { arguments.len().checked_sub(2)? } else { 0 };
     let (keys, [time, lengths @ ..]) = arguments.split_at(key_count) else { return None };
-    let time = time_column(time)?;
+    let time = printed(time_column(time)?);
 
     let all = format!("{time}, {}", list(lengths));
     let select = |start: String, end: String| {
@@ -155,10 +157,12 @@ fn selects(name: &str, arguments: &[&Expr]) -> Option<Vec<String>> {
     };
     Some(match (name, lengths) {
         ("tumble", [_] | [_, _]) => vec![select(format!("tumble({all})"), format!("tumble_end({all})"))],
-        ("cumulate", [_, size]) => vec![select(format!("tumble({time}, {size})"), format!("unnest(cumulate({all}))"))],
+        ("cumulate", [_, size]) => {
+            vec![select(format!("tumble({time}, {})", printed(*size)), format!("unnest(cumulate({all}))"))]
+        }
         ("hop", [_, size]) => vec![
             format!("SELECT *, hop({all}) AS {WINDOW_MARK}window_start FROM t"),
-            format!("SELECT *, hop_end(window_start, {size}) AS {WINDOW_MARK}window_end FROM t"),
+            format!("SELECT *, hop_end(window_start, {}) AS {WINDOW_MARK}window_end FROM t", printed(*size)),
         ],
         ("session", [Expr::Interval(_) | Expr::Value(_)]) => {
             let partition = if keys.is_empty() { String::new() } else { format!("PARTITION BY {}", list(keys)) };
@@ -209,7 +213,7 @@ fn list(values: &[&Expr]) -> String {
     let parts = values
         .iter()
         .flat_map(|value| if let Expr::Tuple(parts) = value { &parts[..] } else { std::slice::from_ref(*value) });
-    Vec::from_iter(parts.map(ToString::to_string)).join(", ")
+    Vec::from_iter(parts.map(printed)).join(", ")
 }
 
 /// Parses `select`, and replaces its only relation.

@@ -11,6 +11,7 @@ use super::synonyms;
 use crate::SqlError;
 use crate::build::call;
 use crate::parse::parse_query;
+use crate::parse::print::printed;
 
 /// Functions that return a list here but a set of rows in PostgreSQL.
 const ROW_FUNCTIONS: &[&str] = &[
@@ -243,6 +244,7 @@ fn records(factor: &TableFactor) -> Option<TableFactor> {
     };
     let own = name.0.last()?.as_ident()?.value.to_lowercase();
     let [FunctionArg::Unnamed(FunctionArgExpr::Expr(json))] = &args[..] else { return None };
+    let json = printed(json);
     let source = match own.split_once('_')? {
         (kind @ ("json" | "jsonb"), "to_recordset") => format!("{kind}_array_elements({json}) AS daybook_record"),
         (kind @ ("json" | "jsonb"), "to_record") => {
@@ -254,13 +256,13 @@ fn records(factor: &TableFactor) -> Option<TableFactor> {
         let name = &column.name;
         let data_type = column.data_type.as_ref()?;
 
-        let key = Value::SingleQuotedString(super::result_names::folded(name));
+        let key = printed(&Expr::value(Value::SingleQuotedString(super::result_names::folded(name))));
         let record = "json_record(daybook_record.daybook_record)";
         let value = match data_type {
             DataType::JSON | DataType::JSONB => format!("nullif(({record} -> {key})::text, 'null')"),
             _ => format!("{record} ->> {key}"),
         };
-        Some(format!("CAST({value} AS {data_type}) AS {name}"))
+        Some(format!("CAST({value} AS {}) AS {}", printed(data_type), printed(name)))
     });
     let columns = columns.collect::<Option<Vec<_>>>()?.join(", ");
     let subquery = parse_query(&format!("SELECT {columns} FROM {source}")).ok()?;

@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::rows;
 use crate::build::call;
 use crate::parse::parse_query;
+use crate::parse::print::printed;
 use crate::walk::ast::visit_own_expressions;
 
 /// The function that wraps each scalar subquery.
@@ -44,7 +45,7 @@ pub(super) fn row_in(expr: &mut Expr) {
     let Expr::InSubquery { expr: row, subquery, negated: false } = &*expr else { return };
     let Some(items) = rows::columns(row) else { return };
     let (names, equal) = row_equality(&items);
-    let select = format!("SELECT 1 FROM ({subquery}) AS {IN_RELATION} ({names}) WHERE {equal}");
+    let select = format!("SELECT 1 FROM ({}) AS {IN_RELATION} ({names}) WHERE {equal}", printed(subquery));
     // Parse the generated text. If that fails, the planner reports the unsupported expression.
     if let Ok(query) = parse_query(&select) {
         *expr = Expr::Exists { subquery: Box::new(query), negated: false };
@@ -54,7 +55,7 @@ pub(super) fn row_in(expr: &mut Expr) {
 /// The column list of [`IN_RELATION`], and the condition that its row equals `items`.
 fn row_equality(items: &[Expr]) -> (String, String) {
     let names = (0..items.len()).map(|at| format!("daybook_item{at}")).collect::<Vec<_>>();
-    let equal = names.iter().zip(items).map(|(name, item)| format!("{IN_RELATION}.{name} = {item}"));
+    let equal = names.iter().zip(items).map(|(name, item)| format!("{IN_RELATION}.{name} = {}", printed(item)));
     (names.join(", "), equal.collect::<Vec<_>>().join(" AND "))
 }
 
@@ -93,20 +94,22 @@ fn as_value(expr: &mut Expr) {
             // The column name cannot conflict with a name in `expr`.
             let (names, equal) = match rows::columns(expr) {
                 Some(items) => row_equality(&items),
-                None => ("daybook_item".to_owned(), format!("{IN_RELATION}.daybook_item = ({expr})")),
+                None => ("daybook_item".to_owned(), format!("{IN_RELATION}.daybook_item = ({})", printed(&**expr))),
             };
             let Some(query) = any_row(subquery, &names, &equal) else { return };
             (query, *negated)
         }
         Expr::AnyOp { left, compare_op, right, .. } | Expr::AllOp { left, compare_op, right } => {
             let Expr::Subquery(subquery) = &**right else { return };
+            let left = printed(&**left);
             let test =
                 format!("{}(({left}) {compare_op} {IN_RELATION}.daybook_item)", if is_all { "NOT " } else { "" });
             let Some(query) = any_row(subquery, "daybook_item", &test) else { return };
             (query, is_all)
         }
         Expr::Exists { subquery, negated } => {
-            let whole = || parse_query(&format!("SELECT count(*) > 0 FROM ({subquery}) AS daybook_exists")).ok();
+            let whole =
+                || parse_query(&format!("SELECT count(*) > 0 FROM ({}) AS daybook_exists", printed(&**subquery))).ok();
             let Some(query) = counted(subquery).or_else(whole) else { return };
             (query, *negated)
         }
@@ -119,7 +122,7 @@ fn as_value(expr: &mut Expr) {
 /// A query for the OR of `test` over all rows. If its text cannot be parsed, the planner reports the original expression.
 fn any_row(subquery: &Query, names: &str, test: &str) -> Option<Query> {
     let value = format!("CASE WHEN bool_or({test}) THEN true WHEN count({test}) < count(*) THEN NULL ELSE false END");
-    parse_query(&format!("SELECT {value} FROM ({subquery}) AS {IN_RELATION} ({names})")).ok()
+    parse_query(&format!("SELECT {value} FROM ({}) AS {IN_RELATION} ({names})", printed(subquery))).ok()
 }
 
 /// Rewrites `EXISTS (… OFFSET n)` as a count, because the join for EXISTS ignores the offset.
@@ -128,7 +131,8 @@ pub(super) fn exists_with_offset(expr: &mut Expr) {
         && let Some(LimitClause::LimitOffset { offset: Some(offset), .. }) = &subquery.limit_clause
         && offset.value.to_string() != "0"
         && let op = if *negated { "=" } else { ">" }
-        && let Ok(query) = parse_query(&format!("SELECT count(*) {op} 0 FROM ({subquery}) AS daybook_exists"))
+        && let Ok(query) =
+            parse_query(&format!("SELECT count(*) {op} 0 FROM ({}) AS daybook_exists", printed(subquery)))
     {
         *expr = Expr::Subquery(Box::new(query));
     }

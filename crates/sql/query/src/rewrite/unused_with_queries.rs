@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{Query, VisitMut};
 
 use super::result_names::{folded, last};
+use crate::parse::print::printed;
 use crate::walk::ast::{EachRelation, Pass, walk};
 use crate::{SqlError, parse};
 
@@ -32,7 +33,7 @@ impl Pass for ReadAll {
         for named in with.cte_tables.iter_mut().rev() {
             let name = folded(&named.alias.name);
             if !read.contains(&name) || self.defined.contains(&name) {
-                unread.push(named.alias.name.to_string());
+                unread.push(printed(&named.alias.name));
             }
             self.defined.insert(name);
             add_relations(&mut named.query, &mut read);

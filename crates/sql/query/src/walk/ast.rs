@@ -5,7 +5,9 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{Expr, ObjectName, Query, Select, TableFactor, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{
+    Expr, Ident, ObjectName, Query, Select, TableFactor, Value, ValueWithSpan, VisitMut, VisitorMut,
+};
 
 use crate::SqlError;
 
@@ -56,6 +58,10 @@ pub(crate) trait Pass {
     fn post_visit_expr(&mut self, _expr: &mut Expr) -> ControlFlow<SqlError> {
         ControlFlow::Continue(())
     }
+
+    fn visit_identifier(&mut self, _name: &mut Ident) {}
+
+    fn visit_value(&mut self, _value: &mut Value) {}
 }
 
 /// Calls a function for every expression, parents before children.
@@ -136,5 +142,15 @@ impl VisitorMut for Adapter<'_> {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
         self.0.post_visit_expr(expr).map_break(Box::new)
+    }
+
+    fn pre_visit_ident(&mut self, name: &mut Ident) -> ControlFlow<Self::Break> {
+        self.0.visit_identifier(name);
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_value(&mut self, value: &mut ValueWithSpan) -> ControlFlow<Self::Break> {
+        self.0.visit_value(&mut value.value);
+        ControlFlow::Continue(())
     }
 }
