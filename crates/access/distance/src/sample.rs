@@ -108,7 +108,7 @@ pub enum Subject {
     Group(String),
     Subscription { group: String, category: String, topic: String },
     Table { name: String, topic: String, has_row_security: bool },
-    View(String),
+    View { name: String, has_row_security: bool },
     Sink(String),
     Transaction(String),
     Cluster,

@@ -36,9 +36,14 @@ impl Sample {
     }
 
     /// The figures of a table count the records of rows that its policies hide, so they need the right to its topic.
+    /// Those of a view with policies are for its owner, and for users who may describe the cluster.
     fn shows_figures(&self, user: &Identity, subject: &Subject) -> bool {
         match subject {
             Subject::Table { topic, has_row_security: true, .. } if !self.shows_topic(user, topic) => false,
+            Subject::View { name, has_row_security: true } => {
+                let is_owner = user.access().definitions().get(name).is_some_and(|view| user.owns(view));
+                (is_owner || self.shows(user, &Subject::Cluster)) && self.shows(user, subject)
+            }
             _ => self.shows(user, subject),
         }
     }
@@ -58,7 +63,7 @@ impl Sample {
                 user.allows_either(Operation::Describe, &names)
                     || user.describes(Resource::view(name)) && !user.denies(Operation::Describe, &names)
             }
-            Subject::View(name) => user.describes(Resource::view(name)),
+            Subject::View { name, .. } => user.describes(Resource::view(name)),
             Subject::Sink(name) => user.describes(Resource::sink(name)),
             Subject::Transaction(id) => describes(Resource::transactional_id(id)),
             Subject::Cluster => describes(Resource::CLUSTER),

@@ -138,7 +138,7 @@ fn failed(reader: &Observation) -> Stuck {
         ),
         (ReaderKind::Table, _) => ("the table does not advance; the command shows what to correct", show("reason")),
         // The view of a sink has no definition of its own to alter.
-        _ if reader.fault == Some(Fault::FailingRows) && matches!(reader.subject, Subject::View(_)) => (
+        _ if reader.fault == Some(Fault::FailingRows) && matches!(reader.subject, Subject::View { .. }) => (
             "the view has failing rows, which daybook.errors lists; correct them, or omit them from the result",
             sql(format!("ALTER MATERIALIZED VIEW \"{}\" SET (on_error = 'skip')", name.replace('"', "\"\""))),
         ),

@@ -50,12 +50,16 @@ fn kind_of(view: &ViewHandle) -> ReaderKind {
 }
 
 fn subject_of(view: &ViewHandle, name: &str) -> Option<Subject> {
+    let definitions = view.definitions();
     if !view.is_table() {
+        // A replacement has the rows of the view whose name it will take.
+        let served =
+            definitions.get(name).and_then(|own| own.future_name().map_or(Some(own), |future| definitions.get(future)));
+        let has_row_security = served.is_some_and(|served| has_row_security(served));
         let of_sink = sink_of_view(name).map(|sink| Subject::Sink(sink.to_owned()));
-        return Some(of_sink.unwrap_or_else(|| Subject::View(name.to_owned())));
+        return Some(of_sink.unwrap_or_else(|| Subject::View { name: name.to_owned(), has_row_security }));
     }
 
-    let definitions = view.definitions();
     let table = definitions.get(name)?;
     let topic = table.table().map(|table| table.topic.clone()).unwrap_or_default();
     Some(Subject::Table { name: name.to_owned(), topic, has_row_security: has_row_security(table) })

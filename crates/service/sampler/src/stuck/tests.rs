@@ -37,7 +37,8 @@ fn a_view_is_told_to_skip_rows_only_if_it_can() {
     let fix = |subject, fault| failed(&reader(ReaderKind::View, subject, Activity::Failed, fault)).command;
 
     let skip = r#"daybook sql -c "ALTER MATERIALIZED VIEW \"r\" SET (on_error = 'skip')""#;
-    assert_eq!(fix(Subject::View("r".to_owned()), Some(Fault::FailingRows)), skip);
-    assert!(fix(Subject::View("r".to_owned()), None).contains("SELECT reason"));
+    let view = Subject::View { name: "r".to_owned(), has_row_security: false };
+    assert_eq!(fix(view.clone(), Some(Fault::FailingRows)), skip);
+    assert!(fix(view, None).contains("SELECT reason"));
     assert!(fix(Subject::Sink("r".to_owned()), Some(Fault::FailingRows)).contains("SELECT reason"));
 }
