@@ -98,6 +98,7 @@ class Valkey(Target):
         table = test.table()
         test.refused("password", self, table, password=Secret("wrong"))
         test.refused("certificate", self, table, tls_ca_file="other-ca.pem")
+        test.refused("tls_verify = false", self, table, tls_ca_file=None)
         test.refused("may not run", self, table, prefix="forbidden:")
 
     def check_nested_prefixes(self, test):

@@ -393,6 +393,10 @@ class Scenarios(Answers, Withholding, CapturedDatabase):
         self.refused("Access denied", connection=self.url("secure"), tls="require")
         self.refused("certificate", tls_ca_file="other-ca.pem", **secure)
         self.refused("certificate", tls="verify", **secure)
+        # This address reaches the server, but gets the rule for other machines.
+        remote = secure | {"connection": secure["connection"].replace("127.0.0.1", "0.0.0.0")}
+        self.refused("tls_verify = false", **remote)
+        self.refused("GRANT", tls_verify="false", **remote)
         self.sql(self.refused("GRANT", tls_ca_file="ca.pem", **secure))
         self.create(tls_ca_file="ca.pem", **secure)
         self.compare("marks")
