@@ -11,7 +11,7 @@ interface Edited<T> {
 }
 
 const SECRET_FORMS = {
-  "": { title: "In Daybook", noun: "", hint: "Daybook stores it in its log and in backups." },
+  "": { title: "In Daybook", noun: "", hint: "Daybook stores it encrypted. Backups do not have the key." },
   _file: {
     title: "In a file on the server",
     noun: " file",

@@ -84,8 +84,9 @@ export const SYSTEMS: Record<string, System> = {
         name: "tls",
         label: "TLS",
         options: [
-          ["", "Off"],
+          ["", "On, except for localhost"],
           ["true", "On"],
+          ["false", "Off"],
         ],
       },
       USER,
@@ -219,8 +220,9 @@ function databaseTls(verified: string): OptionField {
     name: "tls",
     label: "TLS",
     options: [
-      ["", "If the server offers it"],
+      ["", "Verified, except for localhost"],
       [verified, "Required and verified"],
+      ["require", "Required, not verified"],
       ["disable", "Off"],
     ],
   };
