@@ -61,6 +61,18 @@ def test_a_later_user_shares_nothing_with_an_end_user():
             assert "holders of tokens" in str(refusal(app.sql, statement))
 
 
+def test_a_dump_restores_what_the_holder_of_a_token_owns():
+    with Application() as original, Application() as copy:
+        original.sql("CREATE ROLE customers", "GRANT CREATE ON SCHEMA public TO customers")
+        original.sql("CREATE TABLE drafts (id int PRIMARY KEY)", "CREATE VIEW ids AS SELECT id FROM drafts", user=original.token("ann"))
+        dump = copy.directory / "dump.sql"
+        dump.write_text(original.run("dump").stdout)
+        copy.run("sql", "-f", dump)
+
+        assert copy.post(copy.token("ann"), "SELECT * FROM ids") == []
+        assert refusal(copy.post, copy.token("eve"), "SELECT * FROM ids").sqlstate == "42501"
+
+
 def test_issuers_have_their_own_keys_users_and_roles():
     app = Application()
     shop = add_issuer(app, "shop", groups_claim="roles", roles="customers, shop_*")

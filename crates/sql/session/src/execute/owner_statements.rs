@@ -243,7 +243,8 @@ pub(super) fn authorized_owner(
     }
 }
 
-/// The name in a certificate or a token need not be stored. A misspelled name must not become an owner.
+/// The name in a certificate or a token need not be stored. A misspelled name must not become an owner. But
+/// `ISSUER::SUBJECT` is always accepted: such a user often has rights only through its token, and a dump must restore it.
 fn is_known(privileges: &Privileges, definitions: &SqlCatalog, name: &str) -> bool {
     let state = privileges.shared.access.state();
     let principal = Acl::principal_of(name);
@@ -251,6 +252,7 @@ fn is_known(privileges: &Privileges, definitions: &SqlCatalog, name: &str) -> bo
     let mut all = definitions.all_with_public_schema();
 
     state.knows(name)
+        || name.contains("::")
         || name == privileges.identity.name()
         || all.any(|each| each.owner.as_deref() == Some(name) || each.grants.contains_key(&grantee))
         || state.acls().any(|acl| acl.principal == principal)
