@@ -143,6 +143,12 @@ impl Account {
         }
     }
 
+    /// Interrupts work that was refused memory, and names the limit of its user if that has one.
+    pub fn interrupt_for_memory(&self) {
+        let has_own_limit = self.0.user.as_ref().is_some_and(|user| user.limits().bytes_max.is_some());
+        self.interrupt(if has_own_limit { Interruption::UserMemory } else { Interruption::ProcessMemory });
+    }
+
     pub fn interruption(&self) -> Option<Interruption> {
         let inner = self.interruptible();
         // The allocator only sets a flag, because waking a task can allocate.

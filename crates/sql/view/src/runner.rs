@@ -114,6 +114,13 @@ impl Runner {
                     }
                 }
                 Err(RunError::Blocked(reason)) => self.rest_blocked(&reason)?,
+                // The client of a temporary view gets the same error as for a query, and no operator needs to act.
+                Err(RunError::OutOfMemory(reason)) if self.context.version == Lsn(0) => {
+                    if let Some(account) = daybook_account::Account::current() {
+                        account.interrupt_for_memory();
+                    }
+                    return Err(RunError::Stalled(reason));
+                }
                 Err(RunError::OutOfMemory(reason)) => {
                     self.rest_blocked(&reason)?;
                     *self.context.readable_from.lock() = self.context.shard.applied();
