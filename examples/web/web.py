@@ -15,14 +15,6 @@ from sign_in import SignIn
 HERE = pathlib.Path(__file__).parent
 CLIENT = ROOT / "clients" / "typescript"
 PASSWORD = secrets.token_hex(16)
-# The defaults are meant for services. A customer needs far less.
-LIMITS = {
-    "http.connections_per_user_max": 30,
-    "sql.statements_per_user_max": 8,
-    "sql.subscriptions_per_user_max": 50,
-    "sql.temporary_bytes_per_user_max": 0,
-    "sql.user_share_percent": 10,
-}
 
 
 class Node(Member):
@@ -57,7 +49,7 @@ def run(directory, stack: contextlib.ExitStack):
     threading.Thread(target=site.serve_forever, daemon=True).start()
     stack.callback(site.shutdown)
 
-    cluster = Nodes(directory, site.daybook_settings() | LIMITS | {"security.admin_password": PASSWORD, "cluster.secret": secrets.token_hex(16)})
+    cluster = Nodes(directory, site.daybook_settings() | {"security.admin_password": PASSWORD, "cluster.secret": secrets.token_hex(16)})
     for node in cluster.members:
         stack.callback(node.check)
         stack.callback(node.kill)

@@ -110,12 +110,13 @@ def forge_tokens(site, node):
 
 
 def exceed_limits(eve, ann, node):
-    too_many = [ORDERS | {"id": str(number)} for number in range(node.settings["sql.subscriptions_per_user_max"] + 1)]
+    limits = dict(eve.post("/sql", json={"query": "SELECT name, value FROM daybook.limits"}).json()["rows"])
+    too_many = [ORDERS | {"id": str(number)} for number in range(int(limits["daybook.subscriptions_max"]) + 1)]
     with subscribe(eve, *too_many) as messages, contextlib.ExitStack() as connections:
         assert read_until(messages, "problem")[-1][1]["status"] == 429
 
         statuses = set()
-        for _ in range(node.settings["http.connections_per_user_max"]):
+        for _ in range(int(limits["daybook.connections_max"])):
             connection = connections.enter_context(contextlib.closing(http.client.HTTPConnection(node.addresses["http"])))
             connection.request("GET", "/session", headers=dict(eve.headers))
             statuses.add(connection.getresponse().status)
