@@ -30,6 +30,7 @@ OBSERVATIONS = (
     *(f"a migration of {writer.value}" for writer in Writer),
     "a migration that is rolled back",
     "an index scan",
+    "a readable group beside a failing one",
     "AS OF with rows that have changed",
     "a resumed subscription",
     "a reset of a subscription",

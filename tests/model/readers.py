@@ -10,7 +10,7 @@ import topics
 from compare import expect_rows, multiset
 from database import execute
 from harness import wait_until
-from schema import CAPTURED, KEYED, KEYS, TABLES, VIEWS
+from schema import CAPTURED, KEYED, KEYS, RATIOS, TABLES, TENANTS, VIEWS
 from shop import VIEWS_WITH_SINKS
 from steps import SEEDS, Failure, reader
 from subscriber import Subscriber
@@ -22,6 +22,7 @@ SUBSCRIPTIONS = {
     "payments": "SELECT id, amount FROM {payments} WHERE tenant = 'acme'",
 }
 DENIED = [("permission denied",)]
+FAILING = [("division by zero",)]
 
 
 @reader()
@@ -37,6 +38,7 @@ def views(world):
     for view in VIEWS:
         expect_same(world, f"view {view}", world.schema.query(view))
         remember(world, view)
+    expect_same_failing_groups(world)
 
 
 @reader(key=KEYS)
@@ -126,6 +128,27 @@ def expect_same(world, subject, query, parameters=None):
         health.check(world.node)
         raise Failure(f"{subject} cannot be read", error) from error
     expect_rows(subject, actual, world.in_model(query, parameters))
+
+
+def expect_same_failing_groups(world):
+    """PostgreSQL applies the condition before it divides, so it also fails only for the groups that have a failing row."""
+    outcomes = set()
+    for tenant in TENANTS:
+        for condition in (f"tenant = '{tenant}'", f"tenant = '{tenant}' AND parity = 0"):
+            expected = rows_or_failure(world.in_model, f"SELECT * FROM ({RATIOS}) v WHERE {condition}")
+            actual = rows_or_failure(world.in_daybook, f"SELECT * FROM ratios WHERE {condition}")
+            expect_rows("a group of ratios", actual, expected)
+            outcomes.add(actual == FAILING)
+    world.reached["a readable group beside a failing one"] += len(outcomes) == 2
+
+
+def rows_or_failure(run, query):
+    try:
+        return run(query)
+    except psycopg.DatabaseError as error:
+        if "division by zero" not in str(error):
+            raise
+        return FAILING
 
 
 def remember(world, relation):

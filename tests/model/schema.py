@@ -94,6 +94,8 @@ VIEWS = {
         SELECT c.{customers.label} AS label, count(*) AS clicks
         FROM {counted_clicks} k JOIN {customers} c ON c.id = k.visitor WHERE k.id >= {minimum} GROUP BY 1""",
 }
+# The view `ratios` has failing rows most of the time, so only single groups of it are read.
+RATIOS = "SELECT tenant, id % 2 AS parity, sum(100 / ({payments.score} % 7)) AS total FROM {payments} GROUP BY 1, 2"
 
 
 @dataclass

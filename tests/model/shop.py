@@ -6,7 +6,7 @@ import statements
 from node import PASSWORD
 from operations.access import set_policy
 from operations.definitions import create_index
-from schema import KEYED, KEYS, PARTITIONS, VIEWS, Writer
+from schema import KEYED, KEYS, PARTITIONS, RATIOS, VIEWS, Writer
 
 # Each of these views has a sink into a table with its name.
 VIEWS_WITH_SINKS = ("spend", "inventory")
@@ -27,6 +27,7 @@ def create(world):
     create_source(world)
     for view in VIEWS:
         world.node.sql(f"CREATE {world.schema.view_definition(view)}")
+    world.in_daybook(f"CREATE MATERIALIZED VIEW ratios AS {RATIOS}")
     create_index(world, world.tables["orders"], "score")
     create_sinks(world)
     create_user(world)

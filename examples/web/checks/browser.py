@@ -22,7 +22,7 @@ def check(site, cluster):
         ann = Customer("ann", chromium, site, members)
         bob = Customer("bob", chromium, site, members[::-1])
 
-        for step in [own_orders, short_disconnection, waiting_for_a_write, killed_leader, killed_cluster, long_disconnection]:
+        for step in [own_orders, short_disconnection, waiting_for_a_write, corrected_row, killed_leader, killed_cluster, long_disconnection]:
             step(cluster, ann, bob)
             ann.expect_current(cluster)
             bob.expect_current(cluster)
@@ -73,6 +73,26 @@ def waiting_for_a_write(cluster, ann, bob):
         return [products.state.rows.length, wrong.state.error.problem.sqlstate, refusal];
     }""", [bob.network.urls, bob.site.token("bob")])
     assert outcome == [3, "42501", "22023"], outcome
+
+
+def corrected_row(cluster, ann, bob):
+    """While a query fails for a row, the client keeps trying. It continues when the row is corrected."""
+    bob.page.evaluate("""async ([url, jwt]) => {
+        const { Daybook } = await import("./daybook.js");
+        const daybook = new Daybook({ url, accessToken: () => jwt });
+        const query = "SELECT 1 / (price - 99) AS ratio FROM products WHERE name = 'Tea'";
+        window.failures = 0;
+        window.ratios = daybook.subscribe({ query }, ({ error }) => (failures += error?.problem.sqlstate === "22012"));
+    }""", [bob.network.urls, bob.site.token("bob")])
+    wait_until("the first result", lambda: bob.page.evaluate("ratios.state.status") == "live")
+
+    token = sql(cluster, "UPDATE products SET price = 99 WHERE name = 'Tea'")["token"]
+    wait_until("three attempts", lambda: bob.page.evaluate("failures") >= 3)
+    assert bob.page.evaluate("(token) => ratios.waitFor(token).catch((error) => error.problem.sqlstate)", token) == "22012"
+
+    sql(cluster, "UPDATE products SET price = 100 WHERE name = 'Tea'")
+    wait_until("the corrected row", lambda: bob.page.evaluate("ratios.state.rows") == [{"ratio": 1}])
+    bob.page.evaluate("ratios.close()")
 
 
 def killed_leader(cluster, ann, bob):
