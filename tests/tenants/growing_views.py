@@ -84,6 +84,21 @@ def test_stalled_views_survive_a_restart_and_continue_with_corrected_data():
 
 
 @long_tier
+def test_several_large_views_share_the_memory():
+    with Application({"sql.process_memory_bytes_max": "512MiB"}) as app:
+        create_orders(app)
+        add_orders(app, 200)
+        processes = app.process_ids()
+
+        names = [f"pairs_{number}" for number in range(8)]
+        app.sql(*(f"CREATE MATERIALIZED VIEW {name} AS {PAIRS}" for name in names))
+        for name in names:
+            wait_for_state(app, name, "live")
+            assert status(app, name, "rows") == (200 * 200,)
+        assert app.process_ids() == processes
+
+
+@long_tier
 def test_a_divided_step_continues_after_a_crash():
     totals = "SELECT count(*), sum(id * 7 + other), sum(ascii(note) + ascii(second)) FROM"
     with Application(LITTLE_MEMORY) as app:

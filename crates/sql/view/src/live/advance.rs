@@ -122,8 +122,12 @@ impl Live<'_> {
         if !self.state.dataflow().has_deferred_input() {
             return Ok(());
         }
+
+        let is_retry = self.input.position().lsn < *self.context.readable_from.lock();
         match self.finish_chunk(goal, step) {
-            Err(RunError::OutOfMemory(reason)) if self.reads_only_stored_rows() => Err(RunError::Reload(reason)),
+            Err(RunError::OutOfMemory(reason)) if is_retry && self.reads_only_stored_rows() => {
+                Err(RunError::Reload(reason))
+            }
             finished => finished,
         }
     }
