@@ -84,11 +84,20 @@ def test_a_waiting_query_obeys_a_new_policy():
         assert read_after(app, *OWN_ROWS_ONLY, ADD_SECRET) == [("own",)]
 
 
-def test_a_transaction_with_own_definitions_obeys_a_new_policy():
-    with payroll() as app, app.connect("eve") as eve:
-        eve.execute("BEGIN; CREATE VIEW eve.one AS SELECT 1")
-        app.sql(*OWN_ROWS_ONLY, ADD_SECRET)
-        assert refusal(lambda: eve.execute("SELECT note FROM pay").fetchall()).sqlstate == "40001"
+def test_a_transaction_with_own_definitions_obeys_new_restrictions():
+    narrower_view = "CREATE OR REPLACE VIEW shown AS SELECT * FROM pay WHERE id = 1"
+    with payroll() as app:
+        app.sql("CREATE VIEW shown AS SELECT * FROM pay", "GRANT SELECT ON shown TO eve", "GRANT INSERT ON pay TO eve")
+        statements = ("SELECT * FROM pay", "SELECT * FROM shown", "INSERT INTO pay VALUES (4, 'ann', 'forged')")
+        sessions = {statement: app.connect("eve") for statement in statements}
+        for eve in sessions.values():
+            eve.execute("BEGIN; CREATE VIEW eve.one AS SELECT 1")
+
+        app.sql(narrower_view)
+        assert refusal(sessions.pop("SELECT * FROM shown").execute, "SELECT * FROM shown").sqlstate == "40001"
+        app.sql(*OWN_ROWS_ONLY)
+        for statement, eve in sessions.items():
+            assert refusal(eve.execute, statement).sqlstate == "40001"
 
 
 def test_a_materialized_view_cannot_get_a_denied_input():

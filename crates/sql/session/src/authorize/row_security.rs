@@ -42,6 +42,12 @@ pub(crate) fn refuse_stored_result(restricted: &[String]) -> Result<(), SqlError
         .with_hint("use a plain view, or let the owner of that relation create it and give it its own policies"))
 }
 
+/// The error for a statement that would run with a row policy or a view that another session has changed.
+pub(crate) fn changed_restrictions() -> SqlError {
+    let message = "another session has changed a row policy, a view or a function that this statement uses";
+    SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the transaction again")
+}
+
 /// The identity whose policies apply in the query of `view`. `None` for the user of the session.
 pub(crate) fn owner_of(view: &Definition, user: &Identity) -> Option<Identity> {
     let is_own = view.owner.as_deref() == Some(user.current_user());

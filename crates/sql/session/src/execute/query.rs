@@ -270,8 +270,10 @@ fn is_outdated(session: &SessionState, planned: &Planned) -> bool {
     let mut views = planned.uses.views.iter();
     let has_replaced_view =
         views.any(|(name, view)| session.shared.views.view(name).is_some_and(|now| !now.is_same(view)));
-    let has_old_policies = !planned.policies.are_current(&session.privileges.identity, &session.definitions());
-    !planned.is_rebuilt && (has_replaced_view || has_old_policies)
+    let current = session.definitions();
+    let has_old_restrictions = !planned.policies.are_current(&session.privileges.identity, &current)
+        || planned.has_replaced_query(&session.privileges, &planned.definitions, &current);
+    !planned.is_rebuilt && (has_replaced_view || has_old_restrictions)
 }
 
 fn past_read(shared: &EngineContext, settings: &Settings, at: &ReadAt, is_rebuild: bool) -> PastRead {

@@ -11,16 +11,18 @@
 use std::sync::Arc;
 
 use datafusion::logical_expr::LogicalPlan;
+use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
-use daybook_text::sqlstate;
+use daybook_text::is_temporary;
 use daybook_types::Lsn;
 use daybook_view::TableHandle;
 
 use super::Planned;
 use super::applied_policies::AppliedPolicies;
+use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
-use crate::authorize::privileges::{Basis, Privileges};
+use crate::authorize::row_security::changed_restrictions;
 use crate::context::read_at::ReadAt;
 use crate::scan::key_lookup::KeyLookup;
 
@@ -85,6 +87,9 @@ impl Planned {
         self.authorize_past(privileges, is_past)?;
 
         let current = at.definitions(&privileges.shared);
+        if self.has_replaced_query(privileges, &self.definitions, &current) || self.has_outdated_draft(privileges) {
+            return Err(changed_restrictions());
+        }
         match check_inputs(
             privileges,
             &self.uses.reads,
@@ -96,10 +101,7 @@ impl Planned {
             Ok(()) => Ok(CheckedPlan { plan, lookup: lookup.as_ref(), lsn }),
             Err(InputRefusal::Denied(readable)) => Err(privileges.deny_read(&readable)),
             Err(InputRefusal::Stopped(error)) => Err(error),
-            Err(InputRefusal::PoliciesChanged) => {
-                let message = "another session has changed the row policies for this statement";
-                Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the transaction again"))
-            }
+            Err(InputRefusal::PoliciesChanged) => Err(changed_restrictions()),
         }
     }
 
@@ -112,6 +114,37 @@ impl Planned {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether a plain view or a function of the plan was replaced or dropped between `earlier` and `later`. Its new query can
+    /// hide rows from the user that the old one shows.
+    pub fn has_replaced_query(
+        &self,
+        privileges: &Privileges,
+        earlier: &Arc<SqlCatalog>,
+        later: &Arc<SqlCatalog>,
+    ) -> bool {
+        if Arc::ptr_eq(earlier, later) || privileges.identity.is_administrator() {
+            return false;
+        }
+
+        let used = self
+            .uses
+            .definitions
+            .iter()
+            .filter(|name| !is_temporary(name))
+            .filter_map(|name| self.definitions.get(name));
+        let queries = used.filter(|used| matches!(used.kind, DefinitionKind::View | DefinitionKind::Function));
+        queries
+            .filter_map(|used| earlier.by_id(used.id))
+            .any(|old| later.by_id(old.id).is_none_or(|new| new.text != old.text))
+    }
+
+    fn has_outdated_draft(&self, privileges: &Privileges) -> bool {
+        let Some(base) = privileges.base_of_draft() else { return false };
+        let committed = privileges.shared.definitions();
+        self.policies.differ_between(&privileges.identity, &base, &committed)
+            || self.has_replaced_query(privileges, &base, &committed)
     }
 }
 
@@ -131,18 +164,8 @@ pub(crate) fn check_inputs(
         return Err(InputRefusal::Denied(denied.clone()));
     }
 
-    if !policies.are_current(&privileges.identity, current) || has_outdated_draft(privileges, policies) {
+    if !policies.are_current(&privileges.identity, current) {
         return Err(InputRefusal::PoliciesChanged);
     }
     privileges.refuse_stopped(definitions, planned_with).map_err(InputRefusal::Stopped)
-}
-
-/// A transaction that has changed a definition plans with its own copy of all of them. That copy lacks the policies that other
-/// sessions have added since.
-fn has_outdated_draft(privileges: &Privileges, policies: &AppliedPolicies) -> bool {
-    let base = match &*privileges.basis.lock() {
-        Basis::Draft(draft) => Arc::clone(draft.base()),
-        Basis::Committed | Basis::Stored(_) => return false,
-    };
-    policies.differ_between(&privileges.identity, &base, &privileges.shared.definitions())
 }

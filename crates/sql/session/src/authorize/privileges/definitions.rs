@@ -62,6 +62,15 @@ impl Privileges {
         self.with_basis(Basis::Committed)
     }
 
+    /// A transaction that has changed a definition plans with its own copy of all of them. This returns the definitions from
+    /// which that copy was made. They lack the restrictions that other sessions have added since.
+    pub fn base_of_draft(&self) -> Option<Arc<SqlCatalog>> {
+        match &*self.basis.lock() {
+            Basis::Draft(draft) => Some(Arc::clone(draft.base())),
+            Basis::Committed | Basis::Stored(_) => None,
+        }
+    }
+
     pub fn with_basis(&self, basis: Basis) -> Self {
         Self { basis: Arc::new(Mutex::new(basis)), ..self.clone() }
     }

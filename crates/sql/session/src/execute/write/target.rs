@@ -10,6 +10,8 @@ use daybook_table::write::Table;
 use daybook_text::sqlstate;
 
 use crate::authorize::privileges::Privileges;
+use crate::authorize::privileges::readable::is_restricted;
+use crate::authorize::row_security::changed_restrictions;
 use crate::execute::open_transaction::Transaction;
 use crate::execute::session_state::SessionState;
 
@@ -67,6 +69,16 @@ pub(super) fn require_on_table(session: &mut SessionState, privilege: Privilege,
     // A table that this transaction has created is not in the log, so no other session can revoke a privilege on it.
     let committed = session.shared.definitions();
     let in_log = session.definitions().get(table).and_then(|found| committed.by_id(found.id));
+
+    // A write without policies runs no query that could notice that another session has enabled row security.
+    let identity = &session.privileges.identity;
+    if let Some(table) = in_log.filter(|table| is_restricted(identity, table))
+        && let Some(base) = session.privileges.base_of_draft()
+        && base.by_id(table.id).is_some_and(|old| !is_restricted(identity, old))
+    {
+        return Err(changed_restrictions());
+    }
+
     let right = in_log.map(|found| (privilege, found.name.clone()));
     if let Some(right) = right.filter(|right| !session.transaction.table_rights.contains(right)) {
         session.transaction.table_rights.push(right);
