@@ -68,9 +68,11 @@ async fn a_view_that_ends_the_process_twice_is_suspended_and_can_be_dropped() {
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).set("sql.process_memory_bytes_max", "256MiB").start().unwrap();
     let database = with_numbers(&server).await;
-    let harmful =
-        format!("CREATE MATERIALIZED VIEW harmful AS SELECT {HUGE_TEXT} FROM (SELECT n - 1 AS n FROM numbers) t");
-    database.client.batch_execute(&harmful).await.unwrap();
+    // An aggregate over a moving frame does not announce the size of its results, so the view cannot stall in time.
+    let harmful = "CREATE MATERIALIZED VIEW harmful AS
+        SELECT array_agg(repeat('x', 2000) || g) OVER (ORDER BY g ROWS 999 PRECEDING)
+        FROM numbers, generate_series(1, (n - 1) * 1000) g";
+    database.client.batch_execute(harmful).await.unwrap();
 
     database.produce("numbers", &[number(2)]).await;
     until(&server, "SELECT * FROM harmful", |read| read.is_err_and(|error| error.contains("SQL process twice"))).await;
