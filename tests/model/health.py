@@ -2,10 +2,13 @@
 
 import psycopg
 from harness import wait_until
+from schema import VIEW_OF_BOB
 from steps import Failure
 
-PROBLEMS = """
-    SELECT 'view', name, state, reason FROM daybook.views WHERE state IN ('stalled', 'stopped') OR (state = 'failing' AND name <> 'ratios')
+# The reader `views` checks that the view of bob is stopped only while he lacks a right.
+PROBLEMS = f"""
+    SELECT 'view', name, state, reason FROM daybook.views WHERE state IN ('stalled', 'stopped', 'failing')
+        AND NOT (name = '{VIEW_OF_BOB}' AND state = 'stopped') AND NOT (name = 'ratios' AND state = 'failing')
     UNION ALL SELECT 'table', name, state, reason FROM daybook.tables WHERE state IN ('stalled', 'stopped')
     UNION ALL SELECT 'source', name, state, reason FROM daybook.sources WHERE state = 'stopped'
     UNION ALL SELECT 'sink', name, state, last_error FROM daybook.sinks WHERE state = 'failed'

@@ -37,6 +37,10 @@ OBSERVATIONS = (
     "an update without its large value",
     "a denied query",
     "a policy that hides rows",
+    "a write of a tenant",
+    "a write that a policy refuses",
+    "a query of a stopped view",
+    "a view that continues after a grant",
 )
 
 

@@ -36,6 +36,9 @@ def scans(world):
 @reader()
 def views(world):
     for view in VIEWS:
+        if view in world.stopped_views:
+            expect_stopped(world, view)
+            continue
         expect_same(world, f"view {view}", world.schema.query(view))
         remember(world, view)
     expect_same_failing_groups(world)
@@ -69,6 +72,9 @@ def as_of(world):
     """Reads what `scans` and `views` have seen earlier. Daybook may refuse only what is before its history."""
     for relation, snapshots in world.snapshots.items():
         for lsn, expected in snapshots:
+            if relation in world.stopped_views:
+                expect_stopped(world, relation, f"AS OF LSN {lsn}")
+                continue
             try:
                 actual = world.in_daybook(f"{world.schema.query(relation)} AS OF LSN {lsn}")
             except psycopg.errors.InvalidParameterValue:
@@ -149,6 +155,11 @@ def rows_or_failure(run, query):
         if "division by zero" not in str(error):
             raise
         return FAILING
+
+
+def expect_stopped(world, view, clause=""):
+    expect_rows(f"the stopped view {view}", rows_or_denial(world.node.session(), f"SELECT * FROM {view} {clause}"), DENIED)
+    world.reached["a query of a stopped view"] += 1
 
 
 def remember(world, relation):

@@ -96,6 +96,8 @@ VIEWS = {
 }
 # The view `ratios` has failing rows most of the time, so only single groups of it are read.
 RATIOS = "SELECT tenant, id % 2 AS parity, sum(100 / ({payments.score} % 7)) AS total FROM {payments} GROUP BY 1, 2"
+# The administrator owns the other views.
+VIEW_OF_BOB = "best_customers"
 
 
 @dataclass

@@ -4,9 +4,9 @@ import random
 
 import statements
 from node import PASSWORD
-from operations.access import set_policy
+from operations.access import grant_to_owner, set_policy
 from operations.definitions import create_index
-from schema import KEYED, KEYS, PARTITIONS, RATIOS, VIEWS, Writer
+from schema import KEYED, KEYS, PARTITIONS, RATIOS, VIEW_OF_BOB, VIEWS, Writer
 
 # Each of these views has a sink into a table with its name.
 VIEWS_WITH_SINKS = ("spend", "inventory")
@@ -31,6 +31,7 @@ def create(world):
     create_index(world, world.tables["orders"], "score")
     create_sinks(world)
     create_user(world)
+    create_owner(world)
 
 
 def create_table(world, table):
@@ -70,3 +71,11 @@ def create_user(world):
     world.database.sql("GRANT USAGE ON SCHEMA model TO ann")
     world.define("GRANT SELECT ON orders, payments, products TO ann")
     set_policy(world, world.tables["orders"], "tenant")
+    world.define("GRANT INSERT, UPDATE, DELETE ON products TO ann")
+    set_policy(world, world.tables["products"], "user")
+
+
+def create_owner(world):
+    world.node.sql("CREATE ROLE bob")
+    grant_to_owner(world)
+    world.node.sql(f"ALTER MATERIALIZED VIEW {VIEW_OF_BOB} OWNER TO bob")

@@ -28,6 +28,8 @@ class World:
         self.unawaited = []
         self.backup = None
         self.subscribers = {}
+        # The views whose owner lacks a right.
+        self.stopped_views = set()
         # For each table and view, pairs of an LSN and the rows of the model at that time.
         self.snapshots = collections.defaultdict(list)
 

@@ -1,8 +1,18 @@
-"""Grants and row policies for the user `ann`. PostgreSQL gets the same statements, and so decides what she may read."""
+"""Grants and row policies for the user `ann`. PostgreSQL gets the same statements, and so decides what she may read and write.
 
-from schema import KEYED
-from steps import operation, require
+The role `bob` owns a view, and exists only in Daybook.
+"""
 
+import random
+
+import psycopg
+import statements
+from schema import KEYED, VIEW_OF_BOB
+from steps import SEEDS, Failure, operation, require
+
+STATEMENTS_OF_TENANT = 5
+DENIED = "permission denied"
+REFUSED_BY_POLICY = "refused by a policy"
 POLICIES = {
     "tenant": "tenant = 'acme'",
     "user": "current_user = 'ann' AND tenant <> 'globex'",
@@ -37,3 +47,43 @@ def drop_policy(world, table):
 @operation(table=KEYED)
 def disable_row_security(world, table):
     world.define(f"ALTER TABLE {{{table.id}}} DISABLE ROW LEVEL SECURITY")
+
+
+@operation(weight=4, seed=SEEDS)
+def write_as_tenant(world, seed):
+    """Both systems must change the same number of rows, or refuse the statement. The readers compare the rows later."""
+    rng = random.Random(seed)
+    for _ in range(STATEMENTS_OF_TENANT):
+        statement = statements.change(rng, world.tables["products"])
+        world.in_model("SET ROLE ann")
+        expected = tag_or_denial(world.database.session, world.schema.for_model(statement))
+        world.in_model("RESET ROLE")
+
+        actual = tag_or_denial(world.node.session("ann"), world.schema.for_daybook(statement))
+        if actual != expected:
+            raise Failure("the result of a write of ann differs", f"{actual} instead of {expected} for {statement[:300]}")
+        world.reached["a write that a policy refuses"] += actual == REFUSED_BY_POLICY
+        world.reached["a write of a tenant"] += actual not in (REFUSED_BY_POLICY, DENIED) and not actual.endswith(" 0")
+
+
+@operation(weight=2)
+def revoke_from_owner(world):
+    """Stops the view of `bob`. It must miss none of the changes until the next grant."""
+    world.node.sql("REVOKE SELECT ON spend FROM bob")
+    world.stopped_views.add(VIEW_OF_BOB)
+    world.backup = None
+
+
+@operation(weight=2)
+def grant_to_owner(world):
+    world.node.sql("GRANT SELECT ON spend TO bob")
+    world.reached["a view that continues after a grant"] += VIEW_OF_BOB in world.stopped_views
+    world.stopped_views.clear()
+    world.backup = None
+
+
+def tag_or_denial(session, statement):
+    try:
+        return session.execute(statement).statusmessage
+    except psycopg.errors.InsufficientPrivilege as error:
+        return REFUSED_BY_POLICY if "row-level security" in str(error) else DENIED

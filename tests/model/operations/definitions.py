@@ -1,11 +1,12 @@
 """Changes of views and indexes. They name captured columns, so they first wait for the source, as a user must."""
 
 from schema import KEYED, VIEWS
-from steps import operation
+from steps import operation, require
 
 
 @operation(weight=3, view=tuple(VIEWS))
 def replace_view(world, view):
+    require(view not in world.stopped_views)
     world.catch_up()
     world.schema.minimums[view] = (world.schema.minimums[view] + 3) % 10
     loses_input = view == "visits" and world.has_expired_clicks()
