@@ -31,7 +31,8 @@ impl Sample {
 
     pub fn stuck_for<'a>(&'a self, user: &'a Identity) -> impl Iterator<Item = &'a Stuck> {
         self.stuck.iter().filter(|stuck| {
-            self.shows(user, &stuck.subject) && stuck.topic.as_ref().is_none_or(|topic| self.shows_topic(user, topic))
+            self.shows_figures(user, &stuck.subject)
+                && stuck.topic.as_ref().is_none_or(|topic| self.shows_topic(user, topic))
         })
     }
 

@@ -19,6 +19,8 @@ pub(super) fn placements(names: &SessionNames) -> SystemTable {
 
         let row = |copy: PlacedCopy| {
             let item = definitions.get(&copy.definition).filter(|item| names.privileges.sees(item))?;
+            // The lag includes the records that a policy hides.
+            let shows_lag = !is_restricted(&names.privileges.identity, item);
             Some(vec![
                 texts(copy.name),
                 texts(copy.kind),
@@ -28,9 +30,8 @@ pub(super) fn placements(names: &SessionNames) -> SystemTable {
                 ScalarValue::Utf8(roles.profile(copy.node).map(|profile| profile.region.clone())),
                 ScalarValue::Utf8(copy.reason),
                 texts(copy.state),
-                // It would count the records that a policy hides.
-                count(copy.lag_records.filter(|_| !is_restricted(&names.privileges.identity, item))),
-                rounded(copy.lag_ms.map(|lag_ms| lag_ms as f64 / 1000.0)),
+                count(copy.lag_records.filter(|_| shows_lag)),
+                rounded(copy.lag_ms.filter(|_| shows_lag).map(|lag_ms| lag_ms as f64 / 1000.0)),
             ])
         };
         Ok(names.shared.views.copies().into_iter().filter_map(row).collect())

@@ -14,6 +14,7 @@ use daybook_view::{FailingRow, RejectedRecord, ViewHandle, ViewState, ViewStatus
 
 use super::distances::{count, rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
+use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::is_restricted;
 use crate::context::engine_context::EngineContext;
 use crate::plan::names::SessionNames;
@@ -45,7 +46,7 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
         boolean("rebuildable"),
         text("owner"),
     ];
-    let shared = Arc::clone(&names.shared);
+    let privileges = names.privileges.clone();
     let names = names.unchecked();
     SystemTable::new(fields, move || {
         let definitions = names.listed_definitions();
@@ -60,12 +61,14 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
         };
         Ok(views.map(with_owner).collect())
     })
-    .with_slow_columns(LAG_COLUMNS, move |rows, _| add_lag(&shared, rows))
+    .with_slow_columns(LAG_COLUMNS, move |rows, _| add_lag(&privileges, rows))
 }
 
-fn add_lag(shared: &EngineContext, rows: &mut [Row]) -> Result<(), SqlError> {
-    let sample = sample(shared)?;
-    let views = sample.readers.iter().filter(|reader| reader.kind == ReaderKind::View);
+fn add_lag(privileges: &Privileges, rows: &mut [Row]) -> Result<(), SqlError> {
+    let sample = sample(&privileges.shared)?;
+    let definitions = privileges.shared.definitions();
+    let is_hidden = |name: &str| definitions.get(name).is_some_and(|view| is_restricted(&privileges.identity, view));
+    let views = sample.readers.iter().filter(|reader| reader.kind == ReaderKind::View && !is_hidden(&reader.name));
     let distances: HashMap<_, _> = views.map(|view| (view.name.as_str(), view.distance)).collect();
 
     for row in rows {
@@ -94,11 +97,16 @@ fn row(names: &SessionNames, name: &str) -> Row {
         ]);
         return row;
     };
-    let status = view.status();
+
+    // The sizes would count the rows that a policy hides, and a failing row can be one of them.
+    let is_hidden = names.definitions.get(name).is_some_and(|view| is_restricted(&names.privileges.identity, view));
+    let mut status = view.status();
+    if is_hidden {
+        status.failure = None;
+    }
+
     let (state, progress, reason) = shown_state(&status);
     let reason = reason.filter(|_| names.sees_stall_reason(&view));
-    // These would count the rows that a policy hides.
-    let is_hidden = names.definitions.get(name).is_some_and(|view| is_restricted(&names.privileges.identity, view));
     let size = |value: ScalarValue| if is_hidden { ScalarValue::Int64(None) } else { value };
     vec![
         texts(name),
