@@ -48,7 +48,7 @@ def test_text_that_psql_reads_differently_is_refused():
         create_tenant(app)
         for expression in REFUSED_EXPRESSIONS:
             error = refusal(app.post, "eve", f"CREATE VIEW eve.odd AS SELECT {expression} AS a")
-            assert error.sqlstate == "42601", (expression, error)
+            assert error.sqlstate == ("22021" if "\0" in expression else "42601"), (expression, error)
 
         # With these settings, psql would find other ends of strings.
         assert "client_encoding" in str(refusal(app.connect, client_encoding="SJIS"))
