@@ -64,6 +64,7 @@ def test_idle_connections_stop_neither_writes_nor_clients_nor_members():
             assert second.sql("SELECT id FROM later") == [(1,)]
 
 
+@long_tier
 def test_pages_and_sessions_leave_descriptors_for_storage_and_operators():
     end_users = f"127.0.0.1:{free_port()}"
     with SmallServer(SETTINGS | {"http.end_user_listen": end_users}) as app:
