@@ -94,9 +94,9 @@ const GROUPS: &[&str] = &[
 ];
 
 const WINDOWS: &[&str] = &[
-    "id, k, g, row_number() OVER (PARTITION BY k ORDER BY n, id, g, d, f, b, t) + 0 AS n, d, f, b, t",
+    "id, k, g, CAST(row_number() OVER (PARTITION BY k ORDER BY n, id, g, d, f, b, t) AS BIGINT) AS n, d, f, b, t",
     "id, k, g, sum(n) OVER (PARTITION BY g ORDER BY id, k, n, d, f, b, t ROWS BETWEEN 1 PRECEDING AND CURRENT ROW) AS n, d, f, b, t",
-    "id, k, lag(g) OVER (PARTITION BY k ORDER BY id, g, n, d, f, b, t) AS g, rank() OVER (PARTITION BY k ORDER BY n) + 0 AS n, d, f, b, t",
+    "id, k, lag(g) OVER (PARTITION BY k ORDER BY id, g, n, d, f, b, t) AS g, CAST(rank() OVER (PARTITION BY k ORDER BY n) AS BIGINT) AS n, d, f, b, t",
     "id, k, g, count(*) OVER () AS n, d, max(f) OVER (PARTITION BY b) AS f, b, t",
 ];
 
