@@ -132,6 +132,10 @@ impl DatabaseSource {
 
         let options = definition.options();
         let own_name = pg_name(definition.first_name());
+        let slot = slot(options.text_or("slot", &own_name))?;
+        // Sources on two servers can have the same name, but not the same slot. They must not share a publication either,
+        // because each would remove the tables of the other from it.
+        let own_publication = if slot == own_name { own_name } else { pg_name(&format!("slot_{slot}")) };
         let outbox = outbox(options)?;
         let outbox_messages = options.text("outbox_messages").map(str::to_owned);
         let only_outbox = !options.contains("tables") && (outbox.is_some() || outbox_messages.is_some());
@@ -176,9 +180,9 @@ impl DatabaseSource {
             outbox_messages,
             topic,
             partitions: options.number("partitions", 1, 1, 10_000)?,
-            publication: options.text_or("publication", &own_name),
+            publication: options.text_or("publication", &own_publication),
             owns_publication: options.text("publication").is_none(),
-            slot: slot(options.text_or("slot", &own_name))?,
+            slot,
             failover: options.flag("failover", false)?,
             snapshot,
             snapshot_workers: options.number("snapshot_workers", 2, 1, 64)?,
