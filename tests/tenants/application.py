@@ -217,7 +217,7 @@ class Page:
 
 
 def refusal(function, *arguments, **more):
-    """Returns the error of a call that must fail, such as `refusal(app.sql, "TABLE pay", user="eve")`. The error has a `sqlstate`."""
+    """Returns the error of a call that must fail, such as `refusal(app.sql, "SELECT * FROM pay", user="eve")`. The error has a `sqlstate`."""
     try:
         answer = function(*arguments, **more)
     except (psycopg.Error, Refused) as error:

@@ -163,7 +163,8 @@ async fn run_change(session: &mut SessionState, change: AccessChange) -> Result<
             let other = remove.iter().find(|name| !state.memberships().any(|each| each == (&role, *name)));
             let notice = match other {
                 Some(name) => Some(format!("\"{name}\" is not a member of role \"{role}\"")),
-                None => notice_of_grantees(&session.shared, &add).filter(|_| !add.is_empty()),
+                None if add.is_empty() => None,
+                None => notice_of_members(&session.shared, &add),
             };
             identity.alter_members(&role, remove, add).await.map(|()| notice)
         }
@@ -191,12 +192,26 @@ fn resolved_rules(shared: &EngineContext, rules: &Rules, revokes: bool) -> Resul
     Ok(Rules { names, ..rules.clone() })
 }
 
+/// A name that is in a role counts as taken, so a token with that subject can no longer sign in.
+fn notice_of_members(shared: &EngineContext, members: &[String]) -> Option<String> {
+    let notice = notice_of_grantees(shared, members)?;
+    if !shared.access.accepts_jwt() {
+        return Some(notice);
+    }
+    Some(format!(
+        "{notice}. While a name without jwt:: is in a role, an end user of security.jwks with that subject cannot sign in"
+    ))
+}
+
 fn notice_of_grantees(shared: &EngineContext, users: &[String]) -> Option<String> {
     let access = &shared.access;
     if access.is_open() {
         return Some("there are no users, so every client may still do everything".to_owned());
     }
-    let is_unknown = |user: &&String| !matches!(user.as_str(), "*" | "ANONYMOUS") && !access.state().knows(user);
+    let is_of_token = |user: &str| access.accepts_jwt() && user.contains("::");
+    let is_unknown = |user: &&String| {
+        !matches!(user.as_str(), "*" | "ANONYMOUS") && !access.state().knows(user) && !is_of_token(user)
+    };
     users.iter().find(is_unknown).map(|user| {
         format!("user \"{user}\" does not exist; this applies to a later user, role or certificate with that name, or to a JWT if the name is ISSUER::SUBJECT")
     })
