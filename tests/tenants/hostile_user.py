@@ -1,4 +1,4 @@
-"""While one end user sends the worst requests that we know, the page of another stays live, and no process restarts.
+"""While one end user sends large, slow and forbidden requests, the page of another stays live, and no process restarts.
 
 All limits have their defaults. Only the memory of the SQL process is fixed, to its default on a machine with 4 GiB.
 """
@@ -14,7 +14,8 @@ import time
 
 import psycopg
 import requests
-from application import Application, Refused, long_tier
+from application import Application, Refused, long_tier, refusal
+from harness import wait_until
 
 SCHEMA = [
     "CREATE ROLE customers",
@@ -66,6 +67,19 @@ HOLD_SECONDS = 2
 
 def test_a_page_stays_live_during_each_attack():
     check_page_stays_live(seconds=0, slow_queries=[])
+
+
+def test_an_end_user_ends_the_sql_process_only_once():
+    # DataFusion allocates all centroids at once, so no limit can end this statement alone.
+    fatal = "SELECT approx_percentile_cont(0.5, 100000000000000) WITHIN GROUP (ORDER BY n) FROM generate_series(1, 10) n"
+    with Application() as app:
+        assert refusal(app.post, app.token("eve"), fatal).status == 503
+        wait_until("the new SQL process", lambda: app.http("POST", "/sql", app.token("ann"), json={"query": "SELECT 1"}).ok)
+
+        processes = app.process_ids()
+        for send in (lambda: app.post(app.token("eve"), fatal), lambda: app.sql(fatal, user=app.token("eve"))):
+            assert "is suspended" in str(refusal(send))
+        assert app.process_ids() == processes
 
 
 @long_tier

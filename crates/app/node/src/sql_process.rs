@@ -95,7 +95,7 @@ impl SqlProcess {
             holds: Arc::clone(&process.holds),
         };
         let shard = member.engine().shards().of_metadata().clone();
-        let counters = SharedCounters::create(3)?;
+        let counters = SharedCounters::create(4)?;
         daybook_world::share_running_syncs(&counters.values[supervisor::RUNNING_SYNCS]);
 
         let supervisor = Supervisor {

@@ -41,9 +41,9 @@ pub(crate) enum Cause {
     OutsideSignal,
 }
 
-pub(crate) fn prepare(failed_view: &'static AtomicU64) -> io::Result<()> {
+pub(crate) fn prepare(failed_view: &'static AtomicU64, failed_user: &'static AtomicU64) -> io::Result<()> {
     FAILED_VIEW.set(failed_view).map_err(|_| io::Error::other("the limits are already enforced"))?;
-    daybook_world::spawn_detached("sql-fatal", report)?;
+    daybook_world::spawn_detached("sql-fatal", move || report(failed_user))?;
     system::handle_fatal_signals()
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn end_process(fault: Fault) -> ! {
     system::exit_immediately(EXIT_STATUS)
 }
 
-fn report() {
+fn report(failed_user: &AtomicU64) {
     IS_REPORTING.set(true);
     let Fault { cause, account } = FIRST_FAULT.wait();
 
@@ -87,6 +87,10 @@ fn report() {
         Cause::OutsideSignal => "another process has sent it a fatal signal",
     };
     let account = account.account();
+    if let Some(user) = account.as_ref().and_then(|account| account.0.user.as_ref()) {
+        failed_user.store(user.name_hash(), Ordering::Release);
+    }
+
     let caused_by = account.as_ref().map(|account| format!("; caused by {account}")).unwrap_or_default();
     tracing::error!(allocated_bytes = counters::process_bytes(), "the SQL process must end: {cause}{caused_by}");
     system::exit_immediately(EXIT_STATUS)

@@ -60,16 +60,21 @@ pub struct ProcessLimits {
     pub busy_workers_max: usize,
 }
 
-/// Enforces `limits` from now on. If a view ends the process, its id is first stored in `failed_view`.
+/// Enforces `limits` from now on. If a view ends the process, its id is first stored in `failed_view`. If the work of a
+/// user ends it, its [`UserAccount::name_hash`] is stored in `failed_user`.
 ///
 /// # Errors
 /// If the [`CountingAllocator`] does not count in this process, at a second call, or if a thread cannot be started.
-pub fn enforce(limits: ProcessLimits, failed_view: &'static AtomicU64) -> io::Result<()> {
+pub fn enforce(
+    limits: ProcessLimits,
+    failed_view: &'static AtomicU64,
+    failed_user: &'static AtomicU64,
+) -> io::Result<()> {
     if !allocator::is_counting() {
         return Err(io::Error::other("this process does not count its allocations"));
     }
 
-    fatal::prepare(failed_view)?;
+    fatal::prepare(failed_view, failed_user)?;
     LIMITS.get_or_init(|| limits);
     daybook_world::spawn_detached("sql-monitor", move || monitor::run(&limits))
 }

@@ -258,7 +258,8 @@ fn in_second_process(work: impl FnOnce()) -> (Option<i32>, String) {
             std::io::stderr()
         };
         tracing_subscriber::fmt().with_writer(writer).init();
-        crate::enforce(LIMITS, &FAILED_VIEW).unwrap();
+        static FAILED_USER: AtomicU64 = AtomicU64::new(0);
+        crate::enforce(LIMITS, &FAILED_VIEW, &FAILED_USER).unwrap();
 
         work();
         eprintln!("finished");

@@ -4,6 +4,7 @@
 //! the account of a user lasts until the user has no more work, and its allowances for a minute are full again.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,6 +30,7 @@ struct ActiveUsers {
 
 #[derive(Debug)]
 pub struct UserAccount {
+    name_hash: u64,
     /// Has the memory that sessions keep between statements, and the sum of the user's other accounts.
     memory: Account,
     /// By [`WorkKind`].
@@ -75,12 +77,18 @@ impl UserAccounts {
 impl UserAccount {
     fn new(name: &str, now: Instant) -> Self {
         Self {
+            name_hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(name),
             memory: Account::open(Owner::User { name: name.to_owned() }),
             running: Default::default(),
             limits: Mutex::default(),
             starts: Mutex::new(Allowance::new(now)),
             processor: Mutex::new(Allowance::new(now)),
         }
+    }
+
+    /// Identifies the user in all processes of this program, and fits in a counter that they share.
+    pub fn name_hash(&self) -> u64 {
+        self.name_hash
     }
 
     /// The new limits also apply to the work that is running.

@@ -58,8 +58,9 @@ const GRACE: Duration = Duration::from_secs(5);
 pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let link = Arc::new(Link::from(io::stdin().as_fd().try_clone_to_owned()?));
     let shard_link = link.receive_descriptor().context("this command is internal; use `daybook serve`")?;
-    let [failed_view, heartbeat, running_syncs] = SharedCounters::open(link.receive_descriptor()?)?.values else {
-        anyhow::bail!("the node has not shared three counters");
+    let [failed_view, heartbeat, running_syncs, failed_user] = SharedCounters::open(link.receive_descriptor()?)?.values
+    else {
+        anyhow::bail!("the node has not shared four counters");
     };
     let listener = link.receive_descriptor()?;
     let start: Start = link.receive_value()?;
@@ -67,7 +68,7 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
     let settings = start.settings()?;
     start_log(settings.log.level.as_str())?;
     prepare_process()?;
-    daybook_account::enforce(process_limits(&settings, &start), failed_view)?;
+    daybook_account::enforce(process_limits(&settings, &start), failed_view, failed_user)?;
 
     // This process scans only the column cache, which exists to be read again. Its pages are therefore not evicted.
     daybook_world::share_running_syncs(running_syncs);
@@ -138,7 +139,8 @@ async fn serve(
     let audit = move |event| audit_link.call(ToNode::audit(event)).unwrap_or_else(|error| node_lost(error));
     let access = Access::auditing_to(shard.clone(), start.access, audit);
     let files = file_options(settings, start.own_bucket.clone());
-    let options = SqlOptions { files, ..sql_options(settings, start.memory_bytes_max) };
+    let options =
+        SqlOptions { files, suspended_users: start.suspended_users, ..sql_options(settings, start.memory_bytes_max) };
     let sql = Sql::new(SqlParts {
         shard: shard.clone(),
         access: access.clone(),

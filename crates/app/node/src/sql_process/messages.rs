@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use daybook_auth::AccessOptions;
@@ -22,6 +23,8 @@ pub(super) struct Start {
     pub own_bucket: Option<String>,
     /// As in [`daybook_view::ViewOptions::suspended`].
     pub suspended_views: BTreeMap<u64, String>,
+    /// As in [`daybook_session::SqlOptions::suspended_users`].
+    pub suspended_users: BTreeMap<u64, SystemTime>,
 }
 
 /// A part of the state of views. In a stream, `None` follows the last one.
@@ -38,6 +41,7 @@ impl Start {
             memory_bytes_max: super::memory_limit::configured(settings),
             own_bucket: settings.tier.url.as_ref().map(ToString::to_string),
             suspended_views: BTreeMap::new(),
+            suspended_users: BTreeMap::new(),
         }
     }
 

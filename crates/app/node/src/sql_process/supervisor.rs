@@ -1,4 +1,5 @@
-//! Starts the SQL process, restarts it when it ends, and suspends a view that ends it twice.
+//! Starts the SQL process, and restarts it when it ends. It suspends a view that ends it twice, and an end user who ends
+//! it once.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +11,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use daybook_net::ipc::{Link, SharedCounters};
 use daybook_remote::ShardServer;
@@ -28,6 +29,8 @@ const START_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// 30 seconds. Checks are counted instead of time, so that a pause of both processes does not count.
 const SILENT_CHECKS_MAX: u32 = 1500;
+/// A browser repeats a failed subscription, and so does an attacker. Either would end each new process at once.
+const USER_SUSPENSION: Duration = Duration::from_secs(60 * 60);
 
 /// The counter with the id of the view that has ended the process, or 0.
 const FAILED_VIEW: usize = 0;
@@ -35,13 +38,15 @@ const FAILED_VIEW: usize = 0;
 const HEARTBEAT: usize = 1;
 /// The number of fsyncs that the node is waiting for. Reads of the column cache yield to them.
 pub(super) const RUNNING_SYNCS: usize = 2;
+/// The counter with the hash of the user whose statement has ended the process, or 0.
+const FAILED_USER: usize = 3;
 
 pub(super) struct Supervisor {
     pub program: PathBuf,
     pub start: Start,
     pub listener: TcpListener,
     pub shard: Arc<ShardServer>,
-    /// [`FAILED_VIEW`] and [`HEARTBEAT`], which the child writes, and [`RUNNING_SYNCS`].
+    /// [`FAILED_VIEW`], [`FAILED_USER`] and [`HEARTBEAT`], which the child writes, and [`RUNNING_SYNCS`].
     pub counters: SharedCounters,
     pub services: Arc<NodeServices>,
     pub current: watch::Sender<Option<Arc<Link>>>,
@@ -73,7 +78,18 @@ impl Supervisor {
             if view != 0 && !failed_views.insert(view) {
                 self.start.suspended_views.insert(view, cause);
             }
+            self.suspend_failed_user();
             thread::sleep(START_INTERVAL_MIN.saturating_sub(began.elapsed()));
+        }
+    }
+
+    fn suspend_failed_user(&mut self) {
+        let now = SystemTime::now();
+        self.start.suspended_users.retain(|_, until| *until > now);
+
+        let user = self.counters.values[FAILED_USER].swap(0, Ordering::AcqRel);
+        if user != 0 {
+            self.start.suspended_users.insert(user, now + USER_SUSPENSION);
         }
     }
 

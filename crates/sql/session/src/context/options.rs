@@ -1,6 +1,7 @@
 //! The configuration of the engine.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 
 use daybook_connector_statements::options::SecretKeys;
 use daybook_connector_statements::sink::ConnectionKind;
@@ -35,6 +36,9 @@ pub struct SqlOptions {
     /// Whether only administrators may give the address of a sink.
     pub sinks_require_connection: bool,
     pub files: FileOptions,
+    /// The users whose statements have ended an earlier SQL process, by the hashes of their names. Until the given time,
+    /// those that are end users cannot send statements.
+    pub suspended_users: BTreeMap<u64, SystemTime>,
 }
 
 impl SqlOptions {
@@ -59,6 +63,7 @@ impl Default for SqlOptions {
             connection_kinds: Vec::new(),
             sinks_require_connection: true,
             files: FileOptions::default(),
+            suspended_users: BTreeMap::new(),
         }
     }
 }

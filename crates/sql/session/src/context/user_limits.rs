@@ -4,6 +4,7 @@
 //! processor time are passed to the user's account, which interrupts running work.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use daybook_account::{Account, Interruption, Owner, WorkKind, WorkLimits};
 use daybook_auth::{Identity, Limit, RoleLimits};
@@ -66,6 +67,7 @@ impl ClientConnection {
 
     /// Fails unless the user may send `bytes` of `what`, such as its query text.
     pub fn check_input(&self, what: &str, bytes: usize, limit: Limit) -> Result<(), SqlError> {
+        self.refuse_suspended()?;
         if let Some(max) = self.limits().get(limit).filter(|max| bytes > *max) {
             let message = format!("the statement has {bytes} bytes of {what}, but the limit of this user is {max}");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint(limit.hint()));
@@ -91,6 +93,16 @@ impl ClientConnection {
         let permit = self.account.take_permit(kind, max).ok_or_else(|| self.reached(limit, max, what))?;
         self.running_statement()?.account.hold(permit);
         Ok(())
+    }
+
+    fn refuse_suspended(&self) -> Result<(), SqlError> {
+        let until = self.listing.shared.options.suspended_users.get(&self.account.name_hash());
+        let remaining = until.and_then(|until| until.duration_since(SystemTime::now()).ok());
+        let Some(remaining) = remaining.filter(|_| self.backend.identity.is_end_user()) else { return Ok(()) };
+
+        let message = format!("user \"{}\" is suspended, because its statement has ended the SQL process", self.name());
+        let hint = format!("try again in {} minutes; the server's log has the cause", remaining.as_secs().div_ceil(60));
+        Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message).with_hint(hint))
     }
 
     fn apply(&self, limits: &RoleLimits) {
