@@ -7,21 +7,9 @@
 //! So each of these schemas begins with the character U+0000, which no SQL text may contain. They exist only in syntax trees
 //! that the server has built.
 
-use daybook_text::sqlstate;
-
-use crate::SqlError;
-
 /// Has the rows of a relation before its row policies are applied.
 pub(crate) const UNFILTERED_SCHEMA: &str = "\0unfiltered";
 /// Has the files that a query reads. The name of each relation is the number of its call.
 pub(crate) const FILES_SCHEMA: &str = "\0files";
 /// Has the rows that the running statement writes and replaces.
 pub const WRITTEN_SCHEMA: &str = "\0written";
-
-/// Fails with SQLSTATE 22021 if the SQL `text` has the character U+0000, as in PostgreSQL.
-pub fn refuse_zero_byte(text: &str) -> Result<(), SqlError> {
-    let Some(at) = text.find('\0') else { return Ok(()) };
-    let error =
-        SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\": 0x00");
-    Err(error.with_hint("remove that character from the statement").at_byte(text, at))
-}

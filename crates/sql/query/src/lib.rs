@@ -81,7 +81,7 @@ pub use daybook_value::PG_TYPE_KEY;
 pub use direct_inputs::{DirectInputs, FindFunction};
 pub use error::to_sql_error;
 pub use file_calls::{FileCall, FileFormat};
-pub use internal_schemas::{WRITTEN_SCHEMA, refuse_zero_byte};
+pub use internal_schemas::WRITTEN_SCHEMA;
 pub use interruption::{check_interruption, interrupted};
 pub use names::{Named, Names, Versions};
 pub use one_relation::{context_of_rows, is_row_by_row, over_scan, select_from_rows};

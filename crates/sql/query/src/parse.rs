@@ -62,7 +62,7 @@ pub fn parse_with(text: &str) -> Result<With, SqlError> {
 
 /// Fails unless `read` consumes all of `text`.
 fn parse_whole<T: VisitMut>(text: &str, read: fn(&mut Parser<'_>) -> Result<T, ParserError>) -> Result<T, SqlError> {
-    crate::refuse_zero_byte(text)?;
+    daybook_text::refuse_zero_byte(text)?;
     let dialect = Postgres(PostgreSqlDialect {}, HasSystemTime(false));
     let tokens = Tokenizer::new(&dialect, text).tokenize_with_location();
     let mut tokens = with_signs(tokens.map_err(|error| syntax(text, &error.into()))?);

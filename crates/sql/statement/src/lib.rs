@@ -149,7 +149,6 @@ pub enum Kind {
 impl Statement {
     /// Parses the statements of `text`. Fails if any of them is invalid.
     pub fn split(text: &str, source_kinds: &[SourceKind]) -> Result<Vec<Self>, SqlError> {
-        daybook_query::refuse_zero_byte(text)?;
         let words = tokenize(text)?;
         let mut statements = Vec::new();
         for part in words.split(|word| word.token == Token::SemiColon).filter(|part| !part.is_empty()) {

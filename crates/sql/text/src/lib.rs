@@ -30,4 +30,4 @@ pub use identifier::{
 pub use name_lists::{parse_dotted, parse_identifiers, parse_name, words_of};
 pub use scope::{NewNames, Scope};
 pub use sqlparser::tokenizer::Token;
-pub use token::{SpannedToken, byte_of, is_keyword, tokenize};
+pub use token::{SpannedToken, byte_of, is_keyword, refuse_zero_byte, tokenize};

@@ -3,7 +3,7 @@
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, TokenizerError};
 
-use crate::SqlError;
+use crate::{SqlError, sqlstate};
 
 /// A token and its position.
 #[derive(Clone, Debug)]
@@ -15,11 +15,7 @@ pub struct SpannedToken {
 
 /// The tokens of `text` without spaces and comments. Fails if PostgreSQL and psql would read one of them differently.
 pub fn tokenize(text: &str) -> Result<Vec<SpannedToken>, SqlError> {
-    // psql would omit the rest of the line, which can have the end of a string.
-    if let Some(at) = text.find('\0') {
-        let error = SqlError::syntax("a statement cannot contain the character U+0000");
-        return Err(error.with_hint("use bytea for binary data").at_byte(text, at));
-    }
+    refuse_zero_byte(text)?;
 
     let tokens =
         Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().map_err(|error| failed(text, &error))?;
@@ -93,6 +89,14 @@ impl TextPosition<'_> {
         }
         self.byte
     }
+}
+
+/// Fails with SQLSTATE 22021 if the SQL `text` has the character U+0000, as in PostgreSQL. The names of internal relations
+/// begin with it. In a dump, psql would also omit the rest of that line, which can have the end of a string.
+pub fn refuse_zero_byte(text: &str) -> Result<(), SqlError> {
+    let Some(at) = text.find('\0') else { return Ok(()) };
+    let error = SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, "a statement cannot contain the character U+0000");
+    Err(error.with_hint("use bytea for binary data").at_byte(text, at))
 }
 
 /// Whether `token` is `keyword`, unquoted and in any case.
