@@ -37,7 +37,7 @@ def test_the_user_decides_before_its_largest_role_and_the_defaults():
 
         assert refusal(app.sql, "ALTER ROLE staff SET search_path = a").sqlstate == "0A000"
         assert refusal(app.sql, "ALTER ROLE staff SET statement_timeout = '1MB'").sqlstate == "22023"
-        assert refusal(app.sql, "ALTER ROLE nobody RESET ALL").sqlstate == "42704"
+        assert refusal(app.sql, "ALTER ROLE unknown_role RESET ALL").sqlstate == "42704"
 
 
 def test_limits_survive_a_restart_and_a_dump():
