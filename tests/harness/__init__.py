@@ -7,6 +7,7 @@ Every process that it starts is ended when the script exits.
 from harness import install
 from harness.cluster import MOVES_SECONDS_MAX, Cluster, Member
 from harness.daybook import Daybook
+from harness.functions import long_tier
 from harness.kafka import Kafka
 from harness.paths import PROGRAM, ROOT
 from harness.ports import free_port
@@ -20,5 +21,5 @@ from harness.temporary import Existing, TemporaryDaybook, TemporaryKafka
 __all__ = [
     "MOVES_SECONDS_MAX", "PROGRAM", "ROOT", "WAIT_SECONDS_MAX",
     "Cluster", "Daybook", "Existing", "Kafka", "Member", "Postgres", "SeaweedFs", "Server", "TemporaryDaybook", "TemporaryKafka", "TwoRegions",
-    "end", "end_all", "free_port", "install", "process_tree", "run", "send_signal", "start", "wait_until",
+    "end", "end_all", "free_port", "install", "long_tier", "process_tree", "run", "send_signal", "start", "wait_until",
 ]

@@ -25,12 +25,6 @@ PASSWORD = "password-of-the-tests"
 AUDIENCE = "daybook"
 
 
-def long_tier(test):
-    """Marks a test that runs only with `--long` or by name."""
-    test.is_long = True
-    return test
-
-
 class Token(str):
     """The text of a JWT."""
 

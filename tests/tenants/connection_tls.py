@@ -7,8 +7,8 @@ import shutil
 import tempfile
 
 import psycopg
-from application import Application, long_tier
-from harness import Daybook, Postgres, wait_until
+from application import Application
+from harness import Daybook, Postgres, long_tier, wait_until
 from harness.certificates import make_certificate
 
 # This is not a loopback address, so it gets the rule for other machines. But it reaches the servers on 127.0.0.1.

@@ -7,9 +7,9 @@ import socket
 
 import psycopg
 import requests
-from application import PASSWORD, Application, Refused, long_tier
+from application import PASSWORD, Application, Refused
 from confluent_kafka.admin import AdminClient
-from harness import WAIT_SECONDS_MAX, free_port, wait_until
+from harness import WAIT_SECONDS_MAX, free_port, long_tier, wait_until
 
 FILES_MAX = 512
 SETTINGS = {"checkpoint.interval_ms": 100, "sql.view_checkpoint_interval_ms": 100, "cluster.secret": "secret-of-this-test"}

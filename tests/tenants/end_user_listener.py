@@ -7,8 +7,8 @@ import ssl
 import tempfile
 
 import httpx
-from application import Application, Token, authorization, long_tier
-from harness import PROGRAM, WAIT_SECONDS_MAX, Server, free_port, install, run, wait_until
+from application import Application, Token, authorization
+from harness import PROGRAM, WAIT_SECONDS_MAX, Server, free_port, install, long_tier, run, wait_until
 
 PAGE_ORIGIN = "https://shop.example"
 PROXY = "127.0.0.9"

@@ -2,8 +2,8 @@
 
 import os
 
-from application import Application, long_tier, refusal
-from harness import wait_until
+from application import Application, refusal
+from harness import long_tier, wait_until
 from harness.disk import Disk
 
 LITTLE_MEMORY = {"sql.process_memory_bytes_max": "256MiB"}

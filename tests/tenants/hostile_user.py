@@ -14,8 +14,8 @@ import time
 
 import psycopg
 import requests
-from application import Application, Refused, long_tier, refusal
-from harness import wait_until
+from application import Application, Refused, refusal
+from harness import long_tier, wait_until
 
 SCHEMA = [
     "CREATE ROLE customers",

@@ -10,7 +10,7 @@ import contextlib
 import itertools
 import re
 
-from application import long_tier
+from harness import long_tier
 from harness import ROOT
 from two_servers.answers import ask
 from two_servers.shop import TABLES, VIEWS, Shop

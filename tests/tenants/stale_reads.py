@@ -5,10 +5,10 @@ import json
 
 import psycopg
 import requests
-from application import PASSWORD, Application, long_tier, refusal
+from application import PASSWORD, Application, refusal
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
-from harness import WAIT_SECONDS_MAX, wait_until
+from harness import WAIT_SECONDS_MAX, long_tier, wait_until
 from harness.network import Network, between
 
 STALE = "SET daybook.stale_reads = on"

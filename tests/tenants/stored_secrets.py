@@ -9,10 +9,10 @@ import shutil
 import tempfile
 
 import psycopg
-from application import long_tier, refusal
+from application import refusal
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from erasure.bucket import Bucket
-from harness import WAIT_SECONDS_MAX, Daybook, Postgres, TwoRegions, wait_until
+from harness import WAIT_SECONDS_MAX, Daybook, Postgres, TwoRegions, long_tier, wait_until
 
 SECRET = "Zq7xVw3Kp9sesame"
 # It is stored beside the secret. A search that finds it could also find the secret.

@@ -43,6 +43,7 @@ pub const TASKS: &[Task] = &[
     ("suite large", "tests/large/run", "a captured table of 20 million rows with views and a sink, through kills"),
     ("suite leases", "tests/cluster/leases", "sinks and watermarks on serving members, and after a promotion"),
     ("suite librdkafka", "tests/suites/librdkafka", "the published tests of librdkafka"),
+    ("suite migrations", "tests/migrations/run", "changes of schemas, under views, policies and replicas"),
     ("suite model", "tests/model/run", "random operations on the whole program, compared with PostgreSQL"),
     ("suite monitoring", "tests/monitoring/run", "the alert rules and the dashboard with a real Prometheus"),
     ("suite placement", "tests/cluster/placement", "places and moves tables, views and sinks among real members"),
