@@ -63,10 +63,12 @@ pub enum Space {
     Erasures,
     /// The counters of identity columns, by the id of their definition.
     Sequences,
+    /// The schema versions of captured tables, by topic.
+    SchemaHistories,
 }
 
 impl Space {
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -98,6 +100,7 @@ impl Space {
         Self::Staged,
         Self::Erasures,
         Self::Sequences,
+        Self::SchemaHistories,
     ];
 
     /// Spaces that grow with the number of events.
@@ -139,6 +142,7 @@ impl Space {
             Self::Staged => 81,
             Self::Erasures => 90,
             Self::Sequences => 91,
+            Self::SchemaHistories => 92,
         }
     }
 }
@@ -172,6 +176,7 @@ impl fmt::Display for Space {
             Self::Sinks => "sinks",
             Self::Schemas => "schemas",
             Self::SchemaMarks => "schema marks",
+            Self::SchemaHistories => "schema histories",
             Self::RecentKeys => "recent keys",
             Self::Decisions => "decisions",
             Self::Staged => "staged",

@@ -17,7 +17,7 @@
 //! - `decode.rs`, `expansion.rs`: invalid batches, and the budget of decoding.
 //! - `compression.rs`, `snappy.rs`: the codecs.
 //! - `builder.rs`, `filter.rs`, `timestamp.rs`: making and changing batches.
-//! - `transaction_marker.rs`, `mirror.rs`, `partial.rs`: special batches and records.
+//! - `transaction_marker.rs`, `mirror.rs`, `partial.rs`, `schema_version.rs`: special batches and records.
 //! - `partitioner.rs`: the partition of a key.
 //! - `erasure_rule`: the rules of erasures, and their effect on records (decision 134).
 //! - `event`: events as records, and the names of streams.
@@ -38,6 +38,7 @@ mod partial;
 mod partitioner;
 mod record;
 mod record_reader;
+mod schema_version;
 mod snappy;
 mod timestamp;
 mod transaction_marker;
@@ -60,6 +61,7 @@ pub use partial::PARTIAL_HEADER;
 pub use partitioner::partition_of_key;
 pub use record::{Record, RecordHeader, Records, records, records_for_apply, records_within};
 pub use record_reader::Head;
+pub use schema_version::schema_version_header;
 pub use timestamp::{
     latest_record, latest_record_from, offset_for_timestamp, with_log_append_time, with_max_timestamp,
 };

@@ -10,6 +10,7 @@
 //! - `rules_version.rs`: the version of the rules of apply.
 //! - `timeline.rs`, `node_role.rs`: the histories of a cluster, and the roles of its members.
 //! - `schema.rs`: schemas as the registry stores them.
+//! - `schema_history.rs`: the ids of columns, and the schema versions of captured tables.
 //! - `codec`: the byte encoding of commands and stored values.
 
 // The code that `#[derive(Codec)]` generates names this crate.
@@ -24,6 +25,7 @@ mod node_role;
 mod position;
 mod rules_version;
 mod schema;
+mod schema_history;
 mod space;
 mod time;
 mod timeline;
@@ -63,6 +65,7 @@ pub use rules_version::{RulesVersion, UnsupportedRules};
 pub use schema::{
     RegisteredSchema, Schema, SchemaId, SchemaKey, SchemaReference, SchemaSource, SchemaType, SchemaVersion,
 };
+pub use schema_history::{ColumnId, SchemaHistory, TableVersion, UpstreamColumn, UpstreamColumns, VersionColumn};
 pub use space::is_space;
 pub use time::TimestampMs;
 pub use timeline::{Branch, OtherHistory, TimelineId, TimelineLsn, Timelines};

@@ -42,6 +42,7 @@ mod mirror;
 mod offsets;
 mod producer;
 mod proposal;
+mod register_columns;
 mod role;
 mod rules;
 mod sequence;
@@ -102,6 +103,7 @@ pub use offsets::{
 };
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
 pub use proposal::{Acknowledged, Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Terms, Waiter};
+pub use register_columns::{ColumnsRefusal, RegisterColumns};
 pub use role::{AlterMembers, CreateRole, DeleteRole, Grantee, Limit, Privilege, SetLimits};
 pub use rules::{RulesRefusal, UpgradeRules};
 pub use sequence::{ReserveValues, ReservedValues, SequenceRefusal, SequenceValue};
@@ -217,4 +219,5 @@ declare::commands! {
     180 "take_lease" TakeLease -> bool;
     /// Whether the lease is still held.
     181 "check_lease" CheckLease -> bool;
+    190 "register_columns" RegisterColumns -> Result<daybook_types::TableVersion, ColumnsRefusal>;
 }

@@ -12,7 +12,8 @@ use daybook_state::definition::{SequencesOfDefinition, StoredLease, StoredParked
 use daybook_state::subject::SubjectState;
 use daybook_types::{
     LeaderEpoch, Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RegisteredSchema,
-    RulesVersion, Schema, SchemaId, SchemaKey, SchemaSource, ShardId, StreamVersion, Timelines, TimestampMs, TopicId,
+    RulesVersion, Schema, SchemaHistory, SchemaId, SchemaKey, SchemaSource, ShardId, StreamVersion, Timelines,
+    TimestampMs, TopicId,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -104,6 +105,8 @@ daybook_net::ipc::requests! {
     /// The first offset that was written after the registration at `lsn`.
     EndAtRegistration pub fn end_at_registration(partition: PartitionId, lsn: Lsn) -> Offset =
         shard.derived.end_at_registration(partition, lsn);
+    /// The schema versions of the table that is captured into `topic`.
+    SchemaVersions pub fn schema_history(topic: TopicId) -> Arc<SchemaHistory> = shard.derived.schema_history(topic);
     /// Adds what a schema refers to. The schema itself need not be registered.
     ResolveSchema pub fn resolve_schema(schema: Arc<Schema>) -> Result<SchemaSource, SubjectRefusal> =
         shard.inspect_schemas(|all| all.resolve(schema));

@@ -359,6 +359,9 @@ fn describe(command: &Command) -> String {
         Command::DrainMember(drain) => format!("{name} node {}", drain.node),
         Command::ExtendJob(extend) => format!("{name} job {}", extend.job),
         Command::TakeLease(take) => format!("{name} definition {} node {}", take.replaces.definition, take.holder),
+        Command::RegisterColumns(register) => {
+            format!("{name} id {} columns {}", register.topic, register.columns.columns.len())
+        }
         Command::CheckLease(check) => format!("{name} definition {}", check.lease.definition),
         Command::StopJob(stop) => format!("{name} job {}", stop.job),
         Command::SetDownShards(down) => format!("{name} {:?}", Vec::from_iter(down.shards.iter().map(|shard| shard.0))),

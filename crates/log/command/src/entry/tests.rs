@@ -516,6 +516,16 @@ fn an_erasure_has_the_documented_bytes() {
 }
 
 #[test]
+fn registered_columns_have_the_documented_bytes() {
+    let column =
+        daybook_types::UpstreamColumn { number: 3, name: "n".into(), key_field: Some("k".into()), missing_value: None };
+    let columns = daybook_types::UpstreamColumns { numbering: 7, columns: vec![column] };
+    let topic = daybook_types::TopicId::from_bytes([0xaa; 16]);
+    let register = crate::RegisterColumns { source: "s".into(), topic, columns, is_current: true };
+    data_shards::check(register, 190, "4:1 s T 8:7 4:1 4:3 4:1 n 1:1 4:1 k 1:0 1:1");
+}
+
+#[test]
 fn a_derivation_has_the_documented_bytes() {
     let topic = daybook_types::TopicId::from_bytes([0xaa; 16]);
     let mut from = crate::DerivedFrom::default();

@@ -21,6 +21,7 @@ use crate::apply::change_counters::{ChangeCounters, Metadata};
 use crate::apply::clock_jumps::ClockJumps;
 use crate::apply::data_shards::{StageProgress, Staged};
 use crate::apply::digest::Digest;
+use crate::apply::kinds::schema_histories::SchemaHistories;
 use crate::apply::leases::Leases;
 use crate::apply::schema_marks::SchemaMarks;
 use crate::apply::steps::Steps;
@@ -59,6 +60,7 @@ pub struct DerivedState {
     pub(crate) erasures: watch::Sender<Arc<Erasures>>,
     pub(crate) schemas: RwLock<Subjects>,
     pub(crate) schema_marks: RwLock<SchemaMarks>,
+    pub(crate) schema_histories: RwLock<SchemaHistories>,
     pub(crate) sources: RwLock<SourceProgress>,
     pub(crate) sinks: RwLock<SinkProgress>,
     pub(crate) watermarks: RwLock<Watermarks>,
@@ -102,6 +104,7 @@ impl DerivedState {
             erasures: watch::Sender::default(),
             schemas: RwLock::default(),
             schema_marks: RwLock::default(),
+            schema_histories: RwLock::default(),
             sources: RwLock::default(),
             sinks: RwLock::default(),
             watermarks: RwLock::default(),

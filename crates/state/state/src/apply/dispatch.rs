@@ -193,6 +193,7 @@ impl ShardState {
             ),
             Command::ReserveValues(reserve) => Outcome::ReserveValues(self.reserve_values(reserve)),
             Command::AdvanceCopies(advance) => Outcome::AdvanceCopies(self.advance_copies(at, time, advance)?),
+            Command::RegisterColumns(register) => Outcome::RegisterColumns(self.register_columns(register)),
             Command::AdvanceSource(advance) => Outcome::AdvanceSource(self.advance_source(at, time, advance)?),
             Command::AdvanceMirror(advance) => Outcome::AdvanceMirror(self.advance_mirror(at, time, advance)),
             Command::ReleaseTopics(release) => {

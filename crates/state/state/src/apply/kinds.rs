@@ -19,6 +19,7 @@ pub(crate) mod partitions;
 mod pending_offsets;
 mod recent_keys;
 mod rules_version;
+pub(crate) mod schema_histories;
 mod schema_marks;
 mod schemas;
 mod sequences;
@@ -71,4 +72,5 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &erasures::ErasuresKind,
     &sequences::SequencesKind,
     &leases::LeasesKind,
+    &schema_histories::SchemaHistoriesKind,
 ];

@@ -50,6 +50,7 @@ impl ShardState {
 
         let topic = self.change_catalog(|catalog| catalog.delete(DeleteTopic { id }))?;
         self.derived.sources.write().forget_released(topic.name.as_str());
+        self.delete_schema_history(id);
         self.pass_on_derivations(&topic);
         self.decide_deletion(&topic);
         self.delete_partitions(&topic);

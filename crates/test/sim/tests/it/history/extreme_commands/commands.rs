@@ -197,6 +197,7 @@ impl Generator {
             "take_lease" => {
                 TakeLease { replaces: self.lease(), holder: self.node(), unused_ms: self.i32(0) as u32 }.into()
             }
+            "register_columns" => self.register_columns().into(),
             "check_lease" => CheckLease { lease: self.lease(), commands: self.i32(0) as u32 }.into(),
             "stop_job" => StopJob { job: self.u64(1), is_overdue: self.flag() }.into(),
             "set_down_shards" => SetDownShards { shards: self.list(Self::shard) }.into(),
@@ -251,6 +252,17 @@ impl Generator {
             appends: self.list(|_| append.clone()),
             groups: self.list(Self::commit_offsets),
         }
+    }
+
+    fn register_columns(&mut self) -> RegisterColumns {
+        let columns = [1, 2].map(|number| daybook_types::UpstreamColumn {
+            number: self.i32(number) as u32,
+            name: self.text(),
+            key_field: None,
+            missing_value: Some(self.text()),
+        });
+        let columns = daybook_types::UpstreamColumns { numbering: self.i32(1) as u64, columns: columns.into() };
+        RegisterColumns { source: self.text(), topic: self.topic(), columns, is_current: self.pick(&[false, true]) }
     }
 
     fn advance_source(&mut self) -> AdvanceSource {

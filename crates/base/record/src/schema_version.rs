@@ -1,0 +1,23 @@
+//! The header with which a captured record names its schema version (decision 236).
+
+use bytes::Bytes;
+use daybook_types::TableVersion;
+
+use crate::{Record, RecordHeader};
+
+/// Its value is a decimal number.
+const SCHEMA_VERSION_HEADER: &str = "daybook-schema-version";
+
+/// Returns `None` for the first version, so that the records of a table without migrations need no header.
+pub fn schema_version_header(version: TableVersion) -> Option<RecordHeader> {
+    let name = Bytes::from_static(SCHEMA_VERSION_HEADER.as_bytes());
+    (version != TableVersion::FIRST).then(|| (name, Some(version.to_string().into())))
+}
+
+impl Record {
+    pub fn schema_version(&self) -> TableVersion {
+        let header = self.headers.iter().find(|(name, _)| name == SCHEMA_VERSION_HEADER.as_bytes());
+        let number = header.and_then(|(_, value)| str::from_utf8(value.as_deref()?).ok()?.parse().ok());
+        number.map_or(TableVersion::FIRST, TableVersion)
+    }
+}

@@ -1,0 +1,39 @@
+//! Gives the columns of a captured table their ids (decision 236).
+
+use daybook_types::codec::Codec;
+use daybook_types::{TopicId, UpstreamColumn, UpstreamColumns};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::ReadOnlyTopic;
+use crate::declare::EstimatedSize;
+
+/// Adds a schema version to a topic, unless it has one with these columns. The answer is the number of that version.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct RegisterColumns {
+    /// It need not exist yet, because one statement can create a source together with its tables.
+    pub source: String,
+    pub topic: TopicId,
+    pub columns: UpstreamColumns,
+    /// Whether the columns come from the catalog of the database.
+    pub is_current: bool,
+}
+
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ColumnsRefusal {
+    #[error("topic {topic} does not exist")]
+    UnknownTopic { topic: TopicId },
+    #[error("the schema versions of the topic would exceed {bytes_max} bytes")]
+    TooLarge { bytes_max: usize },
+    #[error(transparent)]
+    ReadOnly(#[from] ReadOnlyTopic),
+}
+
+impl EstimatedSize for RegisterColumns {
+    fn bytes(&self) -> usize {
+        let bytes = |UpstreamColumn { name, key_field, missing_value, .. }: &UpstreamColumn| {
+            16 + name.len() + key_field.iter().chain(missing_value).map(String::len).sum::<usize>()
+        };
+        self.source.len() + self.columns.columns.iter().map(bytes).sum::<usize>()
+    }
+}
