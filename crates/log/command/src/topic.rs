@@ -60,6 +60,11 @@ pub enum TopicRefusal {
         if *.is_import { "promote or drop the source first" } else { REMOVE_TABLE }
     )]
     Captured { name: TopicName, source_name: String, is_import: bool },
+    #[error(
+        "source {source_name} captures a table into topic {name}, and more partitions would separate the changes of a \
+         row; move its tables to new topics with ALTER SOURCE … SET (topic = '…', partitions = …)"
+    )]
+    CapturedPartitions { name: TopicName, source_name: String },
 }
 
 const REMOVE_TABLE: &str =

@@ -157,7 +157,9 @@ pub(crate) fn of_topic(refusal: &TopicRefusal) -> ErrorCode {
         TopicRefusal::Exists { .. } => ErrorCode::TopicAlreadyExists,
         TopicRefusal::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
         TopicRefusal::NotMorePartitions { .. } | TopicRefusal::PartitionCount { .. } => ErrorCode::InvalidPartitions,
-        TopicRefusal::ReadOnly(_) | TopicRefusal::Captured { .. } => ErrorCode::PolicyViolation,
+        TopicRefusal::ReadOnly(_) | TopicRefusal::Captured { .. } | TopicRefusal::CapturedPartitions { .. } => {
+            ErrorCode::PolicyViolation
+        }
         TopicRefusal::Internal { .. } => ErrorCode::InvalidTopicException,
         TopicRefusal::Spread { cause: SpreadConflict::AllShardsDown, .. } => ErrorCode::LeaderNotAvailable,
         TopicRefusal::OpenTransaction { .. } | TopicRefusal::Spread { .. } => ErrorCode::InvalidConfig,

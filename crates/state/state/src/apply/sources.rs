@@ -123,6 +123,17 @@ impl ShardState {
         })
     }
 
+    /// Refuses more partitions for a captured topic. An update omits the large values that it has not changed, so it must
+    /// be in the same partition as the earlier records of its row.
+    pub(crate) fn check_keys_may_move(&self, id: TopicId) -> Result<(), TopicRefusal> {
+        let catalog = self.derived.catalog();
+        let Some(topic) = catalog.topic_by_id(id) else { return Ok(()) };
+
+        let sources = self.derived.sources.read();
+        let Some(source) = sources.capturing(topic.name.as_str()) else { return Ok(()) };
+        Err(TopicRefusal::CapturedPartitions { name: topic.name.clone(), source_name: source.to_owned() })
+    }
+
     pub(crate) fn check_next_step(&self, source: &str, step: u64) -> Result<(), AdvanceRefusal> {
         if self.derived.definitions.borrow().get(source).is_none_or(|found| found.kind != DefinitionKind::Source) {
             return Err(AdvanceRefusal::UnknownSource { source_name: source.to_owned() });

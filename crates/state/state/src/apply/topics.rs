@@ -106,6 +106,7 @@ impl ShardState {
 
     pub(crate) fn add_partitions(&mut self, create: CreatePartitions) -> Result<(), TopicRefusal> {
         self.check_partition_count(create.total.max(1))?;
+        self.check_keys_may_move(create.id)?;
         if self.is_spread(create.id) && self.are_all_shards_down() {
             return Err(TopicRefusal::Spread { id: create.id, cause: SpreadConflict::AllShardsDown });
         }
