@@ -11,6 +11,7 @@
 
 mod eraser;
 mod plan;
+mod renamed_columns;
 mod scan;
 mod segments;
 

@@ -1,9 +1,9 @@
 //! One erasure and its encoding, which commands, checkpoints, buckets and exported files share (`docs/formats/entry.md`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_types::codec::Codec;
-use daybook_types::{Lsn, Offset, PartitionIndex, TimestampMs, TopicId};
+use daybook_types::{Lsn, Offset, PartitionIndex, TableVersion, TimestampMs, TopicId};
 use uuid::Uuid;
 
 use crate::Record;
@@ -54,6 +54,9 @@ pub struct ErasureRule {
     pub origin_ends: Vec<Offset>,
     /// Whether selected keys stay in the topic, in tombstones or as the names of streams.
     pub keeps_keys: bool,
+    /// The paths that replace `fields` in the records of a schema version whose columns have other names. Each comes with
+    /// its index in `fields`.
+    pub fields_by_version: BTreeMap<TableVersion, Vec<(usize, Vec<String>)>>,
 }
 
 impl Erasure {
@@ -132,6 +135,14 @@ impl ErasureRule {
             kind.each_value(index, record, &self.letters_of, |value| found.extend(self.position(kind, value)));
         }
         found
+    }
+
+    /// The paths to erase in `record`, each with its index in `fields`.
+    pub fn fields_of(&self, record: &Record) -> Vec<(usize, &[String])> {
+        match self.fields_by_version.get(&record.schema_version()) {
+            Some(renamed) => renamed.iter().map(|(index, steps)| (*index, &steps[..])).collect(),
+            None => self.fields.iter().map(Vec::as_slice).enumerate().collect(),
+        }
     }
 
     /// The fields, for reports.

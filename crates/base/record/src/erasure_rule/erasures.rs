@@ -93,7 +93,8 @@ impl Erasures {
         }
 
         let Some(value) = record.value.as_ref().filter(|_| !rules.is_empty()) else { return RecordChange::Keep };
-        let fields: Vec<&[String]> = rules.iter().flat_map(|rule| &rule.fields).map(Vec::as_slice).collect();
+        let fields: Vec<&[String]> =
+            rules.iter().flat_map(|rule| rule.fields_of(record)).map(|(_, steps)| steps).collect();
         match with_null_fields(value, &fields) {
             Ok(changed) => changed.map_or(RecordChange::Keep, RecordChange::SetValue),
             // The request was checked only against the records that could be read at that time.

@@ -509,10 +509,11 @@ fn an_erasure_has_the_documented_bytes() {
         ends: vec![daybook_types::Offset(7)],
         origin_ends: vec![daybook_types::Offset(6)],
         keeps_keys: true,
+        fields_by_version: Default::default(),
     };
     let erasure = Erasure { id: rule.topic.0, user: "u".into(), rules: vec![rule], ..Erasure::default() };
     let fields = "1:1 T 1:0 8:0 8:0 4:1 u 4:0 4:0 1:0 4:1 T T 4:1 t 4:1 o 4:1 1:1 4:1 h 4:1 T 4:1 4:1 4:1 f 4:1 8:7";
-    data_shards::check(crate::Erase(erasure), 130, &format!("{fields} 4:1 8:6 1:1"));
+    data_shards::check(crate::Erase(erasure), 130, &format!("{fields} 4:1 8:6 1:1 4:0"));
 }
 
 #[test]

@@ -6,13 +6,14 @@ use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_command::{Command, Erase, Outcome, ProposeError, Stage};
 use daybook_format::{JsonPath, Step};
-use daybook_handle::{ErasureLocation, QueryError, ShardHandle};
+use daybook_handle::{ErasureLocation, QueryError, ShardClient, ShardHandle};
 use daybook_record::erasure_rule::{Erasure, ErasureRule, FIELD_STEPS_MAX, Selector};
 use daybook_record::event::METADATA_PREFIX;
 use daybook_types::{Lsn, Offset, PartitionIndex};
 use thiserror::Error;
 use uuid::Uuid;
 
+use crate::erasure::renamed_columns::{fields_by_version, stored_key};
 use crate::erasure::scan::{Matches, has_keyed_state, scan};
 
 /// The selectors of one request.
@@ -75,12 +76,22 @@ pub enum EraseError {
 }
 
 /// Reads the whole topic and all dead-letter topics, and changes nothing. `shard` is the main shard, on any member.
-pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseError> {
+pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, EraseError> {
     shard.catch_up().await?;
     let catalog = shard.catalog();
     let topic =
         catalog.topic(&request.topic).ok_or_else(|| EraseError::UnknownTopic { topic: request.topic.clone() })?;
     let fields = check(topic, &request).map_err(EraseError::Invalid)?;
+
+    let history = ShardClient::from(shard.clone()).schema_history(topic.id);
+    let fields_by_version = fields_by_version(&history, &fields);
+    for selector in &mut request.selectors {
+        if let Selector::Key(key) = selector
+            && let Some(stored) = stored_key(&history, key)
+        {
+            *key = stored;
+        }
+    }
 
     let mut selectors = request.selectors.clone();
     if topic.settings.streams && fields.is_empty() {
@@ -88,7 +99,7 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
         selectors.extend(Vec::from_iter(keys(&selectors).map(metadata)));
     }
 
-    let mut rule = ErasureRule { fields, ..ErasureRule::new(topic.id, &request.topic, &selectors) };
+    let mut rule = ErasureRule { fields, fields_by_version, ..ErasureRule::new(topic.id, &request.topic, &selectors) };
     let matches = scan(shard, topic, &rule).await?;
     check_matches(topic, &matches).map_err(EraseError::Invalid)?;
 

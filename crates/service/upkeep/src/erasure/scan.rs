@@ -124,8 +124,8 @@ impl Scan {
         let at = Some((partition.index, record.offset));
         let removes = self.rule.fields.is_empty();
         let mut is_changed = removes;
-        for (number, field) in self.rule.fields.iter().enumerate() {
-            match with_null_fields(record.value.as_deref().unwrap_or_default(), &[&field[..]]) {
+        for (number, field) in self.rule.fields_of(record) {
+            match with_null_fields(record.value.as_deref().unwrap_or_default(), &[field]) {
                 Ok(None) => continue,
                 Ok(Some(_)) => _ = self.matches.used_fields.insert(number),
                 Err(NotJson) => self.matches.not_json = at,

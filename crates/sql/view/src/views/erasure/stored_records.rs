@@ -92,8 +92,8 @@ impl StoredMatches {
         }
 
         let mut is_changed = false;
-        for (number, field) in rule.fields.iter().enumerate() {
-            match with_null_fields(record.value.as_deref().unwrap_or_default(), &[&field[..]]) {
+        for (number, field) in rule.fields_of(record) {
+            match with_null_fields(record.value.as_deref().unwrap_or_default(), &[field]) {
                 Ok(None) => continue,
                 Ok(Some(_)) => _ = self.used_fields.insert(number),
                 Err(NotJson) => self.not_json = Some((index, record.offset)),
