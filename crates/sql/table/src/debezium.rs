@@ -28,6 +28,8 @@ pub(crate) struct Debezium {
     columns: usize,
     /// The row field that holds each column, if any.
     fields: Vec<Option<String>>,
+    /// For each column, whether the records cannot have it.
+    are_absent: Vec<bool>,
     /// The last schema seen, and its semantic type for each column.
     schema: String,
     types: Vec<Option<Semantic>>,
@@ -86,7 +88,13 @@ impl Debezium {
             _ => None,
         };
         let fields = paths.iter().map(field).collect();
-        Self { columns, fields, schema: String::new(), types: vec![None; columns] }
+        let are_absent = paths.iter().map(|paths| paths.is_empty()).collect();
+        Self { columns, fields, are_absent, schema: String::new(), types: vec![None; columns] }
+    }
+
+    /// Whether the records have no field for a column, because their schema version lacks it.
+    pub fn lacks(&self, column: usize) -> bool {
+        self.are_absent[column]
     }
 
     pub fn slots(&self) -> usize {
@@ -118,7 +126,8 @@ impl Debezium {
 
     /// Whether the new row has none of the fields that the columns read.
     pub fn matches_no_column(&self, slots: &[Slot]) -> bool {
-        slots[..self.columns].iter().chain([&slots[2 * self.columns + PARENT]]).all(|slot| slot.kind == Kind::Missing)
+        let mut read = slots[..self.columns].iter().chain([&slots[2 * self.columns + PARENT]]);
+        read.all(|slot| slot.kind == Kind::Missing) && self.are_absent.contains(&false)
     }
 
     /// Whether an update omits a large unchanged value: it is missing or replaced by Debezium's placeholder.

@@ -7,7 +7,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef}
 pub use daybook_format::Format;
 use daybook_format::{JsonPath, Step};
 use daybook_text::Scope;
-use daybook_types::{Lsn, SendSync};
+use daybook_types::{ColumnId, Lsn, SendSync};
 pub use daybook_value::PG_TYPE_KEY;
 use daybook_value::{COMPARISON_KEY, Comparison};
 
@@ -48,6 +48,10 @@ pub struct TableDefinition {
 /// A column of a table: its type, its constraints, and the part of a record that it is read from.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Column {
+    /// No other column of the table ever has it.
+    pub id: ColumnId,
+    /// The dropped columns whose dependents it has taken over. Only a captured table has any.
+    pub predecessors: Vec<ColumnId>,
     pub name: String,
     pub data_type: DataType,
     /// The PostgreSQL type, if the Arrow type does not determine it.
@@ -55,6 +59,8 @@ pub struct Column {
     pub comparison: Option<Comparison>,
     pub nullable: bool,
     pub origin: ColumnOrigin,
+    /// The JSON of its value in the records from before it was added. `None` is NULL.
+    pub missing_value: Option<String>,
     /// The expression after `DEFAULT`. Only writes with SQL use it.
     pub default: Option<String>,
     /// The length of a `varchar`, or the decimal places of a time. Only writes with SQL use it.
@@ -106,8 +112,10 @@ pub struct OwnTopic {
 pub enum ColumnOrigin {
     /// In the value, at the path. A whole value that isn't structured (`TEXT`, `BYTES`) is at the empty path.
     Value(JsonPath),
-    /// In the value, at whichever of the paths occurs last. For a field that was renamed.
+    /// In the value, at whichever of the paths occurs last. For a field that producers have renamed.
     AnyValue(Vec<JsonPath>),
+    /// In the value, under the name that the record's schema version has for this column of the topic.
+    Captured(ColumnId),
     /// In the key: the whole of it, or at the path if it has fields.
     Key(Option<JsonPath>),
     Header(String),
@@ -173,6 +181,11 @@ impl TableDefinition {
         self.columns.iter().find(|column| column.name == name)
     }
 
+    /// The column with this id, or its successor. `None` if it was dropped, and has no successor.
+    pub fn column_for(&self, id: ColumnId) -> Option<&Column> {
+        self.columns.iter().find(|column| column.id == id || column.predecessors.contains(&id))
+    }
+
     /// The field of the value to which an insert writes the column with this index. It has the name of the column, unless
     /// a dropped column has used that name.
     pub fn field_of(&self, at: usize) -> Option<&str> {
@@ -193,10 +206,11 @@ impl TableDefinition {
 
     /// The same columns, of which those that `later` has dropped are always NULL. `None` if it has dropped none.
     pub fn without_values_dropped_in(&self, later: &Self) -> Option<Self> {
-        let is_dropped = |old: &Column| later.column(&old.name).is_none_or(|new| new.origin != old.origin);
+        let is_dropped = |old: &Column| later.column_for(old.id).is_none_or(|new| new.origin != old.origin);
         let mut table = self.columns.iter().any(is_dropped).then(|| self.clone())?;
         for column in table.columns.iter_mut().filter(|column| is_dropped(column)) {
             column.nullable = true;
+            column.missing_value = None;
             column.origin = ColumnOrigin::AnyValue(Vec::new());
         }
         Some(table)
@@ -220,7 +234,10 @@ impl TableDefinition {
             has_prefix && steps.next().is_none()
         };
 
-        self.columns.iter().filter(|column| !column.nullable).find(|column| column.value_paths().iter().any(is_within))
+        self.columns.iter().filter(|column| !column.nullable).find(|column| match column.origin {
+            ColumnOrigin::Captured(_) => is_within(&JsonPath::field(&column.name)),
+            _ => column.value_paths().iter().any(is_within),
+        })
     }
 
     /// Whether a column has its JSON values as strings. That keeps the spelling of `json`, and distinguishes NULL from
@@ -240,10 +257,11 @@ impl TableDefinition {
         self.own_topic.is_some() && self.format == Format::Json
     }
 
-    /// Whether `other` makes the same rows from the same records. Its name and its rules for writes can differ.
+    /// Whether `other` makes the same rows from the same records. Its names and its rules for writes can differ.
     pub fn decodes_like(&self, other: &Self) -> bool {
         let is_same = |(own, other): (&Column, &Column)| {
-            let for_writes = Column { default: own.default.clone(), modifier: own.modifier, ..other.clone() };
+            let renamed = Column { name: own.name.clone(), predecessors: own.predecessors.clone(), ..other.clone() };
+            let for_writes = Column { default: own.default.clone(), modifier: own.modifier, ..renamed };
             *own == Column { identity: own.identity, comparison: own.comparison.clone(), ..for_writes }
         };
         self.columns.len() == other.columns.len()
@@ -276,7 +294,8 @@ impl TableDefinition {
 }
 
 impl Column {
-    /// The paths in the value from which the column is read. Empty if it comes from another part of the record.
+    /// The paths in the value from which the column is read. Empty if it comes from another part of the record, or if
+    /// it is captured.
     pub fn value_paths(&self) -> &[JsonPath] {
         match &self.origin {
             ColumnOrigin::Value(path) => std::slice::from_ref(path),

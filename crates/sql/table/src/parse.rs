@@ -6,12 +6,14 @@
 //!         [[CONSTRAINT name] CHECK (expression)] [GENERATED {ALWAYS | BY DEFAULT} AS IDENTITY [(option …)]]
 //!         [UNIT SECONDS | MILLISECONDS | MICROSECONDS | NANOSECONDS]
 //!         [PATH '$.a.b[0]' [OR '$.c' …] | FROM KEY ['$.path']
-//!          | FROM HEADER 'name' | FROM TIMESTAMP | FROM PARTITION | FROM OFFSET],
+//!          | FROM HEADER 'name' | FROM TIMESTAMP | FROM PARTITION | FROM OFFSET
+//!          | FROM COLUMN id [ID id] [REPLACES (id, …)]]
+//!         [MISSING 'json'],
 //!     …
 //!     [, PRIMARY KEY (column, …)]
 //!     [, [CONSTRAINT name] CHECK (expression) [NOT VALID]]
 //!     [, [CONSTRAINT name] UNIQUE (column, …)]
-//!     [, DROPPED FIELD 'name']
+//!     [, DROPPED FIELD 'name' [OR 'name' …] | DROPPED COLUMN]
 //!     [, WATERMARK FOR column AS column - INTERVAL '5' SECOND [WITH (idle = '1 minute')]]
 //! ) [FROM TOPIC topic | WITH (topic = '…', partitions = 1, config = value, …)]
 //!   [KEY FORMAT format] [FORMAT format]
@@ -30,7 +32,7 @@ mod types;
 
 use daybook_format::JsonPath;
 use daybook_text::{Scope, SqlError, Token, TokenCursor, tokenize};
-use daybook_types::Lsn;
+use daybook_types::{ColumnId, Lsn};
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::interval_of_text;
 
@@ -161,6 +163,8 @@ struct Body {
     watermark: Option<(String, Watermark, usize)>,
     checks: Vec<WrittenCheck>,
     dropped_fields: Vec<String>,
+    /// A dropped column keeps its place in the list, so that the later columns keep their ids.
+    dropped_count: usize,
     layout: Layout,
 }
 
@@ -179,7 +183,13 @@ impl Body {
             } else if cursor.accept(&["PRIMARY", "KEY"]) {
                 self.read_key(cursor, at)?;
             } else if cursor.accept(&["DROPPED", "FIELD"]) {
+                self.dropped_count += 1;
                 self.dropped_fields.push(cursor.string()?);
+                while cursor.accept(&["OR"]) {
+                    self.dropped_fields.push(cursor.string()?);
+                }
+            } else if cursor.accept(&["DROPPED", "COLUMN"]) {
+                self.dropped_count += 1;
             } else if cursor.accept(&["WATERMARK", "FOR"]) {
                 self.read_watermark(cursor, at)?;
             } else {
@@ -255,12 +265,15 @@ impl Body {
         let sql_type = serial_type.map_or_else(|| cursor.data_type(), Ok)?;
         let (data_type, pg_type) = types::column_type(&sql_type).map_err(|error| error.at(type_at))?;
         let mut column = Column {
+            id: ColumnId((self.columns.len() + self.dropped_count + 1) as u32),
+            predecessors: Vec::new(),
             name,
             data_type,
             pg_type,
             comparison: types::read_comparison(cursor, &sql_type)?,
             nullable: true,
             origin: ColumnOrigin::Value(JsonPath::default()),
+            missing_value: None,
             default: None,
             modifier: types::modifier(&sql_type),
             unit: None,
@@ -290,6 +303,10 @@ impl Body {
                 self.keys.push((column.name.clone(), option_at));
             } else if column.unit.is_none() && cursor.accept(&["UNIT"]) {
                 types::read_unit(cursor, &mut column)?;
+            } else if cursor.accept(&["MISSING"]) {
+                column.missing_value = Some(cursor.string()?);
+            } else if origin.is_none() && cursor.accept(&["FROM", "COLUMN"]) {
+                origin = Some(read_captured(cursor, &mut column)?);
             } else if let Some(found) = read_origin(cursor)? {
                 if origin.replace(found).is_some() {
                     return Err(SqlError::syntax("a column can have only one FROM or PATH clause").at(option_at));
@@ -381,6 +398,26 @@ fn read_origin(cursor: &mut TokenCursor<'_>) -> Result<Option<ColumnOrigin>, Sql
         return Err(SqlError::syntax(what).at(at));
     };
     Ok(Some(origin))
+}
+
+/// Reads what follows `FROM COLUMN`. The ids in the table and in the topic differ only if the table has had another topic.
+fn read_captured(cursor: &mut TokenCursor<'_>, column: &mut Column) -> Result<ColumnOrigin, SqlError> {
+    let in_topic = column_id(cursor)?;
+    column.id = if cursor.accept(&["ID"]) { column_id(cursor)? } else { in_topic };
+
+    if cursor.accept(&["REPLACES"]) {
+        cursor.expect_token(&Token::LParen)?;
+        while column.predecessors.is_empty() || cursor.accept_token(&Token::Comma) {
+            column.predecessors.push(column_id(cursor)?);
+        }
+        cursor.expect_token(&Token::RParen)?;
+    }
+    Ok(ColumnOrigin::Captured(in_topic))
+}
+
+fn column_id(cursor: &mut TokenCursor<'_>) -> Result<ColumnId, SqlError> {
+    let id = cursor.integer().and_then(|number| u32::try_from(number).ok());
+    id.map(ColumnId).ok_or_else(|| cursor.unexpected("the id of a column"))
 }
 
 fn path(cursor: &mut TokenCursor<'_>) -> Result<JsonPath, SqlError> {

@@ -2,8 +2,10 @@
 //!
 //! An invalid record never leaves the previous row of its key in the table.
 
+mod change_events;
 mod identity;
 mod removals;
+mod schema_versions;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -26,8 +28,10 @@ use daybook_value::Numeric;
 pub(crate) use self::identity::Identity;
 pub use self::identity::comparable;
 pub use self::removals::{REMOVAL_HEADER, is_removal};
+pub(crate) use self::schema_versions::MissingValue;
+use self::schema_versions::SchemaVersions;
 use crate::columns::{Builder, Cell, Mismatch};
-use crate::debezium::{Debezium, Operation};
+use crate::debezium::Debezium;
 use crate::decode::{Change, Decoded, Rejected};
 use crate::definition::{Column, ColumnOrigin, Envelope, RecordPart, TableDefinition, VersionRows};
 use crate::error::RelationError;
@@ -50,6 +54,7 @@ pub(crate) struct TableDecoder {
     pub value_reader: Reader,
     key_reader: Option<Reader>,
     envelope: Enveloped,
+    schema_versions: Option<Box<SchemaVersions>>,
     pub identity: Identity,
     /// The paths to extract from values and keys, and the slots that they fill.
     value: WantedPaths,
@@ -68,6 +73,8 @@ pub(crate) struct ColumnBuilder {
     name: String,
     nullable: bool,
     source: Source,
+    missing_value: Option<MissingValue>,
+    is_captured: bool,
     builder: Builder,
 }
 
@@ -156,8 +163,8 @@ impl TableDecoder {
                         slot => Source::Value(slot),
                     }
                 }
-                ColumnOrigin::AnyValue(paths) => {
-                    values.push((index, &paths[..]));
+                ColumnOrigin::AnyValue(_) | ColumnOrigin::Captured(_) => {
+                    values.push((index, column.value_paths()));
                     Source::Value(values.len() - 1)
                 }
                 ColumnOrigin::Key(None) if definition.key_format.is_none() => Source::WholeKey,
@@ -212,6 +219,7 @@ impl TableDecoder {
             value_reader: reader(&definition.format, Part::Value)?,
             key_reader: definition.key_format.as_deref().map(|format| reader(format, Part::Key)).transpose()?,
             envelope,
+            schema_versions: SchemaVersions::of(values.iter().map(|(index, _)| &definition.columns[*index]), shard),
             value,
             value_slots: vec![Slot::default(); slots],
             key,
@@ -228,6 +236,9 @@ impl TableDecoder {
         output.keep.reserve(records.len());
         output.offsets.reserve(records.len());
         for record in records {
+            if self.schema_versions.is_some() && record.value.is_some() {
+                self.select_version(partition.topic, record.schema_version())?;
+            }
             if let Err(reason) = self.take(record, partition, &mut output)
                 && !self.is_late_rows
             {
@@ -287,67 +298,6 @@ impl TableDecoder {
         Ok(())
     }
 
-    fn take_debezium(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
-        let of_record = record.key.clone();
-        if record.value.is_none() {
-            // A tombstone follows a delete event so that compaction can remove the key.
-            if let Some(key) = of_record {
-                output.change(KeyFrom::Record(key), None, record.offset);
-            }
-            return Ok(());
-        }
-        let text = self.read_value(record, partition)?.ok_or("the record has no value")?;
-        self.read_key(record, partition)?;
-        let Enveloped::Debezium { debezium, keys } = &mut self.envelope else { return Ok(()) };
-        debezium.learn_schema(&text, &self.value_slots);
-        let operation = debezium.operation(&text, &self.value_slots)?;
-        if operation == Operation::Clear {
-            let key = KeyFrom::Record(Bytes::new());
-            let offset = record.offset;
-            output.changes.push(PendingChange { key, row: None, offset, kept: Vec::new(), clears: true });
-            return Ok(());
-        }
-        let before = debezium.before(&self.value_slots);
-        let matches_no_column = debezium.matches_no_column(&self.value_slots);
-        let is_copy = of_record.is_none() && !keys.are_unique;
-        if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {
-            return Err(
-                "the record has no key; the table needs a PRIMARY KEY, or all such records in partition 0".to_owned()
-            );
-        }
-        let key = |built, is_valid| match &of_record {
-            Some(key) => KeyFrom::Record(key.clone()),
-            None if is_copy => KeyFrom::Copy { built, is_valid },
-            None => KeyFrom::BuiltRow(built),
-        };
-        if operation == Operation::Delete || (is_copy && matches!(operation, Operation::Put { is_update: true, .. })) {
-            let built = output.keep.len();
-            let mut is_valid = true;
-            if of_record.is_none() {
-                let first = before.ok_or("the record has no key and does not contain the previous row")?;
-                is_valid = self.build(record, partition, Some(&text), first).is_empty();
-                output.keep.push(false);
-            }
-            output.change(key(built, is_valid), None, record.offset);
-        }
-        if let Operation::Put { first, is_update } = operation {
-            let built = output.keep.len();
-            let is_valid = self.push(record, partition, Some(&text), first, output).inspect_err(|reason| {
-                if of_record.is_none() && !is_copy && reason != LATE {
-                    output.change(KeyFrom::BuiltRow(built), None, record.offset);
-                }
-            })?;
-            if matches_no_column && is_valid && !is_update {
-                self.report_no_column(record, partition, output);
-            }
-            let key = key(built, is_valid);
-            let row = Some(output.kept - 1);
-            let kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
-            output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
-        }
-        Ok(())
-    }
-
     /// Reports a record that has none of the table's fields. Its row stays, so that `ADD COLUMN` cannot add rows.
     fn report_no_column(&self, record: &Record, partition: PartitionId, output: &mut Output) {
         let is_field =
@@ -356,16 +306,6 @@ impl TableDecoder {
         if !null_columns.is_empty() {
             output.rejected.push(Rejected { null_columns, ..Rejected::new(record, partition, NO_COLUMN.to_owned()) });
         }
-    }
-
-    /// Columns whose values an update leaves out.
-    fn unchanged(&self, text: &str, first: usize) -> Vec<usize> {
-        let is_unchanged = |column: &ColumnBuilder| match column.source {
-            Source::Value(index) => Debezium::is_unchanged(text, self.value_slots[first + index]),
-            _ => false,
-        };
-        let columns = self.columns.iter().enumerate();
-        columns.filter(|(_, column)| is_unchanged(column)).map(|(index, _)| index).collect()
     }
 
     /// Fills the slots of the value. Returns `None` if the value is missing or the format is unstructured.
@@ -437,8 +377,17 @@ impl TableDecoder {
             _ => None,
         };
         for (index, column) in self.columns.iter_mut().enumerate() {
+            let is_older = |slot: usize| match typed {
+                Some(debezium) if column.is_captured => debezium.lacks(slot),
+                _ => text.is_some() && self.value_slots[first + slot].kind == json::Kind::Missing,
+            };
             let printed;
             let cell = match &column.source {
+                Source::Value(slot) | Source::Jsonb(slot) | Source::JsonText(slot)
+                    if column.missing_value.is_some() && is_older(*slot) =>
+                {
+                    column.missing_value.as_ref().map_or(Cell::Null, MissingValue::cell)
+                }
                 Source::Value(index) => match (text, self.value_slots.get(first + index)) {
                     (Some(text), Some(slot)) => match typed {
                         Some(_) if Debezium::is_unchanged(text, *slot) => Cell::Null,
@@ -519,7 +468,14 @@ impl ColumnBuilder {
         let builder = Builder::new(&column.data_type, column.pg_type, column.unit).ok_or_else(|| {
             SqlError::syntax(format!("column \"{}\" can't have the type {}", column.name, column.data_type))
         })?;
-        Ok(Self { name: column.name.clone(), nullable: column.nullable, source, builder })
+        Ok(Self {
+            name: column.name.clone(),
+            nullable: column.nullable,
+            source,
+            missing_value: MissingValue::of(column)?,
+            is_captured: matches!(column.origin, ColumnOrigin::Captured(_)),
+            builder,
+        })
     }
 }
 

@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::compute::interleave;
-use datafusion::arrow::datatypes::Schema;
 use daybook_dataflow::DataflowError;
-use daybook_record::{PARTIAL_HEADER, Record};
-use daybook_types::{Offset, PartitionId, PartitionIndex};
+use daybook_record::Record;
+use daybook_types::{ColumnId, Offset, PartitionId, PartitionIndex};
 
 use super::LastRecords;
 use super::key_records::KeyRecords;
 use crate::decode::{Decoded, Rejected};
+use crate::definition::{Column, ColumnOrigin};
 use crate::error::RelationError;
+use crate::relation::Relation;
 
 /// The rows of some keys.
 pub(super) struct KeyRows {
@@ -55,12 +56,16 @@ impl LastRecords {
             DecodedParts::new(known.into_iter().chain(decoded.iter().map(|(index, part)| (*index, part))).collect());
 
         let schema = self.relation.schema();
+        let table_columns = match &*self.relation {
+            Relation::Table { definition, .. } => &definition.columns[..],
+            Relation::Events { .. } => &[],
+        };
         let mut inherited = vec![Vec::new(); schema.fields().len()];
         let mut locations = Vec::new();
         let mut outcomes = Vec::new();
         for records in keys {
             let location = parts.row(records.partition, &records.records[0].0);
-            let reason = parts.inherit(records, schema, |column, from| {
+            let reason = parts.inherit(records, table_columns, |column, from| {
                 inherited[column].extend(location.map(|_| (locations.len(), from)));
             });
             locations.extend(location);
@@ -95,7 +100,12 @@ impl<'d> DecodedParts<'d> {
 
     /// Calls `take` for each column that the last record omits, with the row that has its value. Returns why the row is
     /// missing or incomplete. A value that was invalid stays lost for as long as later records omit it.
-    fn inherit(&self, key: &KeyRecords, schema: &Schema, mut take: impl FnMut(usize, RowLocation)) -> Option<String> {
+    fn inherit(
+        &self,
+        key: &KeyRecords,
+        columns: &[Column],
+        mut take: impl FnMut(usize, RowLocation),
+    ) -> Option<String> {
         let rejection = |record: &Record| self.rejected.get(&(key.partition, record.offset));
         let (last, omitted) = &key.records[0];
         let mut reason = rejection(last).map(|rejected| rejected.reason.clone());
@@ -109,17 +119,17 @@ impl<'d> DecodedParts<'d> {
                 self.row(key.partition, earlier).into_iter().for_each(|from| take(column, from));
             }
         }
-        let mut unknown = needed.iter().filter_map(|column| schema.fields().get(*column));
-        reason.or_else(|| unknown.find_map(|field| unavailable(last, field.name())))
+        let mut unknown = needed.iter().filter_map(|column| columns.get(*column));
+        reason.or_else(|| unknown.find_map(|column| unavailable(last, column)))
     }
 }
 
 /// The reason for a column that no stored record has, if the record says that it has a value. A record also lacks the
-/// columns that were added after it.
-fn unavailable(record: &Record, column: &str) -> Option<String> {
-    let (_, names) = record.headers.iter().find(|(header, _)| header == PARTIAL_HEADER.as_bytes())?;
-    let names: Vec<String> = serde_json::from_slice(names.as_ref()?).ok()?;
-    names.iter().any(|name| name == column).then(|| {
-        format!("column \"{column}\" is NULL: an update has omitted its large value, and no earlier record has it")
+/// columns that were added after it. A table that reads by name cannot distinguish these, and reports both.
+fn unavailable(record: &Record, Column { name, origin, .. }: &Column) -> Option<String> {
+    let omitted: Vec<ColumnId> = serde_json::from_slice(record.omitted()?).ok()?;
+    let has_value = if let ColumnOrigin::Captured(id) = origin { omitted.contains(id) } else { !omitted.is_empty() };
+    has_value.then(|| {
+        format!("column \"{name}\" is NULL: an update has omitted its large value, and no earlier record has it")
     })
 }

@@ -94,14 +94,13 @@ impl CreateTable {
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).with_hint("drop the table"));
         }
 
-        let mut new = self.edited(vec![(self.with_comma(self.parts.layout.columns[at].item), String::new())])?;
-        for path in column.value_paths() {
-            if let [Step::Field(field)] = &path.steps[..]
-                && !new.definition.dropped_fields.contains(field)
-            {
-                new = new.with_item(&format!("DROPPED FIELD {}", literal(field)))?;
-            }
-        }
+        let fields = Vec::from_iter(column.value_paths().iter().filter_map(|path| match &path.steps[..] {
+            [Step::Field(field)] => Some(literal(field)),
+            _ => None,
+        }));
+        let dropped = if fields.is_empty() { "COLUMN".to_owned() } else { format!("FIELD {}", fields.join(" OR ")) };
+        let bytes = self.parts.layout.items[self.parts.layout.columns[at].item].clone();
+        let mut new = self.edited(vec![(bytes, format!("DROPPED {dropped}"))])?;
 
         // A constraint can be written with one column, and use only others.
         for check in &table.checks {

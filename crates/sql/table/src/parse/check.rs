@@ -1,11 +1,14 @@
 //! Semantic checks of a table definition.
 
+use std::collections::BTreeSet;
+
 use datafusion::arrow::datatypes::DataType;
 use daybook_format::JsonPath;
 use daybook_text::SqlError;
 
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition};
 use crate::reader::payload_of;
+use crate::table::MissingValue;
 
 /// The log stores this many counters for a definition.
 const IDENTITY_COLUMNS_MAX: usize = 64;
@@ -38,7 +41,9 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
     }
     for column in &definition.columns {
         check_origin(column)?;
+        MissingValue::of(column)?;
     }
+    check_ids(&definition)?;
     // Fails if the format's schema is invalid.
     for format in definition.key_format.as_deref().into_iter().chain([&definition.format]) {
         payload_of(format)?;
@@ -47,6 +52,19 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
         check_whole(&mut definition)?;
     }
     Ok(definition)
+}
+
+fn check_ids(definition: &TableDefinition) -> Result<(), SqlError> {
+    let mut ids = BTreeSet::new();
+    for column in &definition.columns {
+        if matches!(column.origin, ColumnOrigin::Captured(_)) && definition.envelope != Envelope::Debezium {
+            return Err(SqlError::syntax("FROM COLUMN needs a table with ENVELOPE DEBEZIUM"));
+        }
+        if let Some(id) = column.predecessors.iter().chain([&column.id]).find(|id| !ids.insert(**id)) {
+            return Err(SqlError::syntax(format!("column \"{}\" has the id {id} of another column", column.name)));
+        }
+    }
+    Ok(())
 }
 
 /// The record that removes a row must make the same row as the one that has added it.

@@ -472,7 +472,7 @@ fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
     let is_supported = |(at, column): &(usize, &Column)| match &column.origin {
         ColumnOrigin::Key(Some(path)) => *path == JsonPath::field(&column.name),
         ColumnOrigin::Key(None) => key.len() == 1,
-        ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_) => !table.format.is_whole(),
+        ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_) | ColumnOrigin::Captured(_) => !table.format.is_whole(),
         ColumnOrigin::Header(_) => !key.contains(at),
         _ => false,
     };

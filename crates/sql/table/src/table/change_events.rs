@@ -1,0 +1,90 @@
+//! Turns Debezium's change events into the changes of rows.
+
+use bytes::Bytes;
+use daybook_record::Record;
+use daybook_types::PartitionId;
+
+use super::{ColumnBuilder, Enveloped, KeyFrom, LATE, Output, PendingChange, Source, TableDecoder};
+use crate::columns::Mismatch;
+use crate::debezium::{Debezium, Operation};
+
+impl TableDecoder {
+    pub(super) fn take_debezium(
+        &mut self,
+        record: &Record,
+        partition: PartitionId,
+        output: &mut Output,
+    ) -> Result<(), Mismatch> {
+        let of_record = record.key.clone();
+        if record.value.is_none() {
+            // A tombstone follows a delete event so that compaction can remove the key.
+            if let Some(key) = of_record {
+                output.change(KeyFrom::Record(key), None, record.offset);
+            }
+            return Ok(());
+        }
+        let text = self.read_value(record, partition)?.ok_or("the record has no value")?;
+        self.read_key(record, partition)?;
+        let Enveloped::Debezium { debezium, keys } = &mut self.envelope else { return Ok(()) };
+        debezium.learn_schema(&text, &self.value_slots);
+        let operation = debezium.operation(&text, &self.value_slots)?;
+        if operation == Operation::Clear {
+            let key = KeyFrom::Record(Bytes::new());
+            let offset = record.offset;
+            output.changes.push(PendingChange { key, row: None, offset, kept: Vec::new(), clears: true });
+            return Ok(());
+        }
+        let before = debezium.before(&self.value_slots);
+        let matches_no_column = debezium.matches_no_column(&self.value_slots);
+        let is_copy = of_record.is_none() && !keys.are_unique;
+        if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {
+            return Err(
+                "the record has no key; the table needs a PRIMARY KEY, or all such records in partition 0".to_owned()
+            );
+        }
+        let key = |built, is_valid| match &of_record {
+            Some(key) => KeyFrom::Record(key.clone()),
+            None if is_copy => KeyFrom::Copy { built, is_valid },
+            None => KeyFrom::BuiltRow(built),
+        };
+        if operation == Operation::Delete || (is_copy && matches!(operation, Operation::Put { is_update: true, .. })) {
+            let built = output.keep.len();
+            let mut is_valid = true;
+            if of_record.is_none() {
+                let first = before.ok_or("the record has no key and does not contain the previous row")?;
+                is_valid = self.build(record, partition, Some(&text), first).is_empty();
+                output.keep.push(false);
+            }
+            output.change(key(built, is_valid), None, record.offset);
+        }
+        if let Operation::Put { first, is_update } = operation {
+            let built = output.keep.len();
+            let is_valid = self.push(record, partition, Some(&text), first, output).inspect_err(|reason| {
+                if of_record.is_none() && !is_copy && reason != LATE {
+                    output.change(KeyFrom::BuiltRow(built), None, record.offset);
+                }
+            })?;
+            if matches_no_column && is_valid && !is_update {
+                self.report_no_column(record, partition, output);
+            }
+            let key = key(built, is_valid);
+            let row = Some(output.kept - 1);
+            let kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
+            output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
+        }
+        Ok(())
+    }
+
+    /// Columns whose values an update leaves out.
+    fn unchanged(&self, text: &str, first: usize) -> Vec<usize> {
+        let Enveloped::Debezium { debezium, .. } = &self.envelope else { return Vec::new() };
+        let is_unchanged = |column: &ColumnBuilder| match column.source {
+            Source::Value(index) => {
+                !debezium.lacks(index) && Debezium::is_unchanged(text, self.value_slots[first + index])
+            }
+            _ => false,
+        };
+        let columns = self.columns.iter().enumerate();
+        columns.filter(|(_, column)| is_unchanged(column)).map(|(index, _)| index).collect()
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads the records of all schema versions as rows with the present columns (decision 236).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use daybook_format::JsonPath;
+use daybook_format::json::{self, Slot, WantedPaths};
+use daybook_handle::ShardClient;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{SchemaHistory, TableVersion, TopicId};
+
+use super::{Enveloped, TableDecoder};
+use crate::columns::Cell;
+use crate::debezium::Debezium;
+use crate::definition::{Column, ColumnOrigin};
+
+/// Where the records of each version have the columns of a captured table.
+#[derive(Debug)]
+pub(super) struct SchemaVersions {
+    shard: ShardClient,
+    /// The columns that are read from the value, in the order of their slots.
+    columns: Vec<Column>,
+    history: Arc<SchemaHistory>,
+    /// The version whose paths the decoder has now.
+    selected: Option<(TopicId, TableVersion)>,
+    others: BTreeMap<(TopicId, TableVersion), (WantedPaths, Box<Debezium>)>,
+}
+
+/// The value of a column in the records from before it was added.
+#[derive(Debug)]
+pub(crate) struct MissingValue {
+    json: String,
+    slot: Slot,
+}
+
+impl TableDecoder {
+    /// Prepares the decoder for a record of this version.
+    pub(super) fn select_version(&mut self, topic: TopicId, version: TableVersion) -> Result<(), SqlError> {
+        let (Some(versions), Enveloped::Debezium { debezium, .. }) = (&mut self.schema_versions, &mut self.envelope)
+        else {
+            return Ok(());
+        };
+        if versions.selected == Some((topic, version)) {
+            return Ok(());
+        }
+
+        let mut paths = versions.others.remove(&(topic, version)).map_or_else(|| versions.paths(topic, version), Ok)?;
+        std::mem::swap(&mut self.value, &mut paths.0);
+        std::mem::swap(debezium, &mut paths.1);
+        versions.others.extend(versions.selected.replace((topic, version)).zip(Some(paths)));
+        Ok(())
+    }
+}
+
+impl SchemaVersions {
+    /// Returns `None` unless one of the columns is captured.
+    pub fn of<'c>(columns: impl Iterator<Item = &'c Column> + Clone, shard: &ShardClient) -> Option<Box<Self>> {
+        columns.clone().find(|column| matches!(column.origin, ColumnOrigin::Captured(_)))?;
+        Some(Box::new(Self {
+            shard: shard.clone(),
+            columns: columns.cloned().collect(),
+            history: Arc::default(),
+            selected: None,
+            others: BTreeMap::new(),
+        }))
+    }
+
+    fn paths(&mut self, topic: TopicId, version: TableVersion) -> Result<(WantedPaths, Box<Debezium>), SqlError> {
+        if self.history.topic != topic || self.history.columns(version).is_none() {
+            self.history = self.shard.schema_history(topic);
+        }
+        if self.history.columns(version).is_none() && version != TableVersion::FIRST {
+            let message = format!("a record names the schema version {version}, which its topic does not have");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("if it was copied from another server, declare the table without FROM COLUMN"));
+        }
+
+        let paths = Vec::from_iter(self.columns.iter().map(|column| match column.origin {
+            // A dump has created the table on a server on which no source writes to the topic.
+            ColumnOrigin::Captured(_) if self.history.is_empty() => vec![JsonPath::field(&column.name)],
+            ColumnOrigin::Captured(id) => Vec::from_iter(self.history.name_in(version, id).map(JsonPath::field)),
+            _ => column.value_paths().to_vec(),
+        }));
+        let mut wanted = WantedPaths::default();
+        let debezium = Debezium::new(&Vec::from_iter(paths.iter().map(Vec::as_slice)), &mut wanted);
+        Ok((wanted, Box::new(debezium)))
+    }
+}
+
+impl MissingValue {
+    /// Fails if the column's `MISSING` clause is not JSON.
+    pub fn of(column: &Column) -> Result<Option<Self>, SqlError> {
+        let Some(json) = column.missing_value.clone() else { return Ok(None) };
+
+        let mut wanted = WantedPaths::default();
+        wanted.add(&JsonPath::default(), 0);
+        let mut slots = [Slot::default()];
+        json::scan(&json, &wanted, &mut slots)
+            .map_err(|_| SqlError::syntax(format!("the MISSING value of column \"{}\" is not JSON", column.name)))?;
+        Ok(Some(Self { json, slot: slots[0] }))
+    }
+
+    pub fn cell(&self) -> Cell<'_> {
+        Cell::of(&self.json, self.slot)
+    }
+}
