@@ -24,6 +24,7 @@ pub use error::CaptureError;
 pub use runner::OwnerLoss;
 pub use sources::Sources;
 pub use upstream::{
-    NodeParts, SourceContext, Upstream, UpstreamKind, create_table_topics, ensure_table_topic, source_kinds,
+    NodeParts, SourceContext, Upstream, UpstreamKind, create_table_topics, ensure_table_topic, register_tables,
+    source_kinds,
 };
 pub use wait_for_source::CatchUps;

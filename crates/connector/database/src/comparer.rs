@@ -395,9 +395,17 @@ impl Comparer {
         let erasures = shard.erasures();
         let skip = writer.source.skip;
         let decoder = &mut self.decoder;
-        let rules = TableRules { template, topic, reason, skip, erasures, encoder, decoder };
-        let merge =
-            Merge { table: &table.name, stored: &mut stored.rows, copied: &mut copied, rules, space: &mut self.space };
+        let history = topic.as_ref().map(|topic| ShardClient::from(shard.clone()).schema_history(topic.id));
+        let mut rules = TableRules { template, topic, reason, skip, erasures, encoder, decoder };
+        let conversion = rules.conversion(history.unwrap_or_default());
+        let merge = Merge {
+            table: &table.name,
+            stored: &mut stored.rows,
+            copied: &mut copied,
+            rules,
+            conversion,
+            space: &mut self.space,
+        };
         merge.run(reason != ComparisonReason::Report).await.map_err(file_failed)
     }
 
@@ -463,7 +471,9 @@ impl Comparison {
         let key = record.key.as_deref();
         let omitted = record.omitted.as_deref();
         match decoder.json(&encoded) {
-            Some(json) => copied.add(Change { partition: 0, key, value: Some(&json), omitted }),
+            Some(json) => {
+                copied.add(Change { partition: 0, key, value: Some(&json), version: record.version, omitted })
+            }
             None => copied.add_doubt(0, UNREADABLE),
         }
         Ok(())

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_types::TableVersion;
 
 use crate::step::{Destination, Record};
 use crate::table::{Table, Value};
@@ -73,6 +74,8 @@ impl Envelope {
             topic: Arc::clone(&table.topic),
             key: has_key.then_some(key),
             value: Some(value),
+            columns: after.or(before).map(|_| Arc::clone(&table.upstream)),
+            version: TableVersion::default(),
             omitted: after.and_then(|row| table.omitted(row)),
             fields: Some(Arc::clone(&table.event_fields)),
             time_ms: origin.committed_us().div_euclid(1000),

@@ -10,10 +10,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange};
-use daybook_connector_api::source::{CaptureError, SourceContext, Upstream, ensure_table_topic};
-use daybook_connector_statements::source::{
-    CapturedTable, CaughtUp, DatabaseSource, Polled, SourceTable, TableName, TableUsage,
-};
+use daybook_connector_api::source::{CaptureError, SourceContext, Upstream, ensure_table_topic, register_tables};
+use daybook_connector_statements::source::{CapturedTable, CaughtUp, DatabaseSource, Polled, SourceTable, TableName};
 use daybook_handle::{DefinitionKind, Definitions, ShardClient};
 use daybook_sql_catalog::{CatalogItem, CatalogReader, SqlCatalog};
 use daybook_types::Lsn;
@@ -84,23 +82,32 @@ impl<'a> ColumnFollower<'a> {
         }
     }
 
-    /// Returns the next step of the capture, once the tables can read its records. Not cancel-safe.
+    /// Returns the next step of the capture, and follows new definitions meanwhile. Not cancel-safe.
     pub async fn next_step(&mut self, capture: &mut impl Changes) -> Result<Step, CaptureError> {
-        let step = {
-            let mut next = std::pin::pin!(capture.next());
-            loop {
-                tokio::select! {
-                    biased;
-                    // A table can be created from columns that change at the same time.
-                    Ok(()) = self.definitions.changed() => self.follow().await?,
-                    () = any_copied(&self.context, &self.awaited), if !self.awaited.is_empty() => self.follow().await?,
-                    Some(caught_up) = self.catch_up.join_next() => self.update_lags(caught_up.ok()).await?,
-                    _ = self.new_tables_check.tick() => self.create_tables().await?,
-                    step = &mut next => break step?,
-                }
+        let mut next = std::pin::pin!(capture.next());
+        loop {
+            tokio::select! {
+                biased;
+                // A table can be created from columns that change at the same time.
+                Ok(()) = self.definitions.changed() => self.follow().await?,
+                () = any_copied(&self.context, &self.awaited), if !self.awaited.is_empty() => self.follow().await?,
+                Some(caught_up) = self.catch_up.join_next() => self.update_lags(caught_up.ok()).await?,
+                _ = self.new_tables_check.tick() => self.create_tables().await?,
+                step = &mut next => return step,
             }
-        };
-        if let Some(progress) = capture.take_column_change() {
+        }
+    }
+
+    /// Alters the tables so that they can read the records of `step`. `has_new_versions` says whether that step has
+    /// changed the schema versions of a topic.
+    pub async fn prepare(
+        &mut self,
+        capture: &mut impl Changes,
+        step: &Step,
+        has_new_versions: bool,
+    ) -> Result<(), CaptureError> {
+        if let Some(progress) = capture.take_column_change().or_else(|| has_new_versions.then(|| self.progress.clone()))
+        {
             self.progress = progress;
             self.compared = Lsn(0);
             self.follow().await?;
@@ -108,7 +115,7 @@ impl<'a> ColumnFollower<'a> {
         if step.topics.is_some() {
             self.create_tables().await?;
         }
-        Ok(step)
+        Ok(())
     }
 
     /// Gives the tables of these topics a lag. Call it before a step is written that lacks their changes.
@@ -174,16 +181,12 @@ impl<'a> ColumnFollower<'a> {
         let Some(newest) = newest else { return Ok(()) };
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
         let definitions = self.catalog.current();
-        let latest = definitions.all().map(|definition| definition.altered.0).max().unwrap_or(0);
         let by_name = BTreeMap::from_iter(upstream.iter().map(|found| (&found.name, found)));
         let by_oid = BTreeMap::from_iter(upstream.iter().map(|found| (found.oid, found)));
-        let mut views: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for view in definitions.all() {
-            view.uses.iter().for_each(|used| views.entry(used).or_default().push(&view.text));
-        }
 
         let mut is_complete = true;
         let mut alterations = Vec::new();
+        let mut followed = Vec::new();
         for (definition, table) in self.pending(&definitions).into_iter().filter(|(table, _)| table.created <= newest) {
             let found = by_name.get(&table.upstream).or_else(|| by_oid.get(&table.oid)).copied();
             let found = found.filter(|found| !found.columns.is_empty());
@@ -195,23 +198,30 @@ impl<'a> ColumnFollower<'a> {
                 is_complete = false;
                 continue;
             }
-            let name = &definition.name;
-            let views = views.remove(name.as_str()).unwrap_or_default();
-            let usage = TableUsage { altered: definition.altered.0, latest, views };
-            let next = found.map_or_else(|| table.mark_missing(&usage), |found| table.follow(found, &usage));
-            let Some(next) = next else { continue };
-            if let Some(found) = found {
-                match ensure_table_topic(self.context.shard(), &self.source, &found.topic, found.has_key()).await {
-                    // The writer meets the same error, and stops the table.
-                    Err(error) if error.concerns_table => {
-                        is_complete = false;
-                        continue;
-                    }
-                    created => drop(created?),
-                }
+            let Some(found) = found else {
+                alterations.extend(table.mark_missing(definition.altered.0).map(|next| (definition, next)));
+                continue;
+            };
+            match ensure_table_topic(self.context.shard(), &self.source, &found.topic, found.has_key()).await {
+                // The writer meets the same error, and stops the table.
+                Err(error) if error.concerns_table => is_complete = false,
+                Ok(_) if found.is_ahead => is_complete = false,
+                topic => followed.push((definition, table, found, topic?.id)),
             }
-            info!(source = self.source.name, table = name, "altering the table to match its upstream columns");
-            alterations.push((definition, next));
+        }
+
+        let present = Vec::from_iter(followed.iter().map(|(_, _, found, _)| (*found).clone()));
+        register_tables(self.context.shard(), &self.source, &present).await?;
+        let shard = ShardClient::from(self.context.shard().clone());
+        for (definition, table, found, topic) in followed {
+            if let Some(next) = table.follow(found, &shard.schema_history(topic), definition.altered.0) {
+                info!(
+                    source = self.source.name,
+                    table = definition.name,
+                    "altering the table to match its upstream columns"
+                );
+                alterations.push((definition, next));
+            }
         }
 
         if !alterations.is_empty() {

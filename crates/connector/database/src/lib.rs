@@ -5,6 +5,7 @@
 //!
 //! - From a capture to the log: `step`, `write_changes`, `writer`; the stored progress of tables in `tracked_tables`
 //! - Rows as records: `table`, `dialect`, `debezium_envelope`, `row_template`, `schema`
+//! - The ids of columns: `schema_versions`; older rows with the present columns: `row_conversion`
 //! - The outbox: `outbox`, `outbox_duplicates`
 //! - A second copy, and its difference: `comparisons`, `comparer`
 //! - Why one table stops, and when it continues: `stopped_tables`, `refused_topics`
@@ -22,9 +23,11 @@ mod lost_position;
 mod outbox;
 mod outbox_duplicates;
 mod refused_topics;
+mod row_conversion;
 mod row_index;
 mod row_template;
 mod schema;
+mod schema_versions;
 mod step;
 mod stopped_tables;
 mod table;

@@ -11,13 +11,15 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_account::TemporaryFiles;
 use daybook_connector_api::source::{CaptureError, SourceContext};
 use daybook_connector_statements::source::DatabaseSource;
-use daybook_types::{PartitionId, PartitionIndex};
+use daybook_handle::ShardClient;
+use daybook_types::{PartitionId, PartitionIndex, TableVersion};
 use daybook_value::Collation;
 use serde_json::value::RawValue;
 use tokio::task::{block_in_place, yield_now};
@@ -25,7 +27,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use self::chains::{Chains, Node};
 use crate::comparer::{Change, Event, TakesChanges, TopicRows, ValueDecoder};
-use crate::{Record, Shape};
+use crate::row_conversion::RowConversion;
+use crate::{Record, Shape, Table};
 
 /// The columns of a foreign key, each with the collation by which it is compared.
 pub type IndexKey = Vec<(String, Option<Collation>)>;
@@ -38,6 +41,8 @@ pub type Cells = BTreeMap<String, Vec<u8>>;
 pub struct RowIndex {
     keys: Vec<IndexKey>,
     shapes: BTreeMap<String, Shape>,
+    /// For the records that are loaded.
+    conversion: RowConversion,
     chains: Chains,
     /// For each partition of the topic, the nodes that were read before its last truncation.
     truncated: BTreeMap<i32, Range<u64>>,
@@ -69,6 +74,7 @@ impl RowIndex {
         Ok(Self {
             keys,
             shapes,
+            conversion: RowConversion::default(),
             chains: Chains::new(files.create().map_err(file_failed)?, nodes, memory_bytes_max),
             truncated: BTreeMap::new(),
             doubted: BTreeSet::new(),
@@ -86,13 +92,21 @@ impl RowIndex {
         ends.map(|ends| ends.end_offset.0.abs_diff(ends.start_offset.0)).sum()
     }
 
-    /// Adds the records of a topic. Returns `None` if they may not have all rows of its table.
+    /// Adds the records of the topic of `table`, with the columns that it has. Returns `None` if they may not have all rows.
     pub async fn load(
-        self,
+        mut self,
         context: &SourceContext,
         source: &DatabaseSource,
-        topic: &str,
+        table: &Table,
     ) -> Result<Option<Self>, CaptureError> {
+        let topic = &*table.topic;
+        let shard = ShardClient::from(context.shard().clone());
+        let history = shard.catalog().topic(topic).map(|topic| shard.schema_history(topic.id));
+        let mut history = history.unwrap_or_default();
+        // No record may have these columns yet.
+        let version = Arc::make_mut(&mut history).register(&table.upstream, false);
+        self.conversion = RowConversion::new(history, version);
+
         let mut decoder = ValueDecoder::new(context.shard().clone(), source.format);
         let mut reader = TopicRows::new(self);
         while block_in_place(|| reader.read(topic, &mut decoder))? && reader.rows.failure.is_none() {
@@ -112,7 +126,7 @@ impl RowIndex {
             self.chains.clear();
             return Ok(());
         }
-        self.apply(record.key.as_deref(), &event).map_err(file_failed)
+        self.apply(record.key.as_deref(), &event, self.conversion.target).map_err(file_failed)
     }
 
     /// Begins a search for the rows that have `values` in the columns of `key`. Returns `None` if a value is NULL,
@@ -182,8 +196,12 @@ impl RowIndex {
         Ok(None)
     }
 
-    fn apply(&mut self, key: Option<&[u8]>, event: &Event<'_>) -> io::Result<()> {
-        let [before, after] = [event.before, event.after].map(|row| row.map(|row| row.get().as_bytes()));
+    fn apply(&mut self, key: Option<&[u8]>, event: &Event<'_>, version: TableVersion) -> io::Result<()> {
+        let [before, after] = [event.before, event.after].map(|row| {
+            row.map(|row| self.conversion.convert(version, row.get().as_bytes()).ok_or(io::ErrorKind::InvalidData))
+        });
+        let rows = [before.transpose()?, after.transpose()?];
+        let [before, after] = rows.each_ref().map(|row| row.as_deref());
         if let Some(key) = key {
             let row = hash_of(0, [key]);
             let cells = after.map(|json| self.cells(json)).transpose()?;
@@ -232,7 +250,7 @@ impl RowIndex {
 }
 
 impl TakesChanges for RowIndex {
-    fn take_change(&mut self, Change { partition, key, value, .. }: Change<'_>) {
+    fn take_change(&mut self, Change { partition, key, value, version, .. }: Change<'_>) {
         let end = self.chains.end();
         let truncated = self.truncated.entry(partition).or_insert(end..end);
         let applied = match (value.map(Event::parse), key) {
@@ -241,7 +259,7 @@ impl TakesChanges for RowIndex {
                 self.doubted.remove(&partition);
                 Ok(())
             }
-            (Some(Some(event)), key) => self.apply(key, &event),
+            (Some(Some(event)), key) => self.apply(key, &event, version),
             (Some(None), _) => return self.note_doubt(partition, "a record is not a change"),
             (None, Some(key)) => self.push(hash_of(0, [key]), 0, &[], &Cells::new()),
             (None, None) => Ok(()),

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_format::NamedShape;
+use daybook_types::{TableVersion, UpstreamColumns};
 use serde_json::value::RawValue;
 
+use crate::row_conversion::{Fields, json_object};
 use crate::table::MASK;
 use crate::{ChangeOrigin, Destination, Envelope, Operation, Record, Table, json_string};
 
@@ -15,6 +17,9 @@ use crate::{ChangeOrigin, Destination, Envelope, Operation, Record, Table, json_
 pub struct RowTemplate {
     topic: Arc<str>,
     fields: Arc<[NamedShape]>,
+    pub(crate) columns: Arc<UpstreamColumns>,
+    /// The writer sets it.
+    pub(crate) version: TableVersion,
     time_ms: i64,
     key_schema: Option<Vec<u8>>,
     value_schema: Option<Vec<u8>>,
@@ -36,11 +41,13 @@ impl RowTemplate {
         Self {
             topic: Arc::clone(&table.topic),
             fields: Arc::clone(&table.event_fields),
+            columns: Arc::clone(&table.upstream),
+            version: TableVersion::default(),
             time_ms: origin.committed_us().div_euclid(1000),
             key_schema: table.key_schema.clone(),
             value_schema: table.value_schema.clone(),
             endings: [Operation::Read, Operation::Delete, Operation::Truncate].map(ending),
-            key: table.columns.iter().filter(|column| column.is_key).map(|column| column.name.clone()).collect(),
+            key: table.upstream.columns.iter().filter_map(|column| column.key_field.clone()).collect(),
             unmasked: unmasked.map(|column| column.name.clone()).collect(),
         }
     }
@@ -49,8 +56,9 @@ impl RowTemplate {
     /// because its other values can be masked by now.
     pub fn record(&self, operation: Operation, key: Option<&[u8]>, row: &[u8]) -> Record {
         let null = b"null".as_slice();
+        let of_key = key.filter(|_| operation == Operation::Delete).map(|key| self.row_of_key(key));
         let (before, after, ending) = match operation {
-            Operation::Delete => (key.map_or(row, Self::without_schema), null, &self.endings[1]),
+            Operation::Delete => (of_key.as_deref().unwrap_or(row), null, &self.endings[1]),
             Operation::Truncate => (null, null, &self.endings[2]),
             Operation::Read | Operation::Create | Operation::Update => (null, row, &self.endings[0]),
         };
@@ -60,6 +68,8 @@ impl RowTemplate {
             key: key.map(Bytes::copy_from_slice),
             value: Some([schema, b"{\"before\":", before, b",\"after\":", after, ending].concat().into()),
             fields: Some(Arc::clone(&self.fields)),
+            columns: None,
+            version: self.version,
             omitted: None,
             time_ms: self.time_ms,
             is_for_all: operation == Operation::Truncate,
@@ -105,6 +115,13 @@ impl RowTemplate {
         !self.has_key()
             && fields
                 .is_ok_and(|fields| fields.iter().all(|(name, value)| self.unmasked.contains(name) || is_hidden(value)))
+    }
+
+    /// The values of a key under the present names of their columns.
+    fn row_of_key(&self, key: &[u8]) -> Vec<u8> {
+        let fields: Fields<'_> = serde_json::from_slice(Self::without_schema(key)).unwrap_or_default();
+        let columns = self.columns.columns.iter();
+        json_object(columns.filter_map(|column| Some((&*column.name, fields.get(column.key_field.as_ref()?)?.get()))))
     }
 
     /// Removes the wrapper that a key has with the option `schemas`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_format::NamedShape;
 use daybook_record::event::StreamName;
+use daybook_types::{TableVersion, UpstreamColumns};
 use tokio::sync::watch;
 
 use crate::ComparedTable;
@@ -29,6 +30,8 @@ pub struct Step {
     pub topics: Option<CapturedTopics>,
     /// The topics of the tables with keys that a new source is about to copy. They are created together.
     pub first_topics: Vec<String>,
+    /// The topics of the tables for which a check of the catalog has found other columns, each with those columns.
+    pub described: Vec<(Arc<str>, Arc<UpstreamColumns>)>,
     /// All tables that are being copied a second time.
     pub comparisons: Vec<ComparedTable>,
     /// Whether commits in the database wait for the confirmation of steps, so that it must not be delayed.
@@ -72,7 +75,11 @@ pub struct Record {
     pub value: Option<Bytes>,
     /// The fields of the value, if it is a change event.
     pub fields: Option<Arc<[NamedShape]>>,
-    /// The names of the columns whose unchanged values the event omits.
+    /// The columns of its rows, if it has any. The writer replaces them by `version`.
+    pub columns: Option<Arc<UpstreamColumns>>,
+    pub version: TableVersion,
+    /// The columns whose unchanged values the event omits, as a JSON array. A capture gives their names, and the writer
+    /// replaces these by their ids.
     pub omitted: Option<Bytes>,
     /// When the change was committed.
     pub time_ms: i64,

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};
 use daybook_format::NamedShape;
-use daybook_types::SchemaType;
+use daybook_types::{SchemaType, UpstreamColumn, UpstreamColumns};
 
 use crate::schema::{self, Field};
 use crate::{Dialect, Shape, json_string};
@@ -34,6 +34,12 @@ pub struct ColumnOf {
     pub type_oid: u32,
     pub shape: Shape,
     pub is_key: bool,
+    /// See [`UpstreamColumn::number`].
+    pub number: u32,
+    /// Its name in the keys of records, if that differs from `name`.
+    pub key_field: Option<String>,
+    /// The value that rows from before the column have, as in [`Value::Text`].
+    pub missing_value: Option<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -42,6 +48,8 @@ pub struct Table {
     pub name: TableName,
     pub topic: Arc<str>,
     pub columns: Vec<Column>,
+    /// The captured columns, for the schema version of the records.
+    pub upstream: Arc<UpstreamColumns>,
     /// The wrappers of the key and the value if schemas are included.
     pub key_schema: Option<Vec<u8>>,
     pub value_schema: Option<Vec<u8>>,
@@ -59,8 +67,13 @@ pub struct Column {
     pub name: String,
     pub is_key: bool,
     pub type_oid: u32,
+    pub number: u32,
+    pub key_field: Option<String>,
+    pub missing_value: Option<Vec<u8>>,
     /// The name and a colon, as JSON.
     label: Vec<u8>,
+    /// The same for keys.
+    key_label: Vec<u8>,
     pub shape: Shape,
     pub is_taken: bool,
     pub is_masked: bool,
@@ -100,30 +113,17 @@ impl Table {
             || (!least.is_empty() && least.iter().all(|how| *how == Treatment::Omit))
             || source.lineage.waits(oid, &name);
 
-        let columns: Vec<Column> = columns
-            .into_iter()
-            .zip(treatments)
-            .map(|(ColumnOf { name: column, type_oid, shape, is_key }, treatment)| {
-                let mut label = Vec::new();
-                json_string(column.as_bytes(), &mut label);
-                label.push(b':');
-                Column {
-                    is_taken: is_key || treatment != Treatment::Omit,
-                    is_masked: treatment != Treatment::Publish,
-                    shape,
-                    name: column,
-                    is_key,
-                    type_oid,
-                    label,
-                }
-            })
-            .collect();
+        let columns = Vec::from_iter(columns.into_iter().zip(treatments).map(|(column, how)| Column::new(column, how)));
+        let taken = columns.iter().filter(|column| column.is_taken).map(|column| column.upstream(dialect));
+        let upstream = Arc::new(UpstreamColumns { numbering: oid.into(), columns: taken.collect() });
+
         let topic = source.topic_of(&name);
         let has_key = columns.iter().any(|column| column.is_key);
         let field = |column: &Column| Field { name: column.name.clone(), shape: column.shape.clone() };
+        let key_field = |column: &Column| Field { name: column.name_in_key().to_owned(), ..field(column) };
         let (key_schema, value_schema) = match source.schemas {
             true => (
-                has_key.then(|| schema::key(&topic, columns.iter().filter(|column| column.is_key).map(field))),
+                has_key.then(|| schema::key(&topic, columns.iter().filter(|column| column.is_key).map(key_field))),
                 Some(schema::value(
                     dialect,
                     &topic,
@@ -141,6 +141,7 @@ impl Table {
             name,
             topic: topic.into(),
             columns,
+            upstream,
             key_schema,
             value_schema,
             event_fields,
@@ -149,6 +150,13 @@ impl Table {
             has_key,
             uses_placeholders,
         }
+    }
+
+    /// See [`UpstreamColumns::numbering`]. The default is the oid.
+    #[must_use]
+    pub fn with_numbering(mut self, numbering: u64) -> Self {
+        Arc::make_mut(&mut self.upstream).numbering = numbering;
+        self
     }
 
     /// Why a change of a table that [`is_withheld`](Self::is_withheld) is not published.
@@ -170,7 +178,7 @@ impl Table {
             return false;
         }
         out.extend(self.key_schema.iter().flatten());
-        self.object(row, |column| column.is_key, false, out);
+        self.object(row, |column| column.is_key.then_some(&column.key_label[..]), false, out);
         if self.key_schema.is_some() {
             out.push(b'}');
         }
@@ -178,7 +186,12 @@ impl Table {
     }
 
     pub fn row(&self, row: &[Value<'_>], is_after: bool, out: &mut Vec<u8>) {
-        self.object(row, |column| column.is_taken, is_after && self.uses_placeholders, out);
+        self.object(
+            row,
+            |column| column.is_taken.then_some(&column.label[..]),
+            is_after && self.uses_placeholders,
+            out,
+        );
     }
 
     /// The names of the captured columns that `row` omits, as a JSON array.
@@ -189,23 +202,20 @@ impl Table {
         (!names.is_empty()).then(|| serde_json::Value::from(names).to_string().into())
     }
 
-    fn object(&self, row: &[Value<'_>], takes: impl Fn(&Column) -> bool, marks_absent: bool, out: &mut Vec<u8>) {
+    /// Writes the columns for which `label` returns one.
+    fn object(
+        &self,
+        row: &[Value<'_>],
+        label: impl Fn(&Column) -> Option<&[u8]>,
+        marks_absent: bool,
+        out: &mut Vec<u8>,
+    ) {
         let before = out.len();
-        for (column, value) in self.columns.iter().zip(row).filter(|(column, _)| takes(column)) {
-            if *value == Value::Absent && !marks_absent {
-                continue;
-            }
+        for (column, value) in self.columns.iter().zip(row) {
+            let Some(label) = label(column).filter(|_| *value != Value::Absent || marks_absent) else { continue };
             out.push(b',');
-            out.extend_from_slice(&column.label);
-            match value {
-                Value::Text(_) if column.is_masked && column.shape == Shape::Text => json_string(MASK, out),
-                Value::Text(text) if !column.is_masked => (self.dialect.write_value)(&column.shape, text, out),
-                Value::Absent if column.shape == Shape::Bytes => {
-                    json_string(STANDARD.encode(UNAVAILABLE).as_bytes(), out)
-                }
-                Value::Absent => json_string(UNAVAILABLE, out),
-                _ => out.extend_from_slice(b"null"),
-            }
+            out.extend_from_slice(label);
+            column.write(*value, self.dialect, out);
         }
         if out.len() == before {
             out.push(b'{');
@@ -222,6 +232,56 @@ impl Table {
             text.push_str(&format!("|{}|{}|{}", column.name, column.type_oid, column.is_key));
         }
         fingerprint(&text)
+    }
+}
+
+impl Column {
+    fn new(column: ColumnOf, treatment: Treatment) -> Self {
+        let ColumnOf { name, type_oid, shape, is_key, number, key_field, missing_value } = column;
+        let label = |name: &str| {
+            let mut label = Vec::new();
+            json_string(name.as_bytes(), &mut label);
+            label.push(b':');
+            label
+        };
+        Self {
+            label: label(&name),
+            key_label: label(key_field.as_ref().unwrap_or(&name)),
+            is_taken: is_key || treatment != Treatment::Omit,
+            is_masked: treatment != Treatment::Publish,
+            name,
+            is_key,
+            type_oid,
+            number,
+            key_field,
+            missing_value,
+            shape,
+        }
+    }
+
+    fn name_in_key(&self) -> &str {
+        self.key_field.as_ref().unwrap_or(&self.name)
+    }
+
+    fn upstream(&self, dialect: &Dialect) -> UpstreamColumn {
+        let mut missing = Vec::new();
+        self.write(self.missing_value.as_deref().map_or(Value::Null, Value::Text), dialect, &mut missing);
+        UpstreamColumn {
+            number: self.number,
+            name: self.name.clone(),
+            key_field: self.is_key.then(|| self.name_in_key().to_owned()),
+            missing_value: (missing != b"null").then(|| String::from_utf8_lossy(&missing).into_owned()),
+        }
+    }
+
+    fn write(&self, value: Value<'_>, dialect: &Dialect, out: &mut Vec<u8>) {
+        match value {
+            Value::Text(_) if self.is_masked && self.shape == Shape::Text => json_string(MASK, out),
+            Value::Text(text) if !self.is_masked => (dialect.write_value)(&self.shape, text, out),
+            Value::Absent if self.shape == Shape::Bytes => json_string(STANDARD.encode(UNAVAILABLE).as_bytes(), out),
+            Value::Absent => json_string(UNAVAILABLE, out),
+            _ => out.extend_from_slice(b"null"),
+        }
     }
 }
 

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use daybook_command::{ChangeDefinitions, CreateDefinition, DefinitionChange};
-use daybook_connector_api::source::{CaptureError, SourceContext, ensure_table_topic};
+use daybook_connector_api::source::{CaptureError, SourceContext, ensure_table_topic, register_tables};
 use daybook_connector_statements::source::{CapturedTable, DatabaseSource, TableName, UpstreamTable};
-use daybook_handle::DefinitionKind;
+use daybook_handle::{DefinitionKind, ShardClient};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_table::TableDefinition;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
@@ -51,7 +51,9 @@ pub(crate) async fn create(
         Err(error) if error.concerns_table => return Ok(()),
         topic => topic?,
     };
-    let mut captured = CapturedTable::new(source.first_name(), upstream, &[])?;
+    register_tables(context.shard(), source, std::slice::from_ref(upstream)).await?;
+    let history = ShardClient::from(context.shard().clone()).schema_history(topic.id);
+    let mut captured = CapturedTable::new(source.first_name(), upstream, &history, &[])?;
     captured.format = source.format;
     captured.subject.clone_from(&topic.settings.value_schema.subject);
     let text = captured.text(&name);

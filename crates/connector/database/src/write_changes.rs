@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 
 use crate::comparer::Comparer;
 use crate::follow_columns::ColumnFollower;
+use crate::schema_versions::SchemaVersions;
 use crate::writer::{PendingStep, check};
 use crate::{Keeper, Mark, Step, StepWriter};
 
@@ -34,6 +35,7 @@ impl StepWriter {
     pub async fn follow(mut self, upstream: &dyn Upstream, mut changes: impl Changes) -> Result<(), CaptureError> {
         let mut follower = ColumnFollower::new(upstream, &self);
         let mut comparer = Comparer::new(&self);
+        let mut versions = SchemaVersions::default();
         let (sender, answers) = mpsc::channel(STEPS_IN_FLIGHT_MAX);
         // In a task of its own, because a query of the database can block this one.
         let mut confirming = JoinSet::new();
@@ -47,6 +49,8 @@ impl StepWriter {
                 step = follower.next_step(&mut changes) => step?,
             };
 
+            let has_new_versions = versions.assign(&mut self, &mut step).await?;
+            follower.prepare(&mut changes, &step, has_new_versions).await?;
             comparer.filter(&mut self, &mut step).await?;
             follower.set_held(comparer.lagging_topics()).await?;
             self.context.count(step.records.len() as u64, step.events.len() as u64);

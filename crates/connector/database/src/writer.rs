@@ -16,7 +16,7 @@ use daybook_connector_statements::source::{DatabaseSource, SnapshotMode};
 use daybook_event_store::{Append, Expected, NewEvent, StreamAppend};
 use daybook_format::NamedShape;
 use daybook_handle::ShardHandle;
-use daybook_record::{BatchBuilder, Compression, PARTIAL_HEADER, partition_of_key};
+use daybook_record::{BatchBuilder, Compression, PARTIAL_HEADER, partition_of_key, schema_version_header};
 use daybook_table::{RecordEncoder, refuse_validating_topic};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TransactionalId};
@@ -250,11 +250,10 @@ impl StepWriter {
             && source.outbox.as_ref().is_none_or(|outbox| source.topic_of(&outbox.table) != topic)
     }
 
-    /// The topic of a record, if this source may write to it.
-    async fn topic_of(&self, record: &Record) -> Result<Arc<Topic>, CaptureError> {
+    /// The topic of a table, if this source may write to it. Creates it if necessary.
+    pub(crate) async fn writable_topic(&self, name: &str, has_key: bool) -> Result<Arc<Topic>, CaptureError> {
         let shard = self.context.shard();
-        let name = &*record.topic;
-        let topic = ensure_table_topic(shard, &self.source, name, record.is_keyed).await?;
+        let topic = ensure_table_topic(shard, &self.source, name, has_key).await?;
         refuse_validating_topic(&topic).map_err(|error| CaptureError::from(error).of_table())?;
 
         let owner = match self.other_source(name).or_else(|| topic.settings.mirror_of.clone()) {
@@ -285,7 +284,9 @@ impl StepWriter {
             *current = index;
             let (topic, is_in_step) = match topics.entry(&*record.topic) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(unknown) => unknown.insert((self.topic_of(record).await?, false)),
+                Entry::Vacant(unknown) => {
+                    unknown.insert((self.writable_topic(&record.topic, record.is_keyed).await?, false))
+                }
             };
             if record.is_beginning && !*is_in_step && !self.has_records(topic) {
                 continue;
@@ -296,7 +297,9 @@ impl StepWriter {
             check_size(record, value.as_deref())?;
             // Compaction must keep a truncation, and the changes of a table without a key.
             let omitted = record.omitted.clone().or_else(|| record.key.is_none().then(|| Bytes::from_static(b"[]")));
-            let header = omitted.map(|omitted| (Bytes::from_static(PARTIAL_HEADER.as_bytes()), Some(omitted)));
+            let partial = omitted.map(|omitted| (Bytes::from_static(PARTIAL_HEADER.as_bytes()), Some(omitted)));
+            let version = value.as_ref().and_then(|_| schema_version_header(record.version));
+            let headers = Vec::from_iter(partial.into_iter().chain(version));
             let chosen = match &record.key {
                 _ if record.is_for_all => 0..topic.partitions,
                 Some(key) => {
@@ -317,7 +320,7 @@ impl StepWriter {
                 });
                 let key = record.key.as_deref();
                 let value = value.as_deref();
-                batch.push(TimestampMs(record.time_ms), key, value, header.as_slice());
+                batch.push(TimestampMs(record.time_ms), key, value, &headers);
                 if producer.is_some() {
                     let next = self.sequences.entry(id).or_default();
                     *next = next.checked_add(1).unwrap_or_default();

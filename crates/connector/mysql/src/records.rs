@@ -64,9 +64,20 @@ impl RowFormat {
         columns: impl IntoIterator<Item = (String, bool, ColumnType)>,
         least: &[Treatment],
     ) -> Self {
-        let columns = columns
-            .into_iter()
-            .map(|(name, is_key, of)| (ColumnOf { name, type_oid: 0, shape: of.shape(), is_key }, of));
+        let columns = columns.into_iter().map(|(name, is_key, of)| {
+            (
+                ColumnOf {
+                    name,
+                    type_oid: 0,
+                    shape: of.shape(),
+                    is_key,
+                    number: 0,
+                    key_field: None,
+                    missing_value: None,
+                },
+                of,
+            )
+        });
         let (columns, types) = columns.unzip();
 
         let envelope = Envelope::new(&DIALECT, source.first_name(), &name.schema);

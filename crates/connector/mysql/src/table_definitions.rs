@@ -229,7 +229,15 @@ impl CatalogTable {
         });
 
         let topic = table.topic.to_string();
-        UpstreamTable { oid: table.oid, name: table.name, topic, columns: columns.collect(), warning: None }
+        UpstreamTable {
+            oid: table.oid,
+            name: table.name,
+            topic,
+            columns: columns.collect(),
+            numbering: table.upstream.numbering,
+            is_ahead: false,
+            warning: None,
+        }
     }
 }
 

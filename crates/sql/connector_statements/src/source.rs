@@ -30,7 +30,7 @@ pub use crate::options::{
     ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, TLS_OPTIONS, shown_option,
     unknown_connection,
 };
-pub use captured_table::{CapturedColumn, CapturedTable, TableUsage};
+pub use captured_table::{CapturedColumn, CapturedTable};
 pub use check_selection::{TableOutline, check_selection};
 pub use comparison::{ComparisonReason, RowDifference, TableDifference};
 pub use control::{

@@ -51,8 +51,8 @@ daybook_net::ipc::requests! {
         node.runtime.block_on(node.sources.examine(&parse(&source)?, is_new));
     SourceTables fn source_tables(source: String) -> Result<Vec<UpstreamTable>, SqlError> =
         node.runtime.block_on(node.sources.tables(&parse(&source)?));
-    EnsureSourceTopics fn ensure_source_topics(source: String, topics: Vec<(String, bool)>) -> Result<(), SqlError> =
-        node.runtime.block_on(node.sources.ensure_topics(&parse(&source)?, topics));
+    EnsureSourceTopics fn ensure_source_topics(source: String, tables: Vec<UpstreamTable>) -> Result<(), SqlError> =
+        node.runtime.block_on(node.sources.ensure_topics(&parse(&source)?, tables));
     MapSourcePosition fn map_source_position(source: String, position: String) -> Result<u64, SqlError> =
         node.runtime.block_on(node.sources.map_position(&parse(&source)?, position));
     RemoveUpstream fn remove_upstream(source: String) -> Result<Vec<String>, SqlError> =
@@ -127,8 +127,8 @@ impl SourceControl for NodeClient {
         self.call(ToNode::source_tables(source.text())).await
     }
 
-    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError> {
-        self.call(ToNode::ensure_source_topics(source.text(), topics)).await
+    async fn ensure_topics(&self, source: &SourceDefinition, tables: Vec<UpstreamTable>) -> Result<(), SqlError> {
+        self.call(ToNode::ensure_source_topics(source.text(), tables)).await
     }
 
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError> {

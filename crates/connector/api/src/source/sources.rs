@@ -24,6 +24,7 @@ use crate::source::runner::{Environment, OwnerLoss};
 use crate::source::verifications::Verifications;
 use crate::source::{
     CaptureError, NodeParts, SourceContext, Upstream, UpstreamKind, create_table_topics, ensure_table_topic,
+    register_tables,
 };
 
 /// For the tasks that sources start. Each source also has a thread of its own.
@@ -193,13 +194,14 @@ impl SourceControl for Sources {
         self.call(source, |upstream, context| async move { upstream.tables(&context, &progress).await }).await
     }
 
-    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError> {
+    async fn ensure_topics(&self, source: &SourceDefinition, tables: Vec<UpstreamTable>) -> Result<(), SqlError> {
         let source = DatabaseSource::of(source)?;
+        let topics = Vec::from_iter(tables.iter().map(|table| (table.topic.clone(), table.has_key())));
         create_table_topics(self.shard(), &source, &topics).await?;
         for (topic, has_key) in topics {
             ensure_table_topic(self.shard(), &source, &topic, has_key).await?;
         }
-        Ok(())
+        Ok(register_tables(self.shard(), &source, &tables).await?)
     }
 
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError> {

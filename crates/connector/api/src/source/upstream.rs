@@ -6,13 +6,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_account::TemporaryFiles;
 use daybook_catalog::Topic;
-use daybook_command::{AdvanceSource, CreateTopic};
+use daybook_command::{AdvanceSource, CreateTopic, RegisterColumns};
 use daybook_connector_statements::options::tls_remedy;
 use daybook_connector_statements::source::{
     DatabaseSource, Lineage, SourceDefinition, SourceKind, SourceStatus, UpstreamTable,
 };
 use daybook_event_store::EventStore;
-use daybook_handle::{ServiceHandle, ShardHandle};
+use daybook_handle::{ServiceHandle, ShardClient, ShardHandle};
 use daybook_queues::persistent_subscription::Subscriptions;
 use daybook_state::definition::Progress;
 use daybook_types::{TopicId, TopicName};
@@ -172,6 +172,28 @@ pub async fn create_table_topics(
         if !commands.is_empty() {
             shard.propose_all(commands).await?;
         }
+    }
+    Ok(())
+}
+
+/// Makes the present columns of `tables` the current schema versions of their topics, as far as those exist. A refusal is
+/// not reported, because the source meets it too and stops the table.
+pub async fn register_tables(
+    shard: &ShardHandle,
+    source: &DatabaseSource,
+    tables: &[UpstreamTable],
+) -> Result<(), CaptureError> {
+    let client = ShardClient::from(shard.clone());
+    let registration = |table: &UpstreamTable| {
+        let topic = shard.catalog().topic(&table.topic)?.id;
+        let columns = table.numbered_columns();
+        let is_new = client.schema_history(topic).registered(&columns, true).is_none();
+        is_new.then(|| RegisterColumns { source: source.name.clone(), topic, columns, is_current: true })
+    };
+
+    let commands = Vec::from_iter(tables.iter().filter_map(registration));
+    for together in commands.chunks(TOPICS_PER_ENTRY_MAX) {
+        shard.propose_all(together.to_vec()).await?;
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use tokio::task::yield_now;
 use super::MISPLACED;
 use super::rows::{Row, Rows, are_equal, record_key};
 use super::sorter::{Entry, Sorter, SpillSpace};
+use crate::row_conversion::RowConversion;
 use crate::{Operation, Record, RowTemplate, tombstone};
 
 /// Of each kind of difference.
@@ -34,6 +35,9 @@ pub(super) trait Rules {
 
     /// Whether the topic keeps the rows that the database has deleted.
     fn keeps_deleted_rows(&self) -> bool;
+
+    /// Whether an equal row is written again if its record has other columns or names.
+    fn rewrites_outdated_rows(&self) -> bool;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +61,7 @@ pub(super) struct Merge<'a, R> {
     pub stored: &'a mut Rows,
     pub copied: &'a mut Rows,
     pub rules: R,
+    pub conversion: RowConversion,
     pub space: &'a mut SpillSpace,
 }
 
@@ -64,6 +69,8 @@ impl<R: Rules> Merge<'_, R> {
     /// Compares the second copy with the topic's rows. With `publishes`, it also produces the correcting records.
     /// Blocks briefly whenever it reads a file.
     pub async fn run(mut self, publishes: bool) -> io::Result<Merged> {
+        self.stored.identify(&self.conversion, self.space)?;
+        self.copied.identify(&self.conversion, self.space)?;
         if !publishes {
             return self.pass(Output::Nothing).await;
         }
@@ -81,6 +88,7 @@ impl<R: Rules> Merge<'_, R> {
     async fn pass(&mut self, output: Output) -> io::Result<Merged> {
         let difference = TableDifference {
             table: self.table.clone(),
+            version: self.conversion.target,
             rows: 0,
             missing: 0,
             extra: 0,
@@ -91,8 +99,8 @@ impl<R: Rules> Merge<'_, R> {
         };
         let mut merged = Merged { difference, replaces: output == Output::AllRows, output: Sorter::default() };
 
-        let mut stored = self.stored.sorted(self.space)?;
-        let mut copied = self.copied.sorted(self.space)?;
+        let mut stored = self.stored.sorted(&self.conversion, self.space)?;
+        let mut copied = self.copied.sorted(&self.conversion, self.space)?;
         for number in 1_u64.. {
             if number.is_multiple_of(ROWS_PER_TURN) {
                 yield_now().await;
@@ -142,6 +150,10 @@ impl Merged {
             is_different = false;
         }
 
+        // Without a key, only a truncation lets the topic lose the older record.
+        let is_rewritten = stored.count > 0 && stored.is_outdated && rules.rewrites_outdated_rows();
+        self.replaces |= is_rewritten && key.is_none();
+
         let missing = copied.count.saturating_sub(stored.count);
         let extra = stored.count.saturating_sub(copied.count);
         let change = if extra > 0 {
@@ -160,7 +172,7 @@ impl Merged {
             self.add_example(kind, key.or(Some(&copied.json[..])));
             Some((ROW, Row { count: missing.max(1), ..copied.clone() }))
         } else {
-            None
+            is_rewritten.then(|| (ROW, copied.clone()))
         };
 
         match output {

@@ -1,27 +1,29 @@
 //! The rows that a sequence of change events amounts to, as a SQL table computes them.
 //!
 //! A row is a JSON object, in the notation that the decoder of its format writes. A field that is absent equals null.
+//! A migration can happen during a comparison, so each change keeps its schema version until the rows are compared.
 
 use std::collections::BTreeMap;
 use std::io;
 
+use daybook_types::{ColumnId, TableVersion};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::sorter::{Sorted, Sorter, SpillSpace};
+use super::sorter::{Entry, Sorted, Sorter, SpillSpace};
+use crate::row_conversion::{Fields, RowConversion};
 
-/// The first byte of the key of an entry. The key of a record follows, or else the hash of the row.
+/// The first byte of the key of an entry. The key of a record follows, or else the hash of the row once
+/// [`Rows::identify`] has run.
 const WITH_KEY: u8 = 1;
 const WITHOUT_KEY: u8 = 0;
 
-/// The first byte of the value of an entry. Its partition, its number and the row follow.
+/// The first byte of the value of an entry. Its partition, its number, its schema version and the row follow.
 const PUT: u8 = 0;
-/// The names of the omitted columns and a line break precede the row.
+/// The ids of the omitted columns and a line break precede the row.
 const PATCH: u8 = 1;
 const DELETE: u8 = 2;
-
-pub(super) type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A record whose value is JSON.
 #[derive(Clone, Copy)]
@@ -29,6 +31,7 @@ pub(crate) struct Change<'a> {
     pub partition: i32,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
+    pub version: TableVersion,
     /// See [`Record::omitted`](crate::Record::omitted).
     pub omitted: Option<&'a [u8]>,
 }
@@ -54,6 +57,7 @@ pub(crate) struct Rows {
     cleared: BTreeMap<i32, u64>,
     /// The partitions that have lost or unreadable changes since their last truncation, with the reason.
     doubts: BTreeMap<i32, &'static str>,
+    has_rows_without_key: bool,
 }
 
 /// The current row of one key. In a table without a key, all equal rows.
@@ -62,11 +66,25 @@ pub(super) struct Row {
     pub json: Vec<u8>,
     pub count: u64,
     pub partition: i32,
+    /// Whether a reader that goes by the names in the records gets another row.
+    pub is_outdated: bool,
 }
 
 pub(super) struct SortedRows<'a> {
     entries: Sorted<'a>,
     cleared: &'a BTreeMap<i32, u64>,
+    conversion: &'a RowConversion,
+}
+
+/// The value of an entry.
+struct StoredChange<'a> {
+    kind: u8,
+    partition: i32,
+    number: u64,
+    version: TableVersion,
+    /// Empty unless it is a [`PATCH`].
+    omitted: &'a [u8],
+    row: &'a [u8],
 }
 
 impl<'a> Event<'a> {
@@ -94,14 +112,44 @@ impl Rows {
         self.doubts.values().next().copied()
     }
 
-    pub(super) fn sorted(&mut self, space: &mut SpillSpace) -> io::Result<SortedRows<'_>> {
-        Ok(SortedRows { entries: self.sorter.sorted(space)?, cleared: &self.cleared })
+    /// Gives the rows without a key their identities, which depend on the final columns. Call it after the last change.
+    pub(super) fn identify(&mut self, conversion: &RowConversion, space: &mut SpillSpace) -> io::Result<()> {
+        if !self.has_rows_without_key {
+            return Ok(());
+        }
+
+        for entry in std::mem::take(&mut self.sorter).sorted(space)? {
+            let Entry { key, value } = entry?;
+            let change = StoredChange::decode(&value).ok_or(io::ErrorKind::InvalidData)?;
+            let identity = match record_key(&key) {
+                Some(_) => Some(key),
+                None => conversion.convert(change.version, change.row).and_then(|row| hashed(&row)),
+            };
+            match identity {
+                Some(identity) => self.sorter.push(identity, value),
+                None if change.is_cleared(&self.cleared) => {}
+                None => self.add_doubt(change.partition, super::UNREADABLE),
+            }
+            if self.sorter.memory_bytes() > super::MEMORY_BYTES_MAX {
+                self.sorter.spill(space)?;
+            }
+        }
+        Ok(())
     }
 
-    fn add_valid(&mut self, Change { partition, key, value, omitted }: Change<'_>) -> Option<()> {
+    pub(super) fn sorted<'a>(
+        &'a mut self,
+        conversion: &'a RowConversion,
+        space: &mut SpillSpace,
+    ) -> io::Result<SortedRows<'a>> {
+        Ok(SortedRows { entries: self.sorter.sorted(space)?, cleared: &self.cleared, conversion })
+    }
+
+    fn add_valid(&mut self, change: Change<'_>) -> Option<()> {
+        let Change { partition, key, value, omitted, .. } = change;
         let key = key.map(|key| [&[WITH_KEY], key].concat());
         let Some(value) = value else {
-            key.into_iter().for_each(|key| self.push(key, DELETE, partition, &[]));
+            key.into_iter().for_each(|key| self.push(key, DELETE, change, &[]));
             return Some(());
         };
 
@@ -112,15 +160,16 @@ impl Rows {
                 self.cleared.insert(partition, self.count);
                 self.doubts.remove(&partition);
             }
-            ("d", Some(key), _) => self.push(key, DELETE, partition, &[]),
-            ("u", Some(key), Some(omitted)) => self.push(key, PATCH, partition, &[omitted, b"\n", after?]),
-            ("r" | "c" | "u", Some(key), _) => self.push(key, PUT, partition, &[after?]),
+            ("d", Some(key), _) => self.push(key, DELETE, change, &[]),
+            ("u", Some(key), Some(omitted)) => self.push(key, PATCH, change, &[omitted, b"\n", after?]),
+            ("r" | "c" | "u", Some(key), _) => self.push(key, PUT, change, &[after?]),
             ("r" | "c" | "u" | "d", None, _) => {
+                self.has_rows_without_key = true;
                 if matches!(op, "u" | "d") {
-                    self.push(hashed(before?)?, DELETE, partition, &[]);
+                    self.push(vec![WITHOUT_KEY], DELETE, change, &[before?]);
                 }
                 if op != "d" {
-                    self.push(hashed(after?)?, PUT, partition, &[after?]);
+                    self.push(vec![WITHOUT_KEY], PUT, change, &[after?]);
                 }
             }
             _ => return None,
@@ -128,9 +177,10 @@ impl Rows {
         Some(())
     }
 
-    fn push(&mut self, key: Vec<u8>, kind: u8, partition: i32, parts: &[&[u8]]) {
+    fn push(&mut self, key: Vec<u8>, kind: u8, change: Change<'_>, parts: &[&[u8]]) {
         self.count += 1;
-        let head: [&[u8]; 3] = [&[kind], &partition.to_le_bytes(), &self.count.to_le_bytes()];
+        let head: [&[u8]; 4] =
+            [&[kind], &change.partition.to_le_bytes(), &self.count.to_le_bytes(), &change.version.0.to_le_bytes()];
         let mut value = Vec::with_capacity(head.iter().chain(parts).map(|part| part.len()).sum());
         head.iter().chain(parts).for_each(|part| value.extend_from_slice(part));
         self.sorter.push(key, value);
@@ -149,8 +199,9 @@ impl SortedRows<'_> {
         while self.entries.next_key() == Some(identity)
             && let Some(entry) = self.entries.next().transpose()?
         {
-            let (kind, partition, number, json) = split(&entry.value).ok_or(io::ErrorKind::InvalidData)?;
-            if self.cleared.get(&partition).is_some_and(|cleared| number <= *cleared) {
+            let change = StoredChange::decode(&entry.value).ok_or(io::ErrorKind::InvalidData)?;
+            let StoredChange { kind, partition, .. } = change;
+            if change.is_cleared(self.cleared) {
                 continue;
             }
 
@@ -160,12 +211,41 @@ impl SortedRows<'_> {
                 continue;
             }
             let is_mixed = row.count > 0 && partition != row.partition;
-            row.json =
-                if kind == PATCH { patched(&row, json).ok_or(io::ErrorKind::InvalidData)? } else { json.to_vec() };
+            // A row that cannot be converted equals no other, so it is written again.
+            let json = self.conversion.convert(change.version, change.row).unwrap_or(b"{}"[..].into());
+            let needs_earlier = row.count > 0 && (kind == PATCH || !has_key);
+            row.is_outdated = (needs_earlier && row.is_outdated) || !are_equal(&json, change.row);
+            row.json = match kind {
+                PATCH => patched(&row, &json, change.omitted, self.conversion).ok_or(io::ErrorKind::InvalidData)?,
+                _ => json.into_owned(),
+            };
             row.count = if has_key { 1 } else { row.count + 1 };
             row.partition = if is_mixed { -1 } else { partition };
         }
         Ok(row)
+    }
+}
+
+impl<'a> StoredChange<'a> {
+    fn decode(value: &'a [u8]) -> Option<Self> {
+        let (&kind, rest) = value.split_first()?;
+        let (partition, rest) = rest.split_first_chunk()?;
+        let (number, rest) = rest.split_first_chunk()?;
+        let (version, rest) = rest.split_first_chunk()?;
+        let (omitted, row) =
+            rest.split_at(if kind == PATCH { rest.iter().position(|byte| *byte == b'\n')? } else { 0 });
+        Some(Self {
+            kind,
+            partition: i32::from_le_bytes(*partition),
+            number: u64::from_le_bytes(*number),
+            version: TableVersion(u32::from_le_bytes(*version)),
+            omitted,
+            row,
+        })
+    }
+
+    fn is_cleared(&self, cleared: &BTreeMap<i32, u64>) -> bool {
+        cleared.get(&self.partition).is_some_and(|last| self.number <= *last)
     }
 }
 
@@ -193,23 +273,16 @@ fn hashed(row: &[u8]) -> Option<Vec<u8>> {
     Some([&[WITHOUT_KEY][..], &xxh3_128(&canonical(row)?).to_be_bytes()].concat())
 }
 
-fn split(value: &[u8]) -> Option<(u8, i32, u64, &[u8])> {
-    let (kind, rest) = value.split_first()?;
-    let (partition, rest) = rest.split_first_chunk()?;
-    let (number, json) = rest.split_first_chunk()?;
-    Some((*kind, i32::from_le_bytes(*partition), u64::from_le_bytes(*number), json))
-}
-
 /// The row of an update, with the omitted values of the earlier row.
-fn patched(earlier: &Row, patch: &[u8]) -> Option<Vec<u8>> {
-    let (omitted, row) = patch.split_at(patch.iter().position(|byte| *byte == b'\n')?);
+fn patched(earlier: &Row, row: &[u8], omitted: &[u8], conversion: &RowConversion) -> Option<Vec<u8>> {
     let earlier = if earlier.count > 0 { fields(&earlier.json)? } else { Fields::new() };
 
     let mut row = fields(row)?;
-    for name in serde_json::from_slice::<Vec<String>>(omitted).ok()? {
-        match earlier.get(&name) {
-            Some(value) => row.insert(name, *value),
-            None => row.remove(&name),
+    let omitted: Vec<ColumnId> = serde_json::from_slice(omitted).ok()?;
+    for name in omitted.into_iter().filter_map(|id| conversion.name_of(id)) {
+        match earlier.get(name) {
+            Some(value) => row.insert(name.to_owned(), *value),
+            None => row.remove(name),
         };
     }
     serde_json::to_vec(&row).ok()

@@ -6,13 +6,14 @@ use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_connector_statements::source::{ComparisonReason, SkippedOperations};
 use daybook_handle::Erasures;
-use daybook_record::partition_of_key;
+use daybook_record::{partition_of_key, schema_version_header};
 use daybook_table::RecordEncoder;
-use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
+use daybook_types::{Offset, PartitionId, PartitionIndex, SchemaHistory, TimestampMs};
 
 use super::difference::Rules;
-use super::rows::{Event, are_equal};
+use super::rows::{Event, are_equal, fields};
 use super::topic_rows::ValueDecoder;
+use crate::row_conversion::{RowConversion, json_object};
 use crate::{Operation, RowTemplate};
 
 pub(super) struct TableRules<'a> {
@@ -27,6 +28,25 @@ pub(super) struct TableRules<'a> {
 }
 
 impl TableRules<'_> {
+    /// Converts rows to the columns of the copy.
+    pub fn conversion(&mut self, history: Arc<SchemaHistory>) -> RowConversion {
+        let mut conversion = RowConversion::new(history, self.template.version);
+        for (name, value) in &mut conversion.missing_values {
+            if let Some(decoded) = self.as_decoded(name, value) {
+                *value = decoded;
+            }
+        }
+        conversion
+    }
+
+    /// A value of a column in the notation that it has after it was stored as Avro or Protobuf.
+    fn as_decoded(&mut self, column: &str, value: &str) -> Option<String> {
+        let stored = self.encoded(Operation::Read, None, &json_object([(column, value)].into_iter()))?;
+        let json = self.decoder.json(&stored)?;
+        let row = fields(Event::parse(&json)?.after?.get().as_bytes())?;
+        row.get(column).map(|value| value.get().to_owned())
+    }
+
     fn partition_of(&self, key: Option<&[u8]>) -> Option<PartitionId> {
         let topic = self.topic.as_ref()?;
         let index = key.map_or(PartitionIndex(0), |key| partition_of_key(key, topic.partitions));
@@ -71,13 +91,19 @@ impl Rules for TableRules<'_> {
         let key = Some(Bytes::copy_from_slice(key));
         let offset = Offset(0);
         let timestamp = TimestampMs::NONE;
-        let headers = Vec::new();
+        let headers = Vec::from_iter(schema_version_header(self.template.version));
         let left = self.erasures.apply(partition, daybook_record::Record { offset, timestamp, key, value, headers });
         match (left, stored) {
             (None, None) => true,
             (Some(left), Some(stored)) => left.value.is_some_and(|value| self.has_row(&value, stored)),
             _ => false,
         }
+    }
+
+    /// After a change of the options, older records can have a column that must now be withheld. That reason can hide
+    /// behind a higher one. A user who requests a copy wants the topic to have the present columns.
+    fn rewrites_outdated_rows(&self) -> bool {
+        !matches!(self.reason, ComparisonReason::Report | ComparisonReason::Columns)
     }
 
     /// Without a key, a deleted row cannot be distinguished from the earlier form of a changed one.

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use daybook_account::TemporaryFiles;
 use daybook_connector_statements::source::{RowDifference, TableName};
+use daybook_types::{SchemaHistory, TableVersion, UpstreamColumn, UpstreamColumns};
 use serde_json::{Value, json};
 
 use super::TRIMMED;
 use super::difference::{Merge, Merged, Rules};
 use super::rows::{Change, Rows};
 use super::sorter::{Sorter, SpillSpace};
+use crate::row_conversion::RowConversion;
 
 /// A table with one partition, which cannot delete a row that contains "secret".
 #[derive(Default)]
@@ -33,6 +35,23 @@ impl Rules for PlainRules {
     fn keeps_deleted_rows(&self) -> bool {
         self.keeps_deleted_rows
     }
+
+    fn rewrites_outdated_rows(&self) -> bool {
+        false
+    }
+}
+
+/// The copy has the columns `n` and `large`. In version 2, `n` was called `m`, and a dropped column had its name.
+fn conversion() -> RowConversion {
+    let mut history = SchemaHistory::default();
+    for columns in [[(1, "n"), (3, "large")], [(1, "m"), (2, "n")]] {
+        let columns = columns.map(|(number, name)| {
+            let missing_value = (name == "large").then(|| "7".to_owned());
+            UpstreamColumn { number, name: name.to_owned(), key_field: None, missing_value }
+        });
+        history.register(&UpstreamColumns { numbering: 1, columns: columns.into() }, false);
+    }
+    RowConversion::new(history.into(), TableVersion::FIRST)
 }
 
 fn space() -> SpillSpace {
@@ -51,6 +70,7 @@ fn rows(changes: &[(&str, &str, Value)]) -> Rows {
             partition: event["partition"].as_i64().unwrap_or(0) as i32,
             key: Some(key.as_bytes()).filter(|key| !key.is_empty()),
             value: Some(value.as_bytes()),
+            version: TableVersion(event["version"].as_u64().unwrap_or(1) as u32),
             omitted: omitted.as_deref().map(str::as_bytes),
         });
     }
@@ -65,7 +85,14 @@ fn after(row: Value) -> Value {
 async fn compare(mut stored: Rows, mut copied: Rows, rules: PlainRules) -> (Merged, Vec<String>) {
     let table = TableName { schema: "s".into(), table: "t".into() };
     let mut space = space();
-    let merge = Merge { table: &table, stored: &mut stored, copied: &mut copied, rules, space: &mut space };
+    let merge = Merge {
+        table: &table,
+        stored: &mut stored,
+        copied: &mut copied,
+        rules,
+        conversion: conversion(),
+        space: &mut space,
+    };
     let mut merged = merge.run(true).await.unwrap();
 
     let entries = merged.output.sorted(&mut space).unwrap().map(Result::unwrap);
@@ -104,7 +131,7 @@ async fn only_the_rows_that_differ_are_written() {
         ("deleted", "r", after(json!({"n": 0}))),
         ("deleted", "d", json!({})),
         ("same", "r", after(json!({"n": 1, "large": "text"}))),
-        ("same", "u", json!({"after": {"n": 2}, "omitted": ["large"]})),
+        ("same", "u", json!({"after": {"n": 2}, "omitted": [2]})),
         ("changed", "c", after(json!({"n": 3}))),
         ("gone", "c", after(json!({"n": 4}))),
     ]);
@@ -164,4 +191,18 @@ async fn a_source_that_skips_deletes_keeps_its_rows() {
     let (merged, output) = compare(stored, copied, PlainRules { keeps_deleted_rows: true }).await;
     assert!(!merged.replaces && merged.difference.extra == 0);
     assert_eq!(output, [r#"{"n":2}"#]);
+}
+
+#[tokio::test]
+async fn rows_of_another_version_are_compared_by_the_ids_of_their_columns() {
+    for keys in [["a", "b"], ["", ""]] {
+        let older = |key, m: i32, n: i32| (key, "r", json!({"after": {"m": m, "n": n}, "version": 2}));
+        let present = |key, n: i32| (key, "r", after(json!({"large": 7, "n": n})));
+        let stored = rows(&[older(keys[0], 1, 0), older(keys[1], 0, 2)]);
+        let copied = rows(&[present(keys[0], 1), present(keys[1], 2)]);
+
+        let (_, mut output) = compare(stored, copied, PlainRules::default()).await;
+        output.retain(|row| !row.starts_with('-'));
+        assert_eq!(output, [r#"{"large":7,"n":2}"#]);
+    }
 }

@@ -92,8 +92,15 @@ impl<R: TakesChanges> TopicRows<R> {
                     json => {
                         let key = record.key.as_deref();
                         let json = json.flatten();
+                        let version = record.schema_version();
                         let omitted = record.omitted();
-                        self.rows.take_change(Change { partition: index, key, value: json.as_deref(), omitted });
+                        self.rows.take_change(Change {
+                            partition: index,
+                            key,
+                            value: json.as_deref(),
+                            version,
+                            omitted,
+                        });
                     }
                 }
             }

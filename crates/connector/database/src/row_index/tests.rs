@@ -22,6 +22,7 @@ fn take(index: &mut RowIndex, partition: i32, key: Option<usize>, event: &Value)
         partition,
         key: key.as_deref().map(str::as_bytes),
         value: Some(value.as_bytes()),
+        version: Default::default(),
         omitted: None,
     });
 }

@@ -329,7 +329,8 @@ impl Capture {
         let Some(index) = self.new_index(name, records.max(estimate))? else { return Ok(()) };
 
         info!(source = self.source.name, table = %name, records, "reading the topic of a table, to follow its foreign keys");
-        if let Some(rows) = index.rows.load(&self.context, &self.source, &topic).await? {
+        let Some(format) = self.catalog.tables.get(name).map(|table| table.format(&self.source)) else { return Ok(()) };
+        if let Some(rows) = index.rows.load(&self.context, &self.source, &format.table).await? {
             self.cascades.indexes.insert(name.clone(), ChildIndex { rows, ..index });
         }
         Ok(())

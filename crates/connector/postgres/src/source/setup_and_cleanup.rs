@@ -187,6 +187,8 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
             name: table.name,
             topic: captured.topic.to_string(),
             columns,
+            numbering: captured.upstream.numbering,
+            is_ahead: false,
             warning,
         });
     }

@@ -18,6 +18,9 @@ pub(crate) fn of_catalog(source: &DatabaseSource, types: &Types, table: &Catalog
         name: column.name.clone(),
         type_oid: column.type_oid,
         shape: types.shape(column.type_oid),
+        number: column.number,
+        key_field: None,
+        missing_value: None,
     };
     // The lineage can have newer names than `table`.
     let by_number = table.columns.iter().map(|column| source.lineage.treatment_by_number(table.oid, column.number));

@@ -3,19 +3,17 @@
 //! It is stored as an ordinary `CREATE TABLE … FROM TOPIC`. A comment on the last line holds the [`CapturedTable`] from
 //! which that statement was generated, so only the code that changes the table needs to know about sources.
 
-use std::collections::BTreeSet;
+mod successors;
 
-use daybook_text::{quote_identifier, sqlstate, words_of};
-use daybook_types::SchemaType;
+use daybook_text::{quote_identifier, sqlstate};
+use daybook_types::{ColumnId, Lsn, SchemaHistory, SchemaType, TopicId};
 use serde::{Deserialize, Serialize};
 
+use self::successors::DroppedColumn;
 use crate::source::{SourceColumn, SqlError, TableLag, TableName, UpstreamTable};
 
 /// Separates the statement from the JSON.
 const MARKER: &str = "\n-- captured: ";
-/// How many former names a column remembers, in addition to those that views use.
-const FORMER_NAMES_MAX: usize = 8;
-
 const COMPARED: &str = " COMPARED AS ";
 const ENUM: &str = " COMPARED AS ENUM ";
 const COLLATED: &str = "TEXT COMPARED AS COLLATION ";
@@ -44,9 +42,13 @@ pub struct CapturedTable {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     columns: Vec<CapturedColumn>,
-    /// Dropped columns that views still name.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    dropped: BTreeSet<String>,
+    /// The topic to whose schema versions the columns refer.
+    topic_id: TopicId,
+    /// The highest id that a column of the table has had.
+    last_id: ColumnId,
+    /// The dropped columns that have no successor yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    dropped: Vec<DroppedColumn>,
 }
 
 /// A column of a [`CapturedTable`].
@@ -57,33 +59,29 @@ pub struct CapturedColumn {
     /// The type that the user chose instead of the upstream type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     declared: Option<String>,
-    /// The names in earlier records, newest first.
+    id: ColumnId,
+    /// It differs from `id` if the table has had another topic.
+    id_in_topic: ColumnId,
+    /// The dropped columns whose dependents it has taken over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    former: Vec<String>,
-    /// Former names that remain as additional columns, because views use them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    aliases: Vec<String>,
-    /// Materialized views defined at or before this LSN do not see the column.
+    predecessors: Vec<ColumnId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    added_after: Option<u64>,
-}
-
-/// The definitions around a table at the time when it changes.
-#[derive(Clone, Debug)]
-pub struct TableUsage<'a> {
-    /// The LSN of the table's current definition.
-    pub altered: u64,
-    /// The LSN of the latest definition of any object.
-    pub latest: u64,
-    /// The statements of the views that read the table.
-    pub views: Vec<&'a str>,
+    missing_value: Option<String>,
+    /// See [`CapturedTable::values_from`].
+    values_from: Option<Lsn>,
 }
 
 impl CapturedTable {
     /// Describes a SQL table that follows an upstream table. `types` has the columns, with their SQL types, that do not
-    /// use the default type. Fails if one is not captured.
-    pub fn new(source: &str, table: &UpstreamTable, types: &[(String, String)]) -> Result<Self, SqlError> {
-        let mut columns: Vec<_> = table.columns.iter().map(CapturedColumn::new).collect();
+    /// use the default type. Fails if one is not captured. `history` is that of its topic, and must have the columns
+    /// before the definition is stored.
+    pub fn new(
+        source: &str,
+        table: &UpstreamTable,
+        history: &SchemaHistory,
+        types: &[(String, String)],
+    ) -> Result<Self, SqlError> {
+        let mut columns = CapturedColumn::all_of(table, history);
         for (name, sql_type) in types {
             let column = columns.iter_mut().find(|column| column.upstream.name == *name).ok_or_else(|| {
                 let known: Vec<_> = table.columns.iter().map(|column| column.name.as_str()).collect();
@@ -102,8 +100,10 @@ impl CapturedTable {
             format: None,
             subject: None,
             topic: table.topic.clone(),
+            topic_id: history.topic,
+            last_id: columns.iter().map(|column| column.id).max().unwrap_or_default(),
             columns,
-            dropped: BTreeSet::new(),
+            dropped: Vec::new(),
         })
     }
 
@@ -119,8 +119,7 @@ impl CapturedTable {
 
     /// The statement for an ordinary table `name` with the same rows.
     pub fn statement(&self, name: &str) -> String {
-        let mut parts: Vec<_> = self.columns.iter().map(|column| column.sql(&column.upstream.name)).collect();
-        parts.extend(self.columns.iter().flat_map(|column| column.aliases.iter().map(|alias| column.sql(alias))));
+        let mut parts: Vec<_> = self.columns.iter().map(CapturedColumn::sql).collect();
         let key = self.columns.iter().filter(|column| column.upstream.is_key);
         let key: Vec<_> = key.map(|column| quote_identifier(&column.upstream.name)).collect();
         if !key.is_empty() {
@@ -158,16 +157,25 @@ impl CapturedTable {
         self.lag.includes(lsn, is_combined)
     }
 
-    /// The table with another lag, or `None` if it already has it. `altered` is the LSN of its current definition.
-    pub fn with_lag(&self, lag: TableLag, altered: u64) -> Option<Self> {
-        (lag != self.lag).then(|| Self { lag, extends: self.extends.or(Some(altered)), ..self.clone() })
+    /// The first LSN at which the rows have the values of a present column. The definition is ahead of the rows, so a new
+    /// or changed column returns `None` until the source has caught up.
+    pub fn values_from(&self, id: ColumnId) -> Option<Lsn> {
+        self.columns.iter().find(|column| column.id == id)?.values_from
     }
 
-    /// The table as a materialized view that was defined at `lsn` sees it.
-    #[must_use]
-    pub fn as_of(mut self, lsn: u64) -> Self {
-        self.columns.retain(|column| column.added_after.is_none_or(|after| lsn > after));
+    /// The table with another lag, or `None` if it already has it. `altered` is the LSN of its current definition.
+    pub fn with_lag(&self, lag: TableLag, altered: u64) -> Option<Self> {
+        let mut next =
+            (lag != self.lag).then(|| Self { lag, extends: self.extends.or(Some(altered)), ..self.clone() })?;
+        for column in &mut next.columns {
+            column.values_from = column.values_from.or(lag.values_from());
+        }
+        Some(next)
+    }
 
+    /// The table as a materialized view sees it.
+    #[must_use]
+    pub fn as_of(mut self, _lsn: u64) -> Self {
         for column in &mut self.columns {
             column.upstream.sql_type = without_labels(&column.upstream.sql_type);
         }
@@ -175,70 +183,53 @@ impl CapturedTable {
     }
 
     /// The table marked as no longer captured, or `None` if it already is.
-    pub fn mark_missing(&self, usage: &TableUsage<'_>) -> Option<Self> {
+    pub fn mark_missing(&self, altered: u64) -> Option<Self> {
         (!self.is_missing).then(|| Self {
             is_missing: true,
             lag: self.lag.of_values_only(),
-            extends: self.extends.or(Some(usage.altered)),
+            extends: self.extends.or(Some(altered)),
             ..self.clone()
         })
     }
 
-    /// The table with the current upstream columns, or `None` if it already has them.
-    pub fn follow(&self, table: &UpstreamTable, usage: &TableUsage<'_>) -> Option<Self> {
-        let mut next = self.clone();
-        for (column, new) in next.columns.iter_mut().zip(&table.columns) {
-            column.follow_labels(&new.sql_type);
-            // Only sinks use these.
-            column.upstream.is_required = new.is_required;
-            column.upstream.upstream_type.clone_from(&new.upstream_type);
-        }
-        if next == *self {
-            return self.follow_columns(table, usage);
-        }
-
-        next.extends = self.extends.or(Some(usage.altered));
-        next.follow_columns(table, usage).or(Some(next))
-    }
-
-    fn follow_columns(&self, table: &UpstreamTable, usage: &TableUsage<'_>) -> Option<Self> {
-        let known: Vec<_> = self.columns.iter().map(|column| column.upstream.clone()).collect();
-        let is_same_table = self.oid == table.oid && self.upstream == table.name && self.topic == table.topic;
-        if is_same_table && known == table.columns && !self.is_missing {
-            return None;
-        }
-        let names = self.columns.iter().flat_map(|column| column.aliases.iter().chain([&column.upstream.name]));
-        let old_names: BTreeSet<&String> = names.chain(&self.dropped).collect();
-        // Existing views must see a column that is part of the key, or that replaces a column that they could use.
-        let is_addition = |column: &SourceColumn| !column.is_key && !old_names.contains(&column.name);
-        let added = |column: &SourceColumn| CapturedColumn {
-            added_after: is_addition(column).then_some(usage.latest),
-            ..CapturedColumn::new(column)
+    /// The table with the present upstream columns, or `None` if it already has them. `history` is that of the topic of
+    /// `table`, and must have these columns.
+    pub fn follow(&self, table: &UpstreamTable, history: &SchemaHistory, altered: u64) -> Option<Self> {
+        let mut next = Self {
+            upstream: table.name.clone(),
+            oid: table.oid,
+            is_missing: false,
+            topic: table.topic.clone(),
+            topic_id: history.topic,
+            subject: self.subject.clone().filter(|_| self.topic == table.topic),
+            columns: CapturedColumn::all_of(table, history),
+            ..self.clone()
         };
-        let lag = if known == table.columns { self.lag } else { self.lag.lacking_values() };
-        let mut next = Self { is_missing: false, lag, ..self.clone() };
-        if let Some(more) = table.columns.strip_prefix(&known[..])
-            && is_same_table
-            && more.iter().all(|new| is_addition(new) && self.columns.iter().all(|old| !old.former.contains(&new.name)))
+
+        // The ids of two topics are not comparable.
+        let is_same = |old: &CapturedColumn, new: &CapturedColumn| match self.topic_id == history.topic {
+            true => old.id_in_topic == new.id_in_topic,
+            false => old.upstream.name == new.upstream.name,
+        };
+        for column in &mut next.columns {
+            if let Some(old) = self.columns.iter().find(|old| is_same(old, column)) {
+                column.continue_from(old);
+            } else {
+                column.id = column.id.max(ColumnId(next.last_id.0 + 1));
+                column.values_from = None;
+                next.last_id = column.id;
+            }
+        }
+        next.find_successors(self, history);
+
+        // Without a key, a dropped column also changes what identifies a row.
+        let outline = |column: &CapturedColumn| (column.id, column.upstream.is_key);
+        if next.columns.iter().any(|column| column.values_from.is_none())
+            || !next.columns.iter().map(outline).eq(self.columns.iter().map(outline))
         {
-            next.columns.extend(more.iter().map(added));
-            next.extends = self.extends.or(Some(usage.altered));
-            return Some(next);
+            next.lag = next.lag.lacking_values();
         }
-        let used = usage.identifiers();
-        let column = |new: &SourceColumn| {
-            // Column numbers are not comparable between a table and its replacement.
-            let is_same = |old: &&CapturedColumn| match self.oid == table.oid {
-                true => old.upstream.number == new.number,
-                false => old.upstream.name == new.name,
-            };
-            self.columns.iter().find(is_same).map_or_else(|| added(new), |old| old.follow(new, table, &used))
-        };
-        next.columns = table.columns.iter().map(column).collect();
-        let is_dropped = |name: &&String| used.contains(*name) && !table.has_column(name);
-        next.dropped = old_names.iter().copied().filter(is_dropped).cloned().collect();
-        next.subject = next.subject.filter(|_| self.topic == table.topic);
-        Some(Self { upstream: table.name.clone(), oid: table.oid, topic: table.topic.clone(), extends: None, ..next })
+        (next != *self).then(|| Self { extends: self.extends.or(Some(altered)), ..next })
     }
 }
 
@@ -253,52 +244,53 @@ impl CapturedColumn {
         self.upstream.upstream_type.as_deref().filter(|_| self.declared.is_none())
     }
 
-    /// Returns the earlier names of the column, newest first, except those that remain as additional columns.
     pub fn former_names(&self) -> impl Iterator<Item = &String> {
-        self.former.iter().filter(|name| !self.aliases.contains(name))
+        std::iter::empty()
     }
 
-    fn new(upstream: &SourceColumn) -> Self {
-        Self { upstream: upstream.clone(), ..Self::default() }
+    /// The columns as a new table has them.
+    fn all_of(table: &UpstreamTable, history: &SchemaHistory) -> Vec<Self> {
+        let mut history = history.clone();
+        history.register(&table.numbered_columns(), true);
+
+        let ids = history.current_columns().iter().map(|column| column.id);
+        let columns = table.columns.iter().zip(ids).map(|(upstream, id)| Self {
+            upstream: upstream.clone(),
+            id,
+            id_in_topic: id,
+            missing_value: history.missing_value(id).map(str::to_owned),
+            values_from: Some(Lsn(0)),
+            ..Self::default()
+        });
+        columns.collect()
     }
 
-    /// Takes the type `new` if only the labels of an enum differ, because existing views do not see them.
-    fn follow_labels(&mut self, new: &str) {
-        let known = &mut self.upstream.sql_type;
-        if without_labels(known) == without_labels(new) {
-            new.clone_into(known);
+    /// Takes from the earlier form of this column what the database does not know.
+    fn continue_from(&mut self, old: &Self) {
+        self.id = old.id;
+        self.declared.clone_from(&old.declared);
+        self.predecessors.clone_from(&old.predecessors);
+
+        let has_same_type = without_labels(&self.upstream.sql_type) == without_labels(&old.upstream.sql_type);
+        self.values_from = old.values_from.filter(|_| has_same_type && self.missing_value == old.missing_value);
+    }
+
+    fn sql(&self) -> String {
+        let sql_type = self.declared.as_ref().unwrap_or(&self.upstream.sql_type);
+        let mut sql = format!("{} {sql_type} FROM COLUMN {}", quote_identifier(&self.upstream.name), self.id_in_topic);
+        if self.id != self.id_in_topic {
+            sql += &format!(" ID {}", self.id);
         }
-    }
-
-    fn follow(&self, new: &SourceColumn, table: &UpstreamTable, used: &BTreeSet<String>) -> Self {
-        let names = [&self.upstream.name].into_iter().chain(&self.former).filter(|name| !table.has_column(name));
-        let names = names.enumerate().filter(|(age, name)| *age < FORMER_NAMES_MAX || used.contains(*name));
-        let former: Vec<String> = names.map(|(_, name)| name.clone()).collect();
-        Self {
-            upstream: new.clone(),
-            declared: self.declared.clone(),
-            aliases: former.iter().filter(|name| used.contains(*name)).cloned().collect(),
-            former,
-            added_after: self.added_after.filter(|_| !new.is_key && new.name == self.upstream.name),
+        if !self.predecessors.is_empty() {
+            sql += &format!(
+                " REPLACES ({})",
+                Vec::from_iter(self.predecessors.iter().map(ColumnId::to_string)).join(", ")
+            );
         }
-    }
-
-    fn sql(&self, name: &str) -> String {
-        let sql = format!("{} {}", quote_identifier(name), self.declared.as_ref().unwrap_or(&self.upstream.sql_type));
-        if self.former.is_empty() {
-            return sql;
+        if let Some(json) = &self.missing_value {
+            sql += &format!(" MISSING '{}'", json.replace('\'', "''"));
         }
-        let path =
-            |name: &String| format!("'$.\"{}\"'", name.replace('\\', "\\\\").replace('"', "\\\"").replace('\'', "''"));
-        let paths: Vec<_> = [&self.upstream.name].into_iter().chain(&self.former).map(path).collect();
-        format!("{sql} PATH {}", paths.join(" OR "))
-    }
-}
-
-impl TableUsage<'_> {
-    /// All words of the views: a superset of the columns that they name.
-    fn identifiers(&self) -> BTreeSet<String> {
-        self.views.iter().copied().flat_map(words_of).collect()
+        sql
     }
 }
 

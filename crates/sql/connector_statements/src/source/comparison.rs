@@ -1,5 +1,6 @@
 //! Why a captured table is compared with its database, and the result (decision 192).
 
+use daybook_types::TableVersion;
 use serde::{Deserialize, Serialize};
 
 use crate::source::TableName;
@@ -47,6 +48,8 @@ impl ComparisonReason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableDifference {
     pub table: TableName,
+    /// The columns that the table had in the database.
+    pub version: TableVersion,
     /// The number of rows in the database.
     pub rows: u64,
     pub missing: u64,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, UpstreamColumn, UpstreamColumns};
 use serde::{Deserialize, Serialize};
 
 use crate::source::{SourceDefinition, SourceState, SourceStatus, SourceTable, SqlError, TableDifference, TableName};
@@ -16,6 +16,10 @@ pub struct UpstreamTable {
     pub topic: String,
     /// The captured columns, in table order.
     pub columns: Vec<SourceColumn>,
+    /// See [`UpstreamColumns::numbering`].
+    pub numbering: u64,
+    /// Whether the source cannot number these columns yet, because it has not read all migrations of the table.
+    pub is_ahead: bool,
     /// Why some changes of the table are not captured, and the remedy.
     pub warning: Option<String>,
 }
@@ -25,8 +29,14 @@ impl UpstreamTable {
         self.columns.iter().any(|column| column.is_key)
     }
 
-    pub(crate) fn has_column(&self, name: &str) -> bool {
-        self.columns.iter().any(|column| column.name == name)
+    /// The columns for a schema version. Only the running source adds their key fields and their missing values.
+    pub fn numbered_columns(&self) -> UpstreamColumns {
+        let numbered = |column: &SourceColumn| UpstreamColumn {
+            number: column.number,
+            name: column.name.clone(),
+            ..UpstreamColumn::default()
+        };
+        UpstreamColumns { numbering: self.numbering, columns: self.columns.iter().map(numbered).collect() }
     }
 }
 
@@ -97,9 +107,8 @@ pub trait SourceControl: Send + Sync {
     /// Describes the tables that the source captures, and its outbox. Creates nothing.
     async fn tables(&self, source: &SourceDefinition) -> Result<Vec<UpstreamTable>, SqlError>;
 
-    /// Creates the topics of tables, unless they exist.
-    /// Each name comes with whether its table has a key.
-    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError>;
+    /// Creates the topics of tables, unless they exist, and gives their columns ids.
+    async fn ensure_topics(&self, source: &SourceDefinition, tables: Vec<UpstreamTable>) -> Result<(), SqlError>;
 
     /// The position here that replaces a checkpoint of an upstream reader.
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError>;

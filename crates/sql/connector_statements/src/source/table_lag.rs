@@ -1,5 +1,6 @@
 //! The LSNs at which a captured table has all its rows, but is not in a state of its database (decision 203).
 
+use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
 /// In place of the end of a lag that continues.
@@ -35,6 +36,11 @@ impl TableLag {
     #[must_use]
     pub fn ended_at(self, lsn: u64) -> Self {
         Self { values_until: self.values_until.min(lsn), changes_until: self.changes_until.min(lsn) }
+    }
+
+    /// The first LSN at which the rows have the values of all columns. `None` if the source has not reached it.
+    pub(crate) fn values_from(self) -> Option<Lsn> {
+        (!self.lacks_values()).then_some(Lsn(self.values_until))
     }
 
     pub(crate) fn lacking_values(self) -> Self {

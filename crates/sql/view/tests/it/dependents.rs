@@ -175,8 +175,16 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
             ..Default::default()
         }];
         let upstream = TableName { schema: "public".into(), table: "pages".into() };
-        let table = UpstreamTable { oid: 1, name: upstream, topic: "pages".into(), columns, warning: None };
-        CapturedTable::new("shop", &table, &[]).unwrap().text(name)
+        let table = UpstreamTable {
+            oid: 1,
+            name: upstream,
+            topic: "pages".into(),
+            columns,
+            numbering: 1,
+            is_ahead: false,
+            warning: None,
+        };
+        CapturedTable::new("shop", &table, &Default::default(), &[]).unwrap().text(name)
     };
     let node = with_tables(options()).await;
     node.topic("pages", 1).await;

@@ -106,6 +106,9 @@ impl Assembly {
             type_oid: column.type_id,
             shape: self.types.shape(column.type_id),
             is_key: is_key(column),
+            number: 0,
+            key_field: None,
+            missing_value: None,
         };
         let table = self.logged_table(oid, name, columns.iter().map(column).collect());
         self.stop_if_withheld(&table)?;
@@ -147,6 +150,8 @@ impl Assembly {
             key: Some(json!({ "schema": schema, "table": name }).to_string().into()),
             value: Some(value.to_string().into()),
             fields: None,
+            columns: None,
+            version: Default::default(),
             omitted: None,
             time_ms,
             is_for_all: false,

@@ -157,6 +157,9 @@ impl Assembly {
                 type_oid: column.type_oid,
                 shape: column.shape.clone(),
                 is_key: column.is_key,
+                number: column.number,
+                key_field: column.key_field.clone(),
+                missing_value: column.missing_value.clone(),
             });
             let treated = self.logged_table(table.oid, table.name.clone(), columns.collect());
             self.described.insert(table.oid, Some(Arc::new(treated)));

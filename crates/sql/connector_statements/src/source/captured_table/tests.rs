@@ -2,6 +2,12 @@
 
 use super::*;
 
+/// A table that begins with the columns `a` and `b`, and the schema versions of its topic.
+struct Followed {
+    table: CapturedTable,
+    history: SchemaHistory,
+}
+
 fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
     let column = |&(number, name): &(u32, &str)| SourceColumn {
         number,
@@ -11,102 +17,112 @@ fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
     };
     let name = TableName::parse("t").unwrap();
     let columns = columns.iter().map(column).collect();
-    UpstreamTable { oid: 1, name, topic: "x".to_owned(), columns, warning: None }
+    UpstreamTable { oid: 1, name, topic: "x".to_owned(), columns, numbering: 1, is_ahead: false, warning: None }
 }
 
-/// The table after each of the layouts, with a view on the column `a` that was defined at LSN 7.
-fn after(layouts: &[&[(u32, &str)]]) -> CapturedTable {
-    let usage = TableUsage { altered: 5, latest: 7, views: vec!["CREATE VIEW v AS SELECT A FROM t"] };
-    let mut table = CapturedTable::new("s", &upstream(&[(1, "a"), (2, "b")]), &[]).unwrap();
-    for layout in layouts {
-        table = table.follow(&upstream(layout), &usage).unwrap();
-        assert_eq!(table.follow(&upstream(layout), &usage), None);
-        assert_eq!(CapturedTable::parse(&table.text("t")).as_ref(), Some(&table));
+fn after(layouts: &[&[(u32, &str)]]) -> Followed {
+    let first = upstream(&[(1, "a"), (2, "b")]);
+    let mut history = SchemaHistory::default();
+    history.register(&first.numbered_columns(), true);
+
+    let mut followed = Followed { table: CapturedTable::new("s", &first, &history, &[]).unwrap(), history };
+    layouts.iter().for_each(|layout| followed.follow(&upstream(layout)));
+    followed
+}
+
+impl Followed {
+    fn follow(&mut self, upstream: &UpstreamTable) {
+        self.history.register(&upstream.numbered_columns(), true);
+        self.table = self.table.follow(upstream, &self.history, 0).unwrap();
+        assert_eq!(self.table.follow(upstream, &self.history, 0), None);
+        assert_eq!(CapturedTable::parse(&self.table.text("t")).as_ref(), Some(&self.table));
     }
-    table
-}
 
-fn columns(table: &CapturedTable) -> String {
-    table.text("t").split(['(', ')']).nth(1).unwrap().replace('"', "")
+    fn catch_up(&mut self, lsn: u64) {
+        self.table = self.table.with_lag(self.table.lag.ended_at(lsn), 0).unwrap();
+    }
+
+    fn columns(&self) -> String {
+        let columns = Vec::from_iter(self.table.columns.iter().map(CapturedColumn::sql));
+        columns.join(", ").replace('"', "").replace(" INT FROM COLUMN", "")
+    }
 }
 
 #[test]
-fn only_later_views_see_an_added_column() {
-    let table = after(&[&[(1, "a"), (2, "b"), (3, "c")]]);
-    assert_eq!(table.extends, Some(5));
-    assert_eq!(columns(&table.clone().as_of(7)), "a INT, b INT");
-    assert_eq!(columns(&table.as_of(8)), "a INT, b INT, c INT");
+fn renamed_columns_keep_their_ids_and_their_values() {
+    let swapped = after(&[&[(1, "b"), (2, "a")]]);
+    assert_eq!(swapped.columns(), "b 1, a 2");
+    assert!(!swapped.table.lag.is_open());
+}
+
+#[test]
+fn a_column_that_takes_the_name_of_a_dropped_one_is_its_successor() {
+    assert_eq!(after(&[&[(2, "a")]]).columns(), "a 2 REPLACES (1)");
+    assert_eq!(after(&[&[(2, "b")], &[(2, "a")]]).columns(), "a 2 REPLACES (1)");
+    assert_eq!(after(&[&[(1, "old"), (2, "a")], &[(2, "a")]]).columns(), "a 2 REPLACES (1)");
+    assert_eq!(after(&[&[(2, "a")], &[(3, "a")]]).columns(), "a 3 REPLACES (1, 2)");
+}
+
+#[test]
+fn an_exchange_of_names_that_was_reversed_makes_no_successor() {
+    assert_eq!(after(&[&[(1, "b"), (2, "a")], &[(1, "a"), (2, "b")], &[(2, "b")]]).columns(), "b 2");
 }
 
 #[test]
 fn facts_for_sinks_change_neither_views_nor_rows() {
-    let usage = TableUsage { altered: 5, latest: 7, views: vec![] };
     let mut described = upstream(&[(1, "a"), (2, "b")]);
     described.columns[0].is_required = true;
     described.columns[0].upstream_type = Some("integer".to_owned());
 
-    let table = after(&[]).follow(&described, &usage).unwrap();
-    assert_eq!(table.extends, Some(5));
-    assert_eq!(table.statement("t"), after(&[]).statement("t"));
-    assert!(!table.lag.is_open());
-    assert_eq!(table.column("a").unwrap().upstream_type(), Some("integer"));
+    let mut followed = after(&[]);
+    followed.follow(&described);
+    assert_eq!(followed.table.statement("t"), after(&[]).table.statement("t"));
+    assert!(!followed.table.lag.is_open());
+    assert_eq!(followed.table.column("a").unwrap().upstream_type(), Some("integer"));
 }
 
 #[test]
 fn new_columns_lag_for_all_readers_and_held_changes_only_for_combined_ones() {
-    let added = after(&[&[(1, "a"), (2, "b"), (3, "c")]]);
-    assert!(added.lags_at(100, false));
+    let mut added = after(&[&[(1, "a"), (2, "b"), (3, "c")]]);
+    assert!(added.table.lags_at(100, false));
+    assert_eq!([2, 3].map(|id| added.table.values_from(ColumnId(id))), [Some(Lsn(0)), None]);
 
-    let caught_up = added.with_lag(added.lag.ended_at(20), 9).unwrap();
-    assert!(caught_up.lags_at(19, false));
-    assert!(!caught_up.lags_at(20, true));
+    added.catch_up(20);
+    assert!(added.table.lags_at(19, false));
+    assert!(!added.table.lags_at(20, true));
+    assert_eq!(added.table.values_from(ColumnId(3)), Some(Lsn(20)));
 
-    let held = caught_up.with_lag(caught_up.lag.lacking_changes(), 21).unwrap();
+    let held = added.table.with_lag(added.table.lag.lacking_changes(), 0).unwrap();
     assert!(held.lags_at(30, true));
     assert!(!held.lags_at(30, false));
-    assert_eq!(held.extends, Some(5));
 }
 
 #[test]
-fn a_former_name_remains_if_a_view_uses_it() {
-    let table = after(&[&[(1, "c"), (2, "d")]]);
-    assert_eq!(columns(&table), "c INT PATH '$.c' OR '$.a', d INT PATH '$.d' OR '$.b', a INT PATH '$.c' OR '$.a'");
-    assert_eq!(columns(&after(&[&[(1, "b"), (2, "a")]])), "b INT, a INT");
-}
-
-#[test]
-fn existing_views_see_the_replacement_of_a_dropped_column() {
-    let table = after(&[&[(2, "b")], &[(2, "b"), (3, "a")]]);
-    assert_eq!(table.extends, None);
-    assert_eq!(columns(&table.as_of(7)), "b INT, a INT");
-}
-
-#[test]
-fn new_labels_do_not_change_the_table_of_a_view() {
+fn a_column_awaits_its_values_after_a_new_type_but_not_after_a_new_label() {
     let typed = |sql_type: &str| {
-        let mut table = upstream(&[(1, "a")]);
+        let mut table = upstream(&[(1, "a"), (2, "b")]);
         table.columns[0].sql_type = sql_type.to_owned();
         table
     };
-    let usage = TableUsage { altered: 5, latest: 7, views: vec![] };
-    let plain = CapturedTable::new("s", &typed("TEXT"), &[]).unwrap();
-    assert_eq!(plain.follow(&typed("TEXT COMPARED AS CITEXT"), &usage).unwrap().extends, None);
+    let mut followed = after(&[]);
+    followed.follow(&typed("TEXT COMPARED AS ENUM ('x')"));
+    assert_eq!(followed.table.values_from(ColumnId(1)), None);
 
-    let more_labels = "TEXT COMPARED AS ENUM ('w', 'x')";
-    let table = CapturedTable::new("s", &typed("TEXT COMPARED AS ENUM ('x')"), &[]).unwrap();
-    let table = table.follow(&typed(more_labels), &usage).unwrap();
-    assert_eq!((table.extends, table.columns[0].upstream.sql_type.as_str()), (Some(5), more_labels));
-    assert_eq!(columns(&table.as_of(7)), "a TEXT COMPARED AS UNORDERED 'enum'");
+    followed.catch_up(20);
+    followed.follow(&typed("TEXT COMPARED AS ENUM ('w', 'x')"));
+    assert_eq!(followed.table.values_from(ColumnId(1)), Some(Lsn(20)));
 }
 
 #[test]
-fn a_table_keeps_the_subject_of_its_topic_until_it_gets_another_topic() {
-    let usage = TableUsage { altered: 5, latest: 7, views: vec![] };
-    let table = CapturedTable { format: Some(SchemaType::Avro), subject: Some("shop's".to_owned()), ..after(&[]) };
+fn with_another_topic_a_table_keeps_its_ids_and_loses_its_subject() {
+    let mut followed = after(&[]);
+    followed.table.format = Some(SchemaType::Avro);
+    followed.table.subject = Some("shop's".to_owned());
+    followed.follow(&upstream(&[(2, "b")]));
+    assert!(followed.table.statement("t").ends_with(" USING REGISTRY SUBJECT 'shop''s' ENVELOPE DEBEZIUM"));
 
-    let altered = table.follow(&upstream(&[(1, "a")]), &usage).unwrap();
-    assert!(altered.statement("t").ends_with(" USING REGISTRY SUBJECT 'shop''s' ENVELOPE DEBEZIUM"));
-
-    let moved = table.follow(&UpstreamTable { topic: "y".to_owned(), ..upstream(&[(1, "a")]) }, &usage).unwrap();
-    assert!(moved.statement("t").ends_with(" USING REGISTRY ENVELOPE DEBEZIUM"));
+    followed.history = SchemaHistory::new(TopicId::from_bytes([1; 16]));
+    followed.follow(&UpstreamTable { topic: "y".to_owned(), ..upstream(&[(2, "b")]) });
+    assert_eq!(followed.columns(), "b 1 ID 2");
+    assert!(followed.table.statement("t").ends_with(" USING REGISTRY ENVELOPE DEBEZIUM"));
 }

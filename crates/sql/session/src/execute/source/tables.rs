@@ -45,8 +45,11 @@ pub(crate) async fn create_table_of_source(
     }
 
     let upstream = upstream_table(&session.shared, &source, table).await?;
+    // An invalid statement must create no topic, but the ids of the columns are final only when the topic has them.
+    table_definition(&session.shared.shard, &source, &upstream, name, types)?;
+    source_control(&session.shared)?.ensure_topics(&source, vec![upstream.clone()]).await?;
     let create = table_definition(&session.shared.shard, &source, &upstream, name, types)?;
-    source_control(&session.shared)?.ensure_topics(&source, vec![(upstream.topic.clone(), upstream.has_key())]).await?;
+
     let missed_rows = notice_of_missed_copy(&session.shared, &source, &upstream, name);
     let notice = joined([upstream.warning, missed_rows]);
     if label.is_none() || session.definitions().get(name).is_some() {
@@ -113,7 +116,12 @@ pub(super) async fn missing_tables(
     }
 
     notices.insert(0, format!("created {} table{}", tables.len(), if tables.len() == 1 { "" } else { "s" }));
-    control.ensure_topics(&source, tables.iter().map(|table| (table.topic.clone(), table.has_key())).collect()).await?;
+    control.ensure_topics(&source, tables.clone()).await?;
+
+    // The ids of the columns are final only now.
+    for (create, table) in creates.iter_mut().filter(|create| create.kind == DefinitionKind::Table).zip(&tables) {
+        *create = table_definition(&session.shared.shard, &source, table, &create.name, &[])?;
+    }
     Ok((creates.into_iter().map(DefinitionChange::Create).collect(), notices))
 }
 
@@ -159,10 +167,11 @@ fn table_definition(
     types: &[(String, String)],
 ) -> Result<CreateDefinition, SqlError> {
     refuse_system_name(name)?;
-    let mut captured = CapturedTable::new(source.first_name(), upstream, types)?;
+    let topic = shard.catalog().topic(&upstream.topic).cloned();
+    let history = topic.as_ref().map(|topic| shard.schema_history(topic.id)).unwrap_or_default();
+    let mut captured = CapturedTable::new(source.first_name(), upstream, &history, types)?;
     captured.format = source.format;
-    captured.subject =
-        shard.catalog().topic(&upstream.topic).and_then(|topic| topic.settings.value_schema.subject.clone());
+    captured.subject = topic.and_then(|topic| topic.settings.value_schema.subject.clone());
 
     let text = captured.text(name);
     // A position would refer to the generated statement.

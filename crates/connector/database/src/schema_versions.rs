@@ -1,0 +1,119 @@
+//! Gives each record of a step its schema version (decision 236).
+//!
+//! A capture knows the columns only as its database numbers them. The log assigns their ids.
+//!
+//! Invariant: the log has a version before any record names it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use daybook_command::RegisterColumns;
+use daybook_connector_api::source::CaptureError;
+use daybook_handle::ShardClient;
+use daybook_types::{ColumnId, SchemaHistory, TableVersion, UpstreamColumns};
+
+use crate::{Record, Step, StepWriter};
+
+#[derive(Default)]
+pub(crate) struct SchemaVersions {
+    /// By topic, the columns of its last record.
+    last: HashMap<Arc<str>, Registered>,
+    /// Whether the SQL tables may have to change for the current step.
+    has_changed: bool,
+}
+
+struct Registered {
+    columns: Arc<UpstreamColumns>,
+    version: TableVersion,
+    history: Arc<SchemaHistory>,
+}
+
+impl SchemaVersions {
+    /// Returns whether a topic has got another version or a missing value.
+    pub async fn assign(&mut self, writer: &mut StepWriter, step: &mut Step) -> Result<bool, CaptureError> {
+        // A topic can be deleted while its table is not captured.
+        if step.topics.is_some() {
+            self.last.clear();
+        }
+
+        for record in &mut step.records {
+            let Some(columns) = &record.columns else { continue };
+            // An `Arc` compares its address first.
+            if self.last.get(&record.topic).is_none_or(|last| last.columns != *columns) {
+                let Some(registered) = self.register(writer, &record.topic, columns, false).await? else { continue };
+                self.last.insert(Arc::clone(&record.topic), registered);
+            }
+            self.last.get_mut(&record.topic).into_iter().for_each(|last| last.stamp(record));
+        }
+
+        for template in step.comparisons.iter_mut().filter_map(|table| table.template.as_mut()) {
+            if let Some(registered) = self.register(writer, template.topic(), &template.columns, true).await? {
+                template.version = registered.version;
+            }
+        }
+        for (topic, columns) in &step.described {
+            if writer.context.shard().catalog().topic(topic).is_some() {
+                self.register(writer, topic, columns, true).await?;
+            }
+        }
+        Ok(std::mem::take(&mut self.has_changed))
+    }
+
+    /// Returns `None` if the writer omits the records of the topic.
+    async fn register(
+        &mut self,
+        writer: &mut StepWriter,
+        topic: &str,
+        columns: &Arc<UpstreamColumns>,
+        is_current: bool,
+    ) -> Result<Option<Registered>, CaptureError> {
+        if writer.refused.contains(topic) {
+            return Ok(None);
+        }
+        match self.propose(writer, topic, Arc::clone(columns), is_current).await {
+            Err(error) if error.concerns_table => writer.refuse(topic, error).map(|()| None),
+            registered => registered.map(Some),
+        }
+    }
+
+    async fn propose(
+        &mut self,
+        writer: &StepWriter,
+        name: &str,
+        columns: Arc<UpstreamColumns>,
+        is_current: bool,
+    ) -> Result<Registered, CaptureError> {
+        let has_key = columns.columns.iter().any(|column| column.key_field.is_some());
+        let topic = writer.writable_topic(name, has_key).await?.id;
+        let shard = ShardClient::from(writer.context.shard().clone());
+        let history = shard.schema_history(topic);
+        if let Some(version) = history.registered(&columns, is_current) {
+            return Ok(Registered { columns, version, history });
+        }
+
+        let source = writer.source.name.clone();
+        let register = RegisterColumns { source, topic, columns: UpstreamColumns::clone(&columns), is_current };
+        let version = writer.context.shard().propose(register).await?.map_err(|refusal| {
+            let error = CaptureError::new(format!("cannot store the columns of the topic {name}: {refusal}"));
+            error.remedy("Change the source's option \"topic\".").of_table()
+        })?;
+        self.has_changed |= version != TableVersion::FIRST;
+        Ok(Registered { columns, version, history: shard.schema_history(topic) })
+    }
+}
+
+impl Registered {
+    /// Sets the version of a record with these columns, and replaces the names of its omitted columns by their ids.
+    fn stamp(&mut self, record: &mut Record) {
+        if let Some(equal) = record.columns.take() {
+            self.columns = equal;
+        }
+        record.version = self.version;
+
+        let Some(names) = &record.omitted else { return };
+        let names: Vec<String> = serde_json::from_slice(names).expect("a table lists its omitted columns as JSON");
+        let ids: Vec<ColumnId> = names.iter().filter_map(|name| self.history.id_in(self.version, name)).collect();
+        assert_eq!(ids.len(), names.len(), "a record omits only columns of its version");
+        record.omitted = Some(serde_json::to_vec(&ids).expect("numbers become JSON").into());
+    }
+}

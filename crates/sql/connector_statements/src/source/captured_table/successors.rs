@@ -1,0 +1,70 @@
+//! Finds the column that takes over the dependents of a dropped one (decision 236).
+//!
+//! Applications replace a column by filling a new one, which then gets the name. They do so in either order:
+//!
+//! ```sql
+//! DROP amount;                  RENAME cents TO amount;
+//! RENAME amount TO old_amount;  RENAME cents TO amount;  DROP old_amount;
+//! ```
+//!
+//! A source that is behind sees the same result for both. So in both, a view of `amount` must end up reading `cents`.
+
+use daybook_types::{ColumnId, SchemaHistory};
+use serde::{Deserialize, Serialize};
+
+use super::{CapturedColumn, CapturedTable};
+
+/// The definition of a table must not grow without a limit.
+const DROPPED_MAX: usize = 200;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DroppedColumn {
+    /// Those of its predecessors, and its own.
+    ids: Vec<ColumnId>,
+    /// `None` if the table has got another topic since.
+    id_in_topic: Option<ColumnId>,
+    name: String,
+}
+
+impl CapturedTable {
+    /// Notes which columns of `earlier` are gone, and gives successors to the dropped columns.
+    pub(super) fn find_successors(&mut self, earlier: &Self, history: &SchemaHistory) {
+        let mut all = std::mem::take(&mut self.dropped);
+        let gone = earlier.columns.iter().filter(|old| self.columns.iter().all(|new| new.id != old.id));
+        all.extend(gone.map(|column| DroppedColumn {
+            ids: [&column.predecessors[..], &[column.id]].concat(),
+            id_in_topic: Some(column.id_in_topic),
+            name: column.upstream.name.clone(),
+        }));
+
+        for mut dropped in all {
+            dropped.id_in_topic.take_if(|_| earlier.topic_id != self.topic_id);
+            match dropped.successor(&self.columns, history) {
+                Some(at) => {
+                    self.columns[at].predecessors.extend(dropped.ids);
+                    self.columns[at].values_from = None;
+                }
+                None => self.dropped.push(dropped),
+            }
+        }
+        self.dropped.drain(..self.dropped.len().saturating_sub(DROPPED_MAX));
+    }
+}
+
+impl DroppedColumn {
+    /// The index of its successor in `columns`.
+    fn successor(&self, columns: &[CapturedColumn], history: &SchemaHistory) -> Option<usize> {
+        // A column that the source has omitted for some time returns with its id.
+        let has_returned = |column: &CapturedColumn| Some(column.id_in_topic) == self.id_in_topic;
+
+        // If two columns have exchanged their names and then restored them, neither has replaced the other.
+        let has_taken_earlier_name = |column: &CapturedColumn| {
+            let holders = history.versions().filter_map(|(version, _)| history.id_in(version, &column.upstream.name));
+            holders.take_while(|id| *id != column.id_in_topic).any(|id| Some(id) == self.id_in_topic)
+        };
+
+        let by_last_name = || columns.iter().position(|column| column.upstream.name == self.name);
+        let by_earlier_name = || columns.iter().position(has_taken_earlier_name);
+        columns.iter().position(has_returned).or_else(by_last_name).or_else(by_earlier_name)
+    }
+}
