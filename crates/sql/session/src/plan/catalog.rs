@@ -12,6 +12,7 @@ mod limits;
 pub(crate) mod pg;
 mod placements;
 pub(crate) mod relations;
+mod schema_versions;
 pub(crate) mod sinks;
 pub(crate) mod sources;
 mod streams;
@@ -32,7 +33,7 @@ use crate::plan::names::SessionNames;
 pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, relations, schemas};
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 27] = [
+pub(crate) const DAYBOOK: [&str; 28] = [
     "acls",
     "connections",
     "consumer_groups",
@@ -50,6 +51,7 @@ pub(crate) const DAYBOOK: [&str; 27] = [
     "placements",
     "reader_partitions",
     "readers",
+    "schema_versions",
     "sinks",
     "source_tables",
     "sources",
@@ -94,6 +96,7 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "limits" => Arc::new(limits::limits(names)),
         "placements" => Arc::new(placements::placements(names)),
         "indexes" => Arc::new(views::indexes(names)),
+        "schema_versions" => Arc::new(schema_versions::schema_versions(privileges)),
         "watermarks" => Arc::new(watermarks::watermarks(privileges)),
         "erasures" => Arc::new(erasures::erasures(names)),
         "errors" => Arc::new(views::errors(names)),
