@@ -2,6 +2,9 @@
 //!
 //! The source compares the database with the topic of each table. This member then compares that topic with the rows
 //! that a scan of each SQL table returns. Each part reads both of its sides at one position, so load causes no differences.
+//!
+//! Both parts read the topic by the columns that the database has shown to the source, and not by the definition of the SQL
+//! table. So a column that returns the values of another one is a difference.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,10 +17,13 @@ use daybook_connector_statements::sink::SinkDefinition;
 use daybook_connector_statements::source::{
     Polled, RowDifference, SourceState, SourceTable, TableName, Verified, VerifiedTable, VerifyRequest,
 };
+use daybook_handle::ShardClient;
 use daybook_query::{Named, SqlError, check_interruption, to_sql_error};
 use daybook_sql_catalog::CatalogItem;
 use daybook_table::range_checksums::{RangeChecksums, RowDifferences, Side};
+use daybook_table::{ColumnOrigin, TableDefinition};
 use daybook_text::sqlstate;
+use daybook_types::TableVersion;
 use futures::TryStreamExt;
 use tokio::time::{Instant, sleep};
 
@@ -155,7 +161,7 @@ async fn report_table(
     let definitions = session.definitions();
     let has_topic = |item: &&Arc<CatalogItem>| item.captured().is_some_and(|own| own.topic == table.topic);
     for item in Vec::from_iter(definitions.of_kind(DefinitionKind::Table).filter(has_topic).cloned()) {
-        if let Err(error) = verify_rows(session, &item, repairs, &mut report).await {
+        if let Err(error) = verify_rows(session, &item, topic.version, repairs, &mut report).await {
             check_interruption()?;
             report.problems.push(format!("table \"{}\": {}", item.name, error.message));
         }
@@ -166,11 +172,13 @@ async fn report_table(
 async fn verify_rows(
     session: &mut SessionState,
     item: &Arc<CatalogItem>,
+    version: TableVersion,
     repairs: bool,
     report: &mut TableReport,
 ) -> Result<(), SqlError> {
     refuse_absent_table(&session.shared, item, "verify")?;
-    let found = compare_rows(session, item).await?;
+    let expected = as_in_database(&session.shared.shard, item.table()?, version)?;
+    let found = compare_rows(session, item, &expected).await?;
     let count = found.count();
     let stored = session.shared.views.table(item);
     add(report, found, &format!(" in table \"{}\"", item.name));
@@ -189,24 +197,53 @@ async fn verify_rows(
     }
 
     stored.rebuild().await;
-    report.repaired += count.saturating_sub(compare_rows(session, item).await?.count());
+    report.repaired += count.saturating_sub(compare_rows(session, item, &expected).await?.count());
     Ok(())
 }
 
-async fn compare_rows(session: &mut SessionState, item: &Arc<CatalogItem>) -> Result<RowDifferences, SqlError> {
+/// `table` with each column read from the one that has its name in `version`. Fails if either has a further column.
+fn as_in_database(
+    shard: &ShardClient,
+    table: &TableDefinition,
+    version: TableVersion,
+) -> Result<TableDefinition, SqlError> {
+    let history = shard.catalog().topic(&table.topic).map(|topic| shard.schema_history(topic.id)).unwrap_or_default();
+    let only_in = |place: &str, column: &str| {
+        let message =
+            format!("only {place} has the column \"{column}\"; if a migration is running, verify again after it");
+        SqlError::new(sqlstate::UNDEFINED_COLUMN, message)
+    };
+    let in_database = history.columns(version).unwrap_or_default();
+    if let Some(further) = in_database.iter().find(|column| table.column(&column.name).is_none()) {
+        return Err(only_in("the database", &further.name));
+    }
+
+    let mut expected = table.clone();
+    for column in &mut expected.columns {
+        let id = history.id_in(version, &column.name).ok_or_else(|| only_in("Daybook", &column.name))?;
+        column.origin = ColumnOrigin::Captured(id);
+        column.missing_value = history.missing_value(id).map(str::to_owned);
+    }
+    Ok(expected)
+}
+
+async fn compare_rows(
+    session: &mut SessionState,
+    item: &Arc<CatalogItem>,
+    table: &TableDefinition,
+) -> Result<RowDifferences, SqlError> {
     let shard = session.shared.shard.clone();
-    let table = item.table()?;
     let removals = || {
         let topic = shard.catalog().topic(&table.topic).map(|topic| topic.id);
         topic.map(|topic| (shard.topic_history(topic), shard.erasures().last_of(topic)))
     };
 
     for _ in 0..ATTEMPTS_MAX {
-        let first = read_both_sides(session, item, RangeChecksums::new(table.primary_key.clone())).await?;
+        let first = read_both_sides(session, item, table, RangeChecksums::new(table.primary_key.clone())).await?;
         let Some(second) = first.next_pass() else { return Ok(RowDifferences::default()) };
 
         let before = removals();
-        let found = read_both_sides(session, item, second).await?.differences();
+        let found = read_both_sides(session, item, table, second).await?.differences();
         if found.count() == 0 || removals() == before {
             return Ok(found);
         }
@@ -219,6 +256,7 @@ async fn compare_rows(session: &mut SessionState, item: &Arc<CatalogItem>) -> Re
 async fn read_both_sides(
     session: &mut SessionState,
     item: &Arc<CatalogItem>,
+    expected: &TableDefinition,
     mut checksums: RangeChecksums,
 ) -> Result<RangeChecksums, SqlError> {
     let Named::Table(provider) = session.names().defined(item)? else {
@@ -238,9 +276,9 @@ async fn read_both_sides(
     }
 
     let views = session.shared.views.clone();
-    let item = Arc::clone(item);
+    let expected = expected.clone();
     let replay = move || -> Result<RangeChecksums, SqlError> {
-        views.replay_table(item.table()?, &cut, check_interruption, |rows| checksums.add(Side::Expected, rows))?;
+        views.replay_table(&expected, &cut, check_interruption, |rows| checksums.add(Side::Expected, rows))?;
         Ok(checksums)
     };
     let replayed = tokio::task::spawn_blocking(daybook_account::inherit(replay)).await;
