@@ -12,7 +12,7 @@ use daybook_client::addresses::Protocol;
 use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{print_json, print_line};
 use daybook_client::session::Session;
-use daybook_table::{Column, Envelope, Format, JsonPath, Step, TableDefinition};
+use daybook_table::{Column, ColumnOrigin, Envelope, Format, JsonPath, Step, TableDefinition};
 use serde::Serialize;
 
 use super::definitions::{self, DeleteRelationArguments};
@@ -98,12 +98,17 @@ fn readable_table(name: &str, statement: &str) -> anyhow::Result<TableDefinition
     const ADVICE: &str =
         "write it to a JSON topic with a sink and describe a table over that topic, or use an Iceberg sink";
 
-    let Ok(table) = TableDefinition::parse(statement) else { bail!("{name} is not a table; {ADVICE}") };
+    let Ok(mut table) = TableDefinition::parse(statement) else { bail!("{name} is not a table; {ADVICE}") };
     if table.format != Format::Json && !table.format.is_whole() {
         bail!("the records of {name} need a schema, but only plain JSON, TEXT and BYTES can be described; {ADVICE}");
     }
     if table.has_removals() {
         bail!("{name} has no key, and only Daybook understands the records that remove its rows; {ADVICE}");
+    }
+
+    // The other engines know no schema versions.
+    for column in table.columns.iter_mut().filter(|column| matches!(column.origin, ColumnOrigin::Captured(_))) {
+        column.origin = ColumnOrigin::Value(JsonPath::field(&column.name));
     }
     Ok(table)
 }
@@ -114,6 +119,10 @@ fn general_notes(table: &TableDefinition) -> Vec<String> {
     if table.envelope == Envelope::Debezium {
         notes.push(
             "each change must have the whole old and new row; in PostgreSQL, set REPLICA IDENTITY FULL".to_owned(),
+        );
+        notes.push(
+            "older records lack renamed and added columns; ALTER SOURCE … COPY TABLE writes those rows again"
+                .to_owned(),
         );
     } else if table.format == Format::Json && table.own_topic.is_none() {
         notes.push("unlike in Daybook, a column is NULL if its field in the records differs in case".to_owned());
