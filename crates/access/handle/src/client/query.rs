@@ -131,6 +131,8 @@ daybook_net::ipc::requests! {
         shard.derived.inspect_sources(|all| topics.iter().map(|topic| all.is_complete(topic, lsn)).collect());
     /// The source that captures a table into the topic with this name.
     CapturingSource pub fn capturing_source(topic: String) -> Option<String> = shard.capturing_source(&topic);
+    /// What the source with this name has stored in order to continue.
+    ProgressOfSource pub fn source_progress(source: String) -> Vec<u8> = shard.source_progress(&source).body.to_vec();
 
     ReportLocations pub fn report_locations(reporter: String, locations: Vec<LocationReport>) -> () = shard.report_locations(reporter, locations);
     ErasureLocations pub fn erasure_locations(lsn: Lsn) -> Vec<ErasureLocation> = shard.erasure_locations(lsn);
