@@ -28,6 +28,8 @@ pub enum Derivation {
     Rows = 1,
     /// A share group has written dead letters, which name their records.
     Letters = 2,
+    /// A source has captured the same table into both topics, under its own name and under one that a migration has used.
+    SameTable = 3,
 }
 
 impl DerivedFrom {

@@ -25,6 +25,14 @@ impl Catalog {
         self.walk(begins, follows).into_iter().map(|(found, ..)| Arc::clone(found)).collect()
     }
 
+    /// The other topics in which migrations have left rows of the table that is captured into `topic`.
+    pub fn topics_of_same_table(&self, topic: &str) -> Vec<Arc<Topic>> {
+        let follows = |derivation: Derivation| derivation == Derivation::SameTable;
+        let begins = |_: &Topic, from: &str, derivation: Derivation, _: Lsn| from == topic && follows(derivation);
+        let found = self.walk(begins, follows).into_iter().map(|(found, ..)| found);
+        found.filter(|found| found.name.as_str() != topic).cloned().collect()
+    }
+
     /// The topics that an erasure does not clean although they can have its data, and all that are derived from them.
     ///
     /// `erased` has the topics that it does clean, each with the LSN at which that happens. `is_rewritten` says whether a
@@ -40,6 +48,7 @@ impl Catalog {
                 Derivation::Copy => from != topic.name.as_str(),
                 Derivation::Rows => !is_rewritten(topic),
                 Derivation::Letters => false,
+                Derivation::SameTable => !erased.contains_key(topic.name.as_str()),
             };
             erased.get(from).is_some_and(|lsn| *lsn > read_at) && stays()
         };
@@ -56,6 +65,7 @@ impl Catalog {
                      them there or here, or delete this topic"
                 ),
                 Derivation::Letters => format!("it has dead letters of topic {from}; erase the data there"),
+                Derivation::SameTable => format!("a migration has left rows of the table of topic {from} in it; erase them here too"),
             };
             UnreachedTopic { topic: Arc::clone(topic), reason }
         };
