@@ -1,28 +1,18 @@
-//! The tables whose rows are being copied a second time, as part of the progress of a capture (decision 192).
+//! Begins, lists and finishes the comparisons of all tables of a capture (decision 192).
 //!
-//! A capture reads such a table as it reads a new one, and lists it in every step. The writer then keeps the copy beside
-//! the topic, and publishes the difference with the step that finishes the comparison.
+//! A capture reads a compared table as it reads a new one, and lists it in every step. The writer then keeps the copy
+//! beside the topic, and publishes the difference with the step that finishes the comparison.
 //!
 //! Invariant: the comparisons that hold changes back finish in the same step, so their tables switch at one LSN.
-
-use std::collections::BTreeMap;
 
 use daybook_connector_api::source::{
     CaptureError, ComparisonReply, ComparisonRequest, ComparisonRequests, SourceContext,
 };
 use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, TableName};
 use daybook_handle::ShardHandle;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::RowTemplate;
 use crate::writer::has_records;
-
-/// The pending comparisons of a source, each with its reason and its waiting requests. `K` identifies a table in the
-/// progress.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Comparisons<K> {
-    pending: BTreeMap<K, (ComparisonReason, Vec<ComparisonReply>)>,
-}
+use crate::{Phase, RowTemplate, TableEvent, TableState, TrackedTables};
 
 /// A comparison, as a step lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,92 +34,67 @@ pub struct ComparisonInputs {
     waiting: Vec<ComparisonRequest>,
 }
 
-impl<K> Default for Comparisons<K> {
-    fn default() -> Self {
-        Self { pending: BTreeMap::new() }
-    }
-}
-
-impl<K: Ord + Clone> Comparisons<K> {
-    /// Adds a reason to compare the table. The caller starts its copy from the beginning.
-    pub fn add(&mut self, table: K, reason: ComparisonReason) {
-        let (known, _) = self.pending.entry(table).or_insert((reason, Vec::new()));
-        *known = reason.max(*known);
-    }
-
-    /// Sends the result of the table's pending comparison to `reply`.
-    pub fn reply_to(&mut self, table: &K, reply: ComparisonReply) {
-        if let Some((_, replies)) = self.pending.get_mut(table) {
-            replies.push(reply);
-        }
-    }
-
+impl<K: Ord + Clone, V: TableState> TrackedTables<K, V> {
+    /// Why the table is being compared.
     pub fn reason(&self, table: &K) -> Option<ComparisonReason> {
-        self.pending.get(table).map(|(reason, _)| *reason)
+        self.phase(table)?.reason()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&K, ComparisonReason)> {
-        self.pending.iter().map(|(table, (reason, _))| (table, *reason))
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.pending.is_empty()
-    }
-
-    /// Forgets the comparisons of tables that are no longer captured.
-    pub fn retain(&mut self, is_captured: impl Fn(&K) -> bool) {
-        self.pending.retain(|table, _| is_captured(table));
-    }
-
-    /// Removes the reports for which no caller waits, and returns their tables. The caller ends their copies.
-    pub fn take_abandoned(&mut self) -> Vec<K> {
-        let abandoned = self.pending.extract_if(.., |_, (reason, replies)| {
-            *reason == ComparisonReason::Report && replies.iter().all(ComparisonReply::is_abandoned)
-        });
-        abandoned.map(|(table, _)| table).collect()
-    }
-
-    /// Ends the comparison of the table with an error, if it only reports. Returns whether it did.
-    pub fn fail_report(&mut self, table: &K, error: &CaptureError) -> bool {
-        let is_report = self.reason(table) == Some(ComparisonReason::Report);
-        let failed = is_report.then(|| self.pending.remove(table)).flatten();
-        failed.into_iter().flat_map(|(_, replies)| replies).for_each(|reply| reply.send(Err(error.clone())));
-        is_report
-    }
-
-    /// Removes all reports, and returns their tables. The caller ends their copies.
-    pub fn take_reports(&mut self) -> Vec<K> {
-        let reports = self.pending.extract_if(.., |_, (reason, _)| *reason == ComparisonReason::Report);
-        reports.map(|(table, _)| table).collect()
-    }
-
-    /// The comparisons that can finish. `is_copied` says whether a copy equals its table at the current position.
-    pub fn finished(&self, is_copied: impl Fn(&K) -> bool) -> Vec<K> {
-        let are_held_copied = self.iter().all(|(table, reason)| !reason.holds_changes() || is_copied(table));
-        let finished = self
-            .iter()
-            .filter(|(table, reason)| if reason.holds_changes() { are_held_copied } else { is_copied(table) });
-        finished.map(|(table, _)| table.clone()).collect()
-    }
-
-    /// Ends a comparison. The next step must list the result, and have the position that `template` names.
-    pub fn finish(&mut self, table: &K, name: TableName, template: RowTemplate) -> Option<ComparedTable> {
-        let (reason, replies) = self.pending.remove(table)?;
-        Some(ComparedTable { name, topic: template.topic().to_owned(), reason, template: Some(template), replies })
-    }
-
-    /// The pending comparisons, for a step.
-    pub fn listed(&self, source: &DatabaseSource, name_of: impl Fn(&K) -> Option<TableName>) -> Vec<ComparedTable> {
-        let listed = |(table, reason)| {
-            let name = name_of(table)?;
-            Some(ComparedTable { topic: source.topic_of(&name), name, reason, template: None, replies: Vec::new() })
-        };
-        self.iter().filter_map(listed).collect()
+    pub fn has_comparisons(&self) -> bool {
+        self.compared().next().is_some()
     }
 
     /// Whether the writer may keep steps from being stored until more rows are copied.
     pub fn hold_changes(&self) -> bool {
-        self.iter().any(|(_, reason)| reason.holds_changes())
+        self.compared().any(|(_, phase)| phase.holds_changes())
+    }
+
+    /// Ends the reports for which no caller waits, and returns their tables.
+    pub fn end_abandoned_reports(&mut self) -> Vec<K> {
+        let reports = self.compared().filter(|(_, phase)| phase.reason() == Some(ComparisonReason::Report));
+        let abandoned = reports.filter(|(_, phase)| phase.replies().iter().all(ComparisonReply::is_abandoned));
+        let abandoned = Vec::from_iter(abandoned.map(|(table, _)| table.clone()));
+        abandoned.iter().for_each(|table| self.apply(table, TableEvent::ReportEnded));
+        abandoned
+    }
+
+    /// Ends the comparison of the table with an error, if it only reports. Returns whether it did.
+    pub fn fail_report(&mut self, table: &K, error: &CaptureError) -> bool {
+        let Some(Phase::Comparing { reason: ComparisonReason::Report, replies, .. }) = self.phase(table) else {
+            return false;
+        };
+        replies.iter().for_each(|reply| reply.send(Err(error.clone())));
+        self.apply(table, TableEvent::ReportEnded);
+        true
+    }
+
+    /// The tables whose comparisons can finish at the current position.
+    pub fn finished_comparisons(&self) -> Vec<K> {
+        let are_held_copied = self.compared().all(|(_, phase)| !phase.holds_changes() || phase.can_finish_comparison());
+        let copied = self.compared().filter(|(_, phase)| phase.can_finish_comparison());
+        copied.filter(|(_, phase)| are_held_copied || !phase.holds_changes()).map(|(table, _)| table.clone()).collect()
+    }
+
+    /// Ends a comparison. The next step must list the result, and have the position that `template` names.
+    pub fn finish_comparison(&mut self, table: &K, name: TableName, template: RowTemplate) -> Option<ComparedTable> {
+        let reason = self.reason(table)?;
+        let replies = self.phase(table)?.replies().to_vec();
+        self.apply(table, TableEvent::Compared);
+        Some(ComparedTable { name, topic: template.topic().to_owned(), reason, template: Some(template), replies })
+    }
+
+    /// The pending comparisons, for a step.
+    pub fn listed_comparisons(
+        &self,
+        source: &DatabaseSource,
+        name_of: impl Fn(&K) -> Option<TableName>,
+    ) -> Vec<ComparedTable> {
+        let listed = self.compared().filter_map(|(table, phase)| {
+            let name = name_of(table)?;
+            let reason = phase.reason()?;
+            Some(ComparedTable { topic: source.topic_of(&name), name, reason, template: None, replies: Vec::new() })
+        });
+        listed.collect()
     }
 }
 
@@ -157,14 +122,21 @@ impl ComparisonInputs {
         self.requests.wait().await;
     }
 
-    /// The requests that can begin, each with its table. `find` returns a table that is captured and not stopped, and
-    /// whether its first copy has ended.
-    pub fn take_requests<K>(&mut self, find: impl Fn(&TableName) -> Option<(K, bool)>) -> Vec<(K, ComparisonRequest)> {
-        let mut due = Vec::new();
+    /// Begins the requested comparisons that need not wait for a first copy. Returns whether there were any. `find`
+    /// returns the table with a name, if its rows are captured.
+    pub fn begin_requested<K: Ord + Clone, V: TableState>(
+        &mut self,
+        tables: &mut TrackedTables<K, V>,
+        find: impl Fn(&TableName) -> Option<K>,
+    ) -> bool {
+        let mut has_begun = false;
         for request in std::mem::take(&mut self.waiting).into_iter().chain(self.requests.take()) {
-            match find(&request.table) {
+            match find(&request.table).filter(|table| tables.is_running(table)) {
                 _ if request.reply.is_abandoned() => {}
-                Some((table, true)) => due.push((table, request)),
+                Some(table) if tables.phase(&table).is_some_and(Phase::is_past_first_copy) => {
+                    tables.apply(&table, TableEvent::Requested(request.reason, request.reply));
+                    has_begun = true;
+                }
                 Some(_) => self.waiting.push(request),
                 None => {
                     let error =
@@ -173,19 +145,6 @@ impl ComparisonInputs {
                 }
             }
         }
-        due
-    }
-}
-
-impl<K: Ord + Clone + Serialize> Serialize for Comparisons<K> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.iter())
-    }
-}
-
-impl<'de, K: Ord + Deserialize<'de>> Deserialize<'de> for Comparisons<K> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let stored = Vec::<(K, ComparisonReason)>::deserialize(deserializer)?;
-        Ok(Self { pending: stored.into_iter().map(|(table, reason)| (table, (reason, Vec::new()))).collect() })
+        has_begun
     }
 }

@@ -7,6 +7,7 @@
 //! - Rows as records: `table`, `dialect`, `debezium_envelope`, `row_template`, `schema`
 //! - The ids of columns: `schema_versions`; older rows with the present columns: `row_conversion`
 //! - The outbox: `outbox`, `outbox_duplicates`
+//! - The life of a table (copying, following, comparing, stopped): `table_phase`
 //! - A second copy, and its difference: `comparisons`, `comparer`
 //! - Why one table stops, and when it continues: `stopped_tables`, `refused_topics`
 //! - What a source does after a failover or a restore: `lost_position`
@@ -31,13 +32,14 @@ mod schema_versions;
 mod step;
 mod stopped_tables;
 mod table;
+mod table_phase;
 mod tables_for_sinks;
 mod tracked_tables;
 mod wait_for_source;
 mod write_changes;
 mod writer;
 
-pub use comparisons::{ComparedTable, ComparisonInputs, Comparisons};
+pub use comparisons::{ComparedTable, ComparisonInputs};
 pub use debezium_envelope::{ChangeOrigin, Envelope, Operation, put, tombstone};
 pub use dialect::{Dialect, Shape, json_string, json_text};
 pub use lost_position::{Loss, LostPosition, Recovery};
@@ -47,6 +49,7 @@ pub use row_template::RowTemplate;
 pub use step::{CapturedTopics, Destination, Keeper, Mark, OutboxEvent, Record, Step};
 pub use stopped_tables::{Obstacles, StoppedTables, can_stop_alone};
 pub use table::{Column, ColumnOf, Table, Value, fingerprint};
+pub use table_phase::{AfterStop, CopyPosition, Phase, TableEvent};
 pub use tracked_tables::{TableState, TrackedTables, read_progress};
 pub use wait_for_source::Rounds;
 pub use write_changes::Changes;

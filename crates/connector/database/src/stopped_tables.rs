@@ -15,6 +15,8 @@ use daybook_connector_statements::source::{DatabaseSource, SnapshotMode, TableNa
 use tokio::time::Instant;
 use tracing::{error, info};
 
+use crate::{CopyPosition, Phase, TableEvent};
+
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// An attempt can read the whole table, so a lasting failure must not repeat it often.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -62,6 +64,20 @@ impl StoppedTables {
     /// Whether the changes of the table must be omitted, and its rows must not be read.
     pub fn contains(&self, name: &TableName) -> bool {
         self.obstacles.contains_key(name) || self.failures.get(name).is_some_and(|failure| failure.retry_at.is_some())
+    }
+
+    /// The event that stops or continues a table, if its `phase` does not agree with its causes.
+    pub fn event_for(
+        &self,
+        source: &DatabaseSource,
+        name: &TableName,
+        phase: &Phase<impl CopyPosition>,
+    ) -> Option<TableEvent> {
+        match (phase.is_stopped(), self.contains(name)) {
+            (false, true) => Some(TableEvent::Stopped { may_copy: source.snapshot == SnapshotMode::Initial }),
+            (true, false) => Some(TableEvent::Continued),
+            _ => None,
+        }
     }
 
     /// When the next table is to be tried again.

@@ -5,6 +5,8 @@
 //! each later one has only those that have changed.
 //!
 //! Invariant: every mutable access marks its table, or all tables.
+//!
+//! Invariant: a table gets another phase only from [`TrackedTables::apply`] or [`TrackedTables::insert`].
 
 use std::collections::btree_map::{self, Entry};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +19,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::json_problem;
+use crate::{CopyPosition, Phase, TableEvent, json_problem};
 
 /// With at most this many tables, each step has all of them. With more, a first copy announces them this often.
 const FEW_TABLES: usize = 16;
@@ -25,11 +27,11 @@ const REPORT_PAUSE_PER_TABLE: Duration = Duration::from_millis(1);
 
 /// The progress of one table.
 pub trait TableState {
-    /// Whether its topic has all of its rows.
-    fn has_all_rows(&self) -> bool;
+    type Position: CopyPosition;
 
-    /// Whether it is being copied.
-    fn is_busy(&self) -> bool;
+    fn phase(&self) -> &Phase<Self::Position>;
+
+    fn phase_mut(&mut self) -> &mut Phase<Self::Position>;
 }
 
 /// A map with the progress of each table. It tracks which entries can have changed, so that a step need not examine
@@ -39,8 +41,10 @@ pub struct TrackedTables<K, V> {
     all: BTreeMap<K, V>,
     /// The tables that can have changed since [`Self::check`]. `None` means all.
     unchecked: Option<BTreeSet<K>>,
-    /// Includes the busy tables, unless all are unchecked.
+    /// Includes the tables that have a copy, unless all are unchecked.
     busy: BTreeSet<K>,
+    /// Includes the tables that are being compared.
+    compared: BTreeSet<K>,
     /// As of the last check.
     incomplete: BTreeSet<K>,
     /// The tables that have become complete without an announcement.
@@ -72,7 +76,7 @@ impl<K: Ord + Clone, V> TrackedTables<K, V> {
         self.all.entry(table)
     }
 
-    /// The tables that can be busy, in their order.
+    /// The tables that can have a copy, in their order.
     pub fn busy(&self) -> impl Iterator<Item = (&K, &V)> {
         let all = self.unchecked.is_none().then(|| self.all.iter());
         let listed =
@@ -120,6 +124,51 @@ impl<K: Ord + Clone, V> TrackedTables<K, V> {
 }
 
 impl<K: Ord + Clone, V: TableState> TrackedTables<K, V> {
+    /// Adds or replaces a table, in any phase.
+    pub fn insert(&mut self, table: K, state: V) {
+        self.compared.extend(state.phase().reason().map(|_| table.clone()));
+        self.deref_mut().insert(table, state);
+    }
+
+    /// Moves a table to its next phase, if it is captured.
+    pub fn apply(&mut self, table: &K, event: TableEvent) {
+        let Some(phase) = self.get_mut(table).map(V::phase_mut) else { return };
+        *phase = std::mem::take(phase).after(event);
+        if phase.reason().is_some() {
+            self.compared.insert(table.clone());
+        } else {
+            self.compared.remove(table);
+        }
+    }
+
+    pub fn phase(&self, table: &K) -> Option<&Phase<V::Position>> {
+        self.all.get(table).map(V::phase)
+    }
+
+    /// The first or second copy of a table.
+    pub fn copy(&self, table: &K) -> Option<&V::Position> {
+        self.phase(table)?.copy()
+    }
+
+    /// Changes the position of a table's copy, if it has one. That can end a first copy.
+    pub fn move_copy(&mut self, table: &K, change: impl FnOnce(&mut V::Position)) {
+        if let Some(copy) = self.get_mut(table).and_then(|state| state.phase_mut().copy_mut()) {
+            change(copy);
+            self.apply(table, TableEvent::CopyAdvanced);
+        }
+    }
+
+    /// Whether the table is captured, and not stopped.
+    pub fn is_running(&self, table: &K) -> bool {
+        self.phase(table).is_some_and(|phase| !phase.is_stopped())
+    }
+
+    /// The tables that are being compared, in their order.
+    pub fn compared(&self) -> impl Iterator<Item = (&K, &Phase<V::Position>)> {
+        let listed = self.compared.iter().filter_map(|table| Some((table, self.phase(table)?)));
+        listed.filter(|(_, phase)| phase.reason().is_some())
+    }
+
     /// Call it before a step. Returns whether that step must announce which tables are complete, if that has changed.
     ///
     /// An announcement lists all tables. So while more copies follow, a table can count as incomplete for longer than it
@@ -129,25 +178,28 @@ impl<K: Ord + Clone, V: TableState> TrackedTables<K, V> {
             let matching = |holds: fn(&V) -> bool| {
                 BTreeSet::from_iter(self.all.iter().filter(|(_, state)| holds(state)).map(|(table, _)| table.clone()))
             };
-            self.busy = matching(V::is_busy);
-            self.incomplete = matching(|state| !state.has_all_rows());
+            let compared = matching(|state| state.phase().reason().is_some());
+            assert!(compared.is_subset(&self.compared), "a comparison has begun without an event");
+            self.compared = compared;
+            self.busy = matching(|state| state.phase().copy().is_some());
+            self.incomplete = matching(|state| !state.phase().is_complete());
             self.completed = 0;
             return true;
         };
 
         let mut is_due = self.all.len() <= FEW_TABLES;
         for table in unchecked {
-            let state = self.all.get(&table);
-            if !state.is_some_and(V::is_busy) {
+            let phase = self.all.get(&table).map(V::phase);
+            if phase.and_then(Phase::copy).is_none() {
                 self.busy.remove(&table);
             }
-            match state.is_some_and(V::has_all_rows) {
+            match phase.is_some_and(Phase::is_complete) {
                 true => self.completed += usize::from(self.incomplete.remove(&table)),
                 false => is_due |= self.incomplete.insert(table),
             }
         }
 
-        let is_last = || self.busy().all(|(_, state)| state.has_all_rows());
+        let is_last = || self.busy().all(|(_, state)| state.phase().is_complete());
         is_due |= self.completed > 0 && (self.completed >= self.all.len() / FEW_TABLES || is_last());
         if is_due {
             self.completed = 0;
@@ -156,8 +208,9 @@ impl<K: Ord + Clone, V: TableState> TrackedTables<K, V> {
     }
 }
 
-/// Reads what the steps of a source have stored. It is empty before the first. `tables` selects the tables of a progress.
-pub fn read_progress<P: DeserializeOwned + Default, K: Ord, V>(
+/// Reads what the steps of a source have stored, as a restarted capture needs it. It is empty before the first step.
+/// `tables` selects the tables of a progress.
+pub fn read_progress<P: DeserializeOwned + Default, K: Ord + Clone, V: TableState>(
     stored: &[u8],
     tables: fn(&mut P) -> &mut TrackedTables<K, V>,
 ) -> Result<P, CaptureError> {
@@ -172,14 +225,27 @@ pub fn read_progress<P: DeserializeOwned + Default, K: Ord, V>(
         })?;
         all.extend(std::mem::take(&mut tables(&mut last).all));
     }
-    *tables(&mut last) = all.into();
+
+    let restarted = tables(&mut last);
+    for (table, state) in all {
+        restarted.insert(table.clone(), state);
+        restarted.apply(&table, TableEvent::Restarted);
+    }
     Ok(last)
 }
 
 impl<K, V> From<BTreeMap<K, V>> for TrackedTables<K, V> {
     fn from(all: BTreeMap<K, V>) -> Self {
         let stored = Mutex::new(Stored { unwritten: None, spare_bytes: 0, only: None });
-        Self { all, unchecked: None, busy: BTreeSet::new(), incomplete: BTreeSet::new(), completed: 0, stored }
+        Self {
+            all,
+            unchecked: None,
+            busy: BTreeSet::new(),
+            compared: BTreeSet::new(),
+            incomplete: BTreeSet::new(),
+            completed: 0,
+            stored,
+        }
     }
 }
 
@@ -225,7 +291,7 @@ impl<K, V> Default for TrackedTables<K, V> {
 
 impl<K: Clone, V: Clone> Clone for TrackedTables<K, V> {
     fn clone(&self) -> Self {
-        self.all.clone().into()
+        Self { compared: self.compared.clone(), ..Self::from(self.all.clone()) }
     }
 }
 

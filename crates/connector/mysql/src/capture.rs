@@ -152,7 +152,8 @@ impl Capture {
     pub async fn run(mut self) -> Result<Infallible, CaptureError> {
         let is_new = self.progress.tables.is_empty();
         self.read_catalog(&[]).await?;
-        let keyed = self.progress.tables.iter().filter(|(_, table)| is_new && table.key != 0 && !table.is_stopped);
+        let keyed =
+            self.progress.tables.iter().filter(|(_, table)| is_new && table.key != 0 && !table.phase.is_stopped());
         let names = keyed.map(|(name, _)| name).filter(|name| self.source.takes(name));
         self.output.first_topics = names.map(|name| self.source.topic_of(name)).collect();
 

@@ -253,8 +253,8 @@ fn recover(
     for name in Vec::from_iter(progress.tables.keys().cloned()) {
         if !is_outbox(source, &name) {
             progress.compare(&name, lost.loss.reason());
-        } else if let Some(outbox) = progress.tables.get_mut(&name).filter(|_| lost.loss.skips_changes()) {
-            outbox.restart_copy(false);
+        } else if lost.loss.skips_changes() {
+            progress.copy_outbox(&name);
         }
     }
     Ok(())

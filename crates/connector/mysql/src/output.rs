@@ -169,7 +169,7 @@ impl Output {
     }
 
     fn comparisons(&self, progress: &Progress) -> Vec<ComparedTable> {
-        let listed = |source| progress.comparisons.listed(source, |name| Some(name.clone()));
+        let listed = |source| progress.tables.listed_comparisons(source, |name| Some(name.clone()));
         self.source.as_ref().map(listed).unwrap_or_default()
     }
 

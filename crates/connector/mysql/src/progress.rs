@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{ComparisonReason, Lineage, TableName};
-use daybook_database::{Comparisons, TableState, TrackedTables, read_progress};
+use daybook_database::{CopyPosition, Phase, TableEvent, TableState, TrackedTables, read_progress};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::failover_check::History;
@@ -23,9 +23,6 @@ pub(crate) struct Progress {
     pub reread_after: Option<GtidSet>,
     #[serde(serialize_with = "write_tables", deserialize_with = "read_tables")]
     pub tables: Tables,
-    /// The tables whose `copy` is a second copy.
-    #[serde(default, skip_serializing_if = "Comparisons::is_empty")]
-    pub comparisons: Comparisons<TableName>,
     #[serde(default, skip_serializing_if = "Lineage::is_empty")]
     pub lineage: Lineage,
 }
@@ -41,87 +38,79 @@ pub(crate) struct TableProgress {
     /// How many copies the user has requested.
     #[serde(rename = "a")]
     pub asked: usize,
-    #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
-    pub copy: Option<PendingCopy>,
+    #[serde(rename = "c", default, skip_serializing_if = "Phase::is_following")]
+    pub phase: Phase<PendingCopy>,
     /// The fingerprint of the foreign keys that can change its rows.
     #[serde(rename = "f", default, skip_serializing_if = "is_zero")]
     pub cascades: u32,
-    /// Whether its changes are omitted and its rows are not read.
-    #[serde(rename = "stopped", default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_stopped: bool,
-    /// Whether it had all rows before it stopped, so that its next copy is a comparison.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub was_complete: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PendingCopy {
-    /// The copy will begin by invalidating all earlier records. Until then, a first copy omits changes.
-    pub replaces: bool,
+    /// A copy begins by invalidating all earlier records. Until then, a first copy omits changes.
+    pub has_begun: bool,
     /// The key of the last copied row, as SQL literals.
     pub after: Vec<String>,
     pub rows: u64,
+    /// Only a comparison outlasts its last chunk, and a restart begins it again.
+    #[serde(skip)]
+    pub is_read: bool,
 }
 
 impl Progress {
     pub fn read(stored: &[u8]) -> Result<Self, CaptureError> {
-        read_progress(stored, |progress: &mut Self| &mut progress.tables).map(Self::restarted)
+        read_progress(stored, |progress: &mut Self| &mut progress.tables)
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
     /// instead. The caller decides whether `snapshot = 'never'` forbids it, and then announces the tables.
     pub fn compare(&mut self, name: &TableName, reason: ComparisonReason) {
-        // A stopped table is compared when it continues.
-        let Some(table) = self.tables.get_mut(name).filter(|table| !table.is_stopped) else { return };
-        if table.copy.is_none() || self.comparisons.reason(name).is_some() {
-            self.comparisons.add(name.clone(), reason);
-        }
-        table.restart_copy(true);
+        self.tables.apply(name, TableEvent::Outdated(reason));
+    }
+
+    /// Copies the outbox from its beginning. Its earlier events stay valid.
+    pub fn copy_outbox(&mut self, name: &TableName) {
+        self.tables.apply(name, TableEvent::NoRecords);
+        self.tables.move_copy(name, |copy| copy.has_begun = true);
     }
 
     /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
     pub fn write(&self, may_append: bool) -> Bytes {
         self.tables.write_for_step(self, may_append)
     }
-
-    /// The rows of a second copy are lost in a restart, and so are the callers that wait for reports.
-    fn restarted(mut self) -> Self {
-        for (name, _) in self.comparisons.iter() {
-            self.tables.get_mut(name).into_iter().for_each(|table| table.restart_copy(true));
-        }
-        for name in self.comparisons.take_reports() {
-            self.tables.get_mut(&name).into_iter().for_each(|table| table.copy = None);
-        }
-        self
-    }
 }
 
 impl TableProgress {
-    pub fn is_complete(&self) -> bool {
-        self.copy.is_none() && !self.is_stopped
-    }
-
-    /// Whether it has rows to copy, and may be read.
-    pub fn has_work(&self) -> bool {
-        self.copy.is_some() && !self.is_stopped
-    }
-
+    /// Whether it will get a copy that has not begun.
     pub fn awaits_replacement(&self) -> bool {
-        self.copy.as_ref().is_some_and(|copy| copy.replaces)
-    }
-
-    pub fn restart_copy(&mut self, replaces: bool) {
-        self.copy = Some(PendingCopy { replaces: replaces || self.awaits_replacement(), ..PendingCopy::default() });
+        self.phase.is_stopped() || self.phase.copy().is_some_and(|copy| !copy.has_begun)
     }
 }
 
 impl TableState for TableProgress {
-    fn has_all_rows(&self) -> bool {
-        self.is_complete()
+    type Position = PendingCopy;
+
+    fn phase(&self) -> &Phase<PendingCopy> {
+        &self.phase
     }
 
-    fn is_busy(&self) -> bool {
-        self.has_work()
+    fn phase_mut(&mut self) -> &mut Phase<PendingCopy> {
+        &mut self.phase
+    }
+}
+
+impl CopyPosition for PendingCopy {
+    fn rows(&self) -> u64 {
+        self.rows
+    }
+
+    fn is_read(&self) -> bool {
+        self.is_read
+    }
+
+    /// A chunk is read only when the binlog has reached its snapshot.
+    fn is_settled(&self) -> bool {
+        self.is_read
     }
 }
 

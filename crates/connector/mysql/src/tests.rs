@@ -73,7 +73,7 @@ fn gtids_are_enabled_in_the_order_that_the_server_requires() {
 
 #[test]
 fn progress_keeps_its_stored_form() {
-    let stored = r#"{"captured":"0-1-9,2-7-1","reread_after":"0-1-4","tables":[["d","t",{"k":1,"o":2,"a":0,"c":{"replaces":false,"after":["5"],"rows":5}}]]}"#;
+    let stored = r#"{"captured":"0-1-9,2-7-1","reread_after":"0-1-4","tables":[["d","t",{"k":1,"o":2,"a":0,"c":{"copying":{"has_begun":true,"after":["5"],"rows":5}}}]]}"#;
     assert_eq!(Progress::read(stored.as_bytes()).unwrap().write(false), stored);
 }
 

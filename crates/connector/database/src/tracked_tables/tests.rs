@@ -1,28 +1,19 @@
 //! The work for a step does not depend on the number of tables, and nothing is lost by that.
 
 use super::*;
+use crate::table_phase::tests::Position;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Progress {
     lsn: u32,
-    tables: TrackedTables<u32, RowsLeft>,
-}
-
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct RowsLeft(u32);
-
-impl TableState for RowsLeft {
-    fn has_all_rows(&self) -> bool {
-        self.0 == 0
-    }
-
-    fn is_busy(&self) -> bool {
-        self.0 > 0
-    }
+    tables: TrackedTables<u32, Phase<Position>>,
 }
 
 fn with_tables(count: u32) -> Progress {
-    Progress { lsn: 0, tables: BTreeMap::from_iter((0..count).map(|table| (table, RowsLeft(1)))).into() }
+    Progress {
+        lsn: 0,
+        tables: BTreeMap::from_iter((0..count).map(|table| (table, Phase::Copying(Position::Half)))).into(),
+    }
 }
 
 /// Stores a step as the log does, checks that it can be read, and returns its size.
@@ -45,11 +36,11 @@ fn a_step_stores_only_the_tables_that_have_changed() {
     let mut total = 0;
     for step in 0..200 {
         progress.lsn = step;
-        *progress.tables.get_mut(&step).unwrap() = RowsLeft(0);
+        progress.tables.move_copy(&step, |copy| *copy = Position::Settled);
         total += store(&progress, &mut stored);
         assert!(stored.len() < 3 * whole);
     }
-    assert!(total < 200 * 70, "{total}");
+    assert!(total < 200 * 90, "{total}");
 
     progress.tables.remove(&7);
     store(&progress, &mut stored);
@@ -64,11 +55,11 @@ fn only_the_completion_of_a_table_can_be_announced_late() {
     let mut announced = Vec::new();
     for table in 0..1000 {
         assert_eq!(tables.busy().next().map(|(first, _)| *first), Some(table));
-        *tables.get_mut(&table).unwrap() = RowsLeft(0);
+        tables.move_copy(&table, |copy| *copy = Position::Settled);
         announced.extend(tables.check().then_some(table));
     }
     assert_eq!((announced.len(), announced.last()), (FEW_TABLES + 1, Some(&999)));
 
-    *tables.get_mut(&5).unwrap() = RowsLeft(1);
+    tables.apply(&5, TableEvent::NoRecords);
     assert!(tables.check() && tables.busy().count() == 1);
 }

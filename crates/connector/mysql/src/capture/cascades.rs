@@ -94,7 +94,7 @@ impl Capture {
     /// read or a table has stopped.
     pub(super) fn plan_cascades(&mut self) {
         let Self { source, catalog, progress, cascades, .. } = self;
-        let is_running = |name: &TableName| progress.tables.get(name).is_some_and(|table| !table.is_stopped);
+        let is_running = |name: &TableName| progress.tables.is_running(name);
         cascades.plan = Arc::new(Cascades::new(source, catalog, is_running));
         cascades.is_outdated = false;
 
@@ -111,7 +111,7 @@ impl Capture {
         let known = progress.tables.iter().filter(|(name, _)| catalog.tables.contains_key(*name));
         let changed = known.filter(|(name, table)| table.cascades != cascades.plan.fingerprint(name));
         for name in Vec::from_iter(changed.map(|(name, _)| name.clone())) {
-            let is_unpublished = progress.comparisons.reason(&name).is_none_or(ComparisonReason::holds_changes);
+            let is_unpublished = progress.tables.reason(&name).is_none_or(ComparisonReason::holds_changes);
             let Some(table) = progress.tables.get_mut(&name) else { continue };
             table.cascades = cascades.plan.fingerprint(&name);
 
@@ -171,7 +171,7 @@ impl Capture {
     /// Prepares the index of a table for its copy, which begins now.
     pub(super) async fn begin_indexed_copy(&mut self, table: &CatalogTable) -> Result<(), CaptureError> {
         let name = &table.name;
-        let reason = self.progress.comparisons.reason(name);
+        let reason = self.progress.tables.reason(name);
         if reason == Some(ComparisonReason::Report) {
             return Ok(());
         }
@@ -191,19 +191,20 @@ impl Capture {
 
     /// Call it between transactions. The index of a copy cannot be loaded again.
     pub(super) fn discard_overgrown_indexes(&mut self) {
-        let comparisons = &self.progress.comparisons;
-        self.cascades.indexes.retain(|name, index| !index.rows.is_overgrown() || comparisons.reason(name).is_some());
+        let tables = &self.progress.tables;
+        self.cascades.indexes.retain(|name, index| !index.rows.is_overgrown() || tables.reason(name).is_some());
     }
 
     /// Whether a cascade can reach the table through another one that is still to be copied.
     pub(super) fn waits_for_other_copy(&self, name: &TableName) -> bool {
-        let has_work = |other: &TableName| self.progress.tables.get(other).is_some_and(|table| table.has_work());
+        let has_work =
+            |other: &TableName| self.progress.tables.get(other).is_some_and(|table| table.phase.has_rows_to_read());
         self.cascades.plan.intermediates(name).any(|other| other != name && has_work(other))
     }
 
     /// Whether a cascade could pass through the rows of the table that are not copied yet, to others that are.
     pub(super) fn needs_single_chunk(&self, name: &TableName) -> bool {
-        self.progress.comparisons.reason(name).is_none_or(ComparisonReason::holds_changes)
+        self.progress.tables.reason(name).is_none_or(ComparisonReason::holds_changes)
             && self.cascades.plan.intermediates(name).any(|other| other == name)
     }
 
@@ -287,11 +288,11 @@ impl Capture {
         }
 
         let Some(table) = self.progress.tables.get(name) else { return Ok(()) };
-        let reason = self.progress.comparisons.reason(name);
+        let reason = self.progress.tables.reason(name);
         let is_held = reason.is_some_and(ComparisonReason::holds_changes);
-        let has_all_rows = table.is_complete() || (reason.is_some() && !is_held);
+        let has_all_rows = table.phase.is_complete() || (reason.is_some() && !is_held);
         let is_missed = firing.depth > DEPTH_MAX || changes.effects.contains(&(name.clone(), Effect::MissesRows));
-        let will_be_copied = table.is_stopped || (table.awaits_replacement() && !has_all_rows);
+        let will_be_copied = table.phase.is_stopped() || (table.awaits_replacement() && !has_all_rows);
 
         let is_repaired = |index: &ChildIndex| index.is_for_repair && reason != Some(ComparisonReason::Request);
         if will_be_copied || is_missed || self.cascades.indexes.get(name).is_some_and(is_repaired) {
@@ -345,7 +346,7 @@ impl Capture {
         let memory_bytes_max = MEMORY_BYTES_MAX.saturating_sub(used) / 2;
         let shapes = format.table.columns.iter().map(|column| (column.name.clone(), column.shape.clone())).collect();
         let rows = RowIndex::new(&self.context.temporary_files, shapes, keys.clone(), rows, memory_bytes_max)?;
-        let is_for_repair = self.progress.comparisons.reason(name) == Some(ComparisonReason::Request);
+        let is_for_repair = self.progress.tables.reason(name) == Some(ComparisonReason::Request);
         Ok(Some(ChildIndex { rows, table: Arc::clone(table), format: Arc::new(format), keys, is_for_repair }))
     }
 }

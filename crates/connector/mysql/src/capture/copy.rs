@@ -133,9 +133,10 @@ impl Capture {
     pub(super) async fn begin_outbox(&mut self) -> Result<(), CaptureError> {
         let outbox = self.source.outbox.as_ref().and_then(|outbox| self.catalog.tables.get(&outbox.table));
         let Some(table) = outbox.cloned() else { return Ok(()) };
-        let pending = self.progress.tables.get_mut(&table.name).and_then(|progress| progress.copy.as_mut());
-        let Some(pending) = pending else { return Ok(()) };
-        pending.replaces = false;
+        if self.progress.tables.copy(&table.name).is_none_or(|copy| copy.is_read) {
+            return Ok(());
+        }
+        self.progress.tables.move_copy(&table.name, |copy| copy.has_begun = true);
         if self.copier.snapshot_of(&table.name).is_some() {
             return Ok(());
         }
@@ -156,7 +157,7 @@ impl Capture {
 
         // Tables without a key are last, because they may have to wait for a lock.
         let first = |needs_key: bool, follows_cascades: bool| {
-            let pending = self.progress.tables.busy().filter(|(_, progress)| progress.has_work());
+            let pending = self.progress.tables.busy().filter(|(_, progress)| progress.phase.has_rows_to_read());
             pending
                 .filter(|(_, progress)| !needs_key || progress.key != 0)
                 .filter(|(name, _)| !follows_cascades || !self.waits_for_other_copy(name))
@@ -170,11 +171,12 @@ impl Capture {
         };
 
         let key = table.key_fingerprint();
-        if std::mem::replace(&mut progress.key, key) != key || key == 0 {
-            progress.restart_copy(true);
+        let begins = std::mem::replace(&mut progress.key, key) != key || key == 0 || progress.awaits_replacement();
+        if begins {
+            let beginning = PendingCopy { has_begun: key != 0, ..PendingCopy::default() };
+            self.progress.tables.move_copy(&table.name, |copy| *copy = beginning);
         }
-        if key != 0 && progress.awaits_replacement() {
-            progress.copy = Some(PendingCopy::default());
+        if begins && key != 0 {
             self.invalidate_records(&table).await?;
         }
 
@@ -235,10 +237,10 @@ impl Capture {
 
     async fn copy_chunk(&mut self, connection: &mut Connection, snapshot: &Snapshot) -> Result<(), CaptureError> {
         let table = &*snapshot.table;
-        let Some(copy) = self.progress.tables.get(&table.name).and_then(|progress| progress.copy.clone()) else {
+        let Some(copy) = self.progress.tables.copy(&table.name).filter(|copy| !copy.is_read).cloned() else {
             return Ok(());
         };
-        if copy.replaces {
+        if !copy.has_begun {
             self.invalidate_records(table).await?;
         }
 
@@ -246,14 +248,14 @@ impl Capture {
         let rows_max = if is_single { u32::MAX } else { self.source.snapshot_chunk_rows };
         let (rows, after) = self.copy_rows(connection, snapshot, chunk_query(table, &copy.after, rows_max)).await?;
         let has_more = !after.is_empty() && rows == u64::from(rows_max);
-        if !has_more && self.progress.comparisons.reason(&table.name).is_some() {
+        if !has_more && self.progress.tables.reason(&table.name).is_some() {
             // A snapshot does not hide a later statement that drops a partition. The binlog has it before this position.
             self.copier.starts_at = self.connection.binlog_end().await?;
         }
         connection.execute("COMMIT").await?;
 
-        let next = has_more.then_some(PendingCopy { replaces: false, after, rows: copy.rows + rows });
-        self.progress.tables.entry(table.name.clone()).or_default().copy = next;
+        let next = PendingCopy { has_begun: true, after, rows: copy.rows + rows, is_read: !has_more };
+        self.progress.tables.move_copy(&table.name, |copy| *copy = next);
         if !has_more && self.progress.tables.check() {
             self.announce_tables().await;
             return Ok(());
@@ -286,7 +288,7 @@ impl Capture {
         // A prepared statement returns floating-point numbers without rounding them.
         let mut result = answer(connection.inner.exec_iter(query, ()), &connection.account).await?;
         let outbox = self.source.outbox.as_ref().filter(|outbox| outbox.table == table.name);
-        let reason = self.progress.comparisons.reason(&table.name);
+        let reason = self.progress.tables.reason(&table.name);
         let destination = if reason.is_some() { Destination::Copy } else { Destination::Topic };
         let mut buffer = RowBuffer::default();
         let mut count = 0;
@@ -305,11 +307,7 @@ impl Capture {
             }
 
             if self.output.ready.is_full() {
-                if let Some(copy) =
-                    self.progress.tables.get_mut(&table.name).and_then(|progress| progress.copy.as_mut())
-                {
-                    copy.after = key_literals(table, &row);
-                }
+                self.progress.tables.move_copy(&table.name, |copy| copy.after = key_literals(table, &row));
                 self.output.flush(&self.progress).await;
             }
             count += 1;
@@ -320,7 +318,7 @@ impl Capture {
 
     async fn invalidate_records(&mut self, table: &CatalogTable) -> Result<(), CaptureError> {
         let record = table.format(&self.source).record(Operation::Truncate, None, None, &self.copy_origin(table));
-        let is_compared = self.progress.comparisons.reason(&table.name).is_some();
+        let is_compared = self.progress.tables.reason(&table.name).is_some();
         let destination = if is_compared { Destination::NewCopy } else { Destination::Topic };
         self.output.ready.push(Record { is_beginning: true, destination, ..record });
         self.begin_indexed_copy(table).await

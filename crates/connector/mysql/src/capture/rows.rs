@@ -35,7 +35,7 @@ impl Capture {
         self.mapped.remove(&id);
         let map = TableMap::parse(definition)?;
         self.mapped.insert(id, MappedTable { definition: definition.to_vec(), name: map.name.clone(), format: None });
-        if self.progress.tables.get(&map.name).is_some_and(|table| !table.is_stopped)
+        if self.progress.tables.is_running(&map.name)
             && let Some(mut columns) = map.columns(self.connection.flavor)?
         {
             for column in &mut columns {
@@ -78,7 +78,9 @@ impl Capture {
         let Some(MappedTable { name, format, .. }) = self.mapped.get(&rows.table_id) else {
             return if rows.images.is_empty() { Ok(()) } else { Err(Malformed("its table was not described").into()) };
         };
-        let Some(table) = self.progress.tables.get(name).filter(|table| !table.is_stopped) else { return Ok(()) };
+        let Some(table) = self.progress.tables.get(name).filter(|table| !table.phase.is_stopped()) else {
+            return Ok(());
+        };
         let outbox = self.source.outbox.as_ref().filter(|outbox| outbox.table == *name);
         let is_skipped = match rows.change {
             Change::Insert => self.source.skip.insert && outbox.is_none(),
@@ -92,7 +94,7 @@ impl Capture {
         let Transaction { changes, gtid, provenance, .. } = open;
         let may_repeat = self.copier.outbox_end.is_some_and(|end| self.binlog.position <= end);
         let mut snapshot = self.copier.snapshot_of(name).filter(|snapshot| snapshot.may_lack(gtid, changes.is_xa));
-        if table.awaits_replacement() && self.progress.comparisons.reason(name).is_none() {
+        if table.awaits_replacement() && self.progress.tables.reason(name).is_none() {
             snapshot.into_iter().for_each(|snapshot| snapshot.is_unusable = true);
             return Ok(());
         }
@@ -165,7 +167,7 @@ impl Capture {
     }
 
     pub(super) fn truncate(&mut self, open: &mut Transaction, name: &TableName) {
-        let is_captured = self.progress.tables.get(name).is_some_and(|table| !table.is_stopped);
+        let is_captured = self.progress.tables.is_running(name);
         if self.source.skip.truncate || !self.source.takes(name) || !is_captured {
             return;
         }

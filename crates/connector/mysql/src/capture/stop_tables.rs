@@ -3,8 +3,8 @@
 //! For a cause that the catalog shows, add an obstacle in `read_catalog`. For any other, call [`Capture::stop_table`].
 
 use daybook_connector_api::source::CaptureError;
-use daybook_connector_statements::source::{ComparisonReason, SnapshotMode, TableName};
-use daybook_database::{Obstacles, can_stop_alone};
+use daybook_connector_statements::source::TableName;
+use daybook_database::{Obstacles, Phase, can_stop_alone};
 use tokio::time::Instant;
 
 use super::Capture;
@@ -13,11 +13,12 @@ impl Capture {
     /// Stops a table until it is tried again. Returns the error if the whole source must stop instead.
     pub(super) fn stop_table(&mut self, name: &TableName, error: CaptureError) -> Result<(), CaptureError> {
         let Some(table) = self.progress.tables.get(name) else { return Err(error) };
-        if error.stops || !can_stop_alone(&self.source, name, !table.is_stopped) {
+        if error.stops || !can_stop_alone(&self.source, name, !table.phase.is_stopped()) {
             return Err(error);
         }
         self.stopped.fail(&self.source, name, error, Instant::now());
-        self.set_stopped(name, true);
+        self.monitor.has_unannounced_stop = true;
+        self.stop_or_continue(name);
         Ok(())
     }
 
@@ -32,7 +33,7 @@ impl Capture {
     /// Takes the obstacles that a check of the catalog has found. Call it before new tables get a progress.
     pub(super) fn set_obstacles(&mut self, obstacles: Obstacles) -> Result<(), CaptureError> {
         for (name, error) in &obstacles {
-            let has_begun = self.progress.tables.get(name).is_some_and(|table| !table.is_stopped);
+            let has_begun = self.progress.tables.is_running(name);
             if !can_stop_alone(&self.source, name, has_begun) {
                 return Err(error.clone());
             }
@@ -44,11 +45,7 @@ impl Capture {
     /// Stops the tables that have an obstacle or a refused record, and continues those whose cause may be gone.
     pub(super) fn apply_stops(&mut self) {
         self.stop_refused_tables();
-        let changed =
-            self.progress.tables.iter().filter(|(name, table)| table.is_stopped != self.stopped.contains(name));
-        for (name, is_stopped) in Vec::from_iter(changed.map(|(name, table)| (name.clone(), !table.is_stopped))) {
-            self.set_stopped(&name, is_stopped);
-        }
+        Vec::from_iter(self.progress.tables.keys().cloned()).iter().for_each(|name| self.stop_or_continue(name));
     }
 
     pub(super) fn stop_refused_tables(&mut self) {
@@ -56,7 +53,7 @@ impl Capture {
             let names = self.progress.tables.keys().filter(|name| self.source.topic_of(name) == topic);
             for name in Vec::from_iter(names.cloned()) {
                 self.stopped.fail(&self.source, &name, error.clone(), Instant::now());
-                self.set_stopped(&name, true);
+                self.stop_or_continue(&name);
             }
             self.monitor.has_unannounced_stop = true;
         }
@@ -65,35 +62,19 @@ impl Capture {
     /// Forgets the failures of the tables that have caught up. Call it only when all copied rows are stored.
     pub(super) fn forget_recovered(&mut self) {
         self.stop_refused_tables();
-        let progress = &self.progress;
-        self.stopped.forget_recovered(&self.source, |name| {
-            progress.tables.get(name).is_none_or(|table| table.is_complete())
-                && progress.comparisons.reason(name).is_none()
-        });
+        let tables = &self.progress.tables;
+        self.stopped.forget_recovered(&self.source, |name| tables.phase(name).is_none_or(Phase::has_caught_up));
     }
 
-    fn set_stopped(&mut self, name: &TableName, is_stopped: bool) {
-        self.monitor.has_unannounced_stop = true;
-        let progress = &mut self.progress;
-        let Some(table) = progress.tables.get_mut(name).filter(|table| table.is_stopped != is_stopped) else { return };
-        table.is_stopped = is_stopped;
-        self.copier.discard_snapshot_of(name);
-        if self.source.snapshot == SnapshotMode::Never {
-            return;
-        }
+    fn stop_or_continue(&mut self, name: &TableName) {
+        let phase = self.progress.tables.phase(name);
+        let Some(event) = phase.and_then(|phase| self.stopped.event_for(&self.source, name, phase)) else { return };
+        self.progress.tables.apply(name, event);
 
-        if is_stopped {
-            // Other comparisons would wait for this one.
-            table.was_complete = table.copy.is_none() || progress.comparisons.reason(name).is_some();
-            progress.comparisons.retain(|other| other != name);
-            // It misses changes from now on, so it needs a new copy.
-            table.restart_copy(true);
+        self.monitor.has_unannounced_stop = true;
+        self.copier.discard_snapshot_of(name);
+        if self.stopped.contains(name) {
             self.interrupt_cascades(name);
-        } else {
-            if std::mem::take(&mut table.was_complete) {
-                progress.comparisons.add(name.clone(), ComparisonReason::MissedChanges);
-            }
-            progress.compare(name, ComparisonReason::MissedChanges);
         }
     }
 }

@@ -4,7 +4,7 @@ use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{
     ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceTable, TableName, TableStop,
 };
-use daybook_database::fingerprint;
+use daybook_database::{TableEvent, fingerprint};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -26,7 +26,7 @@ impl Capture {
             needs_catalog |= *effect <= Effect::ReplacesRows;
             let Some(table) = self.progress.tables.get(name) else { continue };
             let will_be_copied = table.awaits_replacement()
-                && self.progress.comparisons.reason(name).is_none_or(ComparisonReason::holds_changes);
+                && self.progress.tables.reason(name).is_none_or(ComparisonReason::holds_changes);
 
             let source = &self.source;
             let is_outbox = is_outbox(&self.source, name);
@@ -97,10 +97,8 @@ impl Capture {
             let is_replaced =
                 || effects.iter().any(|(changed, effect)| changed == name && *effect == Effect::ReplacesRows);
             let is_wanted = || selects(source, connection, name) && !catalog.is_unsupported(name);
-            catalog.tables.contains_key(name) || (table.copy.is_none() && is_wanted() && !is_replaced())
+            catalog.tables.contains_key(name) || (table.phase.is_complete() && is_wanted() && !is_replaced())
         });
-
-        progress.comparisons.retain(|name| progress.tables.contains_key(name));
 
         for (name, found) in &catalog.tables {
             let asked = source.copied_again.iter().filter(|again| *again == name).count();
@@ -113,12 +111,13 @@ impl Capture {
             let may_copy = source.snapshot == SnapshotMode::Initial;
             if is_outbox(source, name) {
                 // Its events depend on neither the key nor these options, and a second copy can repeat them.
-                let has_other_order = std::mem::replace(&mut table.key, key) != key && table.copy.is_some();
-                if asked > table.asked || (may_copy && is_new) || has_other_order {
-                    table.restart_copy(false);
-                }
+                let has_other_order = std::mem::replace(&mut table.key, key) != key && table.phase.has_rows_to_read();
+                let needs_copy = asked > table.asked || (may_copy && is_new) || has_other_order;
                 table.asked = asked;
                 table.options = options;
+                if needs_copy {
+                    progress.copy_outbox(name);
+                }
                 continue;
             }
 
@@ -138,7 +137,7 @@ impl Capture {
             self.monitor.has_unannounced_stop = true;
             let has_new_topic = is_new || reason == ComparisonReason::Options;
             if has_new_topic && !comparison_inputs.has_records(&source.topic_of(name)) {
-                progress.comparisons.retain(|other| other != name);
+                progress.tables.apply(name, TableEvent::NoRecords);
             }
         }
 
@@ -160,11 +159,10 @@ impl Capture {
         self.progress.tables.check();
         let tables = self.progress.tables.iter();
         self.output.topics =
-            Some(tables.map(|(name, table)| (self.source.topic_of(name), table.is_complete())).collect());
-        self.copier.has_work =
-            self.progress.tables.values().any(TableProgress::has_work) || !self.progress.comparisons.is_empty();
+            Some(tables.map(|(name, table)| (self.source.topic_of(name), table.phase.is_complete())).collect());
+        self.copier.has_work = self.progress.tables.values().any(|table| table.phase.copy().is_some());
         self.monitor.has_unannounced_stop = false;
-        let is_copying = self.progress.tables.keys().any(|name| self.copied_rows(name).is_some());
+        let is_copying = self.progress.tables.values().any(|table| table.phase.copied_rows().is_some());
         self.monitor.status.send_modify(|status| {
             if is_copying && status.state == SourceState::Streaming {
                 status.state = SourceState::Copying;
@@ -173,7 +171,7 @@ impl Capture {
 
         self.output.flush(&self.progress).await;
         // The writer can keep this step from being stored until the held tables are copied.
-        if !self.progress.comparisons.hold_changes() {
+        if !self.progress.tables.hold_changes() {
             self.output.stored().await;
             self.forget_recovered();
         }
@@ -181,9 +179,10 @@ impl Capture {
     }
 
     pub(super) fn report(&self) {
-        let tables = self.progress.tables.keys().map(|name| {
+        let tables = self.progress.tables.iter().map(|(name, table)| {
             let estimate = self.catalog.tables.get(name).map_or(0, |found| found.rows_about);
-            let copying = self.copied_rows(name).map(|copied| CopyingRows { copied, of_about: estimate.max(copied) });
+            let copying =
+                table.phase.copied_rows().map(|copied| CopyingRows { copied, of_about: estimate.max(copied) });
             SourceTable {
                 name: name.clone(),
                 topic: self.source.topic_of(name),

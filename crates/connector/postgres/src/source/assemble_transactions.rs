@@ -12,8 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName};
 use daybook_database::{
-    ComparisonInputs, Destination, Envelope, Mark, Operation, OutboxEvent, Record, Step, StoppedTables, Table, Value,
-    outbox_event, outbox_message, tombstone,
+    ComparisonInputs, CopyPosition, Destination, Envelope, Mark, Operation, OutboxEvent, Record, Step, StoppedTables,
+    Table, TableEvent, Value, outbox_event, outbox_message, tombstone,
 };
 use pg_walstream::{LogicalReplicationMessage, TupleData};
 use tracing::error;
@@ -211,7 +211,10 @@ impl Assembly {
             topics: if is_open { None } else { self.take_topics() },
             first_topics: Vec::new(),
             described: Vec::new(),
-            comparisons: self.progress.comparisons.listed(&self.source, |oid| Some(self.tables.get(oid)?.name.clone())),
+            comparisons: self
+                .progress
+                .tables
+                .listed_comparisons(&self.source, |oid| Some(self.tables.get(oid)?.name.clone())),
             is_awaited: self.is_awaited,
             refusals_handled: self.refusals_handled,
         }
@@ -219,20 +222,18 @@ impl Assembly {
 
     /// The transactions that must be visible in the next snapshot of a table.
     pub fn must_see(&mut self, oid: u32) -> MustSee {
-        let copying = self.progress.tables.get(&oid).and_then(|table| table.copying.as_ref());
-        let before = copying.map_or(0, |copying| copying.after);
+        let before = self.progress.tables.copy(&oid).map_or(0, |copying| copying.after);
         MustSee { before, xids: self.left.get(&oid).cloned().unwrap_or_default() }
     }
 
     /// A table's rows are copied up to that key; `None`: to the end.
     pub fn copied_upto(&mut self, oid: u32, upto: Option<Vec<String>>, seen: &Seen, rows: u64) {
-        let Some(table) = self.progress.tables.get_mut(&oid) else { return };
-        let Some(copying) = &mut table.copying else { return };
-        copying.add(upto, seen, rows);
-        // On an idle database the change stream has already passed the snapshot.
-        if copying.settle(self.progress.lsn) && self.progress.comparisons.reason(&oid).is_none() {
-            table.copying = None;
-        }
+        let lsn = self.progress.lsn;
+        self.progress.tables.move_copy(&oid, |copying| {
+            copying.add(upto, seen, rows);
+            // On an idle database the change stream has already passed the snapshot.
+            copying.settle(lsn);
+        });
     }
 
     /// Records that a snapshot of the table has seen the required transactions.
@@ -314,10 +315,8 @@ impl Assembly {
                 self.progress.tables.entry(oid).or_default().described = fingerprint;
             }
             for oid in transaction.truncated {
-                if let Some(Copying { key, after, .. }) =
-                    self.progress.tables.get(&oid).and_then(|table| table.copying.clone())
-                {
-                    self.progress.tables.entry(oid).or_default().copying = Some(Copying::new(key, after));
+                if let Some(Copying { key, after, .. }) = self.progress.tables.copy(&oid).cloned() {
+                    self.progress.tables.move_copy(&oid, |copying| *copying = Copying::new(key, after));
                     self.left.entry(oid).or_default().push(transaction.xid);
                 }
             }
@@ -335,17 +334,13 @@ impl Assembly {
         }
         self.progress.lsn = lsn;
         self.has_moved = true;
-        let has_pieces =
-            |table: &TableProgress| table.copying.as_ref().is_some_and(|copying| !copying.pieces.is_empty());
+        let has_pieces = |table: &TableProgress| table.phase.copy().is_some_and(|copying| !copying.pieces.is_empty());
         for oid in
             Vec::from_iter(self.progress.tables.busy().filter(|(_, table)| has_pieces(table)).map(|(oid, _)| *oid))
         {
-            if let Some(table) = self.progress.tables.get_mut(&oid)
-                && table.copying.as_mut().is_some_and(|copying| copying.settle(lsn))
-                && self.progress.comparisons.reason(&oid).is_none()
-            {
-                table.copying = None;
-            }
+            self.progress.tables.move_copy(&oid, |copying| {
+                copying.settle(lsn);
+            });
         }
     }
 
@@ -358,18 +353,18 @@ impl Assembly {
         if self.source.snapshot == SnapshotMode::Never {
             return Ok(progress);
         }
-        match self.comparison_inputs.has_records(&self.source.topic_of(&table.name)) && self.source.takes(&table.name) {
-            true => self.progress.comparisons.add(table.oid, ComparisonReason::Replaced),
-            false => self.progress.comparisons.retain(|oid| *oid != table.oid),
-        }
+        let has_records =
+            self.comparison_inputs.has_records(&self.source.topic_of(&table.name)) && self.source.takes(&table.name);
+        let event = if has_records { TableEvent::Outdated(ComparisonReason::Replaced) } else { TableEvent::NoRecords };
+        let compared = self.progress.tables.phase(&table.oid).filter(|phase| phase.reason().is_some()).cloned();
         self.progress.has_new_copies = true;
-        Ok(TableProgress { copying: Some(Copying::default()), ..progress })
+        Ok(TableProgress { phase: compared.unwrap_or_default().after(event), ..progress })
     }
 
     /// The transactions that snapshots must see are not stored, so after a restart all started ones are required.
     pub fn resume(&mut self) -> Result<(), CaptureError> {
         let tables = self.progress.tables.values_mut();
-        let unread = tables.filter_map(|table| table.copying.as_mut()).filter(|copying| !copying.is_read());
+        let unread = tables.filter_map(|table| table.phase.copy_mut()).filter(|copying| !copying.is_read());
         let unread: Vec<_> = unread.map(|copying| &mut copying.after).collect();
         if !unread.is_empty() {
             let fence = fence(&mut self.connection)?;
@@ -547,7 +542,7 @@ impl Assembly {
     fn is_ours(&mut self, table: &Table, row: &[Value<'_>]) -> Result<bool, CaptureError> {
         let (Some(open), Some(progress)) = (&self.open, self.progress.tables.get(&table.oid)) else { return Ok(true) };
         let xid = open.xid;
-        let Some(copying) = &progress.copying else { return Ok(true) };
+        let Some(copying) = progress.phase.copy() else { return Ok(!progress.phase.is_stopped()) };
         let decision = match copying.decision(open.xid) {
             // It will be copied from the beginning.
             _ if open.truncated.contains(&table.oid) => ChangeDecision::Leave,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use daybook_connector_statements::source::{
     ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceStatus, quote_identifier,
 };
-use daybook_database::{Changes, ComparisonInputs, Envelope, Keeper, Mark, Step};
+use daybook_database::{Changes, ComparisonInputs, Envelope, Keeper, Mark, Phase, Step, TableEvent};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -329,7 +329,7 @@ impl Capture {
         // Measured from the end of this call, so that changes are processed however long it took.
         self.upkeep_due = Instant::now() + if heartbeat.is_zero() { UPKEEP_INTERVAL } else { heartbeat };
         let Assembly { progress, comparison_inputs, .. } = &self.assembly;
-        if !progress.comparisons.is_empty()
+        if progress.tables.has_comparisons()
             || comparison_inputs.has_requests()
             || self.kept.borrow().number < self.last_copied
         {
@@ -357,7 +357,7 @@ impl Capture {
         for (oid, table) in &taken.tables {
             let filter = publication::filter(&self.source, table);
             let entry = taken.entries.get(oid).copied().unwrap_or_default();
-            let is_past_first_copy = assembly.progress.is_past_first_copy(*oid);
+            let is_past_first_copy = assembly.progress.tables.phase(oid).is_some_and(Phase::is_past_first_copy);
             let known = assembly.progress.tables.get_mut(oid).filter(|known| known.filter == filter);
             let asked = self.source.copied_again.iter().filter(|name| **name == table.name).count() as u32;
             match known {
@@ -422,7 +422,7 @@ impl Capture {
                 && !comparison_inputs.has_records(&self.source.topic_of(&table.name))
             {
                 // A renamed table has a new topic, so this is a first copy.
-                progress.comparisons.retain(|other| other != oid);
+                progress.tables.apply(oid, TableEvent::NoRecords);
             }
         }
         Ok(())

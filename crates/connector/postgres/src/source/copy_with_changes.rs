@@ -5,6 +5,7 @@
 //! emitted after the copy. A row beyond the last piece will be copied later in its current state, so its change is
 //! skipped too.
 
+use daybook_database::CopyPosition;
 use serde::{Deserialize, Serialize};
 
 use crate::source::transaction_visibility::Snapshot;
@@ -57,11 +58,6 @@ impl Copying {
         Self { key, after, ..Self::default() }
     }
 
-    /// Whether all rows are read. Changes that the copy already includes may still arrive.
-    pub fn is_read(&self) -> bool {
-        self.pieces.last().is_some_and(|piece| piece.upto.is_none())
-    }
-
     /// Decides about a change by transaction `xid`, as far as possible without knowing its row.
     pub fn decision(&self, xid: u32) -> ChangeDecision {
         let mut takes = self.pieces.iter().map(|piece| piece.takes(xid));
@@ -109,9 +105,18 @@ impl Copying {
         self.pieces = settled;
         self.is_settled()
     }
+}
 
-    /// Whether all rows are read, and no future change is included in them.
-    pub fn is_settled(&self) -> bool {
+impl CopyPosition for Copying {
+    fn rows(&self) -> u64 {
+        self.rows
+    }
+
+    fn is_read(&self) -> bool {
+        self.pieces.last().is_some_and(|piece| piece.upto.is_none())
+    }
+
+    fn is_settled(&self) -> bool {
         matches!(&self.pieces[..], [Piece { upto: None, seen: None }])
     }
 }

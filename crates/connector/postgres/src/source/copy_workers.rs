@@ -108,7 +108,7 @@ impl Copier {
     fn request(&self, assembly: &mut Assembly, oid: u32) -> Option<Request> {
         let must_see = assembly.must_see(oid);
         let table = assembly.tables.get(&oid)?.clone();
-        let copying = assembly.progress.tables.get(&oid)?.copying.as_ref()?;
+        let copying = assembly.progress.tables.copy(&oid)?;
         Some(Request {
             filter: publication::filter(&self.source, &table),
             after: copying.pieces.last().and_then(|piece| piece.upto.clone()),
@@ -174,7 +174,7 @@ impl Copier {
         let mut steps = Vec::new();
         let mut records = Vec::new();
         let mut events = Vec::new();
-        let is_compared = assembly.progress.comparisons.reason(&of_catalog.oid).is_some() && outbox.is_none();
+        let is_compared = assembly.progress.tables.reason(&of_catalog.oid).is_some() && outbox.is_none();
         let (beginning, destination) = if is_compared {
             (Destination::NewCopy, Destination::Copy)
         } else {
@@ -234,8 +234,8 @@ impl Copier {
 /// Tables with rows that are still to be read.
 fn unread(assembly: &Assembly) -> impl Iterator<Item = u32> {
     let tables = assembly.progress.tables.busy();
-    let unread = tables.filter(|(_, table)| table.copying.as_ref().is_some_and(|copying| !copying.is_read()));
-    unread.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid) && !assembly.is_stopped(*oid))
+    let unread = tables.filter(|(_, table)| table.phase.has_rows_to_read());
+    unread.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid))
 }
 
 async fn blocking<T: Send + 'static>(

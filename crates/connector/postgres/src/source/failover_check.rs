@@ -299,7 +299,6 @@ fn recover(
         progress.tables.clear();
         progress.lineage.forget_ids();
         progress.limited.clear();
-        progress.comparisons.retain(|_| false);
     } else if source.snapshot == SnapshotMode::Initial {
         let outbox = if lost.loss.skips_changes() { None } else { outbox_oid(queries, source)? };
         for oid in Vec::from_iter(progress.tables.keys().copied().filter(|oid| Some(*oid) != outbox)) {
@@ -336,7 +335,7 @@ fn switch_point(file: &str, timeline: u32) -> Option<u64> {
 
 /// Copied rows can include transactions that the stream has not reached. All of them are before the result.
 fn copied_upto(progress: &Progress) -> u64 {
-    let pieces = progress.tables.values().filter_map(|table| table.copying.as_ref()).flat_map(|copy| &copy.pieces);
+    let pieces = progress.tables.values().filter_map(|table| table.phase.copy()).flat_map(|copy| &copy.pieces);
     pieces.filter_map(|piece| Some(piece.seen.as_ref()?.lsn)).max().unwrap_or_default()
 }
 

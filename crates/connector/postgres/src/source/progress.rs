@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use daybook_connector_statements::source::{ComparisonReason, CopyingRows, DatabaseSource, Lineage, SourceTable};
-use daybook_database::{Comparisons, TableState, TrackedTables, read_progress};
+use daybook_database::{Phase, TableEvent, TableState, TrackedTables, read_progress};
 use serde::{Deserialize, Serialize};
 
 use crate::source::CaptureError;
@@ -31,9 +31,6 @@ pub(crate) struct Progress {
     /// Partitions whose attachment is visible in this snapshot are already handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Snapshot>,
-    /// The tables whose `copying` is a second copy.
-    #[serde(default, skip_serializing_if = "Comparisons::is_empty")]
-    pub comparisons: Comparisons<u32>,
     #[serde(default, skip_serializing_if = "Lineage::is_empty")]
     pub lineage: Lineage,
     /// The oids of the tables that the user may not select as a whole. Some were dropped, which is why they are stored.
@@ -56,9 +53,8 @@ pub(crate) struct TableProgress {
     /// Only rows of which this is true are published.
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
-    /// `None`: its rows are copied, or were not asked for.
-    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
-    pub copying: Option<Copying>,
+    #[serde(rename = "r", default, skip_serializing_if = "Phase::is_following")]
+    pub phase: Phase<Copying>,
     /// How many times the user has requested a new copy.
     #[serde(rename = "a", default, skip_serializing_if = "is_zero")]
     pub asked: u32,
@@ -77,28 +73,17 @@ pub(crate) struct TableProgress {
     /// By column name; only those that differ from the default.
     #[serde(rename = "x", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extents: BTreeMap<String, Extent>,
-    /// Whether its changes are omitted and its rows are not read.
-    #[serde(rename = "stopped", default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_stopped: bool,
-    /// Whether it had all rows before it stopped, so that its next copy is a comparison.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub was_complete: bool,
-}
-
-impl TableProgress {
-    /// Whether no rows remain to be copied.
-    pub fn is_complete(&self) -> bool {
-        !self.is_stopped && self.copying.as_ref().is_none_or(Copying::is_read)
-    }
 }
 
 impl TableState for TableProgress {
-    fn has_all_rows(&self) -> bool {
-        self.is_complete()
+    type Position = Copying;
+
+    fn phase(&self) -> &Phase<Copying> {
+        &self.phase
     }
 
-    fn is_busy(&self) -> bool {
-        !self.is_stopped && self.copying.is_some()
+    fn phase_mut(&mut self) -> &mut Phase<Copying> {
+        &mut self.phase
     }
 }
 
@@ -109,42 +94,20 @@ fn is_zero(number: &u32) -> bool {
 impl Progress {
     /// Decodes stored progress. The input is empty before the first step.
     pub fn read(kept: &Bytes) -> Result<Self, CaptureError> {
-        read_progress(kept, |progress: &mut Self| &mut progress.tables).map(Self::restarted)
+        read_progress(kept, |progress: &mut Self| &mut progress.tables)
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
     /// instead. The caller decides whether `snapshot = 'never'` forbids it.
     pub fn compare(&mut self, oid: u32, reason: ComparisonReason) {
-        // A stopped table is compared when it continues.
-        let Some(table) = self.tables.get_mut(&oid).filter(|table| !table.is_stopped) else { return };
-        if table.is_complete() || self.comparisons.reason(&oid).is_some() {
-            self.comparisons.add(oid, reason);
-        }
-        table.copying = Some(Copying::default());
-        self.has_new_copies = true;
-    }
-
-    /// Whether the first copy of a table has ended, so that the table can be compared. Until then, the stream can have
-    /// changes that the first copy includes, and a comparison would publish them again.
-    pub fn is_past_first_copy(&self, oid: u32) -> bool {
-        self.tables.get(&oid).is_some_and(|table| table.copying.is_none()) || self.comparisons.reason(&oid).is_some()
-    }
-
-    /// Whether the second copy of a table equals the table at `lsn`.
-    pub fn is_copied(&self, oid: u32) -> bool {
-        self.tables.get(&oid).and_then(|table| table.copying.as_ref()).is_some_and(Copying::is_settled)
+        self.tables.apply(&oid, TableEvent::Outdated(reason));
+        self.has_new_copies |= self.tables.is_running(&oid);
     }
 
     /// The status of each of `tables` that the source has begun to capture.
     pub fn statuses(&self, source: &DatabaseSource, tables: &BTreeMap<u32, CatalogTable>) -> Vec<SourceTable> {
         let status = |table: &CatalogTable| {
-            let known = self.tables.get(&table.oid)?;
-            let is_shown = |copying: &&Copying| match self.comparisons.reason(&table.oid) {
-                Some(reason) => reason != ComparisonReason::Report,
-                None => !copying.is_read(),
-            };
-            let copied = known.copying.as_ref().filter(is_shown).map(|copying| copying.rows);
-            let copied = copied.filter(|_| !known.is_stopped);
+            let copied = self.tables.phase(&table.oid)?.copied_rows();
             let copying = copied.map(|copied| CopyingRows { copied, of_about: table.rows_about.max(copied) });
             Some(SourceTable { name: table.name.clone(), topic: source.topic_of(&table.name), copying, stop: None })
         };
@@ -158,19 +121,5 @@ impl Progress {
     /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
     pub fn write_for_step(&self) -> Bytes {
         self.tables.write_for_step(self, true)
-    }
-
-    /// The rows of a second copy are lost in a restart, and so are the callers that wait for reports.
-    fn restarted(mut self) -> Self {
-        for (oid, _) in self.comparisons.iter() {
-            if let Some(copying) = self.tables.get_mut(oid).and_then(|table| table.copying.as_mut()) {
-                copying.pieces = Vec::new();
-                copying.rows = 0;
-            }
-        }
-        for oid in self.comparisons.take_reports() {
-            self.tables.get_mut(&oid).into_iter().for_each(|table| table.copying = None);
-        }
-        self
     }
 }

@@ -5,19 +5,17 @@
 
 use std::collections::BTreeSet;
 
-use daybook_connector_statements::source::{ComparisonReason, SnapshotMode};
 use daybook_database::{Obstacles, can_stop_alone};
 use tokio::time::Instant;
 
 use crate::source::CaptureError;
 use crate::source::assemble_transactions::Assembly;
 use crate::source::catalog::CatalogTable;
-use crate::source::copy_with_changes::Copying;
 use crate::source::error::ServerError;
 
 impl Assembly {
     pub fn is_stopped(&self, oid: u32) -> bool {
-        self.progress.tables.get(&oid).is_some_and(|table| table.is_stopped)
+        self.progress.tables.get(&oid).is_some_and(|table| table.phase.is_stopped())
     }
 
     /// Stops a table until it is tried again. Returns the error if the whole source must stop instead.
@@ -28,7 +26,7 @@ impl Assembly {
         }
         self.stopped.fail(&self.source, name, error.classified(), Instant::now());
         self.has_new_stop = true;
-        self.set_stopped(oid, true);
+        self.stop_or_continue(oid);
         Ok(())
     }
 
@@ -49,7 +47,7 @@ impl Assembly {
         obstacles: Obstacles,
     ) -> Result<(), CaptureError> {
         for (table, error) in tables.filter_map(|table| Some((table, obstacles.get(&table.name)?))) {
-            let has_begun = self.progress.tables.get(&table.oid).is_some_and(|known| !known.is_stopped);
+            let has_begun = self.progress.tables.is_running(&table.oid);
             if !can_stop_alone(&self.source, &table.name, has_begun) {
                 return Err(error.clone());
             }
@@ -68,44 +66,23 @@ impl Assembly {
             self.refusals_handled += 1;
         }
 
-        let wanted = Vec::from_iter(self.tables.values().map(|table| (table.oid, self.stopped.contains(&table.name))));
-        wanted.into_iter().for_each(|(oid, is_stopped)| self.set_stopped(oid, is_stopped));
+        Vec::from_iter(self.tables.keys().copied()).into_iter().for_each(|oid| self.stop_or_continue(oid));
     }
 
     /// Forgets the failures of the tables that have caught up. Call it only when all copied rows are stored.
     pub fn forget_recovered(&mut self) {
         let Self { stopped, tables, progress, source, .. } = self;
-        let is_behind = |oid: &u32| {
-            progress.tables.get(oid).is_some_and(|known| !known.is_complete())
-                || progress.comparisons.reason(oid).is_some()
-        };
+        let is_behind = |oid: &u32| progress.tables.phase(oid).is_some_and(|phase| !phase.has_caught_up());
         let behind = tables.values().filter(|table| is_behind(&table.oid)).map(|table| &table.name);
         let behind = BTreeSet::from_iter(behind);
         stopped.forget_recovered(source, |name| !behind.contains(name));
     }
 
-    fn set_stopped(&mut self, oid: u32, is_stopped: bool) {
-        let progress = &mut self.progress;
-        let Some(known) = progress.tables.get_mut(&oid).filter(|known| known.is_stopped != is_stopped) else {
-            return;
-        };
-        known.is_stopped = is_stopped;
-        if self.source.snapshot == SnapshotMode::Never {
-            return;
-        }
-
-        if is_stopped {
-            // Other comparisons would wait for this one.
-            let is_compared = progress.comparisons.reason(&oid).is_some();
-            progress.comparisons.retain(|other| *other != oid);
-            known.was_complete = is_compared || known.copying.as_ref().is_none_or(Copying::is_read);
-            // It misses changes from now on, so it needs a new copy.
-            known.copying = Some(Copying::default());
-        } else {
-            if std::mem::take(&mut known.was_complete) {
-                progress.comparisons.add(oid, ComparisonReason::MissedChanges);
-            }
-            progress.compare(oid, ComparisonReason::MissedChanges);
+    fn stop_or_continue(&mut self, oid: u32) {
+        if let Some((table, phase)) = self.tables.get(&oid).zip(self.progress.tables.phase(&oid))
+            && let Some(event) = self.stopped.event_for(&self.source, &table.name, phase)
+        {
+            self.progress.tables.apply(&oid, event);
         }
     }
 }

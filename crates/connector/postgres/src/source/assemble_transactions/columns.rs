@@ -29,7 +29,10 @@ impl Assembly {
     }
 
     fn completeness(&self) -> impl Iterator<Item = (&TableName, bool)> {
-        self.progress.tables.iter().filter_map(|(oid, table)| Some((&self.tables.get(oid)?.name, table.is_complete())))
+        self.progress
+            .tables
+            .iter()
+            .filter_map(|(oid, table)| Some((&self.tables.get(oid)?.name, table.phase.is_complete())))
     }
 
     /// PostgreSQL declares an old row as whole by the identity of the root, even if its partition has logged only the key.

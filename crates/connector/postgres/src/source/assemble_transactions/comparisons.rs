@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use daybook_connector_statements::source::{ComparisonReason, SnapshotMode};
+use daybook_connector_statements::source::SnapshotMode;
 use daybook_database::{Destination, RowTemplate, Step, Table, Value};
 use tracing::warn;
 
 use super::Assembly;
 use crate::source::capture::now_us;
 use crate::source::copy_query::fence;
-use crate::source::copy_with_changes::Copying;
 use crate::source::dialect::ChangePosition;
 use crate::source::{CaptureError, catalog};
 
@@ -37,10 +36,10 @@ impl Assembly {
 
     /// Whether [`Self::prepare_copies`] or [`Self::finish_comparisons`] has work that should not wait.
     pub fn is_comparison_due(&self) -> bool {
-        let comparisons = &self.progress.comparisons;
+        let tables = &self.progress.tables;
         self.progress.has_new_copies
             || self.comparison_inputs.has_new_requests()
-            || (!comparisons.is_empty() && comparisons.iter().all(|(oid, _)| self.progress.is_copied(*oid)))
+            || (tables.has_comparisons() && tables.compared().all(|(_, phase)| phase.can_finish_comparison()))
     }
 
     /// Begins the requested comparisons, and completes the copies that have no piece yet. Call it after the catalog was
@@ -48,15 +47,14 @@ impl Assembly {
     pub fn prepare_copies(&mut self) -> Result<(), CaptureError> {
         self.unchecked.clear();
         self.is_awaited = self.connection.value(IS_AWAITED)?.is_some_and(|value| value == "t");
-        self.progress.comparisons.retain(|oid| self.tables.contains_key(oid));
-        for oid in self.progress.comparisons.take_abandoned() {
-            self.end_copy(oid);
+        for oid in self.progress.tables.end_abandoned_reports() {
+            self.saw(oid);
         }
         self.take_requests();
 
         let mut after = None;
         for (oid, known) in &mut self.progress.tables {
-            let copying = known.copying.as_mut().filter(|copying| copying.pieces.is_empty() && !known.is_stopped);
+            let copying = known.phase.copy_mut().filter(|copying| copying.pieces.is_empty());
             let (Some(copying), Some(table)) = (copying, self.tables.get(oid)) else { continue };
             copying.key = table.key().iter().map(|column| column.name.clone()).collect();
             if copying.after == 0 {
@@ -71,9 +69,7 @@ impl Assembly {
     /// whole transactions were emitted.
     pub fn finish_comparisons(&mut self) -> Result<Option<Step>, CaptureError> {
         let progress = &self.progress;
-        let is_read =
-            |oid: &u32| progress.tables.get(oid).and_then(|table| table.copying.as_ref()).is_some_and(Copying::is_read);
-        if progress.comparisons.iter().any(|(oid, _)| is_read(oid) && !progress.is_copied(*oid)) {
+        if progress.tables.compared().any(|(_, phase)| !phase.has_rows_to_read() && !phase.can_finish_comparison()) {
             // An idle database sends the end of its WAL only after a commit has flushed it.
             fence(&mut self.connection)?;
         }
@@ -81,13 +77,13 @@ impl Assembly {
         let lsn = progress.lsn;
         let mut finished = Vec::new();
         let position = ChangePosition { commit_lsn: lsn, lsn, committed_us: now_us(), transaction: None };
-        for oid in progress.comparisons.finished(|oid| progress.is_copied(*oid)) {
+        for oid in progress.tables.finished_comparisons() {
             let Some(of_catalog) = self.tables.get(&oid) else { continue };
             self.types.learn(&mut self.connection, of_catalog.columns.iter().map(|column| column.type_oid))?;
             let table = crate::source::table::of_catalog(&self.source, &self.types, of_catalog);
             let template = RowTemplate::new(&self.envelope, &table, &position);
-            finished.extend(self.progress.comparisons.finish(&oid, table.name, template));
-            self.end_copy(oid);
+            finished.extend(self.progress.tables.finish_comparison(&oid, table.name, template));
+            self.saw(oid);
         }
         if finished.is_empty() {
             return Ok(None);
@@ -100,11 +96,11 @@ impl Assembly {
 
     /// Handles the error of a query of a copy. A report fails alone, because its table has missed nothing.
     pub fn copy_failed(&mut self, oid: u32, error: CaptureError) -> Result<(), CaptureError> {
-        if !self.progress.comparisons.fail_report(&oid, &error) {
+        if !self.progress.tables.fail_report(&oid, &error) {
             return self.query_failed(oid, error);
         }
         warn!(source = self.source.name, oid, "a table could not be read for a comparison");
-        self.end_copy(oid);
+        self.saw(oid);
         Ok(())
     }
 
@@ -118,7 +114,7 @@ impl Assembly {
             self.unchecked.insert(table.oid);
         }
         let is_missing_in_copy = self.is_ours(table, row)?;
-        Ok(match self.progress.comparisons.reason(&table.oid) {
+        Ok(match self.progress.tables.reason(&table.oid) {
             None => is_missing_in_copy.then_some(Destination::Topic),
             Some(_) if is_missing_in_copy => Some(Destination::Both),
             Some(reason) => (!reason.holds_changes()).then_some(Destination::Topic),
@@ -130,25 +126,8 @@ impl Assembly {
             return;
         }
 
-        let captured =
-            self.tables.values().filter(|table| self.source.takes(&table.name) && !self.is_stopped(table.oid));
+        let captured = self.tables.values().filter(|table| self.source.takes(&table.name));
         let oids = BTreeMap::from_iter(captured.map(|table| (&table.name, table.oid)));
-        let progress = &mut self.progress;
-        let requests = self
-            .comparison_inputs
-            .take_requests(|name| oids.get(name).map(|oid| (*oid, progress.is_past_first_copy(*oid))));
-        for (oid, request) in requests {
-            if request.reason != ComparisonReason::Report || progress.comparisons.reason(&oid).is_none() {
-                progress.compare(oid, request.reason);
-            }
-            progress.comparisons.reply_to(&oid, request.reply);
-        }
-    }
-
-    fn end_copy(&mut self, oid: u32) {
-        self.saw(oid);
-        if let Some(table) = self.progress.tables.get_mut(&oid) {
-            table.copying = None;
-        }
+        self.comparison_inputs.begin_requested(&mut self.progress.tables, |name| oids.get(name).copied());
     }
 }

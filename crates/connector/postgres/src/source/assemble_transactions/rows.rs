@@ -1,6 +1,6 @@
 //! The values of a streamed row, and the piece of a copy that it belongs to.
 
-use daybook_database::{Table, Value};
+use daybook_database::{CopyPosition, Table, Value};
 use pg_walstream::{ColumnData, TupleData};
 
 use crate::source::CaptureError;
