@@ -21,7 +21,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{CopyPosition, Phase, TableEvent, json_problem};
 
-/// With at most this many tables, each step has all of them. With more, a first copy announces them this often.
+/// A progress of at most this size is stored whole with each step.
+const SMALL_BYTES: usize = 2048;
+/// With at most this many tables, each is announced at once. With more, a first copy announces them this often.
 const FEW_TABLES: usize = 16;
 const REPORT_PAUSE_PER_TABLE: Duration = Duration::from_millis(1);
 
@@ -76,6 +78,15 @@ impl<K: Ord + Clone, V> TrackedTables<K, V> {
         self.all.entry(table)
     }
 
+    /// Removes the tables for which `keeps` is false. It marks no table if all are kept.
+    pub fn retain(&mut self, mut keeps: impl FnMut(&K, &V) -> bool) {
+        let count = self.all.len();
+        self.all.retain(|table, state| keeps(table, state));
+        if self.all.len() < count {
+            self.mark_all();
+        }
+    }
+
     /// The tables that can have a copy, in their order.
     pub fn busy(&self) -> impl Iterator<Item = (&K, &V)> {
         let all = self.unchecked.is_none().then(|| self.all.iter());
@@ -89,12 +100,12 @@ impl<K: Ord + Clone, V> TrackedTables<K, V> {
         if self.all.len() <= FEW_TABLES { Duration::ZERO } else { REPORT_PAUSE_PER_TABLE * self.all.len() as u32 }
     }
 
-    /// The progress for a step that is certain to be proposed. `progress` must contain `self`. With `may_append`, the
-    /// result can be an addition to the progress of the previous step.
-    pub fn write_for_step(&self, progress: &impl Serialize, may_append: bool) -> Bytes {
+    /// The progress for a step that is certain to be proposed. `progress` must contain `self`. The result can be
+    /// an addition to the progress of the previous step.
+    pub fn write_for_step(&self, progress: &impl Serialize) -> Bytes {
         let mut stored = self.stored.lock();
         let unwritten = stored.unwritten.replace(BTreeSet::new());
-        stored.only = unwritten.filter(|_| may_append && stored.spare_bytes > 0 && self.all.len() > FEW_TABLES);
+        stored.only = unwritten.filter(|_| stored.spare_bytes > 0);
         let appends = stored.only.is_some();
         drop(stored);
 
@@ -103,7 +114,11 @@ impl<K: Ord + Clone, V> TrackedTables<K, V> {
 
         let mut stored = self.stored.lock();
         stored.only = None;
-        stored.spare_bytes = if appends { stored.spare_bytes.saturating_sub(out.len()) } else { out.len() };
+        stored.spare_bytes = match appends {
+            true => stored.spare_bytes.saturating_sub(out.len()),
+            false if out.len() > SMALL_BYTES => out.len(),
+            false => 0,
+        };
         out.into()
     }
 
@@ -234,6 +249,13 @@ pub fn read_progress<P: DeserializeOwned + Default, K: Ord + Clone, V: TableStat
     Ok(last)
 }
 
+impl<K, V> TrackedTables<K, V> {
+    fn mark_all(&mut self) {
+        self.unchecked = None;
+        self.stored.get_mut().unwritten = None;
+    }
+}
+
 impl<K, V> From<BTreeMap<K, V>> for TrackedTables<K, V> {
     fn from(all: BTreeMap<K, V>) -> Self {
         let stored = Mutex::new(Stored { unwritten: None, spare_bytes: 0, only: None });
@@ -259,8 +281,7 @@ impl<K, V> Deref for TrackedTables<K, V> {
 
 impl<K, V> DerefMut for TrackedTables<K, V> {
     fn deref_mut(&mut self) -> &mut BTreeMap<K, V> {
-        self.unchecked = None;
-        self.stored.get_mut().unwritten = None;
+        self.mark_all();
         &mut self.all
     }
 }

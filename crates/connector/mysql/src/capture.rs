@@ -21,18 +21,17 @@ use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use self::altered_columns::ColumnChecks;
 use self::cascades::CascadeState;
 use self::copy::Copier;
 use self::rows::MappedTable;
 use self::transactions::Transaction;
 use crate::binlog::{Binlog, FilePosition};
 use crate::charset::Charsets;
-use crate::column_changes::HarmlessChanges;
 use crate::connection::Connection;
 use crate::gtid::GtidSet;
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::statement::ColumnClause;
 use crate::table_definitions::Catalog;
 use crate::xa::PreparedTransactions;
 use crate::{failover_check, server_settings};
@@ -50,9 +49,7 @@ pub(crate) struct Capture {
     connection: Connection,
     context: SourceContext,
     catalog: Catalog,
-    harmless: HarmlessChanges,
-    /// The columns that the open transaction defines.
-    altered: Option<(TableName, Vec<ColumnClause>)>,
+    column_checks: ColumnChecks,
     cascades: CascadeState,
     charsets: Charsets,
     binlog: Binlog,
@@ -133,8 +130,7 @@ impl Capture {
             comparison_inputs: ComparisonInputs::new(context),
             context: context.clone(),
             catalog: Catalog::default(),
-            harmless: HarmlessChanges::default(),
-            altered: None,
+            column_checks: ColumnChecks::default(),
             cascades: CascadeState::default(),
             charsets: Charsets::default(),
             mapped: HashMap::new(),
@@ -152,8 +148,11 @@ impl Capture {
     pub async fn run(mut self) -> Result<Infallible, CaptureError> {
         let is_new = self.progress.tables.is_empty();
         self.read_catalog(&[]).await?;
-        let keyed =
-            self.progress.tables.iter().filter(|(_, table)| is_new && table.key != 0 && !table.phase.is_stopped());
+        let keyed = self
+            .progress
+            .tables
+            .iter()
+            .filter(|(_, table)| is_new && table.columns.has_key() && !table.phase.is_stopped());
         let names = keyed.map(|(name, _)| name).filter(|name| self.source.takes(name));
         self.output.first_topics = names.map(|name| self.source.topic_of(name)).collect();
 
@@ -194,7 +193,7 @@ impl Capture {
             self.rounds.begin(began, end);
         }
 
-        if self.rounds.is_reached(&self.binlog.position) {
+        if self.column_checks.are_confirmed() && self.rounds.is_reached(&self.binlog.position) {
             if self.output.due().is_some() {
                 self.output.flush(&self.progress).await;
             }
@@ -227,6 +226,7 @@ impl Capture {
             }
         }
 
+        self.confirm_columns();
         self.stop_refused_tables();
         if self.cascades.is_outdated {
             self.plan_cascades();

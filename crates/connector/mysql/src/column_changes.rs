@@ -1,103 +1,59 @@
-//! Decides whether an `ALTER TABLE` has changed values, by comparing the definitions of its columns (decision 197).
-//!
-//! The catalog shows only the latest definition, so two changes of one column can look like one harmless change, or like
-//! none. Each harmless change in the catalog therefore accounts for only one clause in the binlog.
+//! Decides whether a column keeps its values when it gets another definition (decision 197).
 
-use std::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
 
-use daybook_connector_statements::source::TableName;
-
-use crate::statement::ColumnClause;
-use crate::table_definitions::{Catalog, CatalogColumn, CatalogTable};
+use crate::table_definitions::CatalogColumn;
 use crate::types_and_values::ColumnType;
 
-/// The changes in the catalog that have kept all values, and whose statements the binlog has not reached.
-#[derive(Debug, Default)]
-pub(crate) struct HarmlessChanges {
-    /// The name of a column, in lower case, for each change.
-    columns: BTreeMap<TableName, Vec<String>>,
+/// What the catalog says about a column, in the short form that the progress has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Definition {
+    #[serde(rename = "t")]
+    declared: String,
+    #[serde(rename = "c", default, skip_serializing_if = "String::is_empty")]
+    collation: String,
+    #[serde(flatten)]
+    attributes: ColumnAttributes,
 }
 
-impl HarmlessChanges {
-    /// Compares two successive readings of the catalog.
-    pub fn note(&mut self, old: &Catalog, new: &Catalog) {
-        self.columns.retain(|name, columns| !columns.is_empty() && new.tables.contains_key(name));
-
-        for (name, table) in &new.tables {
-            let Some(before) = old.tables.get(name).filter(|before| before.columns != table.columns) else { continue };
-            let harmless = table.columns.iter().filter(|column| match before.column(&column.name) {
-                Some(earlier) => !earlier.has_definition_of(column) && column.keeps_values_of(earlier),
-                // It is renamed if only the case of its name is new.
-                None if before.columns.iter().any(|old| old.name.to_lowercase() == column.name.to_lowercase()) => false,
-                None => column.attributes.is_nullable && !column.attributes.is_filled(),
-            });
-            self.columns.entry(name.clone()).or_default().extend(harmless.map(|column| column.name.to_lowercase()));
-        }
-    }
-
-    /// Whether the clauses of a statement have kept all values. Call it once, after the catalog shows the statement.
-    pub fn account_for(&mut self, table: &TableName, clauses: &[ColumnClause]) -> bool {
-        let columns = self.columns.entry(table.clone()).or_default();
-        let mut keeps_values = true;
-        for clause in clauses {
-            let found = columns.iter().position(|column| *column == clause.column);
-            keeps_values &= found.map(|at| columns.swap_remove(at)).is_some() || clause.adds_nulls;
-        }
-        keeps_values
-    }
-
-    /// Discards the known columns of a table. Call it after a change that [`Self::account_for`] does not see.
-    pub fn forget(&mut self, table: &TableName) {
-        self.columns.remove(table);
-    }
-}
-
-/// What the catalog says about a column, apart from its type.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// What determines the values of a column, apart from its type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ColumnAttributes {
+    #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_nullable: bool,
-    pub has_default: bool,
-    pub default: String,
-    /// Such as `auto_increment`, `on update CURRENT_TIMESTAMP` and `INVISIBLE`.
-    pub extra: String,
+    /// Whether it has `AUTO_INCREMENT`.
+    #[serde(rename = "a", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_counted: bool,
     /// The expression of a generated column.
+    #[serde(rename = "g", default, skip_serializing_if = "String::is_empty")]
     pub generation: String,
-    pub comment: String,
 }
 
-impl ColumnAttributes {
-    /// Whether a new column gets values other than NULL.
-    fn is_filled(&self) -> bool {
-        self.has_default || self.is_counted() || !self.generation.is_empty()
+impl Definition {
+    pub fn of(column: &CatalogColumn) -> Self {
+        Self {
+            declared: column.declared.clone(),
+            collation: column.collation.clone(),
+            attributes: column.attributes.clone(),
+        }
     }
 
-    fn is_counted(&self) -> bool {
-        self.extra.contains("auto_increment")
-    }
-}
-
-impl CatalogTable {
-    /// Whether every row has the key that it had in `old`, and the keys have the same order.
-    pub fn keeps_keys_of(&self, old: &Self) -> bool {
-        let is_kept = |(new, old): (&CatalogColumn, &CatalogColumn)| {
-            new.name == old.name && new.collation == old.collation && new.keeps_values_of(old)
-        };
-        self.key().count() == old.key().count() && self.key().zip(old.key()).all(is_kept)
+    pub fn column(&self, name: String, is_key: bool) -> CatalogColumn {
+        let Self { declared, collation, attributes } = self.clone();
+        // The name of a collation begins with that of its character set.
+        let charset = collation.split('_').next().unwrap_or_default().to_owned();
+        CatalogColumn { is_key, collation, attributes, ..CatalogColumn::new(name, declared, charset) }
     }
 }
 
 impl CatalogColumn {
-    fn has_definition_of(&self, other: &Self) -> bool {
-        self.declared == other.declared && self.collation == other.collation && self.attributes == other.attributes
-    }
-
     /// Whether each value that `old` can have is the same in a record after the server has converted it.
-    fn keeps_values_of(&self, old: &Self) -> bool {
+    pub fn keeps_values_of(&self, old: &Self) -> bool {
         let before = &old.attributes;
         let after = &self.attributes;
         // Outside strict mode, NULL becomes 0 or an empty text. A new counter also replaces 0.
         let replaces_values = (before.is_nullable && !after.is_nullable)
-            || (after.is_counted() && !before.is_counted())
+            || (after.is_counted && !before.is_counted)
             || before.generation != after.generation;
         let keeps_encoding = self.charset == old.charset
             || (self.charset == "utf8mb4" && matches!(old.charset.as_str(), "ascii" | "utf8" | "utf8mb3"));

@@ -246,6 +246,7 @@ fn recover(
     progress.history = History { last: None, first, recovery };
     progress.captured = start;
     progress.reread_after = None;
+    progress.tables.values_mut().for_each(|table| table.columns.renumber());
     if source.snapshot == SnapshotMode::Never {
         return Ok(());
     }

@@ -8,7 +8,7 @@
 //! - Reading the binlog: `binlog`, `binlog_bytes`, `gtid`, `statement`, `xa`
 //! - Values and records: `types_and_values`, `charset`, `collation`, `records`
 //! - Copying rows: `capture/copy`, `snapshot`, `transaction_visibility`; second copies in `capture/comparisons`
-//! - Whether an `ALTER TABLE` has changed values: `column_changes`
+//! - `ALTER TABLE`: `numbered_columns`, `capture/altered_columns`; whether a new type keeps values in `column_changes`
 //! - Cascades: `foreign_keys` chooses which are followed, and `capture/cascades` applies them
 //! - The checks after a failover or a restore: `failover_check`
 
@@ -24,6 +24,7 @@ mod foreign_keys;
 mod grants;
 mod gtid;
 mod kind;
+mod numbered_columns;
 mod output;
 mod progress;
 mod records;
@@ -94,7 +95,10 @@ impl Upstream for MySqlUpstream {
             .tables
             .values()
             .filter(|table| source.takes(&table.name))
-            .map(|table| table.upstream(&source))
+            .map(|table| match progress.tables.get(&table.name).map(|known| &known.columns) {
+                Some(columns) => columns.table(&table.name).upstream(&source, Some(columns)),
+                None => table.upstream(&source, None),
+            })
             .collect())
     }
 }

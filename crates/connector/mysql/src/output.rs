@@ -1,6 +1,7 @@
 //! Collects records into steps, and passes them from the task that reads the server to the one that writes the log.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use daybook_connector_statements::source::{DatabaseSource, Outbox};
 use daybook_database::{
     CapturedTopics, Changes, ComparedTable, Keeper, Mark, Operation, OutboxEvent, Record, Step, Value, outbox_event,
 };
+use daybook_types::UpstreamColumns;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -40,6 +42,7 @@ pub(crate) fn channel() -> (Output, Steps) {
             topics,
             has_column_change,
             first_topics: Vec::new(),
+            described: Vec::new(),
             finished: Vec::new(),
             source: None,
             refusals,
@@ -105,11 +108,13 @@ pub(crate) struct Output {
     pub has_column_change: bool,
     /// See [`Step::first_topics`].
     pub first_topics: Vec<String>,
+    /// See [`Step::described`].
+    pub described: Vec<(Arc<str>, Arc<UpstreamColumns>)>,
     /// The comparisons that the next step finishes.
     pub finished: Vec<ComparedTable>,
     /// For the names of topics. `None` until the catalog is read.
     pub source: Option<DatabaseSource>,
-    sender: mpsc::Sender<(Step, bool)>,
+    sender: mpsc::Sender<(Step, Option<Bytes>)>,
     stored: watch::Receiver<Mark>,
     proposed: watch::Receiver<u64>,
     sent: u64,
@@ -135,12 +140,13 @@ impl Output {
         let topics = self.topics.take();
         let mut comparisons = self.comparisons(progress);
         comparisons.append(&mut self.finished);
-        // After a change of columns, the writer reads the progress of this step.
+        let column_change = std::mem::take(&mut self.has_column_change).then(|| progress.write());
+        let described = std::mem::take(&mut self.described);
         let position = progress.captured.to_string();
-        let progress = progress.write(!self.has_column_change);
+        let progress = progress.write_for_step();
         let first_topics = std::mem::take(&mut self.first_topics);
         let step = Step { records, events, may_repeat, progress, position, topics, ..Step::default() };
-        self.send(Step { first_topics, comparisons, ..step }).await;
+        self.send(Step { first_topics, described, comparisons, ..step }, column_change).await;
     }
 
     /// Sends a part of a large transaction, after the transactions before it.
@@ -149,7 +155,7 @@ impl Output {
             self.flush(progress).await;
         }
         let comparisons = self.comparisons(progress);
-        self.send(Step { records, events, may_repeat, is_open: true, comparisons, ..Step::default() }).await;
+        self.send(Step { records, events, may_repeat, is_open: true, comparisons, ..Step::default() }, None).await;
     }
 
     /// Waits until the last flush is in the log.
@@ -173,12 +179,13 @@ impl Output {
         self.source.as_ref().map(listed).unwrap_or_default()
     }
 
-    async fn send(&mut self, mut step: Step) {
+    /// After a change of columns, the writer needs the whole progress.
+    async fn send(&mut self, mut step: Step, column_change: Option<Bytes>) {
         self.sent += 1;
         step.mark.number = self.sent;
         step.refusals_handled = self.refusals_handled;
 
-        let _ = self.sender.send((step, std::mem::take(&mut self.has_column_change))).await;
+        let _ = self.sender.send((step, column_change)).await;
         self.due = Instant::now() + GATHERING;
     }
 }
@@ -186,7 +193,7 @@ impl Output {
 pub(crate) struct Steps {
     /// The task that has the [`Output`]. It is cancelled when this is dropped.
     pub task: JoinSet<Result<Infallible, CaptureError>>,
-    receiver: mpsc::Receiver<(Step, bool)>,
+    receiver: mpsc::Receiver<(Step, Option<Bytes>)>,
     keeper: Keeper,
     column_change: Option<Bytes>,
     refuser: mpsc::UnboundedSender<(String, CaptureError)>,
@@ -198,9 +205,9 @@ pub(crate) struct Steps {
 impl Changes for Steps {
     async fn next(&mut self) -> Result<Step, CaptureError> {
         self.proposer.send_replace(self.taken);
-        if let Some((step, has_column_change)) = self.receiver.recv().await {
+        if let Some((step, column_change)) = self.receiver.recv().await {
             self.taken = step.mark.number;
-            self.column_change = has_column_change.then(|| step.progress.clone());
+            self.column_change = column_change;
             return Ok(step);
         }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::failover_check::History;
 use crate::gtid::GtidSet;
+use crate::numbered_columns::NumberedColumns;
 
 type Tables = TrackedTables<TableName, TableProgress>;
 
@@ -29,9 +30,8 @@ pub(crate) struct Progress {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TableProgress {
-    /// The fingerprint of the key that the records have.
-    #[serde(rename = "k")]
-    pub key: u32,
+    #[serde(rename = "n")]
+    pub columns: NumberedColumns,
     /// The fingerprint of the options that determine the records.
     #[serde(rename = "o")]
     pub options: u32,
@@ -74,9 +74,13 @@ impl Progress {
         self.tables.move_copy(name, |copy| copy.has_begun = true);
     }
 
+    pub fn write(&self) -> Bytes {
+        serde_json::to_vec(self).expect("plain values become JSON").into()
+    }
+
     /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
-    pub fn write(&self, may_append: bool) -> Bytes {
-        self.tables.write_for_step(self, may_append)
+    pub fn write_for_step(&self) -> Bytes {
+        self.tables.write_for_step(self)
     }
 }
 

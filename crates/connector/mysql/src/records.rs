@@ -12,6 +12,7 @@ use daybook_database::{
 };
 
 use crate::binlog_bytes::{Input, Malformed};
+use crate::numbered_columns::NumberedColumns;
 use crate::types_and_values::ColumnType;
 
 static DIALECT: Dialect = Dialect {
@@ -49,40 +50,32 @@ pub(crate) struct RowFormat {
 
 impl RowFormat {
     /// Creates the record format of a table. Each column has its name, whether it is part of the key, and its type.
+    /// `numbers` must have the names of the same time. For `least`, see [`Table::treated`].
     pub fn new(
         source: &DatabaseSource,
         name: TableName,
         columns: impl IntoIterator<Item = (String, bool, ColumnType)>,
-    ) -> Self {
-        Self::treated(source, name, columns, &[])
-    }
-
-    /// Like [`Self::new`], but also withholds what `least` requires. See [`Table::treated`].
-    pub fn treated(
-        source: &DatabaseSource,
-        name: TableName,
-        columns: impl IntoIterator<Item = (String, bool, ColumnType)>,
+        numbers: Option<&NumberedColumns>,
         least: &[Treatment],
     ) -> Self {
-        let columns = columns.into_iter().map(|(name, is_key, of)| {
-            (
-                ColumnOf {
-                    name,
-                    type_oid: 0,
-                    shape: of.shape(),
-                    is_key,
-                    number: 0,
-                    key_field: None,
-                    missing_value: None,
-                },
-                of,
-            )
+        let columns = columns.into_iter().map(|(name, is_key, column_type)| {
+            let known = numbers.and_then(|numbers| numbers.named(&name));
+            let column = ColumnOf {
+                name,
+                type_oid: 0,
+                shape: column_type.shape(),
+                is_key,
+                number: known.map_or(0, |known| known.number),
+                key_field: known.and_then(|known| known.key_field.clone()),
+                missing_value: known.and_then(|known| known.missing_value.clone()).map(String::into_bytes),
+            };
+            (column, column_type)
         });
         let (columns, types) = columns.unzip();
 
         let envelope = Envelope::new(&DIALECT, source.first_name(), &name.schema);
         let table = Table::treated(source, &DIALECT, fingerprint(&name.to_string()), name, columns, least);
-        Self { table, types, envelope }
+        Self { table: table.with_numbering(numbers.map_or(0, |numbers| numbers.numbering)), types, envelope }
     }
 
     pub fn record(

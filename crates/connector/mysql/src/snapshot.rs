@@ -71,12 +71,27 @@ impl Snapshot {
         answer(is_outdated, &connection.account).await
     }
 
-    /// Locks the table, and returns whether it has got other names, or the rows of another table, since the view was
+    /// Locks the table, and returns whether its columns have other names by now. The query for its rows would use the
+    /// new names, so after a swap it would read each column as the other.
+    pub async fn has_other_columns(&self, connection: &mut Connection) -> Result<bool, CaptureError> {
+        // If the table cannot be read, the query for its rows reports why.
+        if connection.execute(&format!("SELECT 1 FROM {} LIMIT 0", quote_table(&self.table.name))).await.is_err() {
+            return Ok(false);
+        }
+
+        let condition = name_condition(&self.table.name);
+        let query = format!(
+            "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {condition} AND PRIVILEGES LIKE '%select%'
+             ORDER BY ORDINAL_POSITION"
+        );
+        let names = connection.rows::<1>(&query).await?;
+        Ok(!names.iter().flatten().eq(self.table.columns.iter().map(|column| &column.name)))
+    }
+
+    /// Returns whether the locked table has got other names, or the rows of another table, since the view was
     /// opened. The binlog has that statement only after `end`.
     pub async fn is_replaced(&self, connection: &mut Connection) -> Result<bool, CaptureError> {
         let Some(before) = &self.definition else { return Ok(false) };
-        // If the table cannot be read, the query for its rows reports why.
-        let _ = connection.execute(&format!("SELECT 1 FROM {} LIMIT 0", quote_table(&self.table.name))).await;
         Ok(definition(connection, &self.table.name).await? != *before || self.may_be_exchanged(connection).await?)
     }
 

@@ -1,15 +1,17 @@
 //! Finds out what a statement in the binlog does to the rows of tables.
 //!
 //! This is not a parser of definitions, and it cannot fail. Statements that concern no table are ignored, and a clause
-//! of `ALTER TABLE` that is not known to keep the rows causes a comparison. For a clause that defines a column, only the
-//! column is noted, and the catalog decides.
+//! of `ALTER TABLE` that is not known to keep the rows causes a comparison. The clauses that concern columns are left to
+//! [`AlteredColumns`].
 
+mod columns;
 mod foreign_keys;
 mod names;
 mod tokens;
 
 use daybook_connector_statements::source::TableName;
 
+pub(crate) use self::columns::{AlteredColumns, ColumnClause, Filling, Place, WrittenType};
 pub(crate) use self::foreign_keys::foreign_keys;
 pub(crate) use self::names::Names;
 use self::tokens::{Token, Tokens, tokenize};
@@ -33,8 +35,6 @@ pub(crate) enum Statement {
         begins: bool,
     },
     Tables(Effect, Vec<TableName>),
-    /// An `ALTER TABLE` that keeps the rows, unless it converts or fills these columns.
-    Columns(TableName, Vec<ColumnClause>),
     DropDatabase(String),
     Other,
 }
@@ -51,15 +51,6 @@ pub(crate) enum Effect {
     WritesRows,
     /// A foreign key may have changed rows that the source could not find.
     MissesRows,
-}
-
-/// A clause that adds a column, or changes its definition.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ColumnClause {
-    /// In lower case.
-    pub column: String,
-    /// Whether the clause alone shows that the column is new and empty, or that nothing happens.
-    pub adds_nulls: bool,
 }
 
 impl Statement {
@@ -119,24 +110,14 @@ impl Statement {
 }
 
 fn alter(mut tokens: Tokens<'_>, may_remove_rows: bool) -> Option<Statement> {
-    tokens.eat_all("IF EXISTS");
-    let mut names = vec![tokens.table()?];
-    if tokens.eat("WAIT") {
-        tokens.name();
-    }
-    tokens.eat("NOWAIT");
-
+    let mut names = vec![tokens.altered_table()?];
     let least = if may_remove_rows { Effect::ReplacesRows } else { Effect::KeepsRows };
-    let mut columns = Vec::new();
-    let effects = tokens.clauses().map(|clause| clause_effect(clause, &mut names, &mut columns));
-    Some(match effects.fold(least, Effect::max) {
-        Effect::KeepsRows if !columns.is_empty() => Statement::Columns(names.pop()?, columns),
-        effect => Statement::Tables(effect, names),
-    })
+    let effect = tokens.clauses().map(|clause| clause_effect(clause, &mut names)).fold(least, Effect::max);
+    Some(Statement::Tables(effect, names))
 }
 
-/// Adds the other tables that the clause affects to `names`, and the columns that it defines to `columns`.
-fn clause_effect(mut clause: Tokens<'_>, names: &mut Vec<TableName>, columns: &mut Vec<ColumnClause>) -> Effect {
+/// Adds the other tables that the clause affects to `names`.
+fn clause_effect(mut clause: Tokens<'_>, names: &mut Vec<TableName>) -> Effect {
     const INDEXES: &str = "INDEX KEY UNIQUE FULLTEXT SPATIAL FOREIGN CONSTRAINT CHECK";
 
     let verb = clause.name().unwrap_or_default().to_ascii_uppercase();
@@ -145,8 +126,6 @@ fn clause_effect(mut clause: Tokens<'_>, names: &mut Vec<TableName>, columns: &m
         // The catalog may no longer have this key, and the source then does not know what it has changed.
         "ADD" if clause.has("FOREIGN") && clause.has("CASCADE SET") => Effect::ChangesValues,
         "ADD" | "DROP" | "RENAME" | "ALTER" if clause.eat(INDEXES) => Effect::KeepsRows,
-        "ADD" if clause.eat("PARTITION") => Effect::KeepsRows,
-        "ADD" | "MODIFY" | "CHANGE" | "ALTER" => note_columns(&verb, clause, columns).unwrap_or(Effect::ChangesValues),
         // A new list of values can omit rows.
         "REORGANIZE" => Effect::ReplacesRows,
         "DROP" if clause.eat("PARTITION") => Effect::ReplacesRows,
@@ -160,29 +139,10 @@ fn clause_effect(mut clause: Tokens<'_>, names: &mut Vec<TableName>, columns: &m
             names.extend(clause.table());
             Effect::ReplacesRows
         }
+        "ADD" | "DROP" | "RENAME" | "MODIFY" | "CHANGE" | "ALTER" => Effect::KeepsRows,
         "ALGORITHM" | "LOCK" | "COMMENT" | "AUTO_INCREMENT" | "ENGINE" | "FORCE" | "ROW_FORMAT" | "ENABLE"
         | "DISABLE" | "DEFAULT" | "CHARACTER" | "CHARSET" | "COLLATE" | "ANALYZE" | "OPTIMIZE" | "REBUILD"
         | "COALESCE" | "PARTITION" | "REMOVE" => Effect::KeepsRows,
         _ => Effect::ChangesValues,
     }
-}
-
-/// `None` if the clause renames a column, or is not understood.
-fn note_columns(verb: &str, mut clause: Tokens<'_>, columns: &mut Vec<ColumnClause>) -> Option<Effect> {
-    const FILLS_COLUMN: &str = "NOT DEFAULT AS AUTO_INCREMENT SERIAL TIMESTAMP KEY VERSIONING";
-
-    clause.eat_all("COLUMN IF NOT EXISTS");
-    if let [Token::Symbol('('), listed @ .., Token::Symbol(')')] = clause.rest {
-        clause.rest = listed;
-    }
-
-    for mut definition in clause.clauses() {
-        let column = definition.name()?;
-        if verb == "CHANGE" && definition.name()? != column {
-            return None;
-        }
-        let adds_nulls = verb == "ADD" && !definition.has(FILLS_COLUMN);
-        columns.push(ColumnClause { column: column.to_lowercase(), adds_nulls });
-    }
-    Some(Effect::KeepsRows)
 }

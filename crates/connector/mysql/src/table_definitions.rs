@@ -7,13 +7,14 @@ use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{
     ColumnFacts, DatabaseSource, SourceColumn, TableFacts, TableName, TableOutline, UpstreamTable, check_selection,
 };
-use daybook_database::{Shape, fingerprint};
+use daybook_database::Shape;
 
 use crate::binlog_bytes::hex;
 use crate::charset::Charset;
 use crate::column_changes::ColumnAttributes;
-use crate::connection::{Connection, Flavor, quote_table};
+use crate::connection::{Connection, quote_table};
 use crate::foreign_keys::ForeignKey;
+use crate::numbered_columns::NumberedColumns;
 use crate::progress::Progress;
 use crate::records::{RowFormat, is_outbox};
 use crate::statement::foreign_keys;
@@ -186,7 +187,11 @@ impl CatalogTable {
 
     /// Whether the records have the real values of a column.
     pub fn is_published(&self, source: &DatabaseSource, column: &str) -> bool {
-        self.format(source).table.columns.iter().any(|found| found.name == column && found.is_taken && !found.is_masked)
+        self.format(source, None)
+            .table
+            .columns
+            .iter()
+            .any(|found| found.name == column && found.is_taken && !found.is_masked)
     }
 
     pub fn column(&self, name: &str) -> Option<&CatalogColumn> {
@@ -198,25 +203,18 @@ impl CatalogTable {
         self.columns.iter().filter(|column| column.is_key)
     }
 
-    /// Changes if the keys of records can change. 0 without a key.
-    pub fn key_fingerprint(&self) -> u32 {
-        let text: String = self.key().map(|key| format!("{}|{}|{}|", key.name, key.declared, key.charset)).collect();
-        if text.is_empty() { 0 } else { fingerprint(&text) }
-    }
-
-    pub fn format(&self, source: &DatabaseSource) -> RowFormat {
+    pub fn format(&self, source: &DatabaseSource, numbers: Option<&NumberedColumns>) -> RowFormat {
         let columns =
             self.columns.iter().map(|column| (column.name.clone(), column.is_key, column.column_type.clone()));
-        RowFormat::new(source, self.name.clone(), columns)
+        RowFormat::new(source, self.name.clone(), columns, numbers, &[])
     }
 
-    /// Describes the captured columns, for the SQL table. The server has no ids for tables and columns, so their names
-    /// identify them.
-    pub fn upstream(&self, source: &DatabaseSource) -> UpstreamTable {
-        let RowFormat { table, .. } = self.format(source);
+    /// Describes the captured columns, for the SQL table. There are no `numbers` until the capture has found the table.
+    pub fn upstream(&self, source: &DatabaseSource, numbers: Option<&NumberedColumns>) -> UpstreamTable {
+        let RowFormat { table, .. } = self.format(source, numbers);
         let taken = table.columns.into_iter().zip(&self.columns).filter(|(column, _)| column.is_taken);
         let columns = taken.map(|(column, listed)| SourceColumn {
-            number: fingerprint(&column.name),
+            number: column.number,
             sql_type: if column.is_masked && column.shape == Shape::Text {
                 "TEXT".to_owned()
             } else {
@@ -235,7 +233,7 @@ impl CatalogTable {
             topic,
             columns: columns.collect(),
             numbering: table.upstream.numbering,
-            is_ahead: false,
+            is_ahead: numbers.is_none(),
             warning: None,
         }
     }
@@ -300,13 +298,13 @@ impl CatalogQuery<'_> {
     async fn read_columns(&mut self) -> Result<(), CaptureError> {
         let query = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_KEY, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME,
-                 IS_NULLABLE, COLUMN_DEFAULT IS NULL, COLUMN_DEFAULT, EXTRA, GENERATION_EXPRESSION, COLUMN_COMMENT
+                 IS_NULLABLE, EXTRA, GENERATION_EXPRESSION
              FROM information_schema.COLUMNS WHERE TABLE_SCHEMA {} AND PRIVILEGES LIKE '%select%'
              ORDER BY ORDINAL_POSITION",
             self.databases
         );
         for [schema, table, name, key, declared, charset, collation, more @ ..] in
-            self.connection.rows::<13>(&query).await?
+            self.connection.rows::<10>(&query).await?
         {
             let Some(table) = self.tables.get_mut(&TableName { schema, table }) else { continue };
             if declared.ends_with("mariadb-5.3 */") {
@@ -314,11 +312,9 @@ impl CatalogQuery<'_> {
                     Some(format!("it stores times in an old format: ALTER TABLE {} FORCE", quote_table(&table.name)));
             }
 
-            let [is_nullable, lacks_default, default, extra, generation, comment] = more;
-            // MariaDB shows a default as an expression.
-            let has_default = lacks_default != "1" && (self.connection.flavor == Flavor::MySql || default != "NULL");
-            let is_nullable = is_nullable == "YES";
-            let attributes = ColumnAttributes { is_nullable, has_default, default, extra, generation, comment };
+            let [is_nullable, extra, generation] = more;
+            let is_counted = extra.contains("auto_increment");
+            let attributes = ColumnAttributes { is_nullable: is_nullable == "YES", is_counted, generation };
             let column = CatalogColumn::new(name, declared, charset);
             table.columns.push(CatalogColumn { is_key: key == "PRI", collation, attributes, ..column });
         }

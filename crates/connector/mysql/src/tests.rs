@@ -13,7 +13,7 @@ use crate::connection::{Flavor, urls};
 use crate::gtid::{Gtid, GtidSet, Origin};
 use crate::progress::Progress;
 use crate::server_settings::check_required;
-use crate::statement::{Effect, Statement};
+use crate::statement::{AlteredColumns, Effect, Statement};
 
 #[test]
 fn statements_name_their_tables_and_effects() {
@@ -27,13 +27,10 @@ fn statements_name_their_tables_and_effects() {
         ("/*!40000 ALTER TABLE `t` DISABLE KEYS */", KeepsRows, "d.t"),
         ("ALTER TABLE t COMMENT 'it\\'s, not', ADD INDEX (a, b), ALTER INDEX i INVISIBLE, LOCK=NONE", KeepsRows, "d.t"),
         ("CREATE UNIQUE INDEX i ON e.t (a)", KeepsRows, "e.t"),
-        ("ALTER TABLE t DROP c, ADD c INT", ChangesValues, "d.t"),
-        ("ALTER TABLE t CHANGE a b INT, CHANGE b a INT", ChangesValues, "d.t"),
         ("ALTER TABLE t ADD FOREIGN KEY (a) REFERENCES u (a) ON DELETE SET NULL", ChangesValues, "d.t"),
         ("ALTER TABLE t IMPORT TABLESPACE", ReplacesRows, "d.t"),
         ("ALTER IGNORE TABLE t MODIFY a BIGINT", ReplacesRows, "d.t"),
-        ("ALTER TABLE t DROP INDEX i, DROP `index`", ChangesValues, "d.t"),
-        ("ALTER TABLE t RENAME COLUMN a TO b", ChangesValues, "d.t"),
+        ("ALTER TABLE t RENAME COLUMN a TO b, DROP c", KeepsRows, "d.t"),
         ("ALTER TABLE t CONVERT TO CHARACTER SET ascii", ChangesValues, "d.t"),
         ("ALTER TABLE t WAIT 5 DROP PARTITION a, b", ReplacesRows, "d.t"),
         ("ALTER IGNORE TABLE t ADD UNIQUE (a)", ReplacesRows, "d.t"),
@@ -73,8 +70,8 @@ fn gtids_are_enabled_in_the_order_that_the_server_requires() {
 
 #[test]
 fn progress_keeps_its_stored_form() {
-    let stored = r#"{"captured":"0-1-9,2-7-1","reread_after":"0-1-4","tables":[["d","t",{"k":1,"o":2,"a":0,"c":{"copying":{"has_begun":true,"after":["5"],"rows":5}}}]]}"#;
-    assert_eq!(Progress::read(stored.as_bytes()).unwrap().write(false), stored);
+    let stored = r#"{"captured":"0-1-9,2-7-1","reread_after":"0-1-4","tables":[["d","t",{"n":{"g":7,"l":2,"c":[{"i":2,"n":"a","k":"id","d":{"t":"int","a":true}}]},"o":2,"a":0,"c":{"copying":{"has_begun":true,"after":["5"],"rows":5}}}]]}"#;
+    assert_eq!(Progress::read(stored.as_bytes()).unwrap().write(), stored);
 }
 
 #[test]
@@ -127,8 +124,9 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_statements_cause_no_panic(text in "(ALTER TABLE |DROP TABLE |XA COMMIT )?[-a1é²`'\"\\\\/*!#(),. \n]{0,30}") {
+    fn arbitrary_statements_cause_no_panic(text in "(ALTER TABLE |ALTER TABLE t ADD a INT DEFAULT |DROP TABLE |XA COMMIT )?[-a1é²`'\"\\\\/*!#(),. \n]{0,30}") {
         Statement::parse(&text, "d");
+        AlteredColumns::parse(&text, "d");
     }
 
     #[test]

@@ -18,7 +18,7 @@ fn with_tables(count: u32) -> Progress {
 
 /// Stores a step as the log does, checks that it can be read, and returns its size.
 fn store(progress: &Progress, stored: &mut Vec<u8>) -> usize {
-    let written = progress.tables.write_for_step(progress, true);
+    let written = progress.tables.write_for_step(progress);
     if written[0] != b'\n' {
         stored.clear();
     }
@@ -42,9 +42,9 @@ fn a_step_stores_only_the_tables_that_have_changed() {
     }
     assert!(total < 200 * 90, "{total}");
 
-    progress.tables.remove(&7);
+    progress.tables.retain(|table, _| *table != 7);
     store(&progress, &mut stored);
-    assert_eq!(progress.tables.write_for_step(&progress, false), serde_json::to_vec(&progress).unwrap());
+    assert_eq!(stored, serde_json::to_vec(&progress).unwrap());
 }
 
 #[test]

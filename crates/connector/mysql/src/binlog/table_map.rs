@@ -1,5 +1,5 @@
 //! The event that describes a table before its rows. With `binlog_row_metadata = FULL` it has everything that is needed
-//! to read them, so the source keeps no history of definitions.
+//! to read them.
 
 use std::collections::HashMap;
 

@@ -16,6 +16,7 @@ use super::transactions::Transaction;
 use crate::binlog::event::{Change, Rows};
 use crate::binlog_bytes::Input;
 use crate::foreign_keys::{Action, Cascades, NOT_FOLLOWED};
+use crate::numbered_columns::is_same_name;
 use crate::records::{RowBuffer, RowFormat};
 use crate::statement::Effect;
 use crate::table_definitions::CatalogTable;
@@ -38,7 +39,6 @@ pub(super) struct CascadeState {
 
 struct ChildIndex {
     rows: RowIndex,
-    table: Arc<CatalogTable>,
     format: Arc<RowFormat>,
     keys: Vec<IndexKey>,
     /// A repair publishes records that do not pass the index, so it ends with that comparison.
@@ -98,11 +98,7 @@ impl Capture {
         cascades.plan = Arc::new(Cascades::new(source, catalog, is_running));
         cascades.is_outdated = false;
 
-        let is_current = |name: &TableName, index: &ChildIndex| {
-            catalog.tables.get(name).is_some_and(|table| table.columns == index.table.columns)
-                && cascades.index_keys(name) == index.keys
-        };
-        let outdated = cascades.indexes.iter().filter(|(name, index)| !is_current(name, index));
+        let outdated = cascades.indexes.iter().filter(|(name, index)| cascades.index_keys(name) != index.keys);
         for name in Vec::from_iter(outdated.map(|(name, _)| name.clone())) {
             cascades.discard_index(&name);
         }
@@ -133,13 +129,26 @@ impl Capture {
 
     /// The tables after a stopped one miss its cascades, even if it continues before the next plan.
     pub(super) fn interrupt_cascades(&mut self, stopped: &TableName) {
-        let plan = &self.cascades.plan;
-        for key in plan.of_parent(stopped) {
-            for name in plan.tables_after(*key).chain([&plan.keys[*key].key.child]) {
-                self.progress.tables.get_mut(name).into_iter().for_each(|table| table.cascades = NOT_FOLLOWED);
-            }
-        }
+        let plan = Arc::clone(&self.cascades.plan);
+        plan.of_parent(stopped).iter().for_each(|key| self.interrupt_key(*key));
         self.cascades.is_outdated = true;
+    }
+
+    /// Call it when a column gets or loses a name. The plan has the names of the catalog, so a key that uses this name
+    /// can miss its rows. The next plan therefore compares the tables that it leads to.
+    pub(super) fn doubt_cascades_by(&mut self, table: &TableName, column: &str) {
+        let plan = &self.cascades.plan;
+        let is_in = |names: &[String]| names.iter().any(|name| is_same_name(name, column));
+        let as_parent = plan.of_parent(table).iter().filter(|at| is_in(&plan.keys[**at].key.parent_columns));
+        let as_child = plan.of_child(table).iter().filter(|at| is_in(&plan.keys[**at].key.columns));
+        Vec::from_iter(as_parent.chain(as_child).copied()).into_iter().for_each(|key| self.interrupt_key(key));
+    }
+
+    fn interrupt_key(&mut self, key: usize) {
+        let plan = &self.cascades.plan;
+        for name in plan.tables_after(key).chain([&plan.keys[key].key.child]) {
+            self.progress.tables.get_mut(name).into_iter().for_each(|table| table.cascades = NOT_FOLLOWED);
+        }
     }
 
     /// Applies the cascades of an event whose own rows were taken.
@@ -330,24 +339,23 @@ impl Capture {
         let Some(index) = self.new_index(name, records.max(estimate))? else { return Ok(()) };
 
         info!(source = self.source.name, table = %name, records, "reading the topic of a table, to follow its foreign keys");
-        let Some(format) = self.catalog.tables.get(name).map(|table| table.format(&self.source)) else { return Ok(()) };
-        if let Some(rows) = index.rows.load(&self.context, &self.source, &format.table).await? {
+        if let Some(rows) = index.rows.load(&self.context, &self.source, &index.format.table).await? {
             self.cascades.indexes.insert(name.clone(), ChildIndex { rows, ..index });
         }
         Ok(())
     }
 
     fn new_index(&self, name: &TableName, rows: u64) -> Result<Option<ChildIndex>, CaptureError> {
-        let Some(table) = self.catalog.tables.get(name) else { return Ok(None) };
+        let is_defined = self.columns_of(name).is_some_and(|columns| columns.are_all_defined());
+        let Some(format) = self.current_format(name).filter(|_| is_defined) else { return Ok(None) };
         let used: usize = self.cascades.indexes.values().map(|index| index.rows.memory_bytes()).sum();
         let keys = self.cascades.index_keys(name);
-        let format = table.format(&self.source);
 
         let memory_bytes_max = MEMORY_BYTES_MAX.saturating_sub(used) / 2;
         let shapes = format.table.columns.iter().map(|column| (column.name.clone(), column.shape.clone())).collect();
         let rows = RowIndex::new(&self.context.temporary_files, shapes, keys.clone(), rows, memory_bytes_max)?;
         let is_for_repair = self.progress.tables.reason(name) == Some(ComparisonReason::Request);
-        Ok(Some(ChildIndex { rows, table: Arc::clone(table), format: Arc::new(format), keys, is_for_repair }))
+        Ok(Some(ChildIndex { rows, format: Arc::new(format), keys, is_for_repair }))
     }
 }
 

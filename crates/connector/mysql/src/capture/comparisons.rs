@@ -30,7 +30,7 @@ impl Capture {
                 self.progress.tables.apply(name, TableEvent::Compared);
                 continue;
             };
-            let template = table.format(&self.source).template(&self.copy_origin(table));
+            let template = self.copied_format(table).template(&self.copy_origin(table));
             self.output.finished.extend(self.progress.tables.finish_comparison(name, name.clone(), template));
         }
 

@@ -87,7 +87,8 @@ impl Capture {
 
         let copier = &mut self.copier;
         let awaited = copier.snapshot.as_ref().map_or(copier.starts_at, |snapshot| snapshot.end);
-        if self.binlog.position < awaited || Instant::now() < copier.paused_until {
+        let awaits_catalog = copier.snapshot.is_none() && !self.column_checks.are_confirmed();
+        if self.binlog.position < awaited || awaits_catalog || Instant::now() < copier.paused_until {
             return Ok(false);
         }
 
@@ -98,13 +99,17 @@ impl Capture {
         // Changes that a snapshot has noted must follow the beginning of its copy.
         let has_restarted = |snapshot: &Snapshot| {
             let table = self.progress.tables.get(&snapshot.table.name);
-            table.is_some_and(|table| table.key != 0 && table.awaits_replacement())
+            table.is_some_and(|table| table.columns.has_key() && table.awaits_replacement())
         };
         if let Some(snapshot) = copier.snapshot.as_mut().filter(|snapshot| !snapshot.is_unusable) {
             // The binlog has that migration before the end of the next snapshot. If it does not, the table stops.
             let is_outdated =
                 copier.failed_attempts < OUTDATED_ATTEMPTS_MAX && snapshot.is_outdated(&mut connection).await?;
-            snapshot.is_unusable = is_outdated || snapshot.is_replaced(&mut connection).await?;
+            let has_other_columns = !is_outdated && snapshot.has_other_columns(&mut connection).await?;
+            if has_other_columns {
+                self.monitor.catalog_due = Instant::now();
+            }
+            snapshot.is_unusable = is_outdated || has_other_columns || snapshot.is_replaced(&mut connection).await?;
         }
         match copier.snapshot.take() {
             None => self.begin_chunk(&mut connection).await?,
@@ -159,31 +164,31 @@ impl Capture {
         let first = |needs_key: bool, follows_cascades: bool| {
             let pending = self.progress.tables.busy().filter(|(_, progress)| progress.phase.has_rows_to_read());
             pending
-                .filter(|(_, progress)| !needs_key || progress.key != 0)
+                .filter(|(_, progress)| !needs_key || progress.columns.has_key())
                 .filter(|(name, _)| !follows_cascades || !self.waits_for_other_copy(name))
                 .find_map(|(name, _)| self.catalog.tables.get(name))
         };
         let table = first(true, true).or_else(|| first(false, true)).or_else(|| first(false, false)).cloned();
-        let progress = table.as_ref().and_then(|table| self.progress.tables.get_mut(&table.name));
+        let progress = table.as_ref().and_then(|table| self.progress.tables.get(&table.name));
         let (Some(table), Some(progress)) = (table, progress) else {
             self.copier.has_work = false;
             return Ok(());
         };
 
-        let key = table.key_fingerprint();
-        let begins = std::mem::replace(&mut progress.key, key) != key || key == 0 || progress.awaits_replacement();
+        let has_key = progress.columns.has_key();
+        let begins = !has_key || progress.awaits_replacement();
         if begins {
-            let beginning = PendingCopy { has_begun: key != 0, ..PendingCopy::default() };
+            let beginning = PendingCopy { has_begun: has_key, ..PendingCopy::default() };
             self.progress.tables.move_copy(&table.name, |copy| *copy = beginning);
         }
-        if begins && key != 0 {
+        if begins && has_key {
             self.invalidate_records(&table).await?;
         }
 
         let is_at_risk = table.columns.iter().any(|column| self.source.lineage.withholds_name(&column.name));
         let definition = if is_at_risk { Some(definition(connection, &table.name).await?) } else { None };
 
-        let needs_lock = key == 0 && self.copier.failed_attempts >= UNLOCKED_ATTEMPTS_MAX;
+        let needs_lock = !has_key && self.copier.failed_attempts >= UNLOCKED_ATTEMPTS_MAX;
         if needs_lock && !self.lock(&table.name).await {
             return Ok(());
         }
@@ -277,7 +282,7 @@ impl Capture {
         query: String,
     ) -> Result<(u64, Vec<String>), CaptureError> {
         let table = &*snapshot.table;
-        let mut format = table.format(&self.source);
+        let mut format = self.copied_format(table);
         let origin = self.copy_origin(table);
         for (column_type, column) in format.types.iter_mut().zip(&table.columns) {
             if let ColumnType::String { charset, .. } = column_type {
@@ -317,7 +322,7 @@ impl Capture {
     }
 
     async fn invalidate_records(&mut self, table: &CatalogTable) -> Result<(), CaptureError> {
-        let record = table.format(&self.source).record(Operation::Truncate, None, None, &self.copy_origin(table));
+        let record = self.copied_format(table).record(Operation::Truncate, None, None, &self.copy_origin(table));
         let is_compared = self.progress.tables.reason(&table.name).is_some();
         let destination = if is_compared { Destination::NewCopy } else { Destination::Topic };
         self.output.ready.push(Record { is_beginning: true, destination, ..record });

@@ -5,7 +5,7 @@ use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment}
 use daybook_database::{Destination, Operation, Record, Value, tombstone};
 
 use super::Capture;
-use super::transactions::Transaction;
+use super::transactions::{Transaction, TransactionChanges};
 use crate::binlog::event::{Change, Rows};
 use crate::binlog::table_map::{MappedColumn, TableMap};
 use crate::binlog_bytes::{Input, Malformed};
@@ -26,7 +26,12 @@ pub(super) struct MappedTable {
 }
 
 impl Capture {
-    pub(super) async fn map_table(&mut self, id: u64, definition: &[u8]) -> Result<(), CaptureError> {
+    pub(super) async fn map_table(
+        &mut self,
+        id: u64,
+        definition: &[u8],
+        changes: &mut TransactionChanges,
+    ) -> Result<(), CaptureError> {
         if self.mapped.get(&id).is_some_and(|known| known.definition == definition) {
             return Ok(());
         }
@@ -48,14 +53,25 @@ impl Capture {
             if format.table.is_withheld {
                 return self.omit_withheld(&format.table);
             }
+            if !self.has_known_columns(&format) && self.column_checks.note_misfit(&map.name, definition) {
+                changes.effects.insert((map.name.clone(), Effect::ChangesValues));
+            }
             let format = Some(format);
             self.mapped.insert(id, MappedTable { definition: definition.to_vec(), name: map.name, format });
         }
         Ok(())
     }
 
+    /// The binlog also has hidden columns, and those that the user may not select. They need no numbers.
+    fn has_known_columns(&self, RowFormat { table, .. }: &RowFormat) -> bool {
+        let logged = table.columns.iter().filter(|column| column.is_taken || column.number != 0);
+        let logged = Vec::from_iter(logged.map(|column| (column.name.as_str(), column.is_key)));
+        self.columns_of(&table.name).is_some_and(|known| known.are(&logged))
+    }
+
     fn logged_format(&self, name: &TableName, columns: Vec<MappedColumn>, mut least: Vec<Treatment>) -> RowFormat {
-        let listed = |column: &str| self.catalog.tables.get(name)?.column(column);
+        let numbers = self.columns_of(name);
+        let listed = |column: &str| numbers?.named(column)?.column_type();
         for (column, treatment) in columns.iter().zip(&mut least).filter(|(column, _)| !column.is_key) {
             if listed(&column.name).is_none() && HIDDEN_COLUMNS.iter().any(|prefix| column.name.starts_with(prefix)) {
                 *treatment = Treatment::Omit;
@@ -64,14 +80,14 @@ impl Capture {
 
         let columns = columns.into_iter().map(|column| {
             // MariaDB logs these types as BINARY.
-            let column_type = match (column.column_type, listed(&column.name).map(|listed| &listed.column_type)) {
+            let column_type = match (column.column_type, listed(&column.name)) {
                 (ColumnType::FixedBinary { bytes: 16 }, Some(actual @ (ColumnType::Uuid | ColumnType::Inet6)))
-                | (ColumnType::FixedBinary { bytes: 4 }, Some(actual @ ColumnType::Inet4)) => actual.clone(),
+                | (ColumnType::FixedBinary { bytes: 4 }, Some(actual @ ColumnType::Inet4)) => actual,
                 (logged, _) => logged,
             };
             (column.name, column.is_key, column_type)
         });
-        RowFormat::treated(&self.source, name.clone(), columns, &least)
+        RowFormat::new(&self.source, name.clone(), columns, numbers, &least)
     }
 
     pub(super) async fn take_rows(&mut self, open: &mut Transaction, rows: &Rows<'_>) -> Result<(), CaptureError> {
@@ -172,10 +188,7 @@ impl Capture {
             return;
         }
 
-        let format = match self.catalog.tables.get(name) {
-            Some(table) => table.format(&self.source),
-            None => RowFormat::new(&self.source, name.clone(), []),
-        };
+        let Some(format) = self.current_format(name) else { return };
         let mut writer =
             RowWriter { source: &self.source, format: &format, origin: RowOrigin::new(&open.provenance, name) };
         writer.write(Operation::Truncate, None, None, &mut open.changes.batch);

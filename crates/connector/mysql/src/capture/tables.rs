@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{CATALOG_INTERVAL, Capture, OBSTACLE_INTERVAL};
+use crate::numbered_columns::NumberedColumns;
 use crate::progress::TableProgress;
 use crate::records::is_outbox;
 use crate::server_settings;
@@ -67,10 +68,6 @@ impl Capture {
 
         if needs_catalog {
             self.read_catalog(&effects).await?;
-            self.check_altered_columns();
-            let rewritten =
-                effects.iter().filter(|(_, effect)| matches!(effect, Effect::ChangesValues | Effect::ReplacesRows));
-            rewritten.for_each(|(name, _)| self.harmless.forget(name));
         }
         if needs_catalog || is_relevant {
             self.announce_tables().await;
@@ -87,7 +84,6 @@ impl Capture {
 
         let obstacles = self.observe_tables(&catalog);
         self.output.source = Some(self.source.clone());
-        self.note_column_changes(&catalog);
         self.stopped.retry(Instant::now());
         self.set_obstacles(obstacles)?;
         let Self { connection, source, progress, comparison_inputs, .. } = self;
@@ -102,17 +98,20 @@ impl Capture {
 
         for (name, found) in &catalog.tables {
             let asked = source.copied_again.iter().filter(|again| *again == name).count();
-            let key = found.key_fingerprint();
             let options = options_fingerprint(source, found);
+            if progress.tables.get(name).is_some_and(|table| table.asked == asked && table.options == options) {
+                continue;
+            }
+
             let is_new = !progress.tables.contains_key(name);
-            let table =
-                progress.tables.entry(name.clone()).or_insert(TableProgress { key, asked, ..TableProgress::default() });
+            let new = || TableProgress { columns: NumberedColumns::of(found), asked, ..TableProgress::default() };
+            let table = progress.tables.entry(name.clone()).or_insert_with(new);
+            self.output.has_column_change = true;
 
             let may_copy = source.snapshot == SnapshotMode::Initial;
             if is_outbox(source, name) {
-                // Its events depend on neither the key nor these options, and a second copy can repeat them.
-                let has_other_order = std::mem::replace(&mut table.key, key) != key && table.phase.has_rows_to_read();
-                let needs_copy = asked > table.asked || (may_copy && is_new) || has_other_order;
+                // Its events do not depend on these options, and a second copy can repeat them.
+                let needs_copy = asked > table.asked || (may_copy && is_new);
                 table.asked = asked;
                 table.options = options;
                 if needs_copy {
@@ -121,7 +120,7 @@ impl Capture {
                 continue;
             }
 
-            let reason = if may_copy && (is_new || key != table.key) {
+            let reason = if may_copy && is_new {
                 Some(ComparisonReason::Replaced)
             } else if may_copy && options != table.options {
                 Some(ComparisonReason::Options)
@@ -132,7 +131,6 @@ impl Capture {
             table.options = options;
             let Some(reason) = reason else { continue };
 
-            table.key = key;
             progress.compare(name, reason);
             self.monitor.has_unannounced_stop = true;
             let has_new_topic = is_new || reason == ComparisonReason::Options;
@@ -143,12 +141,15 @@ impl Capture {
 
         let [old, new] =
             [&self.catalog, &catalog].map(|of| of.tables.values().map(|table| (&table.name, &table.columns)));
-        self.output.has_column_change |= !old.eq(new);
+        let has_other_columns = !old.eq(new);
+        self.output.has_column_change |= has_other_columns;
         self.monitor.table_warnings.retain(|name, _| catalog.tables.contains_key(name));
         let has_obstacles = self.stopped.has_obstacles() || catalog.unsupported().next().is_some();
         self.monitor.catalog_due = Instant::now() + if has_obstacles { OBSTACLE_INTERVAL } else { CATALOG_INTERVAL };
         self.catalog = catalog;
         self.mapped.clear();
+        let may_be_replaced = effects.iter().any(|(_, effect)| *effect == Effect::ReplacesRows);
+        self.define_columns(has_other_columns || may_be_replaced).await?;
         self.apply_stops();
         self.plan_cascades();
         Ok(())

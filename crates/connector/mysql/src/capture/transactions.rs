@@ -140,13 +140,15 @@ impl Capture {
             && !matches!(statement, Statement::Begin | Statement::Commit)
         {
             let text = self.text_of(query).await?;
+            self.alter_columns(&text, &query.database);
             self.follow_names(&text, &query.database).await?;
         }
 
         let changes = &mut open.changes;
         match (content, statement) {
             (Content::TableMap { id, definition }, _) => {
-                self.map_table(id, definition).await.or_else(|error| self.stop_mapped_table(id, error))?;
+                let mapped = self.map_table(id, definition, changes).await;
+                mapped.or_else(|error| self.stop_mapped_table(id, error))?;
             }
             (Content::Rows(rows), _) => {
                 self.take_rows(open, &rows).await.or_else(|error| self.stop_mapped_table(rows.table_id, error))?;
@@ -159,11 +161,6 @@ impl Capture {
             (_, Statement::Rollback(savepoint)) => self.roll_back(changes, savepoint),
             (_, Statement::CreateTable { name, effect, .. }) => self.affect(open, effect, vec![name]),
             (_, Statement::Tables(effect, names)) => self.affect(open, effect, names),
-            (_, Statement::Columns(TableName { schema, table }, clauses)) => {
-                let name = TableName { schema: self.stored_name(schema), table: self.stored_name(table) };
-                self.altered = selects(&self.source, &self.connection, &name).then(|| (name.clone(), clauses));
-                self.affect(open, Effect::KeepsRows, vec![name]);
-            }
             (_, Statement::DropDatabase(database)) => {
                 let database = self.stored_name(database);
                 let names = self.progress.tables.keys().filter(|name| name.schema == database).cloned().collect();
@@ -239,6 +236,7 @@ impl Capture {
     fn affect(&mut self, open: &mut Transaction, effect: Effect, names: Vec<TableName>) {
         for TableName { schema, table } in names {
             let name = TableName { schema: self.stored_name(schema), table: self.stored_name(table) };
+            self.column_checks.forget_misfit(&name);
             if effect == Effect::Truncates {
                 self.truncate(open, &name);
             }
@@ -262,7 +260,7 @@ impl Capture {
         Ok(String::from_utf8_lossy(&decoded).into_owned())
     }
 
-    fn stored_name(&self, name: String) -> String {
+    pub(super) fn stored_name(&self, name: String) -> String {
         if self.connection.folds_names { name.to_lowercase() } else { name }
     }
 

@@ -1,43 +1,14 @@
-//! Statements, and the catalog before and after them.
+//! The definitions of a column before and after a statement.
 
-use std::sync::Arc;
+use super::ColumnAttributes;
+use crate::table_definitions::CatalogColumn;
 
-use daybook_connector_statements::source::TableName;
-
-use super::{ColumnAttributes, HarmlessChanges};
-use crate::statement::Statement;
-use crate::table_definitions::{Catalog, CatalogColumn, CatalogTable};
-
-fn name() -> TableName {
-    TableName { schema: "d".to_owned(), table: "t".to_owned() }
-}
-
-/// The table has the column `c` if `definition` is not empty. Its type can be followed by `/` and attributes.
-fn catalog(definition: &str) -> Catalog {
+/// The type in `definition` can be followed by `/` and an attribute.
+fn defined(definition: &str) -> CatalogColumn {
     let (declared, more) = definition.split_once('/').unwrap_or((definition, ""));
-    let attributes = ColumnAttributes {
-        is_nullable: !more.contains("required"),
-        has_default: more.contains("default"),
-        ..ColumnAttributes::default()
-    };
-    let charset = if more.contains("latin1") { "latin1" } else { "utf8mb4" };
-    let column = CatalogColumn { attributes, ..CatalogColumn::new("c".to_owned(), declared.into(), charset.into()) };
-
-    let mut table = CatalogTable::new(name());
-    table.columns.extend((!declared.is_empty()).then_some(column));
-    let mut catalog = Catalog::default();
-    catalog.tables.insert(name(), Arc::new(table));
-    catalog
-}
-
-/// The catalog is read before the first statement and after the last.
-fn keep_values(old: &str, new: &str, statements: &[&str]) -> bool {
-    let mut changes = HarmlessChanges::default();
-    changes.note(&catalog(old), &catalog(new));
-    statements.iter().all(|clauses| match Statement::parse(&format!("ALTER TABLE t {clauses}"), "d") {
-        Statement::Columns(table, clauses) => changes.account_for(&table, &clauses),
-        other => panic!("{clauses} is {other:?}"),
-    })
+    let attributes = ColumnAttributes { is_nullable: more != "required", ..ColumnAttributes::default() };
+    let charset = if more == "latin1" { "latin1" } else { "utf8mb4" };
+    CatalogColumn { attributes, ..CatalogColumn::new("c".to_owned(), declared.into(), charset.into()) }
 }
 
 #[test]
@@ -52,8 +23,8 @@ fn a_wider_column_keeps_its_values() {
         ("enum('new','paid')", "enum('it''s','new','paid')"),
         ("int/required", "int"),
     ] {
-        assert!(keep_values(old, new, &["MODIFY `C` x"]), "{old} to {new}");
-        assert!(!keep_values(new, old, &["CHANGE COLUMN c c x"]), "{new} to {old}");
+        assert!(defined(new).keeps_values_of(&defined(old)), "{old} to {new}");
+        assert!(!defined(old).keeps_values_of(&defined(new)), "{new} to {old}");
     }
 
     for (old, new) in [
@@ -65,24 +36,8 @@ fn a_wider_column_keeps_its_values() {
         ("set('a','b')", "set('b','a')"),
         ("text", "text/latin1"),
     ] {
-        assert!(!keep_values(old, new, &["MODIFY c x"]), "{old} to {new}");
+        assert!(!defined(new).keeps_values_of(&defined(old)), "{old} to {new}");
     }
-}
-
-#[test]
-fn a_new_column_must_be_empty() {
-    assert!(keep_values("", "int", &["ADD c INT DEFAULT NULL"]));
-    assert!(keep_values("", "int", &["ADD (c INT DEFAULT NULL, d DECIMAL(4, 2)), LOCK = NONE"]));
-    assert!(keep_values("int", "int", &["ADD COLUMN IF NOT EXISTS c INT"]));
-    assert!(!keep_values("", "int/default", &["ADD c INT DEFAULT 5"]));
-    assert!(!keep_values("", "int/required", &["ADD c INT NOT NULL"]));
-}
-
-#[test]
-fn a_change_that_the_catalog_hides_is_doubted() {
-    assert!(!keep_values("bigint", "bigint", &["MODIFY c TINYINT", "MODIFY c BIGINT"]));
-    assert!(!keep_values("int", "bigint", &["MODIFY c TINYINT", "MODIFY c BIGINT"]));
-    assert!(!keep_values("", "int", &["ADD c INT DEFAULT 5", "ALTER c DROP DEFAULT"]));
 }
 
 #[test]

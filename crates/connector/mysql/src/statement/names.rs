@@ -5,7 +5,7 @@ use daybook_connector_statements::source::{NameChange, TableName};
 use super::tokens::{Token, Tokens, tokenize};
 
 /// The reserved words with which a clause begins that does not define a column.
-const NOT_COLUMNS: &str = "PRIMARY INDEX KEY UNIQUE FULLTEXT SPATIAL FOREIGN CONSTRAINT CHECK PARTITION";
+pub(super) const NOT_COLUMNS: &str = "PRIMARY INDEX KEY UNIQUE FULLTEXT SPATIAL FOREIGN CONSTRAINT CHECK PARTITION";
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Names {

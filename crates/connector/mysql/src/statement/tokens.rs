@@ -117,6 +117,17 @@ impl<'a> Tokens<'a> {
         Some(TableName { schema: first, table: self.name()?.to_owned() })
     }
 
+    /// Reads what is between `ALTER TABLE` and its clauses.
+    pub fn altered_table(&mut self) -> Option<TableName> {
+        self.eat_all("IF EXISTS");
+        let table = self.table()?;
+        if self.eat("WAIT") {
+            self.name();
+        }
+        self.eat("NOWAIT");
+        Some(table)
+    }
+
     /// Everything that can be the name of a table.
     pub fn tables(mut self) -> Vec<TableName> {
         let mut names = Vec::new();

@@ -120,6 +120,6 @@ impl Progress {
 
     /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
     pub fn write_for_step(&self) -> Bytes {
-        self.tables.write_for_step(self, true)
+        self.tables.write_for_step(self)
     }
 }

@@ -170,14 +170,17 @@ impl CaptureConsumer {
 
     /// All transactions committed before this position are captured.
     pub fn lsn(&self) -> u64 {
-        let progress: Value = serde_json::from_slice(&self.progress).unwrap_or_default();
-        progress["lsn"].as_u64().unwrap_or_default()
+        self.progress_parts().last().and_then(|progress| progress["lsn"].as_u64()).unwrap_or_default()
     }
 
     fn has_come_to(&self, lsn: u64) -> bool {
-        let progress: Value = serde_json::from_slice(&self.progress).unwrap_or_default();
-        let tables = progress["tables"].as_object().into_iter().flatten();
-        self.lsn() >= lsn && tables.into_iter().all(|(_, table)| table.get("r").is_none())
+        let tables = self.progress_parts().filter_map(|progress| progress["tables"].as_object().cloned());
+        self.lsn() >= lsn && BTreeMap::from_iter(tables.flatten()).values().all(|table| table.get("r").is_none())
+    }
+
+    /// The whole progress, followed by its additions.
+    fn progress_parts(&self) -> impl Iterator<Item = Value> {
+        serde_json::Deserializer::from_slice(&self.progress).into_iter::<Value>().map_while(Result::ok)
     }
 
     /// Reconstructs a table's rows from the records of a topic, by key. Each change must be consistent with the
