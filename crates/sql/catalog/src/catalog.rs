@@ -15,6 +15,7 @@ use daybook_types::{Lsn, SendSync, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::CatalogItem;
+use crate::attributes::Attributes;
 use crate::sink_tables::SinksByTable;
 
 /// The typed definitions by name. It dereferences to the stored ones, which answer the questions about names.
@@ -81,7 +82,17 @@ impl SqlCatalog {
                 }
             }
 
-            let is_same = definition.uses == item.uses;
+            // Another session can have dropped an input. The ids of its columns mean nothing in the next table of that name.
+            let dropped = item.uses.iter().zip(&item.dependencies).filter(|(_, input)| self.by_id(input.id).is_none());
+            let dropped = dropped.map(|(name, _)| name).filter(|name| !is_temporary(name));
+            let dropped = BTreeMap::from_iter(dropped.map(|name| (name.clone(), name.clone())));
+            if !dropped.is_empty() {
+                let (mut attributes, rest) = Attributes::split(&item.text);
+                attributes.scope.pass_columns(&dropped, &|_| None);
+                definition.text = attributes.text(rest);
+            }
+
+            let is_same = definition == *item.stored();
             let item =
                 if is_same { Arc::clone(item) } else { Arc::new(CatalogItem::among(&merged, definition.clone())) };
             merged.items.insert(definition.name.clone(), item);

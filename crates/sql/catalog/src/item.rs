@@ -13,7 +13,7 @@ use daybook_connector_statements::source::{CapturedTable, SourceDefinition, Sour
 use daybook_handle::{Definition, DefinitionKind, Definitions, connection_name};
 use daybook_query::{CreateFunction, CreatePolicy, CreateView, StoredQuery};
 use daybook_table::{CreateTable, Relation, TableDefinition};
-use daybook_text::{NewNames, PUBLIC, Scope, SqlError, is_temporary, quoted, sqlstate, stored_name};
+use daybook_text::{FindColumns, NewNames, PUBLIC, Scope, SqlError, is_temporary, quoted, sqlstate, stored_name};
 use daybook_types::{Lsn, SendSync};
 
 use crate::attributes::Attributes;
@@ -109,11 +109,17 @@ impl CatalogItem {
         self.parts().text.as_deref().unwrap_or(&self.text)
     }
 
-    /// The text to store if the definition is to read other inputs. It has the complete binding.
-    pub fn text_after(&self, new_names: &NewNames) -> String {
+    /// The text to store if the definition is to read other inputs, whose columns it finds by their names. It has the
+    /// complete binding.
+    pub fn text_after(&self, new_names: &NewNames, columns: FindColumns<'_>) -> String {
+        let successors = new_names.iter().map(|(old, (schema, name))| (old.clone(), stored_name(Some(schema), name)));
+        let mut scope = self.scope().clone();
+        scope.pass_columns(&successors.collect(), columns);
+
+        let text = self.text_with(self.statement(), &scope);
         match self.binding() {
-            Some(_) => with_new_names(self.kind, &Binding::of(self).text(self.text_without_binding()), new_names),
-            None => with_new_names(self.kind, self.current_text(), new_names),
+            Some(_) => with_new_names(self.kind, &Binding::of(self).text(&text), new_names),
+            None => with_new_names(self.kind, &text, new_names),
         }
     }
 
@@ -126,7 +132,8 @@ impl CatalogItem {
         &self.parts().attributes.scope
     }
 
-    /// The statement for users. It has the current names of what it refers to, and no secrets.
+    /// The statement for users. It has the current names of relations and functions, and no secrets.
+    /// [`crate::SqlCatalog::shown`] also adapts it to the present columns.
     pub fn shown(&self, source_kinds: &[SourceKind]) -> String {
         if let Some(table) = self.captured() {
             let text = table.text(&self.name);
@@ -155,7 +162,7 @@ impl CatalogItem {
                 self.create_table().and_then(|table| Ok(table.spelled()?.with_label(self.label())?.text().to_owned()))
             }
             DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
-            _ => self.view().and_then(|view| Ok(view.spelled()?.text().to_owned())),
+            _ => self.view().and_then(|view| Ok(view.spelled(&|_| None)?.text().to_owned())),
         };
         spelled.unwrap_or_else(|_| self.statement().to_owned())
     }
@@ -292,16 +299,17 @@ impl CatalogItem {
     }
 
     /// The parsed statement of a policy. It has the current names of the policy, of its relation, and of what its
-    /// conditions read. Its roles are the grants.
+    /// conditions read. Its roles are the grants. Apply only [`crate::SqlCatalog::effective_policy`], which also has the
+    /// present columns.
     pub fn policy(&self) -> Result<&CreatePolicy, SqlError> {
-        let parse = || {
-            let written = CreatePolicy::parse(self.statement())?;
-            let Some((relation, name)) = self.as_policy() else { return Ok(Box::new(written)) };
-
-            let relation = (self.split_name().0, relation.get(self.schema_bytes..).unwrap_or(relation));
-            Ok(Box::new(CreatePolicy { name: name.to_owned(), ..written.with_current_names(relation, self.scope())? }))
-        };
+        let parse = || self.with_names_of_policy(CreatePolicy::parse(self.statement())?).map(Box::new);
         parsed(&self.policy, parse).map(Box::as_ref)
+    }
+
+    pub(crate) fn with_names_of_policy(&self, written: CreatePolicy) -> Result<CreatePolicy, SqlError> {
+        let Some((relation, name)) = self.as_policy() else { return Ok(written) };
+        let relation = (self.split_name().0, relation.get(self.schema_bytes..).unwrap_or(relation));
+        Ok(CreatePolicy { name: name.to_owned(), ..written.with_current_names(relation, self.scope())? })
     }
 
     pub fn sink(&self) -> Result<&SinkDefinition, SqlError> {

@@ -13,11 +13,13 @@
 //! - What is stored besides a statement: `attributes`. Single properties are in `comments`, `indexes`, `members_option`,
 //!   `policies`, `table_retain` and `conversion`.
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
+//! - Which columns a definition reads, and how it is shown after a migration: `bound_columns`.
 //! - The functions that the defaults of a table call: `defaults`.
 //! - The tables of a sink: `sink_tables`.
 
 mod attributes;
 mod binding;
+mod bound_columns;
 mod catalog;
 mod comments;
 mod conversion;
@@ -32,6 +34,7 @@ mod table_retain;
 
 pub use attributes::stored_text;
 pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
+pub use bound_columns::ReadColumn;
 pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};
 pub use comments::Commented;
 pub use conversion::{conversion_change, conversion_completion, conversion_of};

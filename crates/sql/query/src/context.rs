@@ -24,6 +24,7 @@ use crate::bind::expansion::Lookups;
 use crate::bind::provider::Provider;
 use crate::bind::types::PostgresTypes;
 use crate::bind::{grouped_subqueries, operators};
+use crate::bound_columns::InputColumns;
 use crate::optimize::volatility;
 use crate::subquery_order::{self, Destination};
 use crate::time::{clock, emit};
@@ -57,6 +58,7 @@ pub struct QueryContext {
     pub(crate) lookups: Option<Lookups>,
     /// Set while a [`crate::RowFilter`] is planned: the rows that it filters.
     pub(crate) unfiltered: Option<Arc<dyn TableProvider>>,
+    pub(crate) input_columns: InputColumns,
 }
 
 impl QueryContext {
@@ -93,6 +95,7 @@ impl QueryContext {
             now_ms: None,
             lookups: None,
             unfiltered: None,
+            input_columns: InputColumns::Present,
         }
     }
 
@@ -141,7 +144,8 @@ impl QueryContext {
 
     /// Like [`Self::plan`], for the query of a definition.
     pub fn plan_stored(&self, select: &StoredQuery) -> Result<LogicalPlan, SqlError> {
-        self.plan_query(select.tree()?, &self.bound_types()).map_err(|error| error.located_in(select.text()))
+        let plan = self.with_columns_of(select).plan_query(select.tree()?, &self.bound_types());
+        plan.map_err(|error| error.located_in(select.text()))
     }
 
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
@@ -299,7 +303,8 @@ impl QueryContext {
 
     /// Like [`Self::maintainable`], for the query of a definition.
     pub fn maintainable_stored(&self, select: &StoredQuery) -> Result<LogicalPlan, SqlError> {
-        let plan = self.plan_for(Destination::MaterializedView, &select.tree()?, &self.bound_types());
+        let context = self.with_columns_of(select);
+        let plan = context.plan_for(Destination::MaterializedView, &select.tree()?, &self.bound_types());
         let plan = plan.and_then(|plan| self.with_bound_values(plan));
         let plan = plan.map_err(|error| error.located_in(select.text()))?;
         volatility::refuse(&plan).map_err(|error| error.located_in(select.text()))?;
@@ -309,7 +314,7 @@ impl QueryContext {
 
     /// Derives which rows of `select` are final, exactly as a query that has it as a subquery would.
     pub fn finality(&self, select: &StoredQuery) -> Result<Finality, SqlError> {
-        let plan = self.plan_for(Destination::OuterQuery, &select.tree()?, &[])?;
+        let plan = self.with_columns_of(select).plan_for(Destination::OuterQuery, &select.tree()?, &[])?;
         let plan = emit::insert_filters(plan, &*self.names).map_err(to_sql_error)?;
         Ok(emit::finality(&plan, &*self.names))
     }

@@ -23,7 +23,7 @@
 //!
 //! Where to look:
 //!
-//! - What a name refers to: `rewrite/scopes`; in a stored query, `scope`.
+//! - What a name refers to: `rewrite/scopes`; in a stored query, `scope` and `bound_columns`.
 //! - Operators and casts: `bind/operators` and `rewrite`. Enums, `citext`, `char(n)` and `money`:
 //!   `typing/compared_text`.
 //! - The limits of nested views: `bind/expansion`.
@@ -38,6 +38,7 @@
 
 mod as_of_joins;
 mod bind;
+mod bound_columns;
 pub mod build;
 mod context;
 mod correlated_subqueries;
@@ -71,6 +72,7 @@ mod workarounds;
 mod tests;
 
 pub use bind::expansion::check_expansion;
+pub use bound_columns::type_category;
 pub use context::{Extras, QueryContext, finish_view_plan};
 pub use daybook_function::{
     Fold, SESSION_END, SESSION_START, VERSION, adds_time_zone, bound_constants, bytea_of_text, jsonb_field,

@@ -7,6 +7,7 @@ use datafusion::arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
+use daybook_text::PresentColumn;
 
 use crate::{CreateFunction, FileCall, Finality, RowFilter, SqlError, StoredQuery, WatermarkKey};
 
@@ -14,6 +15,11 @@ use crate::{CreateFunction, FileCall, Finality, RowFilter, SqlError, StoredQuery
 pub trait Names: Debug + Send + Sync {
     /// The relation `name`; `schema` is `None` if the query names none.
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError>;
+
+    /// The columns of the table with this stored name, in the order of its rows. `None` for other relations.
+    fn table_columns(&self, _name: &str) -> Option<Vec<PresentColumn>> {
+        None
+    }
 
     /// `events('topic')`, or `events()` over all event topics.
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError>;

@@ -26,7 +26,7 @@ pub trait SchemaSearch {
 
 /// The scope in which the names of `query` keep the meaning that they have with `path`.
 pub fn scope_in_path(mut query: Query, path: &dyn SchemaSearch) -> Scope {
-    let Scope { mut relations, mut functions, renamed } = Scope::default();
+    let Scope { mut relations, mut functions, .. } = Scope::default();
     let entry =
         |name: &str, found: Option<&str>| Some((name.to_owned(), found.filter(|found| *found != PUBLIC)?.to_owned()));
     visit_names(
@@ -40,7 +40,7 @@ pub fn scope_in_path(mut query: Query, path: &dyn SchemaSearch) -> Scope {
             None
         },
     );
-    Scope { relations, functions, renamed }
+    Scope { relations, functions, ..Scope::default() }
 }
 
 /// Gives the relations and functions in `query` their current names. The written name of a renamed relation remains as its
@@ -52,7 +52,7 @@ pub fn apply_scope(query: &mut Query, scope: &Scope) {
 /// Like [`apply_scope`]. Fails if a column is qualified with a schema and with a name that several items of `FROM` have, one of
 /// which was renamed. The column could then be taken from another of them.
 pub(crate) fn try_apply_scope(query: &mut Query, scope: &Scope) -> Result<(), SqlError> {
-    if scope.is_empty() {
+    if scope.keeps_names() {
         return Ok(());
     }
     if scope.renamed.keys().any(|name| name.ends_with("()")) {

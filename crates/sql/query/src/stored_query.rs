@@ -42,9 +42,8 @@ impl StoredQuery {
         self.parsed().map(|query| scope_in_path(query.clone(), path)).unwrap_or_default()
     }
 
-    /// The query as it is shown: with the current names in its text, and so without a scope.
-    #[must_use]
-    pub fn spelled(&self) -> Self {
+    /// The query with the current names of its relations and functions, and without a scope. It must not have bound columns.
+    pub(crate) fn spelled(&self) -> Self {
         if self.scope.is_empty() { self.clone() } else { Self::new(&self.scope.spelled(&self.text)) }
     }
 

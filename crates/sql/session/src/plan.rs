@@ -4,9 +4,10 @@
 //! `inputs` records it. `catalog` has the system relations, and `functions` the functions that depend on the session. These
 //! two and `names` are recursive: a query can name a system relation, which plans the views whose columns it lists.
 //!
-//! A plan cannot run until it has passed `checked`.
+//! A plan cannot run until it has passed `checked`, which uses `applied_policies` and `captured_columns`.
 
 pub(crate) mod applied_policies;
+pub(crate) mod captured_columns;
 pub(crate) mod catalog;
 pub(crate) mod checked;
 pub(crate) mod functions;
@@ -23,6 +24,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
+use daybook_handle::DefinitionKind;
 use daybook_query::{QueryContext, SqlError, cast_parameters, to_sql_error, transform_plan, visit_plan_expressions};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::query::{PARAMETERS_MAX, give_position};
@@ -33,6 +35,7 @@ use self::checked::UncheckedPlan;
 use crate::context::output;
 use crate::context::stale_source_notices::CapturedInputs;
 use crate::plan::applied_policies::AppliedPolicies;
+use crate::plan::captured_columns::CapturedColumns;
 use crate::plan::catalog::pg::{fill, nothing};
 use crate::plan::functions::set_config::{SET_CONFIG, check_calls};
 use crate::plan::functions::signal_backend::refuse_misplaced_calls;
@@ -55,6 +58,8 @@ pub(crate) struct Planned {
     pub definitions: Arc<SqlCatalog>,
     pub captured: CapturedInputs,
     pub policies: AppliedPolicies,
+    /// What the queries of its views read.
+    pub columns_of_views: CapturedColumns,
     /// Whether the plan can be reused.
     pub keep: bool,
     /// Whether the plan can contain the value of `now()`.
@@ -194,6 +199,9 @@ pub(crate) fn plan(
     let captured = CapturedInputs::of(&uses.definitions, &names.definitions);
     let policies = AppliedPolicies::of(names, &roles);
     let definitions = Arc::clone(&names.definitions);
+    let used = uses.definitions.iter().filter_map(|name| definitions.get(name));
+    let expanded = used.filter(|used| used.kind == DefinitionKind::View || names.from_log);
+    let columns_of_views = CapturedColumns::read_by(expanded, &definitions);
     Ok(Planned {
         operators: UncheckedPlan::new(plan, lookup, names.policy_context.is_inspected),
         schema,
@@ -202,6 +210,7 @@ pub(crate) fn plan(
         definitions,
         captured,
         policies,
+        columns_of_views,
         keep,
         reads_clock,
         sets_config,

@@ -8,8 +8,10 @@
 //! - `canonical`: printing a statement for a script that psql runs.
 //! - `identifier`, `name_lists`: quoting and parsing names.
 //! - `scope`, `references`: what the names in a stored statement refer to, and how it is shown after a rename.
+//! - `bound_columns`: the same for the names of columns.
 //! - `error`, `sqlstate`: `SqlError` and its codes.
 
+mod bound_columns;
 mod canonical;
 mod cursor;
 mod error;
@@ -20,6 +22,10 @@ mod scope;
 pub mod sqlstate;
 mod token;
 
+pub use bound_columns::{
+    BOUND_ALIAS, BoundColumn, BoundColumns, ColumnMatch, FindColumns, PolicyRow, PresentColumn, VERSION_COLUMNS,
+    Wording,
+};
 pub use canonical::canonical;
 pub use cursor::TokenCursor;
 pub use error::SqlError;

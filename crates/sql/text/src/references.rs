@@ -1,6 +1,6 @@
 //! Finds the names of relations and functions in the tokens of a query, so that it can be printed with other names.
 //!
-//! The planner does not depend on this: it finds the names in the syntax tree.
+//! The planner finds the names in the syntax tree instead. For a policy, whose printed text is planned, both must agree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use sqlparser::keywords::RESERVED_FOR_COLUMN_ALIAS;
 
 use crate::{SpannedToken, Token, TokenCursor, is_keyword};
 
-const QUERY_STARTS: [&str; 3] = ["SELECT", "WITH", "VALUES"];
+pub(crate) const QUERY_STARTS: [&str; 3] = ["SELECT", "WITH", "VALUES"];
 /// The keywords that end a `FROM` clause.
 const AFTER_FROM: [&str; 9] = ["SELECT", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "VALUES"];
 /// The table functions whose first argument is a relation.
@@ -121,7 +121,7 @@ pub(crate) fn with_queries(text: &str, tokens: &[SpannedToken]) -> BTreeMap<Stri
 }
 
 /// For the position before each token and the end, the index of the closing parenthesis around it, or the number of tokens.
-fn enclosing_ends(tokens: &[SpannedToken]) -> Vec<usize> {
+pub(crate) fn enclosing_ends(tokens: &[SpannedToken]) -> Vec<usize> {
     let mut ends = vec![tokens.len(); tokens.len() + 1];
     let mut closing = Vec::new();
     for (at, word) in tokens.iter().enumerate().rev() {
@@ -199,6 +199,6 @@ fn name_at(text: &str, tokens: &[SpannedToken], at: usize) -> Option<Reference> 
     Some(Reference { schema, name, tokens: at..tokens.len() - words.remaining().len(), is_argument: false })
 }
 
-fn is_at(tokens: &[SpannedToken], at: usize, token: &Token) -> bool {
+pub(crate) fn is_at(tokens: &[SpannedToken], at: usize, token: &Token) -> bool {
     tokens.get(at).is_some_and(|word| word.token == *token)
 }

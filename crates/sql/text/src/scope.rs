@@ -10,10 +10,15 @@ use serde::{Deserialize, Serialize};
 use sqlparser::keywords::{Keyword, RESERVED_FOR_TABLE_ALIAS};
 
 use crate::references::{Reference, function_references, relation_references, unnamed_calls, with_queries};
-use crate::{PUBLIC, SpannedToken, Token, TokenCursor, quote_identifier, stored_name, tokenize, written_name};
+use crate::{
+    BoundColumns, PUBLIC, SpannedToken, Token, TokenCursor, quote_identifier, stored_name, tokenize, written_name,
+};
 
 /// For the former stored name of each renamed definition, its schema and its name now.
 pub type NewNames = BTreeMap<String, (String, String)>;
+
+/// Bytes of a text, and what replaces them.
+pub(crate) type Edit = (Range<usize>, String);
 
 /// Records which objects the names in a stored statement refer to. The fields are part of the disk format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,10 +33,18 @@ pub struct Scope {
     /// By [`Self::original_name`]. The name of a function ends with `()`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub renamed: NewNames,
+    /// Without it, the statement sees the columns that its inputs have at any time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub columns: Option<Box<BoundColumns>>,
 }
 
 impl Scope {
     pub fn is_empty(&self) -> bool {
+        self.keeps_names() && self.columns.is_none()
+    }
+
+    /// Whether all relations and functions have the names that the statement has for them.
+    pub fn keeps_names(&self) -> bool {
         self.relations.is_empty() && self.functions.is_empty() && self.renamed.is_empty()
     }
 
@@ -70,29 +83,20 @@ impl Scope {
         self.renamed = renamed;
     }
 
-    /// Prints `query` with the current names, so that it has the same meaning with an empty scope. Its layout and its
-    /// comments remain.
+    /// Prints `query` with the current names of its relations and functions. Its layout and its comments remain.
     pub fn spelled(&self, query: &str) -> String {
-        let Some(tokens) = (!self.is_empty()).then(|| tokenize(query).ok()).flatten() else { return query.to_owned() };
+        let Some(tokens) = (!self.keeps_names()).then(|| tokenize(query).ok()).flatten() else {
+            return query.to_owned();
+        };
 
         let mut names = self.spelled_relations(query, &tokens);
         names.extend(self.spelled_qualifiers(query, &tokens));
         names.extend(self.spelled_functions(query, &tokens));
-        names.sort_by_key(|(bytes, _)| bytes.start);
-
-        let mut printed = String::new();
-        let mut copied = 0;
-        for (bytes, name) in &names {
-            if let Some(between) = query.get(copied..bytes.start) {
-                printed.extend([between, name]);
-                copied = bytes.end;
-            }
-        }
-        printed + &query[copied..]
+        edited(query, names)
     }
 
     /// The bytes of `query` that are printed differently, each with its text.
-    fn spelled_relations(&self, query: &str, tokens: &[SpannedToken]) -> Vec<(Range<usize>, String)> {
+    fn spelled_relations(&self, query: &str, tokens: &[SpannedToken]) -> Vec<Edit> {
         let queries = with_queries(query, tokens);
         let spell = |written: Reference| {
             let (schema, name) = self.relation(written.schema.as_deref(), &written.name)?;
@@ -113,7 +117,7 @@ impl Scope {
     }
 
     /// A renamed relation is known in its query by the written name without a schema, so `public.orders.id` loses its schema.
-    fn spelled_qualifiers(&self, query: &str, tokens: &[SpannedToken]) -> Vec<(Range<usize>, String)> {
+    fn spelled_qualifiers(&self, query: &str, tokens: &[SpannedToken]) -> Vec<Edit> {
         let relations = relation_references(query, tokens);
         let read: BTreeSet<_> =
             relations.iter().map(|read| self.original_name(read.schema.as_deref(), &read.name)).collect();
@@ -131,7 +135,7 @@ impl Scope {
     }
 
     /// The column of a call has the name of its function, so the former name of a renamed one becomes an alias.
-    fn spelled_functions(&self, query: &str, tokens: &[SpannedToken]) -> Vec<(Range<usize>, String)> {
+    fn spelled_functions(&self, query: &str, tokens: &[SpannedToken]) -> Vec<Edit> {
         let mut names = Vec::new();
         let unnamed = unnamed_calls(tokens);
         for call in function_references(query, tokens) {
@@ -152,11 +156,26 @@ impl Scope {
     }
 }
 
+/// An edit that overlaps an earlier one is ignored.
+pub(crate) fn edited(text: &str, mut edits: Vec<Edit>) -> String {
+    edits.sort_by_key(|(bytes, _)| bytes.start);
+
+    let mut printed = String::new();
+    let mut copied = 0;
+    for (bytes, replacement) in &edits {
+        if let Some(between) = text.get(copied..bytes.start) {
+            printed.extend([between, replacement]);
+            copied = bytes.end;
+        }
+    }
+    printed + &text[copied..]
+}
+
 fn prefix(schema: &str) -> String {
     format!("{}.", quote_identifier(schema))
 }
 
-fn word(query: &str, token: &SpannedToken) -> Option<String> {
+pub(crate) fn word(query: &str, token: &SpannedToken) -> Option<String> {
     let is_word = matches!(token.token, Token::Word(_));
     is_word.then(|| TokenCursor::new(query, std::slice::from_ref(token)).identifier().ok())?
 }

@@ -19,7 +19,7 @@ use daybook_command::{
 use daybook_handle::{Definition, DefinitionKind};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED, conversion_completion};
-use daybook_text::sqlstate;
+use daybook_table::{Column, Relation};
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
@@ -42,7 +42,7 @@ pub struct Draft {
     vacated: Vec<FormerName>,
     /// The names that have a new meaning, which their dependents do not reflect yet.
     redefined: BTreeSet<String>,
-    /// The plain views that have got a new statement.
+    /// The views that have got a new statement.
     replaced_views: BTreeSet<DefinitionId>,
 }
 
@@ -104,15 +104,15 @@ impl Draft {
         let old = self.prepare(&alter.name)?;
         self.vacated.iter_mut().for_each(|former| former.forget(old.id));
         let new = CatalogItem::new(Definition { text: alter.text.clone(), ..old.stored().clone() });
+        if matches!(old.kind, DefinitionKind::View | DefinitionKind::MaterializedView) {
+            self.replaced_views.insert(old.id);
+        }
         if old.kind == DefinitionKind::MaterializedView && alter.kind == old.kind {
             let is_stalled = Binding::of(&old).state().is_some_and(|state| self.views.needs_new_state(state));
             self.rebind(&old, &new, !is_stalled)?;
         } else {
-            if !has_same_meaning(&old, &new) {
+            if !has_same_meaning(&self.definitions, &old, &new) {
                 self.redefined.insert(alter.name.clone());
-            }
-            if old.kind == DefinitionKind::View {
-                self.replaced_views.insert(old.id);
             }
             let text = old.text_with(new.statement(), new.scope());
             self.apply(DefinitionChange::Alter(AlterDefinition { text, ..alter }))?;
@@ -126,7 +126,7 @@ impl Draft {
         self.apply(change).map(drop)
     }
 
-    /// Completes the draft. Fails if it would leave a view or a sink invalid.
+    /// Completes the draft. Fails if it would leave a view, a policy or a sink invalid.
     pub fn finish(&mut self) -> Result<(), DraftError> {
         self.pass_dependents(true)?;
         self.update_dependents()?;
@@ -138,31 +138,31 @@ impl Draft {
         self.refuse_lost_names()
     }
 
-    /// Fails if a query uses a column that a replaced plain view no longer has. [`Self::update_dependents`] has already
-    /// checked the materialized views and sinks.
+    /// Fails if a policy cannot keep its meaning, or if a plain view reads a column that a replaced view no longer has.
+    /// [`Self::update_dependents`] has already checked the materialized views and sinks.
+    ///
+    /// A plain view may lose a column when it passes to another relation, because dbt replaces it only in a later transaction.
     fn refuse_lost_columns(&self) -> Result<(), DraftError> {
-        let replaced = self.replaced_views.iter().filter_map(|id| self.definitions.by_id(*id));
-        for name in replaced.flat_map(|view| self.definitions.dependents(&view.name)) {
-            let user = self.get(&name)?;
-            if matches!(user.kind, DefinitionKind::MaterializedView | DefinitionKind::Sink) {
-                continue;
-            }
-            let Some(cause) = self.missing_column(&self.definitions, &name) else { continue };
+        let fault_of = |definitions: &SqlCatalog, user: &CatalogItem| match user.kind {
+            DefinitionKind::Policy => definitions.valid_policy(user).err(),
+            _ => definitions.check_columns(user).err(),
+        };
 
-            let was_invalid = self.missing_column(&self.base, &name).is_some();
-            if !was_invalid {
-                return Err(DraftError::BreaksView { view: name, cause: cause.into() });
+        for user in self.definitions.all() {
+            let mut inputs = user.uses.iter().filter_map(|used| self.definitions.get(used));
+            let is_affected = match user.kind {
+                DefinitionKind::Policy => inputs.chain([user]).any(|each| each.altered == UNCOMMITTED),
+                DefinitionKind::View => inputs.any(|input| self.replaced_views.contains(&input.id)),
+                _ => false,
+            };
+            let Some(cause) = is_affected.then(|| fault_of(&self.definitions, user)).flatten() else { continue };
+
+            let before = self.base.by_id(user.id).and_then(|before| self.base.get(&before.name));
+            if before.is_none_or(|before| fault_of(&self.base, before).is_none()) {
+                return Err(DraftError::BreaksView { view: user.name.clone(), cause: cause.into() });
             }
         }
         Ok(())
-    }
-
-    /// The error of the query of `name`, if it uses a column that does not exist. Other errors do not show that the query
-    /// is invalid, because this planner lacks the functions of a session.
-    fn missing_column(&self, definitions: &Arc<SqlCatalog>, name: &str) -> Option<SqlError> {
-        let query = definitions.get(name)?.query().ok()??;
-        let error = self.views.planner(Arc::clone(definitions)).uses_of(query.tree().ok()?).err()?;
-        (error.sqlstate == sqlstate::UNDEFINED_COLUMN).then_some(error)
     }
 
     /// Stores the complete bindings of `name` and its dependents, which can no longer be derived after a change.
@@ -272,12 +272,13 @@ impl Draft {
 
         // The bound plan can have former names, but the query as it is shown has the current ones.
         let stored = view.view()?;
-        let shown = stored.select.spelled();
+        let shown = self.definitions.spelled(&stored.select);
         let is_repeated = || {
-            shown == new.query().spelled() && stored.time_zone() == new.time_zone()
+            shown == self.definitions.spelled(&new.query()) && stored.time_zone() == new.time_zone()
                 || planner.bind(&shown, stored.time_zone()).is_ok_and(|(plan, _)| plan.equals(&new_plan))
         };
-        Ok(old_plan.equals(&new_plan) || !kinds.contains(&DefinitionKind::View) && is_repeated())
+        let is_equal = old_plan.equals(&new_plan) && !has_moved_name(&old_plan, &new_plan);
+        Ok(is_equal || !kinds.contains(&DefinitionKind::View) && is_repeated())
     }
 
     /// The plan of `binding` over the current definitions, if the running state is valid for it.
@@ -298,7 +299,7 @@ impl Draft {
     }
 
     fn uses_of(&self, view: &CatalogItem) -> Result<Vec<String>, SqlError> {
-        self.planner().uses_of(view.view()?.select.tree()?)
+        self.planner().uses_of(&view.view()?.select)
     }
 
     fn store(&mut self, old: &CatalogItem, text: String, uses: Vec<String>) -> Result<(), DraftError> {
@@ -337,14 +338,27 @@ impl Draft {
     }
 }
 
+/// Whether a name means different columns of a table in the two plans, as after two columns have exchanged their names.
+fn has_moved_name(old: &Compiled, new: &Compiled) -> bool {
+    let mut pairs = old.all_inputs.iter().flat_map(|old| new.all_inputs.iter().map(move |new| (&**old, &**new)));
+    pairs.any(|pair| {
+        let (Relation::Table { definition: old, .. }, Relation::Table { definition: new, .. }) = pair else {
+            return false;
+        };
+        let is_renamed = |column: &Column| new.column_for(column.id).is_some_and(|same| same.name != column.name);
+        old.name == new.name
+            && old.columns.iter().any(|column| is_renamed(column) && new.column(&column.name).is_some())
+    })
+}
+
 /// Whether two statements define the same thing, apart from `OR REPLACE`.
-fn has_same_meaning(old: &CatalogItem, new: &CatalogItem) -> bool {
+fn has_same_meaning(definitions: &SqlCatalog, old: &CatalogItem, new: &CatalogItem) -> bool {
     if let (Ok(old), Ok(new)) = (old.function(), new.function()) {
         return old.has_same_meaning(new);
     }
 
     match (old.view(), new.view()) {
-        (Ok(old), Ok(new)) => old.select.spelled() == new.select.spelled(),
+        (Ok(old), Ok(new)) => definitions.spelled(&old.select) == definitions.spelled(&new.select),
         _ => old.current_text() == new.current_text(),
     }
 }

@@ -136,7 +136,7 @@ pub use snapshot::Snapshot;
 pub use state_transfer::{DumpPages, import_dump};
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{ChangeFilter, RowSelection, SelectedRows, Subscription, SubscriptionEvent};
-pub use table::{RowVersions, TableHandle, VERSION_COLUMNS};
+pub use table::{RowVersions, TableHandle};
 pub use view_states::ViewStates;
 pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, Location, StoredMatches, Views, required_columns};
 

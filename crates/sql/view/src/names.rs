@@ -15,7 +15,7 @@ use daybook_handle::DefinitionKind;
 use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
 use daybook_sql_catalog::{Binding, BoundInput, Content, SqlCatalog};
 use daybook_table::{Relation, RelationId};
-use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
+use daybook_text::{PresentColumn, SYSTEM_SCHEMAS, sqlstate, stored_name};
 use parking_lot::Mutex;
 
 use crate::columns::key_names;
@@ -183,6 +183,10 @@ impl Names for DefinedNames {
             DefinitionKind::MaterializedView => Ok(Some(Named::Table(self.result(name)?))),
             DefinitionKind::View => Ok(Some(Named::View { select: definition.view()?.select.clone() })),
         }
+    }
+
+    fn table_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
+        self.definitions.table_columns(name)
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

@@ -71,10 +71,15 @@ impl Planner {
     }
 
     /// The definitions that a query uses, directly or through plain views.
-    pub fn uses_of(&self, select: Query) -> Result<Vec<String>, SqlError> {
-        self.check_expansion(select.clone())?;
+    pub fn uses_of(&self, select: &StoredQuery) -> Result<Vec<String>, SqlError> {
+        self.uses_of_enclosing(select, select.tree()?)
+    }
+
+    /// The same for a `query` that has the syntax tree of `select` as a subquery.
+    pub fn uses_of_enclosing(&self, select: &StoredQuery, query: Query) -> Result<Vec<String>, SqlError> {
+        self.check_expansion(query.clone())?;
         let names = Arc::new(DefinedNames::inspecting(self.clone()));
-        QueryContext::new(Arc::clone(&names) as _).plan_query(select, &[])?;
+        QueryContext::new(Arc::clone(&names) as _).with_columns_of(select).plan_query(query, &[])?;
         Ok(names.used())
     }
 

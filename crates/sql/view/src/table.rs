@@ -19,7 +19,7 @@ use daybook_types::{Lsn, TopicId};
 use parking_lot::Mutex;
 
 pub use self::handle::TableHandle;
-pub use self::versions::{RowVersions, VERSION_COLUMNS};
+pub use self::versions::RowVersions;
 use crate::change_history::new_history;
 use crate::checkpoint::IDENTITY;
 use crate::position::Position;

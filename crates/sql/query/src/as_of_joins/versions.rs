@@ -1,31 +1,35 @@
 //! The right side of a join with `FOR SYSTEM_TIME AS OF`: all versions of the rows of a keyed table.
 
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::Result;
+use datafusion::common::{Result, ScalarValue};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::{
-    Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, TableScan, cast, ident,
+    Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, TableScan, cast, ident, lit,
 };
+use daybook_text::BOUND_ALIAS;
 
 use super::{Conditions, Lookup, latest_in, named_like, reads_only, refusal, unsupported_condition};
 use crate::walk::plan::columns;
 use crate::{Names, Versions};
 
+/// For each column of a plan, its position in a table. `None` for a bound column that is gone.
+type Positions = Vec<Option<usize>>;
+
 pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &dyn Names) -> Result<Lookup> {
-    let found =
-        scan_of(&join.right).and_then(|scan| Some((scan, names.versions(&*source_as_provider(&scan.source).ok()?)?)));
-    let Some((scan, versions)) = found else {
+    let found = scan_of(&join.right);
+    let versions = found.as_ref().and_then(|(scan, _)| names.versions(&*source_as_provider(&scan.source).ok()?));
+    let Some(((scan, positions), versions)) = found.zip(versions) else {
         return Err(refusal(
             "FOR SYSTEM_TIME AS OF needs a table with a PRIMARY KEY",
             "declare the key, or use an ASOF join, which accepts any table or view, also with row policies",
         ));
     };
-    check(join, time, &conditions, &versions)?;
+    check(join, time, &conditions, &versions, &positions)?;
 
     let changes =
         LogicalPlanBuilder::scan(scan.table_name.clone(), provider_as_source(versions.changes), None)?.build()?;
     let all = columns(&changes);
-    let width = join.right.schema().fields().len();
+    let width = scan.projected_schema.fields().len();
     let [record_key, version_time, partition, offset, exists] = std::array::from_fn(|at| all[2 * width + at].clone());
 
     // A change takes the values that it lacks from the previous one. A deletion lacks even the key columns.
@@ -33,8 +37,12 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
     let order = [&version_time, &partition, &offset].map(|key| key.clone().sort(true, false));
     let mut calls = Vec::new();
     let mut values = Vec::new();
-    for (at, field) in join.right.schema().fields().iter().enumerate() {
-        let name = format!("version_value{at}");
+    for (number, (field, position)) in join.right.schema().fields().iter().zip(positions).enumerate() {
+        let Some(at) = position else {
+            values.push(lit(ScalarValue::try_new_null(field.data_type())?));
+            continue;
+        };
+        let name = format!("version_value{number}");
         calls.push(latest_in(all[at].clone(), all[width + at].clone(), &same_row, &order)?.alias(&name));
         values.push(cast(ident(name), field.data_type().clone()));
     }
@@ -51,7 +59,13 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
     })
 }
 
-fn check(join: &Join, time: &Expr, conditions: &Conditions, versions: &Versions) -> Result<()> {
+fn check(
+    join: &Join,
+    time: &Expr,
+    conditions: &Conditions,
+    versions: &Versions,
+    positions: &[Option<usize>],
+) -> Result<()> {
     if !conditions.inequalities.is_empty() {
         return Err(unsupported_condition());
     }
@@ -64,7 +78,7 @@ fn check(join: &Join, time: &Expr, conditions: &Conditions, versions: &Versions)
 
     // With other keys, several rows could match, or a version that was already replaced.
     let index_of = |[_, right]: &[Expr; 2]| join.right.schema().maybe_index_of_column(unconverted(right).try_as_col()?);
-    let mut compared = Vec::from_iter(conditions.keys.iter().map(index_of));
+    let mut compared = Vec::from_iter(conditions.keys.iter().map(|pair| positions[index_of(pair)?]));
     let mut wanted = Vec::from_iter(versions.key.iter().copied().map(Some));
     compared.sort_unstable();
     wanted.sort_unstable();
@@ -86,18 +100,31 @@ fn unconverted(value: &Expr) -> &Expr {
     }
 }
 
-/// The table that `plan` reads, if it changes only names and time zones.
-fn scan_of(plan: &LogicalPlan) -> Option<&TableScan> {
+/// The table that `plan` reads, if it changes only names and time zones, or selects the bound columns of a stored query.
+fn scan_of(plan: &LogicalPlan) -> Option<(&TableScan, Positions)> {
     match plan {
-        LogicalPlan::TableScan(scan) => Some(scan),
+        LogicalPlan::TableScan(scan) => Some((scan, (0..scan.projected_schema.fields().len()).map(Some).collect())),
         LogicalPlan::SubqueryAlias(alias) => scan_of(&alias.input),
         LogicalPlan::Projection(projection) => {
-            let values = projection.expr.iter().map(|value| match value.clone().unalias() {
-                Expr::Cast(cast) if matches!(cast.field.data_type(), DataType::Timestamp(_, Some(_))) => *cast.expr,
-                value => value,
-            });
-            scan_of(&projection.input).filter(|_| values.eq(columns(&projection.input)))
+            let input = &*projection.input;
+            let (scan, of_input) = scan_of(input)?;
+            let position = |value: &Expr| match without_zone(value) {
+                Expr::Literal(constant, _) if constant.is_null() => Some(None),
+                value => Some(of_input[input.schema().maybe_index_of_column(value.try_as_col()?)?]),
+            };
+            let positions = projection.expr.iter().map(position).collect::<Option<Positions>>()?;
+
+            // The right to read a view with some of the columns does not include their history.
+            let is_bound = matches!(input, LogicalPlan::SubqueryAlias(alias) if alias.alias.table() == BOUND_ALIAS);
+            (is_bound || positions == of_input).then_some((scan, positions))
         }
         _ => None,
+    }
+}
+
+fn without_zone(value: &Expr) -> Expr {
+    match value.clone().unalias() {
+        Expr::Cast(cast) if matches!(cast.field.data_type(), DataType::Timestamp(_, Some(_))) => *cast.expr,
+        value => value,
     }
 }

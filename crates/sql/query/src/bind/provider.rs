@@ -20,9 +20,10 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_function::external;
-use daybook_text::sqlstate;
+use daybook_text::{sqlstate, stored_name};
 
 use super::expansion::Lookups;
+use crate::bound_columns::InputColumns;
 use crate::error::{nearest, to_sql_error};
 use crate::internal_schemas::{FILES_SCHEMA, UNFILTERED_SCHEMA};
 use crate::subquery_order::Destination;
@@ -90,7 +91,7 @@ impl<'a> Provider<'a> {
         }
 
         self.context.lookups.as_ref().map_or(Ok(()), Lookups::count)?;
-        match self.context.names().relation(schema, name)? {
+        let rows = match self.context.names().relation(schema, name)? {
             Some(named) if function == LATE_ROWS_SCHEMA => self.late_rows(name, &named),
             Some(named) if function == ROW_VERSIONS_SCHEMA => {
                 self.rows_of(schema, name, self.row_versions(name, &named)?)
@@ -109,7 +110,8 @@ impl<'a> Provider<'a> {
                     ),
                 })
             }
-        }
+        }?;
+        self.context.input_columns.apply(&**self.context.names(), &stored_name(schema, name), rows)
     }
 
     fn rows_of(&self, schema: Option<&str>, name: &str, named: Named) -> Result<Arc<dyn TableProvider>, SqlError> {
@@ -118,13 +120,15 @@ impl<'a> Provider<'a> {
             Named::View { select } => {
                 let names = self.context.names();
                 let inside = names.inside_relation(schema, name).unwrap_or_else(|| Arc::clone(names));
-                let plan = self.nested(&format!("view \"{name}\""), inside, None, &|| select.tree())?;
+                let context = self.inner_context(inside, None).with_columns_of(&select);
+                let plan = Self::nested(&format!("view \"{name}\""), &context, &|| select.tree())?;
                 Ok(Arc::new(ViewTable::new(plan, Some(select.text().to_owned()))))
             }
             Named::Filtered(filter) => {
                 let rows = self.rows_of(schema, name, filter.rows.clone())?;
                 let subject = format!("a policy of \"{}\"", filter.alias);
-                let plan = self.nested(&subject, Arc::clone(&filter.names), Some(rows), &|| Ok(filter.query()))?;
+                let context = self.inner_context(Arc::clone(&filter.names), Some(rows));
+                let plan = Self::nested(&subject, &context, &|| Ok(filter.query()))?;
                 Ok(Arc::new(ViewTable::new(plan, None)))
             }
         }
@@ -157,12 +161,19 @@ impl<'a> Provider<'a> {
         }
     }
 
+    /// The context for the query of a view or a row filter.
+    fn inner_context(&self, names: Arc<dyn Names>, unfiltered: Option<Arc<dyn TableProvider>>) -> QueryContext {
+        let mut context = self.context.with_names(names);
+        context.unfiltered = unfiltered;
+        context.input_columns = InputColumns::Present;
+        context.lookups = Some(self.lookups.get_or_init(|| self.context.lookups.clone().unwrap_or_default()).clone());
+        context
+    }
+
     /// Plans a query that stands for a relation. Errors call it `subject`.
     fn nested(
-        &self,
         subject: &str,
-        names: Arc<dyn Names>,
-        unfiltered: Option<Arc<dyn TableProvider>>,
+        context: &QueryContext,
         query: &(dyn Fn() -> Result<Query, SqlError> + Sync),
     ) -> Result<LogicalPlan, SqlError> {
         let depth = VIEW_DEPTH.get();
@@ -172,9 +183,6 @@ impl<'a> Provider<'a> {
                 format!("{subject} is nested in more than {VIEW_DEPTH_MAX} other views"),
             ));
         }
-        let mut context = self.context.with_names(names);
-        context.unfiltered = unfiltered;
-        context.lookups = Some(self.lookups.get_or_init(|| self.context.lookups.clone().unwrap_or_default()).clone());
         let plan = || {
             let outer = VIEW_DEPTH.replace(depth + 1);
             let plan = query().and_then(|query| context.plan_for(Destination::OuterQuery, &query, &[]));

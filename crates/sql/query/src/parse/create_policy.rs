@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     Expr, ObjectNamePart, Query, SetExpr, TableFactor, TableWithJoins, Value, ValueWithSpan,
 };
-use daybook_text::{QualifiedName, Scope, TokenCursor, quote_identifier, sqlstate, tokenize, written_name};
+use daybook_text::{
+    FindColumns, PolicyRow, QualifiedName, Scope, TokenCursor, quote_identifier, sqlstate, tokenize, written_name,
+};
 
 use crate::build::{self, identifier};
 use crate::parse::print::printed;
@@ -92,6 +94,29 @@ impl CreatePolicy {
         })
     }
 
+    /// The same policy, with conditions for the present columns. `self` must be as it was bound to `scope`.
+    pub fn with_present_columns(mut self, scope: &Scope, columns: FindColumns<'_>) -> Result<Self, SqlError> {
+        let relation = self.relation.stored();
+        for (number, condition) in self.clauses.conditions_mut().enumerate() {
+            let row = PolicyRow { relation: &relation, alias: &self.relation.name, condition: number };
+            condition.text = scope.with_present_columns(&condition.text, Some(row), columns)?;
+            *condition.tree = parse_expression(&condition.text)?;
+        }
+        Ok(self)
+    }
+
+    /// The same policy, with conditions that no row satisfies. Each has `cause` and its former text as a comment.
+    #[must_use]
+    pub fn denying(&self, cause: &str) -> Self {
+        let mut policy = self.clone();
+        for condition in policy.clauses.conditions_mut() {
+            let comment = format!("{cause}; the condition was: {}", condition.text);
+            condition.text = format!("false /* {} */", comment.replace("/*", "/ *").replace("*/", "* /"));
+            *condition.tree = Expr::value(Value::Boolean(false));
+        }
+        policy
+    }
+
     /// The statement. It has a `TO` clause only if `roles` is not empty.
     pub fn text(&self, roles: &[String]) -> String {
         let schema = self.relation.schema.as_deref().unwrap_or(daybook_text::PUBLIC);
@@ -157,6 +182,10 @@ impl PolicyClauses {
     pub fn scope_in(&self, path: &dyn SchemaSearch) -> Scope {
         let list = self.conditions().map(|condition| build::item(condition.tree(), "value")).collect();
         scope_in_path(build::select(list, Vec::new(), None), path)
+    }
+
+    fn conditions_mut(&mut self) -> impl Iterator<Item = &mut PolicyCondition> {
+        self.using.iter_mut().chain(&mut self.check)
     }
 }
 

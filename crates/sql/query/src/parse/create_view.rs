@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use daybook_text::{
-    QualifiedName, Scope, Token, TokenCursor, is_keyword, quote_identifier, quoted, stored_name, tokenize, written_name,
+    FindColumns, QualifiedName, Scope, Token, TokenCursor, is_keyword, quote_identifier, quoted, stored_name, tokenize,
+    written_name,
 };
 
 use crate::parse::as_of::cut_as_of;
@@ -90,11 +91,12 @@ impl CreateView {
     }
 
     /// The view as it is shown: with the current names in its query, and so without a scope.
-    pub fn spelled(&self) -> Result<Self, SqlError> {
-        if self.select.scope().is_empty() {
-            return Ok(self.clone());
+    pub fn spelled(&self, columns: FindColumns<'_>) -> Result<Self, SqlError> {
+        let scope = self.select.scope();
+        let query = scope.spelled(&scope.with_present_columns(&self.parts.query, None, columns)?);
+        if query == self.parts.query && scope.keeps_names() {
+            return Ok(self.clone().with_scope(Scope::default()));
         }
-        let query = self.select.scope().spelled(&self.parts.query);
         let spelled = self.with_parts(&Parts { query, ..Parts::clone(&self.parts) })?;
         Ok(Self { select_offset: None, ..spelled.with_scope(Scope::default()) })
     }

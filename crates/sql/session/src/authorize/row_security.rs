@@ -3,13 +3,14 @@
 //! A relation with row security is never resolved without a decision about its policies. The decision does not depend on
 //! the rule or grant that allows reading it. A plan is not used again, and a subscription ends, once the decision changes.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value};
 use daybook_auth::Identity;
 use daybook_command::Privilege;
 use daybook_handle::Definition;
-use daybook_query::{PolicyCommand, SqlError};
+use daybook_query::{CreatePolicy, PolicyCommand, SqlError};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
@@ -89,10 +90,13 @@ impl RowAccess {
         all.find(|access| access.relation_name() == name)
     }
 
-    pub(crate) fn condition(self, policies: &[Arc<CatalogItem>]) -> Result<Expr, SqlError> {
-        let mut terms = vec![condition_of(policies, self.command, self.rows == AccessedRows::Proposed)?];
+    pub(crate) fn condition(self, definitions: &SqlCatalog, policies: &[Arc<CatalogItem>]) -> Result<Expr, SqlError> {
+        let policies = policies.iter().map(|policy| definitions.effective_policy(policy));
+        let policies = policies.collect::<Result<Vec<_>, _>>()?;
+
+        let mut terms = vec![condition_of(&policies, self.command, self.rows == AccessedRows::Proposed)];
         if self.is_read {
-            terms.push(condition_of(policies, PolicyCommand::Select, false)?);
+            terms.push(condition_of(&policies, PolicyCommand::Select, false));
         }
         terms.dedup();
         Ok(combined(terms, &BinaryOperator::And))
@@ -100,11 +104,10 @@ impl RowAccess {
 }
 
 /// A row must satisfy one of the permissive policies for `command`, and all restrictive ones.
-fn condition_of(policies: &[Arc<CatalogItem>], command: PolicyCommand, is_new_row: bool) -> Result<Expr, SqlError> {
+fn condition_of(policies: &[Cow<'_, CreatePolicy>], command: PolicyCommand, is_new_row: bool) -> Expr {
     let mut permissive = Vec::new();
     let mut restrictive = Vec::new();
     for policy in policies {
-        let policy = policy.policy()?;
         let condition = policy.clauses.check.as_ref().filter(|_| is_new_row).or(policy.clauses.using.as_ref());
         if let Some(condition) = condition.filter(|_| [PolicyCommand::All, command].contains(&policy.command)) {
             let terms = if policy.is_restrictive { &mut restrictive } else { &mut permissive };
@@ -113,7 +116,7 @@ fn condition_of(policies: &[Arc<CatalogItem>], command: PolicyCommand, is_new_ro
     }
 
     restrictive.push(combined(permissive, &BinaryOperator::Or));
-    Ok(combined(restrictive, &BinaryOperator::And))
+    combined(restrictive, &BinaryOperator::And)
 }
 
 /// False without terms. The tree is balanced, so that many policies do not make it deep.

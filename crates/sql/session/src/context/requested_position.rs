@@ -16,6 +16,15 @@ pub(crate) enum RequestedPosition {
 }
 
 impl RequestedPosition {
+    /// The same request, without the positions before `lsn`. That of AS OF remains.
+    pub fn not_before(self, lsn: Lsn) -> Self {
+        match self {
+            Self::AtLeast(least) => Self::AtLeast(least.max(lsn)),
+            Self::Available if lsn > Lsn(0) => Self::AtLeast(lsn),
+            other => other,
+        }
+    }
+
     /// Whether the statement has AS OF.
     pub fn is_as_of(self) -> bool {
         matches!(self, Self::Exactly(_) | Self::Time(_))

@@ -136,22 +136,26 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
 
     // The statement is stored with the zone, so that it has the same meaning in every session and on every member.
     let zoned = in_time_zone(&session.settings, view)?;
-    let text = &stored_text(zoned.text(), zoned.select.scope());
     let notice = notice_of_other_zone(&session.definitions(), view, zoned.time_zone());
     let view = &zoned;
 
-    let (stored, uses) = if view.materialized {
-        let checked = session.shared.views.check_with(view, session.definitions()).map_err(moved)?;
+    let names = Arc::new(session.names().inspecting());
+    let (checked, uses) = if view.materialized {
+        let checked = session.shared.views.check_with(view, Arc::clone(&names.definitions)).map_err(moved)?;
         // Operand types are checked only in queries, because existing views must continue to run.
-        let names = Arc::new(session.names().inspecting());
         QueryContext::in_time_zone(Arc::clone(&names) as _, view.time_zone())
             .plan_stored(&view.select)
             .map_err(moved)?;
         refuse_stored_result(&names.uses().restricted)?;
-        (checked.text(text), checked.uses)
+        let uses = checked.uses.clone();
+        (Some(checked), uses)
     } else {
-        (text.to_owned(), check_select(session, &view.select).map_err(moved)?.definitions)
+        (None, check_select(session, &view.select).map_err(moved)?.definitions)
     };
+    let scope = session.context().with_names(names).bind_query(&view.select).map_err(moved)?;
+    let text = &stored_text(view.text(), &scope);
+    let stored = checked.map_or_else(|| text.clone(), |checked| checked.text(text));
+
     let kind = if view.materialized { DefinitionKind::MaterializedView } else { DefinitionKind::View };
     let exists = session.definitions().get(&view.name).map(|found| found.kind);
     if view.or_replace && exists == Some(kind) {
@@ -194,7 +198,7 @@ pub(super) fn in_time_zone(settings: &Settings, view: &CreateView) -> Result<Cre
 
 /// Plans a view's SELECT and returns what it depends on, directly or indirectly.
 pub(super) fn check_select(session: &mut SessionState, select: &StoredQuery) -> Result<Uses, SqlError> {
-    let context = session.context();
+    let context = session.context().with_columns_of(select);
     let names = Arc::new(session.names().inspecting());
     let query = QueryStatement::stored(select)?;
     let planned = plan(&context, &names, &query, &[])?;

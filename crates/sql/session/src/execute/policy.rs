@@ -10,7 +10,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DropDefinition, Grantee, Privilege};
 use daybook_handle::{DefinitionKind, policy_name};
 use daybook_query::{CreatePolicy, PolicyClauses, RoleName, SqlError, build};
-use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, stored_text};
 use daybook_statement::{PolicyAction, PolicyStatement, QueryStatement};
 use daybook_text::{PUBLIC, is_temporary, sqlstate};
 
@@ -104,8 +104,7 @@ fn policy_changes(
             let name = unused(&policy.name)?;
             let policy = resolved_policy(session, relation, policy)?;
             let grants = grants_of_policy(session, &name, policy.clauses.roles.as_deref());
-            let text = policy.text(&[]);
-            let uses = check_policy(session, relation, &policy)?;
+            let (text, uses) = bind_policy(session, relation, &policy)?;
             [vec![DefinitionChange::Create(CreateDefinition { kind, name, text, uses })], grants].concat()
         }
         PolicyAction::Alter { name, clauses } => altered_policy(session, relation, existing(name)?, clauses)?,
@@ -137,12 +136,19 @@ fn altered_policy(
     let old = stored.policy()?;
     clauses.check_for(old.command)?;
     let mut new = resolved_policy(session, relation, &CreatePolicy { clauses: clauses.clone(), ..old.clone() })?;
-    new.clauses.using = new.clauses.using.take().or_else(|| old.clauses.using.clone());
-    new.clauses.check = new.clauses.check.take().or_else(|| old.clauses.check.clone());
+
+    let keeps_using = clauses.using.is_none() && old.clauses.using.is_some();
+    let keeps_check = clauses.check.is_none() && old.clauses.check.is_some();
+    if keeps_using || keeps_check {
+        let kept = session.definitions().valid_policy(stored).map_err(|cause| {
+            cause.with_hint("a condition of the policy is no longer valid; give all its conditions again")
+        })?;
+        new.clauses.using = new.clauses.using.take().or_else(|| kept.clauses.using.clone());
+        new.clauses.check = new.clauses.check.take().or_else(|| kept.clauses.check.clone());
+    }
 
     let name = &stored.name;
-    let text = new.text(&[]);
-    let uses = check_policy(session, relation, &new)?;
+    let (text, uses) = bind_policy(session, relation, &new)?;
     let alter = AlterDefinition { kind: stored.kind, name: name.clone(), text, uses };
     let mut changes = vec![DefinitionChange::Alter(alter)];
     if clauses.roles.is_some() {
@@ -166,17 +172,19 @@ fn resolved_policy(
     policy.with_current_names(session.definitions().split_name(&relation.name), &scope)
 }
 
-/// Plans the conditions as they will be stored. Returns the definitions that they use, beginning with `relation`.
-fn check_policy(
+/// Plans the conditions. Returns the text to store, and the definitions that it uses, beginning with `relation`.
+fn bind_policy(
     session: &mut SessionState,
     relation: &CatalogItem,
     policy: &CreatePolicy,
-) -> Result<Vec<String>, SqlError> {
+) -> Result<(String, Vec<String>), SqlError> {
     let context = session.context();
     let names = Arc::new(session.names().inspecting().qualified());
     let without_position = |error| SqlError { position: None, ..error };
 
-    for condition in CreatePolicy::parse(&policy.text(&[])).map_err(without_position)?.clauses.conditions() {
+    let statement = policy.text(&[]);
+    let stored = CreatePolicy::parse(&statement).map_err(without_position)?;
+    for condition in stored.clauses.conditions() {
         let from = build::table(PUBLIC, &relation.name, &policy.relation.name);
         let list = vec![build::item(Expr::value(Value::Boolean(true)), "passes")];
         let query = QueryStatement::of(build::select(list, vec![from], Some(condition.tree())));
@@ -188,7 +196,8 @@ fn check_policy(
         return Err(SqlError::unsupported(format!("a policy cannot read \"{name}\", which is temporary")));
     }
     let others = used.into_iter().filter(|used| *used != relation.name);
-    Ok([relation.name.clone()].into_iter().chain(others).collect())
+    let scope = context.with_names(names).bind_policy(&stored).map_err(without_position)?;
+    Ok((stored_text(&statement, &scope), [relation.name.clone()].into_iter().chain(others).collect()))
 }
 
 /// Without `roles`, the policy applies to everyone.

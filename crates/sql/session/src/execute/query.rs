@@ -1,6 +1,7 @@
 //! SELECT and COPY: plans the query, chooses a position and returns rows.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
@@ -39,6 +40,9 @@ use crate::scan::as_of_removed_records::PastRead;
 
 /// How often a query is planned again, because a view or a policy has changed while it waited for its position.
 const REPLANS_MAX: usize = 3;
+/// How long a statement waits for the values of a migrated column. Only a source that is behind needs longer.
+const VALUES_WAIT_MAX: Duration = Duration::from_secs(5);
+const VALUES_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) async fn select(
     session: &mut SessionState,
@@ -148,6 +152,26 @@ pub(crate) async fn wait_for_query(
     Box::pin(wait_for_inputs(session, &planned.uses)).await
 }
 
+/// Like [`plan_query`], but waits briefly while a policy or a view reads a column whose values a source still has to deliver.
+pub(crate) async fn plan_with_values(
+    session: &mut SessionState,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    given: &[Option<DataType>],
+) -> Result<Arc<Planned>, SqlError> {
+    let limit = session.settings.wait().min(session.statement_timeout().unwrap_or(Duration::MAX));
+    let deadline = Instant::now() + limit.min(VALUES_WAIT_MAX);
+
+    let mut planned = plan_query(session, kind, query, given)?;
+    while planned.values_from().is_none() && Instant::now() < deadline {
+        tokio::time::sleep(VALUES_POLL_INTERVAL).await;
+        if is_outdated(session, &planned) {
+            planned = plan_query(session, kind, query, given)?;
+        }
+    }
+    Ok(planned)
+}
+
 /// The plan of a query whose rows go to the client.
 async fn planned_for_client(
     session: &mut SessionState,
@@ -219,11 +243,14 @@ async fn rows_at(
     let context = session.context();
     let timeout = session.statement_timeout();
     let mut query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
+    let mut has_waited = false;
     for _ in 0..REPLANS_MAX {
-        if query_at.is_ok() || !is_outdated(session, &planned) {
+        let awaits_values = !has_waited && !planned.is_rebuilt && planned.values_from().is_none();
+        if query_at.is_ok() || !awaits_values && !is_outdated(session, &planned) {
             break;
         }
-        planned = plan_query(session, kind, query, &given)?;
+        planned = plan_with_values(session, kind, query, &given).await?;
+        has_waited = true;
         query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
     }
 
@@ -272,6 +299,7 @@ fn is_outdated(session: &SessionState, planned: &Planned) -> bool {
         views.any(|(name, view)| session.shared.views.view(name).is_some_and(|now| !now.is_same(view)));
     let current = session.definitions();
     let has_old_restrictions = !planned.policies.are_current(&session.privileges.identity, &current)
+        || !planned.columns_of_views.are_current(&current)
         || planned.has_replaced_query(&session.privileges, &planned.definitions, &current);
     !planned.is_rebuilt && (has_replaced_view || has_old_restrictions)
 }
@@ -327,6 +355,7 @@ pub(super) async fn position_query(
     parameters: &[ScalarValue],
     wanted: RequestedPosition,
 ) -> Result<Positioned, SqlError> {
+    let wanted = wanted.not_before(planned.values_from().unwrap_or_default());
     let (positioned, cut) = reader(session, context).position(planned, parameters, wanted).await?;
     session.has_read(&cut, wanted.is_as_of());
     Ok(positioned)

@@ -82,7 +82,10 @@ fn show_create(session: &SessionState, object: Shown, schema: Option<&str>, name
     };
 
     match session.named_definition(&stored).filter(|found| session.privileges.sees(found)) {
-        Some(found) => Ok(vec![vec![found.shown_name().to_owned(), found.shown(&session.shared.options.source_kinds)]]),
+        Some(found) => Ok(vec![vec![
+            found.shown_name().to_owned(),
+            session.definitions().shown(&found, &session.shared.options.source_kinds),
+        ]]),
         None => Err(SqlError::new(code, format!("\"{}\" does not exist", stored_name(schema, name)))
             .with_hint("daybook.definitions lists the definitions")),
     }

@@ -136,7 +136,7 @@ async fn create_sink(
     sink: &SinkDefinition,
     condition: Option<DefinitionChange>,
 ) -> Result<Vec<String>, SqlError> {
-    let sink = sink.with_new_id();
+    let mut sink = sink.with_new_id();
     let definitions = session.definitions();
     refuse_system_name(&sink.name)?;
     if let Some(found) = definitions.get(&sink.name) {
@@ -150,6 +150,11 @@ async fn create_sink(
     session.privileges.authorize(Operation::Create, Resource::sink(sink.first_name()))?;
     check_first_name(&session.definitions(), DefinitionKind::Sink, sink.first_name())?;
     let mut uses = check_sink(session, &sink)?;
+    // A sink of a table or a view follows its columns instead.
+    if let Some(select) = query_of_sink(&sink).filter(|_| matches!(sink.input, SinkInput::Query(_))) {
+        let names = Arc::new(session.names().inspecting());
+        sink.scope = session.context().with_names(names).bind_query(&select).map_err(without_position)?;
+    }
     let view = view_of_sink(session, &sink).map_err(without_position)?;
     let mut warnings = sink_control(&session.shared)?.check(&sink, true).await.map_err(without_position)?;
     warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));

@@ -40,7 +40,7 @@ use crate::context::running_statement::RunningStatement;
 use crate::context::settings::ChangedSettings;
 use crate::execute::forward::feed::{ForwardedFeed, forward_subscription};
 use crate::execute::forward::{RemoteStatement, remote_inputs};
-use crate::execute::query::{plan_query, requested_position, wait_for_query};
+use crate::execute::query::{plan_query, plan_with_values, requested_position, wait_for_query};
 use crate::execute::session_state::SessionState;
 
 /// How often a subscription starts again without reaching a complete result.
@@ -87,6 +87,7 @@ pub(crate) async fn open_subscription(
     let as_of = subscribe.as_of.as_ref().filter(|_| position.is_none());
     if as_of.is_none() {
         wait_for_query(session, kind, &subscribe.query, &subscribe.types_of(parameters)).await?;
+        plan_with_values(session, kind, &subscribe.query, &subscribe.types_of(parameters)).await?;
     }
 
     let wanted = requested_position(session, as_of, parameters).await?;
@@ -200,9 +201,9 @@ impl Restart {
         let Privileges { identity, shared, .. } = &self.privileges;
         // A waiting subscription is not polled while its client is slow, so it must not queue for a permit.
         let mut backoff = Backoff::new(RESTART_PAUSE_MIN, RESTART_PAUSE_MAX);
-        let permit = loop {
+        let mut permit = loop {
             match shared.subscription_restarts.try_acquire() {
-                Ok(permit) => break permit,
+                Ok(permit) => break Some(permit),
                 Err(_) => tokio::time::sleep(backoff.next_pause()).await,
             }
         };
@@ -214,9 +215,15 @@ impl Restart {
         let kind = statement.ok_or_else(|| SqlError::internal("a subscription has no statement"))?.kind;
 
         let reporting = self.reporting.clone();
-        let least = shared.shard.applied();
-        let wanted = RequestedPosition::AtLeast(least);
         let redact = |error| SqlError { position: None, ..self.privileges.redact(error, &[]) };
+        let subscribe = subscribe_of(&kind)?;
+        let given = subscribe.types_of(&self.parameters);
+        if plan_query(&mut session, &kind, &subscribe.query, &given).map_err(redact)?.values_from().is_none() {
+            drop(permit.take());
+            plan_with_values(&mut session, &kind, &subscribe.query, &given).await.map_err(redact)?;
+        }
+
+        let wanted = RequestedPosition::AtLeast(shared.shard.applied());
         if let Some(statement) = remote_subscription(&mut session, &kind, &self.parameters, wanted).map_err(redact)? {
             drop(permit);
             // A position that is not valid causes a reset.
@@ -224,12 +231,11 @@ impl Restart {
             return forward_subscription(&mut session, statement, position, reporting).await.map(AnyFeed::Forwarded);
         }
 
-        let plan =
-            plan_subscription(&mut session, &kind, subscribe_of(&kind)?, &self.parameters, reporting.is_resumable);
+        let plan = plan_subscription(&mut session, &kind, subscribe, &self.parameters, reporting.is_resumable);
         let plan = plan.map_err(redact)?;
         drop(permit);
         let start = match self.position.as_deref() {
-            None => feed::Start { after: None, least, is_reset: true },
+            None => feed::Start { after: None, least: shared.shard.applied(), is_reset: true },
             position => plan.start(wanted, position, session.settings.wait(), &reporting.notices).await?,
         };
         Ok(AnyFeed::Local(Box::new(Feed::new(plan, start, reporting))))

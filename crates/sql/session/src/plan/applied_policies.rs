@@ -7,6 +7,7 @@ use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_row_security};
 
 use crate::authorize::row_security::{owner_of, policies_for};
+use crate::plan::captured_columns::CapturedColumns;
 use crate::plan::names::SessionNames;
 
 /// The policies that apply to the relations of one query: for its user, and for the owners of its views.
@@ -18,6 +19,8 @@ pub(crate) struct AppliedPolicies {
     applied: Vec<(String, String, Vec<Arc<CatalogItem>>)>,
     /// Whether roles can have changed during the planning, so that the plan can have other policies than `applied`.
     is_uncertain: bool,
+    /// What the conditions of `applied` read.
+    pub columns: CapturedColumns,
 }
 
 impl AppliedPolicies {
@@ -31,17 +34,21 @@ impl AppliedPolicies {
 
         let is_uncertain =
             !Arc::ptr_eq(roles, &user.access().state()) && used.iter().any(|each| has_row_security(each));
-        Self { used, applied, is_uncertain }
+        let columns = CapturedColumns::read_by(applied.iter().flat_map(|(_, _, policies)| policies), definitions);
+        Self { used, applied, is_uncertain, columns }
     }
 
     /// Whether the same policies apply with the current roles of `user`, and with these `definitions`.
     pub fn are_current(&self, user: &Identity, definitions: &SqlCatalog) -> bool {
-        !self.is_uncertain && applied(user, definitions, &self.used) == self.applied
+        !self.is_uncertain
+            && applied(user, definitions, &self.used) == self.applied
+            && self.columns.are_current(definitions)
     }
 
     /// Whether other policies apply to the same query with `later` than with `earlier`.
     pub fn differ_between(&self, user: &Identity, earlier: &SqlCatalog, later: &SqlCatalog) -> bool {
         applied(user, earlier, &self.used) != applied(user, later, &self.used)
+            || self.columns.differ_between(earlier, later)
     }
 }
 

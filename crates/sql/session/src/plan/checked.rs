@@ -98,7 +98,10 @@ impl Planned {
             &self.definitions,
             &current,
         ) {
-            Ok(()) => Ok(CheckedPlan { plan, lookup: lookup.as_ref(), lsn }),
+            Ok(()) => {
+                self.check_values(&current, lsn, is_past)?;
+                Ok(CheckedPlan { plan, lookup: lookup.as_ref(), lsn })
+            }
             Err(InputRefusal::Denied(readable)) => Err(privileges.deny_read(&readable)),
             Err(InputRefusal::Stopped(error)) => Err(error),
             Err(InputRefusal::PoliciesChanged) => Err(changed_restrictions()),
@@ -138,6 +141,29 @@ impl Planned {
         queries
             .filter_map(|used| earlier.by_id(used.id))
             .any(|old| later.by_id(old.id).is_none_or(|new| new.text != old.text))
+    }
+
+    /// The first LSN at which the columns that its policies and views read have their values. `None` while some are awaited.
+    pub fn values_from(&self) -> Option<Lsn> {
+        Some(self.policies.columns.values_from()?.max(self.columns_of_views.values_from()?))
+    }
+
+    fn check_values(&self, current: &SqlCatalog, lsn: Lsn, is_past: bool) -> Result<(), SqlError> {
+        if !self.columns_of_views.are_current(current) {
+            return Err(changed_restrictions());
+        }
+        // The policies of a write are listed even if this part of it reads no table.
+        if !self.uses.needs_position() {
+            return Ok(());
+        }
+
+        self.columns_of_views.check_at(lsn, is_past)?;
+        self.policies.columns.check_at(lsn, is_past)?;
+        if !self.uses.row_versions {
+            return Ok(());
+        }
+        let of_all_versions = self.policies.columns.check_at(Lsn(0), true);
+        of_all_versions.map_err(|error| error.with_hint("use AS OF instead of row_versions"))
     }
 
     fn has_outdated_draft(&self, privileges: &Privileges) -> bool {

@@ -7,7 +7,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
-use daybook_text::stored_name;
+use daybook_text::{PresentColumn, stored_name};
 
 use crate::authorize::row_security::RowAccess;
 use crate::plan::names::SessionNames;
@@ -43,6 +43,10 @@ impl Names for MaintainedNames {
 
     fn parameters(&self) -> &[(FieldRef, ScalarValue)] {
         self.session.parameters()
+    }
+
+    fn table_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
+        self.view.table_columns(name)
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

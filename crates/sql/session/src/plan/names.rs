@@ -14,7 +14,7 @@ use daybook_query::{
 };
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
 use daybook_table::{Relation, watermark_id};
-use daybook_text::{SYSTEM_SCHEMAS, quoted, sqlstate};
+use daybook_text::{PresentColumn, SYSTEM_SCHEMAS, quoted, sqlstate};
 use daybook_view::{TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
@@ -343,6 +343,10 @@ impl Names for SessionNames {
                 Ok(Some(named))
             }
         }
+    }
+
+    fn table_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
+        self.definitions.table_columns(name)
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

@@ -81,7 +81,7 @@ impl SessionNames {
         inside.policy_context.enclosing.push(entered);
 
         let alias = self.definitions.split_name(name).1.to_owned();
-        let condition = access.condition(&policies)?;
+        let condition = access.condition(&self.definitions, &policies)?;
         Ok(Named::Filtered(Box::new(RowFilter { rows, alias, condition, names: resolver(inside) })))
     }
 

@@ -18,9 +18,9 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::{SqlError, forward_scan};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_table::Relation;
-use daybook_text::sqlstate;
+use daybook_text::{VERSION_COLUMNS, sqlstate};
 use daybook_types::Lsn;
-use daybook_view::{RowVersions, Shortened, ShortenedBy, SnapshotError, TableHandle, VERSION_COLUMNS};
+use daybook_view::{RowVersions, Shortened, ShortenedBy, SnapshotError, TableHandle};
 use parking_lot::Mutex;
 
 use crate::context::read_at::ReadAt;

@@ -32,13 +32,14 @@ async fn only_the_users_of_the_column_are_affected() {
         CREATE TABLE t (id int PRIMARY KEY, a int NOT NULL, b int, c int, d int); INSERT INTO t VALUES (1, 1, 1, 1) => INSERT 0 1
         CREATE MATERIALIZED VIEW kept AS SELECT count(*) AS n, sum(b) AS b FROM t; SELECT * FROM kept => 1|1
         CREATE VIEW everything AS SELECT * FROM t; ALTER TABLE t DROP a => 2BP01
-        DROP VIEW everything; CREATE VIEW shifted AS SELECT z FROM t AS u (x, y, z); ALTER TABLE t DROP a => 2BP01
+        DROP VIEW everything; CREATE VIEW shifted AS SELECT z FROM t AS u (x, y, z); SELECT * FROM shifted => 1
         CREATE MATERIALIZED VIEW filtered AS SELECT id FROM t WHERE c > 0; ALTER TABLE t DROP c => 2BP01
         CREATE POLICY c ON t USING (d > 0); ALTER TABLE t DROP d => 2BP01
         ALTER TABLE t DROP id CASCADE => 2BP01
         ALTER TABLE t DROP gone => 42703
         COMMENT ON COLUMN t.a IS 'old'; ALTER TABLE t DROP a CASCADE, DROP c CASCADE, DROP d CASCADE => ALTER TABLE
-        SELECT name FROM daybook.definitions => kept; t
+        SELECT name FROM daybook.definitions => kept; shifted; t
+        SELECT * FROM shifted => 1
         INSERT INTO t VALUES (2, 2); SELECT * FROM kept => 2|3
         ALTER TABLE t ADD a text; INSERT INTO t VALUES (3, 3, 'x'); SELECT *, col_description('t'::regclass, 3) FROM kept => 3|6|NULL
         CREATE TABLE single (a int); ALTER TABLE single DROP a => 42P16";

@@ -39,7 +39,7 @@ async fn a_query_is_stored_as_written_and_shown_with_the_current_names() {
         // The former name is free for another view.
         client.done("CREATE VIEW a AS SELECT 2 AS a").await;
         assert_eq!(client.rows("SELECT * FROM v").await, ["1"], "{select}");
-        assert_eq!(stored(&node, "v"), statement);
+        assert_eq!(stored(&node, "v").lines().last(), Some(statement.as_str()));
         assert_eq!(client.rows("SHOW CREATE VIEW v").await, [format!("v|CREATE VIEW v AS {shown}")]);
 
         client.done("DROP VIEW a; ALTER VIEW s.b SET SCHEMA public; ALTER VIEW b RENAME TO a").await;

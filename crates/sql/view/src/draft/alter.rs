@@ -44,8 +44,8 @@ pub fn table_option_change(
 }
 
 impl Draft {
-    /// Adds a column to the table `name`. `column` is a column definition of `CREATE TABLE`. Existing materialized
-    /// views do not see it.
+    /// Adds a column to the table `name`. `column` is a column definition of `CREATE TABLE`. Existing views and
+    /// policies do not see it.
     pub fn add_column(&mut self, name: &str, column: &str) -> Result<(), DraftError> {
         let old = self.prepare_kind(name, DefinitionKind::Table)?;
         if old.captured().is_some() {
@@ -66,11 +66,7 @@ impl Draft {
             return Err(error.with_hint("for other changes, create a second table over the same topic").into());
         }
         refuse_renamed_fields(before, added.as_slice(), self.views.shard())?;
-        self.store(&old, text, old.uses.clone())?;
-
-        let plain = self.definitions.users(name).filter(|view| view.kind == DefinitionKind::View);
-        let plain = plain.map(|view| view.name.clone()).collect();
-        self.refuse_errors(plain, &[sqlstate::AMBIGUOUS_COLUMN, sqlstate::SYNTAX_ERROR, sqlstate::GROUPING_ERROR])
+        self.store(&old, text, old.uses.clone())
     }
 
     /// Gives a table other constraints, or fewer columns. The caller must check that no dependent uses a dropped column.
@@ -228,16 +224,5 @@ impl Draft {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{cause}, not a {kind}")).into());
         }
         Ok(found)
-    }
-
-    /// Fails if planning one of the views gives one of these errors. Others are not caused by the change.
-    fn refuse_errors(&self, views: Vec<String>, codes: &[&str]) -> Result<(), DraftError> {
-        for view in views {
-            if let Some(cause) = self.uses_of(&*self.get(&view)?).err().filter(|error| codes.contains(&error.sqlstate))
-            {
-                return Err(DraftError::BreaksView { view, cause: cause.into() });
-            }
-        }
-        Ok(())
     }
 }

@@ -145,7 +145,8 @@ impl Draft {
 
         let mut seen = BTreeSet::new();
         let uses = user.uses.iter().map(|used| successors.get(used).unwrap_or(used)).filter(|used| seen.insert(*used));
-        self.store(user, user.text_after(&new_names), uses.cloned().collect())
+        let text = user.text_after(&new_names, &|name| self.definitions.present_columns(name));
+        self.store(user, text, uses.cloned().collect())
     }
 
     /// A view that was created or replaced since the rename is not passed. If only one of a plain view and its user is passed,
@@ -170,6 +171,7 @@ impl Draft {
                 let Ok(Some(query)) = self.get(&user.name)?.query() else { continue };
                 if query.tree().is_ok_and(|tree| relation_names(tree).contains(&relation.name))
                     && checked.insert(user.id)
+                    && self.definitions.check_columns(&*self.get(&user.name)?).is_ok()
                     && let Some(cause) = self.error_of_names(&query)
                 {
                     return Err(DraftError::BreaksView { view: user.name.clone(), cause: cause.into() });
@@ -185,14 +187,14 @@ impl Draft {
         }
 
         let planner = self.planner();
-        let error_of = |query: &StoredQuery| query.tree().and_then(|tree| planner.uses_of(tree)).err();
+        let error_of = |query: &StoredQuery| planner.uses_of(query).err();
         let is_about_name = |error: &SqlError| {
             matches!(error.sqlstate, sqlstate::UNDEFINED_TABLE | sqlstate::UNDEFINED_COLUMN | sqlstate::DUPLICATE_ALIAS)
         };
 
         // An error that both forms have, and that is not about a name, was not caused by the rename.
         let error = error_of(query);
-        let shown_error = error_of(&query.spelled());
+        let shown_error = error_of(&self.definitions.spelled(query));
         error.filter(|error| is_about_name(error) || shown_error.is_none()).or(shown_error.filter(is_about_name))
     }
 }

@@ -24,7 +24,7 @@ impl Draft {
 
         let list = [build::item(Expr::value(Value::Null), "pg_0")].into_iter().chain(key).collect();
         let rows = build::subquery(select.tree()?, "input");
-        let mut uses = self.planner().uses_of(build::select(list, vec![rows], None))?;
+        let mut uses = self.planner().uses_of_enclosing(&select, build::select(list, vec![rows], None))?;
         uses.extend(stored.uses.iter().find(|used| **used == sink.view_name()).cloned());
         uses.extend(sink.connection.as_deref().map(daybook_handle::connection_name));
         self.store(stored, stored.current_text().to_owned(), uses)

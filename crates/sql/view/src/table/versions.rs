@@ -9,6 +9,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use datafusion::arrow::error::ArrowError;
+use daybook_text::VERSION_COLUMNS;
 use daybook_types::{Lsn, TimestampMs};
 use hashbrown::HashMap;
 
@@ -17,8 +18,6 @@ use crate::row_codec::RowCodec;
 use crate::shared::SharedView;
 use crate::{SnapshotError, TableHandle};
 
-/// The columns that follow those of the table.
-pub const VERSION_COLUMNS: [&str; 4] = ["version_start", "version_end", "version_start_lsn", "version_end_lsn"];
 /// Ended versions per batch.
 const BATCH_ROWS: usize = 1024;
 

@@ -44,7 +44,9 @@ impl Dump<'_> {
                 self.comment(&format!("{} is omitted, because its roles were dropped.", item.name));
                 return Ok(false);
             }
-            _ => item.shown(kinds),
+            DefinitionKind::View | DefinitionKind::MaterializedView if self.omits_invalid(item) => return Ok(false),
+            DefinitionKind::Policy if self.lacks_relation_of(item) => return Ok(false),
+            _ => self.definitions.shown(item, kinds),
         };
         self.statement(&text);
         Ok(true)
@@ -52,7 +54,10 @@ impl Dump<'_> {
 
     /// A sink with an owner starts only when it has the rights of that owner.
     pub(super) fn sink(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
-        let sink = item.sink()?.spelled();
+        if self.omits_invalid(item) {
+            return Ok(());
+        }
+        let sink = self.definitions.spelled_sink(item.sink()?);
         let waits = item.owner.is_some() && !sink.paused;
         let options = self.options(item, &sink.options);
 
@@ -63,6 +68,20 @@ impl Dump<'_> {
             self.statement(&format!("ALTER {} RESUME", self.object(item)));
         }
         Ok(())
+    }
+
+    /// A view or a sink that needs a dropped column cannot be created, so it becomes a comment. Returns whether it has.
+    fn omits_invalid(&mut self, item: &CatalogItem) -> bool {
+        let all = self.definitions;
+        let inputs = item.uses.iter().filter_map(|used| all.get(used)).map(|input| &**input);
+        let Some(cause) = inputs.chain([item]).find_map(|each| all.check_columns(each).err()) else { return false };
+        self.comment(&format!("{} is omitted, because {}: {}", item.name, cause.message, item.shown(&[])));
+        true
+    }
+
+    fn lacks_relation_of(&self, policy: &CatalogItem) -> bool {
+        let relation = policy.as_policy().and_then(|(relation, _)| self.definitions.get(relation));
+        relation.is_some_and(|relation| self.definitions.check_columns(relation).is_err())
     }
 
     /// The topics that definitions read, unless a table, a mirror or the server creates them.

@@ -54,7 +54,7 @@ pub(crate) fn draft_error(privileges: &Privileges, definitions: &SqlCatalog, err
         DraftError::BreaksView { view, cause } => {
             let message = format!("the change would make {} invalid", view_in_message(privileges, definitions, &view));
             let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_hint("replace or drop that view first, or in the same transaction");
+                .with_hint("replace or drop it first, or in the same transaction");
             if sees_view(privileges, definitions, &view) { error.with_detail(cause.message) } else { error }
         }
     }
@@ -66,14 +66,18 @@ pub(super) fn without_names((lsn, outcome): (Lsn, Result<(), DefinitionRefusal>)
 
 pub(crate) fn sees_view(privileges: &Privileges, definitions: &SqlCatalog, name: &str) -> bool {
     match definitions.get(name) {
+        Some(policy) if policy.kind == DefinitionKind::Policy => privileges.sees(policy),
         Some(found) => privileges.permits_on(Operation::Describe, found),
         None => privileges.permits(Operation::Describe, Resource::view(name)),
     }
 }
 
 pub(crate) fn view_in_message(privileges: &Privileges, definitions: &SqlCatalog, name: &str) -> String {
-    let is_sink = definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::Sink);
-    let kind = if is_sink { "sink" } else { "view" };
+    let kind = match definitions.get(name).map(|found| found.kind) {
+        Some(DefinitionKind::Sink) => "sink",
+        Some(DefinitionKind::Policy) => "policy",
+        _ => "view",
+    };
     if sees_view(privileges, definitions, name) {
         format!("{kind} \"{name}\"")
     } else {

@@ -30,12 +30,14 @@ use super::feed::Start;
 use super::inputs::InputPlan;
 use super::keys::{Scans, input_plans};
 use super::recheck_rights::Guard;
+use crate::authorize::row_security::changed_restrictions;
 use crate::context::notices::Notices;
 use crate::context::requested_position::RequestedPosition;
 use crate::context::stale_source_notices::CapturedInputs;
 use crate::execute::query::plan_query;
 use crate::execute::session_state::SessionState;
 use crate::plan::applied_policies::AppliedPolicies;
+use crate::plan::captured_columns::CapturedColumns;
 use crate::plan::inputs::Uses;
 use crate::plan::maintained_names::MaintainedNames;
 use crate::plan::names::SessionNames;
@@ -59,6 +61,8 @@ pub(super) struct SubscriptionPlan {
     pub positions: Positions,
     pub sends_snapshot: bool,
     uses: Uses,
+    /// What its policies and its plain views read.
+    columns: [CapturedColumns; 2],
 }
 
 /// Where the changes of the result come from.
@@ -119,7 +123,10 @@ pub(super) fn plan_subscription(
     }
 
     let policies = AppliedPolicies::of(&names, &roles);
+    let columns = [policies.columns.clone(), planned.columns_of_views.clone()];
+    columns.iter().try_for_each(|columns| columns.check_at(Lsn(u64::MAX), false))?;
     Ok(SubscriptionPlan {
+        columns,
         schema: Arc::clone(&planned.schema),
         source,
         guard: Guard::new(&names, policies, Arc::clone(&planned.definitions), is_resumable),
@@ -140,7 +147,7 @@ impl SubscriptionPlan {
         notices: &Notices,
     ) -> Result<Start, SqlError> {
         let shard = &self.guard.privileges.shared.shard;
-        let least = match wanted {
+        let least = match wanted.not_before(self.values_from()) {
             RequestedPosition::Exactly(lsn) => return self.start_after(lsn),
             RequestedPosition::Time(time) => {
                 return self.start_after(nearest(shard, PastPosition::Time(time), notices)?.lsn);
@@ -161,13 +168,18 @@ impl SubscriptionPlan {
                 let _ = table.reach(least).await;
             }
         }
-        let after = after.filter(|lsn| *lsn <= shard.applied() && self.can_continue(*lsn));
+        let after = after.filter(|lsn| (self.values_from()..=shard.applied()).contains(lsn) && self.can_continue(*lsn));
         Ok(Start { after, least, is_reset: position.is_some() && after.is_none() })
+    }
+
+    fn values_from(&self) -> Lsn {
+        self.columns.iter().filter_map(CapturedColumns::values_from).max().unwrap_or_default()
     }
 
     fn start_after(&self, lsn: Lsn) -> Result<Start, SqlError> {
         let privileges = &self.guard.privileges;
         privileges.authorize_history(&self.uses.view_inputs)?;
+        self.columns.iter().try_for_each(|columns| columns.check_at(lsn, true))?;
         Ok(Start { after: Some(lsn), least: privileges.shared.shard.applied(), is_reset: false })
     }
 
@@ -236,6 +248,15 @@ fn over_temporary_view(select: &StoredQuery, names: &SessionNames) -> Result<Res
     let settings = &names.settings;
     let temporary =
         names.shared.views.temporary_in(settings.time_zone(), select, settings.skips_errors(), &restrict, &check)?;
+
+    // The policies were written for the columns in `names`, but the view has taken the definitions again.
+    let current = names.shared.definitions();
+    let uses = names.uses();
+    let is_migrated = |name: &String| current.present_columns(name) != names.definitions.present_columns(name);
+    if !uses.restricted.is_empty() && uses.definitions.iter().any(is_migrated) {
+        return Err(changed_restrictions());
+    }
+
     let input = InputPlan { scan: 0, view: ViewHandle::clone(&temporary), keys: None };
     Ok(ResultSource { inputs: vec![input], computation: Computation::Rows(Vec::new()), temporary: Some(temporary) })
 }

@@ -1,16 +1,13 @@
 //! `ALTER TABLE … DROP COLUMN` (decision 173). The records keep the field, and the views that do not use it keep their state.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::logical_expr::LogicalPlan;
-use daybook_command::{AlterDefinition, DefinitionChange, DefinitionKind, DropDefinition};
-use daybook_query::{SqlError, StoredQuery, to_sql_error};
-use daybook_sql_catalog::{CatalogItem, Commented, IndexPart, SqlCatalog, UNCOMMITTED};
-use daybook_table::{CreateTable, TableDefinition};
-use daybook_text::{sqlstate, words_of};
-use daybook_types::TimestampMs;
+use daybook_command::DropDefinition;
+use daybook_query::{SqlError, relation_names, to_sql_error};
+use daybook_sql_catalog::{CatalogItem, Commented, IndexPart, SqlCatalog};
+use daybook_table::TableDefinition;
+use daybook_text::sqlstate;
+use daybook_types::ColumnId;
 use futures::TryStreamExt;
 
 use super::existing_rows::rows_of_table;
@@ -18,7 +15,6 @@ use super::table_change::{apply_change, store_table};
 use super::unique_index::validate_unique_again;
 use crate::authorize::privileges::Privileges;
 use crate::context::check_constraints::columns_of;
-use crate::context::define_error::refusal;
 use crate::context::engine_context::EngineContext;
 use crate::context::internal_relations::is_internal;
 use crate::context::sequences::Sequence;
@@ -42,7 +38,7 @@ pub(super) async fn drop_column(
     }
     let new = new.without_column(at)?;
 
-    let users = users_of_column(session, item, column, &new)?;
+    let users = users_of_column(&session.definitions(), &item.name, old.columns[at].id);
     if !users.is_empty() && !cascade {
         let message = format!("cannot drop column {column} of table {} because other objects depend on it", item.name);
         let hint = if users.iter().all(|user| session.privileges.sees(user)) {
@@ -84,62 +80,18 @@ pub(super) async fn drop_column(
     if changes.is_empty() { Ok(()) } else { apply_change(session, Change::Annotate(changes)).await }
 }
 
-/// The definitions that would be invalid, or have another meaning, if `table` had the statement `new`.
-fn users_of_column(
-    session: &mut SessionState,
-    table: &CatalogItem,
-    column: &str,
-    new: &CreateTable,
-) -> Result<Vec<Arc<CatalogItem>>, SqlError> {
-    let before = session.definitions();
-    let name = table.name.clone();
-    let text = table.text_with(new.text(), table.scope());
-    let alter = DefinitionChange::Alter(AlterDefinition { kind: table.kind, name, text, uses: table.uses.clone() });
-    let mut after = SqlCatalog::clone(&before);
-    after.change(&alter, UNCOMMITTED, TimestampMs::NONE).map_err(|error| refusal(&error))?;
-    let after = Arc::new(after);
+/// The definitions that depend on a column of `table`.
+fn users_of_column(definitions: &SqlCatalog, table: &str, column: ColumnId) -> Vec<Arc<CatalogItem>> {
+    // A sink of one table and its view are not bound, and read all columns.
+    let reads_all = |user: &&Arc<CatalogItem>| {
+        let query = user.query().ok().flatten().filter(|query| query.scope().columns.is_none());
+        let tree = query.and_then(|query| query.tree().ok());
+        tree.is_some_and(|tree| relation_names(tree).iter().any(|name| name == table))
+    };
 
-    let mut users = Vec::new();
-    for user in before.users(&table.name).filter(|user| user.future_name().is_none()) {
-        // Such a sink sends the columns that its tables have at any time.
-        if before.sinks_with_table(&table.name).iter().any(|sink| sink.id == user.id) {
-            continue;
-        }
-        let has_query =
-            matches!(user.kind, DefinitionKind::View | DefinitionKind::MaterializedView | DefinitionKind::Sink);
-        let query = has_query.then(|| user.query().ok().flatten()).flatten();
-        let is_user = match query.and_then(|query| Some((scanned_columns(session, &query, &before).ok()?, query))) {
-            Some((scanned, query)) => scanned_columns(session, &query, &after) != Ok(scanned),
-            None => names_column(user, column),
-        };
-        users.extend(is_user.then(|| Arc::clone(user)));
-    }
-    Ok(users)
-}
-
-/// The columns that `query` reads with these definitions, each with its relation.
-fn scanned_columns(
-    session: &mut SessionState,
-    query: &StoredQuery,
-    definitions: &Arc<SqlCatalog>,
-) -> Result<BTreeSet<String>, SqlError> {
-    let mut names = session.names().unchecked().rebuilt();
-    names.definitions = Arc::clone(definitions);
-    let context = session.context().with_names(Arc::new(names));
-    let plan = context.optimize(&context.plan_stored(query)?)?;
-
-    let mut columns = BTreeSet::new();
-    let visited = plan.apply_with_subqueries(|node| {
-        if let LogicalPlan::TableScan(scan) = node {
-            columns.extend(scan.projected_schema.field_names());
-        }
-        Ok(TreeNodeRecursion::Continue)
-    });
-    visited.map_err(to_sql_error)?;
-
-    // A join at a time reads flags whose names have the positions of the columns.
-    columns.retain(|column| !column.contains(".daybook_has"));
-    Ok(columns)
+    let mut users = definitions.readers_of_column(table, column);
+    users.extend(definitions.users(table).filter(|user| user.future_name().is_none()).filter(reads_all).cloned());
+    users
 }
 
 async fn drop_users(session: &mut SessionState, users: &[Arc<CatalogItem>]) -> Result<(), SqlError> {
@@ -189,12 +141,4 @@ fn has_view_with_rejections(shared: &EngineContext, definitions: &SqlCatalog, ta
 async fn count_rows(session: &mut SessionState, table: &TableDefinition) -> Result<usize, SqlError> {
     let rows = rows_of_table(session, table).await?;
     rows.try_fold(0, |count, batch| std::future::ready(Ok(count + batch.num_rows()))).await.map_err(to_sql_error)
-}
-
-/// For a definition without a plan. Any word can be the column.
-fn names_column(definition: &CatalogItem, column: &str) -> bool {
-    match (definition.kind == DefinitionKind::Policy).then(|| definition.policy()) {
-        Some(Ok(policy)) => policy.clauses.conditions().any(|condition| words_of(condition.text()).contains(column)),
-        _ => words_of(definition.statement()).contains(column),
-    }
 }

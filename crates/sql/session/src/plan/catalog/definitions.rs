@@ -32,7 +32,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
                 vec![
                     texts(definition.name.clone()),
                     texts(definition.kind.to_string()),
-                    texts(definition.shown(&names.shared.options.source_kinds)),
+                    texts(definitions.shown(definition, &names.shared.options.source_kinds)),
                     texts(definition.uses.join(", ")),
                     committed(definition.created),
                     moment(definition.created_at.0),

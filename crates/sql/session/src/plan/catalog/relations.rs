@@ -161,7 +161,7 @@ fn defined(names: &SessionNames, definition: &CatalogItem) -> Option<RelationInf
     };
     let select = match definition.kind {
         DefinitionKind::Table => None,
-        _ => definition.view().ok().map(|view| view.select.spelled().text().to_owned()),
+        _ => definition.view().ok().map(|view| names.definitions.spelled(&view.select).text().to_owned()),
     };
     let key = match definition.kind {
         DefinitionKind::Table => definition

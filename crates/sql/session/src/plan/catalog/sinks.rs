@@ -101,7 +101,7 @@ fn row_of(
     let state = if stop_reason.is_some() && !sink.paused { SinkState::Failed } else { status.state };
     let error = status.last_error.or_else(|| names.shared.omitted_tables(sink));
     let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
-    let input = match sink.spelled().input {
+    let input = match names.definitions.spelled_sink(sink).input {
         SinkInput::Relation(name) => name,
         other => other.to_string(),
     };

@@ -1,5 +1,7 @@
 //! `pg_policy` and `pg_policies`: the row policies of the relations that the user sees.
 
+use std::borrow::Cow;
+
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_handle::DefinitionKind;
@@ -28,7 +30,7 @@ pub(super) fn pg_policy(names: &SessionNames) -> SystemTable {
         let roles = Roles::of(&names);
         let oids = Oids::of(&relations);
         let rows = visible(&names).filter_map(|(stored, policy)| {
-            let own = (schema_of(policy), policy.relation.name.as_str());
+            let own = (schema_of(&policy), policy.relation.name.as_str());
             let relation = relations.iter().find(|each| (each.schema_name.as_str(), each.name.as_str()) == own)?;
             let grantees = stored.grants.keys().map(|role| int(role.name().map_or(0, |role| roles.oid(role))));
             Some(vec![
@@ -55,7 +57,7 @@ pub(super) fn pg_policies(names: &SessionNames) -> SystemTable {
         let rows = visible(&names).map(|(stored, policy)| {
             let roles = Vec::from_iter(stored.grants.keys().map(|role| texts(role.name().unwrap_or("public"))));
             vec![
-                texts(schema_of(policy)),
+                texts(schema_of(&policy)),
                 texts(&policy.relation.name),
                 texts(&policy.name),
                 texts(if policy.is_restrictive { "RESTRICTIVE" } else { "PERMISSIVE" }),
@@ -69,9 +71,9 @@ pub(super) fn pg_policies(names: &SessionNames) -> SystemTable {
     })
 }
 
-fn visible(names: &SessionNames) -> impl Iterator<Item = (&CatalogItem, &CreatePolicy)> {
+fn visible(names: &SessionNames) -> impl Iterator<Item = (&CatalogItem, Cow<'_, CreatePolicy>)> {
     let policies = names.definitions.of_kind(DefinitionKind::Policy).filter(|policy| names.privileges.sees(policy));
-    policies.filter_map(|stored| Some((&**stored, stored.policy().ok()?)))
+    policies.filter_map(|stored| Some((&**stored, names.definitions.effective_policy(stored).ok()?)))
 }
 
 fn schema_of(policy: &CreatePolicy) -> &str {

@@ -1,0 +1,156 @@
+//! Compares the columns to which views, policies and the queries of sinks are bound with the present ones (decision 243).
+//!
+//! A migration stores none of these definitions again. So what they read, whether they are still valid, and how they are
+//! shown depends on the whole catalog.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use daybook_command::DefinitionId;
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
+use daybook_connector_statements::source::SourceKind;
+use daybook_handle::DefinitionKind;
+use daybook_query::{CreatePolicy, StoredQuery, type_category};
+use daybook_table::Column;
+use daybook_text::{ColumnMatch, PresentColumn, Scope, SqlError};
+use daybook_types::ColumnId;
+
+use crate::{CatalogItem, SqlCatalog};
+
+/// A column of a table that a definition reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReadColumn {
+    pub table: DefinitionId,
+    /// As it was bound. The column can be gone, or have a successor.
+    pub column: ColumnId,
+}
+
+impl SqlCatalog {
+    /// The columns of the table `name`. `None` if it is not a table.
+    pub fn table_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
+        let table = self.get(name).filter(|found| found.kind == DefinitionKind::Table)?.table().ok()?;
+        let present = |column: &Column| PresentColumn {
+            name: column.name.clone(),
+            ids: [column.id].into_iter().chain(column.predecessors.iter().copied()).collect(),
+            category: Some(type_category(&column.field())),
+        };
+        Some(table.columns.iter().map(present).collect())
+    }
+
+    /// The columns of the table or view `name`.
+    pub fn present_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
+        self.table_columns(name).or_else(|| {
+            let output = &self.get(name)?.scope().columns.as_ref()?.output;
+            Some(output.iter().map(|name| PresentColumn::of_view(name)).collect())
+        })
+    }
+
+    /// The columns of tables that a text with this scope reads, directly or through plain views.
+    pub fn read_columns(&self, scope: &Scope) -> Vec<ReadColumn> {
+        let mut read = BTreeSet::new();
+        for (name, columns) in self.nested_scopes(scope, false).into_iter().flat_map(Scope::bound_inputs) {
+            let Some(table) = self.get(&name) else { continue };
+            let ids = columns.iter().filter(|column| column.is_read).filter_map(|column| column.id);
+            read.extend(ids.map(|column| ReadColumn { table: table.id, column }));
+        }
+        read.into_iter().collect()
+    }
+
+    /// The views, policies and sinks whose own texts read this column of `table`.
+    pub fn readers_of_column(&self, table: &str, id: ColumnId) -> Vec<Arc<CatalogItem>> {
+        let reads = |columns: ColumnMatch<'_>| {
+            columns.pairs().any(|(bound, present)| bound.is_read && present.is_some_and(|own| own.ids.contains(&id)))
+        };
+        let is_reader = |user: &&Arc<CatalogItem>| {
+            user.future_name().is_none() && self.matches(user.scope()).any(|(name, own)| name == table && reads(own))
+        };
+        self.users(table).filter(is_reader).cloned().collect()
+    }
+
+    /// Fails if a column that `item` reads, directly or through views, is gone.
+    pub fn check_columns(&self, item: &CatalogItem) -> Result<(), SqlError> {
+        let mut inputs = self.nested_scopes(item.scope(), true).into_iter().flat_map(|scope| self.matches(scope));
+        inputs.try_for_each(|(name, columns)| columns.check(&name))
+    }
+
+    /// The policy with conditions for the present columns. The error says why it cannot keep its meaning.
+    pub fn valid_policy<'a>(&self, item: &'a CatalogItem) -> Result<Cow<'a, CreatePolicy>, SqlError> {
+        self.check_columns(item)?;
+        let mut is_unchanged = true;
+        for (name, columns) in self.matches(item.scope()) {
+            columns.check_categories(&name)?;
+            is_unchanged &= columns.is_unchanged();
+        }
+        if is_unchanged {
+            return item.policy().map(Cow::Borrowed);
+        }
+
+        let written = CreatePolicy::parse(item.statement())?;
+        let adapted = written.with_present_columns(item.scope(), &|name| self.present_columns(name))?;
+        item.with_names_of_policy(adapted).map(Cow::Owned)
+    }
+
+    /// The policy as it is applied and shown. If it cannot keep its meaning, it allows no row.
+    pub fn effective_policy<'a>(&self, item: &'a CatalogItem) -> Result<Cow<'a, CreatePolicy>, SqlError> {
+        self.valid_policy(item).or_else(|cause| Ok(Cow::Owned(item.policy()?.denying(&cause.message))))
+    }
+
+    /// The query with the present names of relations and columns, and so without a scope.
+    pub fn spelled(&self, query: &StoredQuery) -> StoredQuery {
+        StoredQuery::new(&self.spelled_text(query.text(), query.scope()))
+    }
+
+    /// The same for a sink.
+    pub fn spelled_sink(&self, sink: &SinkDefinition) -> SinkDefinition {
+        let input = match &sink.input {
+            SinkInput::Query(select) => SinkInput::Query(self.spelled_text(select, &sink.scope)),
+            other => other.clone(),
+        };
+        SinkDefinition { input, scope: Scope::default(), ..sink.clone() }
+    }
+
+    /// Like [`CatalogItem::shown`], for the present columns. Running it creates a definition with the same meaning.
+    pub fn shown(&self, item: &CatalogItem, source_kinds: &[SourceKind]) -> String {
+        let shown = match item.kind {
+            DefinitionKind::Policy => self.effective_policy(item).map(|policy| crate::policies::shown(&policy, item)),
+            DefinitionKind::Sink => item.sink().map(|sink| self.spelled_sink(sink).shown()),
+            DefinitionKind::View | DefinitionKind::MaterializedView => {
+                item.view().and_then(|view| Ok(view.spelled(&|name| self.present_columns(name))?.text().to_owned()))
+            }
+            _ => return item.shown(source_kinds),
+        };
+        shown.unwrap_or_else(|_| item.shown(source_kinds))
+    }
+
+    fn spelled_text(&self, text: &str, scope: &Scope) -> String {
+        let adapted = scope.with_present_columns(text, None, &|name| self.present_columns(name));
+        scope.spelled(adapted.as_deref().unwrap_or(text))
+    }
+
+    /// The inputs of a scope by their present names, without the system relations.
+    fn matches<'a>(&'a self, scope: &'a Scope) -> impl Iterator<Item = (String, ColumnMatch<'a>)> {
+        scope.bound_inputs().filter_map(|(name, bound)| {
+            let columns = ColumnMatch::new(bound, self.present_columns(&name)?);
+            Some((name, columns))
+        })
+    }
+
+    /// `scope`, and those of the views that its text reads at any depth.
+    fn nested_scopes<'a>(&'a self, scope: &'a Scope, includes_materialized: bool) -> Vec<&'a Scope> {
+        let mut scopes = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut ahead = vec![scope];
+        while let Some(scope) = ahead.pop() {
+            scopes.push(scope);
+            for input in scope.bound_inputs().filter_map(|(name, _)| self.get(&name)) {
+                let is_materialized = input.kind == DefinitionKind::MaterializedView;
+                let is_included = input.kind == DefinitionKind::View || is_materialized && includes_materialized;
+                if is_included && seen.insert(&input.name) {
+                    ahead.push(input.scope());
+                }
+            }
+        }
+        scopes
+    }
+}
